@@ -392,7 +392,7 @@ BUGS = [
      "const bool had_kept = wal->segments.kept_bytes > 0;", "const bool had_kept = false;",
      "engine/test_changes_history"),
     ("synced-before-the-seal", "engine/wal/wal.c",
-     "                                   : wal_seal_locked(wal);", ": VARVE_OK;",
+     "does not name. */\n    RETURN_UNLESS_OK(wal_seal_locked(wal));", "does not name. */",
      "engine/test_recovery_rotation"),
     ("node-reads-without-a-barrier", "service/core/barrier.c",
      "return work_pause(work, RETRY_BARRIER);", "return VARVE_OK;",

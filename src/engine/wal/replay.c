@@ -3,12 +3,20 @@
  * synced, and it is only replayed if it continues exactly where its predecessor ends. */
 #include "engine/wal/replay.h"
 
+#include "base/minmax.h"
 #include "format/batch_codec.h"
 #include "format/filename.h"
 
-static bool is_behind_unsealed(const struct log_replay *replay, uint64_t id)
+static bool is_repair(const struct log_replay *replay)
 {
-    return replay->found == NULL && id > replay->state->last_segment;
+    return replay->found != NULL;
+}
+
+/* True if the manifest does not list segment `id` yet, which means that the previous one was never
+ * sealed. A repair does not rely on the manifest for this. */
+static bool is_unlisted(const struct log_replay *replay, uint64_t id)
+{
+    return !is_repair(replay) && id > replay->state->last_segment;
 }
 
 static enum varve_status batch_check(struct varve_slice batch)
@@ -21,7 +29,8 @@ static enum varve_status batch_check(struct varve_slice batch)
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* Passes the batches of a frame to `each`. If `each` is NULL, only validates them. */
+/* Passes the batches of a frame to `each`, and returns the sequence after the last one. If `each`
+ * is NULL, only validates them. */
 static enum varve_status batches_pass(const struct log_replay *replay,
                                       const struct wal_frame *frame, log_batch_fn each,
                                       uint64_t *ret_next_sequence)
@@ -33,11 +42,11 @@ static enum varve_status batches_pass(const struct log_replay *replay,
         enum varve_status status = wal_frame_next_batch(&rest, &batch);
         if (status == VARVE_END)
             break;
-        if (status == VARVE_OK)
-            status =
-                each != NULL ? each(replay->context, frame, batch, sequence) : batch_check(batch);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(status);
+        if (each != NULL)
+            RETURN_UNLESS_OK(each(replay->context, frame, batch, sequence));
+        else
+            RETURN_UNLESS_OK(batch_check(batch));
         sequence++;
     }
     *ret_next_sequence = sequence;
@@ -47,38 +56,40 @@ static enum varve_status batches_pass(const struct log_replay *replay,
 enum varve_status log_frame_check(const struct wal_frame *frame)
 {
     uint64_t next_sequence = 0;
-    enum varve_status status = batches_pass(NULL, frame, NULL, &next_sequence);
-    if (status == VARVE_OK && next_sequence != frame->first_sequence + frame->batch_count)
+    RETURN_UNLESS_OK(batches_pass(NULL, frame, /* each */ NULL, &next_sequence));
+    if (next_sequence != frame->first_sequence + frame->batch_count)
         return status_raise(VARVE_CORRUPT);
-    return status;
+    return VARVE_OK;
 }
 
+/* Passes a frame to the replay's callbacks, and advances the replay past it. VARVE_CORRUPT if its
+ * batches are invalid, or if frames are missing before it. `unlisted`: see is_unlisted. */
 static enum varve_status frame_replay(struct log_replay *replay, const struct wal_frame *frame,
-                                      bool behind_unsealed)
+                                      bool unlisted)
 {
     uint64_t next_sequence = frame->first_sequence + frame->batch_count;
-    enum varve_status status = VARVE_OK;
 
-    if (replay->found == NULL && !replay->has_gap && replay->next_sequence != 0 &&
-        !wal_sequence_follows(frame, replay->next_sequence, behind_unsealed))
+    /* Any sequence may come first, or after a gap that was reported. A repair looks for gaps
+     * itself. */
+    const bool must_follow = !is_repair(replay) && !replay->has_gap && replay->next_sequence != 0;
+    if (must_follow && !wal_sequence_follows(frame, replay->next_sequence, unlisted))
         return status_raise(VARVE_CORRUPT);
+
     /* If the replay skips damage, validate the whole frame first, so that no frame is partly
-     * applied. */
+     * applied. Without `each`, nothing else would read the batches. */
     if (replay->damaged != NULL || replay->each == NULL)
-        status = log_frame_check(frame);
-    if (status == VARVE_OK && replay->found != NULL)
-        status = replay->found(replay->context, frame);
-    if (status == VARVE_OK && replay->each != NULL)
-        status = batches_pass(replay, frame, replay->each, &next_sequence);
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(log_frame_check(frame));
+    if (replay->found != NULL)
+        RETURN_UNLESS_OK(replay->found(replay->context, frame));
+    if (replay->each != NULL)
+        RETURN_UNLESS_OK(batches_pass(replay, frame, replay->each, &next_sequence));
+
     replay->next_sequence = next_sequence;
     replay->has_gap = false;
-    if (replay->first_sequence == 0)
+    if (replay->first_sequence == 0) /* this is the segment's first frame */
         replay->first_sequence = frame->first_sequence;
-    if (replay->commit_time_ms < frame->time.store_ms)
-        replay->commit_time_ms = frame->time.store_ms;
-    if (frame->position.version != 0)
+    replay->commit_time_ms = max_u64(replay->commit_time_ms, frame->time.store_ms);
+    if (frame->position.version != 0) /* only a replica's frames have a position */
         replay->position = frame->position;
     replay->frames++;
     return VARVE_OK;
@@ -90,11 +101,13 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
 static enum varve_status frames_replay(struct log_replay *replay, struct wal_reader *reader,
                                        bool *continues, struct varve_error *ret_error)
 {
-    bool behind_unsealed = is_behind_unsealed(replay, reader->segment_id);
+    bool unlisted = is_unlisted(replay, reader->segment_id);
     struct wal_frame frame = {0};
     enum varve_status status = VARVE_OK;
 
-    if (behind_unsealed) /* the previous segment may have no frames, and begin after a skip */
+    /* An unlisted segment must continue the store's last sequence. That may be the manifest's, if
+     * the previous segment has no frames and began after a skip of revisions. */
+    if (unlisted)
         replay->next_sequence = log_replay_last_sequence(replay) + 1;
 
     for (;;) {
@@ -102,29 +115,30 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
         if (status != VARVE_OK)
             break;
 
-        if (behind_unsealed && reader->frames == 1 && !replay->has_gap)
+        if (unlisted && reader->frames == 1 && !replay->has_gap)
             *continues = frame.first_sequence == replay->next_sequence;
         if (*continues)
-            status = frame_replay(replay, &frame, behind_unsealed);
+            status = frame_replay(replay, &frame, unlisted);
         if (status == VARVE_CORRUPT)
             return error_set_at(ret_error, status, reader->path, frame.offset,
                                 "the content of a frame is damaged");
         if (status == VARVE_UNSUPPORTED)
             return error_set_at(ret_error, status, reader->path, frame.offset,
                                 "a frame has an operation of a newer version of varve");
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(status);
     }
 
     if (status == VARVE_END)
         return VARVE_OK;
+    if (status == VARVE_CORRUPT)
+        return error_set_at(ret_error, status, reader->path, reader->offset, "a frame is damaged");
     return error_set_at(ret_error, status, reader->path, reader->offset,
-                        status == VARVE_CORRUPT ? "a frame is damaged"
-                                                : "a frame cannot be read: %s",
-                        status_reason(status));
+                        "a frame cannot be read: %s", status_reason(status));
 }
 
-/* Classifies the end of an unsealed segment as clean, torn or damaged. */
+/* Examines what follows the last valid frame of an unsealed segment. Damage returns VARVE_CORRUPT.
+ * A clean end, or a torn tail as any crash may leave it, is described in *ret_end. `continues` is
+ * false if frames are missing before this segment; all of it is then a torn tail. */
 static enum varve_status end_classify(const struct log_replay *replay, struct wal_reader *reader,
                                       bool continues, struct log_end *ret_end,
                                       struct varve_error *ret_error)
@@ -134,24 +148,21 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     /* Each segment has this size before the manifest names it. Without a manifest, a repair may
      * meet one whose creation a crash has interrupted. */
     if (reader->file_bytes < WAL_BYTES_MIN &&
-        (replay->found == NULL || reader->segment_id <= replay->state->last_segment))
+        (!is_repair(replay) || reader->segment_id <= replay->state->last_segment))
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
                             "the segment is truncated: it is shorter than when it was created");
 
-    enum varve_status status = wal_reader_classify_tail(reader, &tail);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(wal_reader_classify_tail(reader, &tail));
     if (reader->unreadable_end > tail.offset)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
                             "sectors of the segment are unreadable");
 
-    /* A segment is synced only after the seal of its predecessor, whose edit names it. */
-    if (is_behind_unsealed(replay, reader->segment_id) &&
-        tail.synced_offset > WAL_HEADER_BLOCK_BYTES)
+    /* A segment is synced only after a manifest edit has sealed its predecessor and named it. */
+    if (is_unlisted(replay, reader->segment_id) && tail.synced_offset > WAL_HEADER_BLOCK_BYTES)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
                             "the segment had been synced (up to offset %" PRIu64
-                            "), but the manifest does "
-                            "not name it: a record of the manifest is missing",
+                            "), but the manifest does not name it: "
+                            "a record of the manifest is missing",
                             tail.synced_offset);
 
     if (tail.kind == WAL_TAIL_DAMAGED)
@@ -160,11 +171,13 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
             "a frame is damaged although the WAL had been synced (up to offset %" PRIu64 ")",
             tail.synced_offset);
 
-    /* Recovery drops the valid frames after a torn one. A repair keeps them. */
-    if (replay->found != NULL && tail.frames_dropped > 0)
+    /* Recovery drops the valid frames after a torn one. A repair keeps them, so it treats the torn
+     * frame as damage to skip. */
+    if (is_repair(replay) && tail.frames_dropped > 0)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset, "a frame is torn");
 
-    /* See "A log that the tables need" in recovery/README.md. */
+    /* On a full disk, tables may have dropped entries that only the WAL hides. The WAL must reach
+     * that far; see "A log that the tables need" in recovery/README.md. */
     if (reader->segment_id == replay->state->last_segment &&
         log_replay_last_sequence(replay) < replay->state->needed_sequence)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
@@ -186,6 +199,8 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     return VARVE_OK;
 }
 
+/* Replays the segment from the reader's offset on, and examines its end. VARVE_CORRUPT at the first
+ * damage. */
 static enum varve_status segment_read(struct log_replay *replay, struct wal_reader *reader,
                                       bool *continues, struct log_end *ret_end,
                                       struct varve_error *ret_error)
@@ -197,8 +212,9 @@ static enum varve_status segment_read(struct log_replay *replay, struct wal_read
     return status;
 }
 
-/* Reports damage and moves to the next valid frame. Sets *ret_more if the replay continues
- * there. */
+/* Moves the reader past the damage that `what` describes, and reports the damage to
+ * replay->damaged. Returns that callback's decision, or VARVE_CORRUPT if there is no callback. Sets
+ * *ret_more if the replay continues at a later frame of this segment. */
 static enum varve_status damage_skip(struct log_replay *replay, struct wal_reader *reader,
                                      uint64_t id, const struct varve_error *what, bool *ret_more)
 {
@@ -206,61 +222,77 @@ static enum varve_status damage_skip(struct log_replay *replay, struct wal_reade
                                 .segment_id = id,
                                 .offset = what->offset != STATUS_NO_OFFSET ? what->offset : 0,
                                 .end_offset = reader->file_bytes};
-    enum varve_status status = VARVE_END;
+    bool has_next_frame = false;
     *ret_more = false;
     replay->has_gap = true;
     if (replay->damaged == NULL)
         return VARVE_CORRUPT;
 
-    /* If the file could not be opened, all of it is damaged. */
+    /* Find where the damage ends: at the next valid frame, if there is one. If not, a damaged
+     * header or a file that could not be opened spoils the whole file, and a damaged frame the rest
+     * of the segment's known length. */
     if (reader->file != NULL) {
         if (damage.offset >= WAL_HEADER_BLOCK_BYTES)
             damage.end_offset = reader->sealed ? reader->limit : reader->offset;
-        status = wal_reader_skip_damage(reader, &damage.next_sequence);
+        const enum varve_status status = wal_reader_skip_damage(reader, &damage.next_sequence);
         if (status != VARVE_OK && status != VARVE_END)
             return status;
+        has_next_frame = status == VARVE_OK;
     }
-    if (status == VARVE_OK)
+    if (has_next_frame)
         damage.end_offset = reader->offset;
 
-    enum varve_status decision = replay->damaged(replay->context, &damage);
-    *ret_more = status == VARVE_OK && decision == VARVE_OK;
-    return decision;
+    RETURN_UNLESS_OK(replay->damaged(replay->context, &damage));
+    *ret_more = has_next_frame;
+    return VARVE_OK;
+}
+
+static enum varve_status segment_open(const struct log_replay *replay, uint64_t id,
+                                      struct wal_reader *reader, struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    RETURN_UNLESS_OK(filename_path(path, replay->dir, FILE_WAL, id));
+    const uint64_t sealed_length = manifest_state_sealed_length(replay->state, id);
+    if (is_repair(replay))
+        return wal_reader_open_damaged(reader, replay->env, path, id, sealed_length, ret_error);
+    return wal_reader_open(reader, replay->env, path, id, sealed_length, ret_error);
 }
 
 enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
                                      struct log_end *ret_end, struct varve_error *ret_error)
 {
-    char path[FILENAME_BYTES_MAX];
     struct wal_reader reader = {0};
     struct varve_error what = {0};
-    bool continues = true, more = true;
+    bool continues = true; /* no frames are missing between the previous segment and this one */
 
     *ret_end = (struct log_end){0};
     replay->segments++;
     replay->first_sequence = 0;
-    enum varve_status status = filename_path(path, replay->dir, FILE_WAL, id);
-    if (status == VARVE_OK)
-        status = (replay->found != NULL ? wal_reader_open_damaged : wal_reader_open)(
-            &reader, replay->env, path, id, manifest_state_sealed_length(replay->state, id), &what);
-    while (more) {
+    enum varve_status status = segment_open(replay, id, &reader, &what);
+
+    /* Each round reads up to the next damage, and skips it. The header may be damaged too. */
+    for (bool has_more = true; has_more;) {
         if (status == VARVE_OK)
             status = segment_read(replay, &reader, &continues, ret_end, &what);
-        more = status == VARVE_CORRUPT;
-        if (more)
-            status = damage_skip(replay, &reader, id, &what, &more);
+        if (status != VARVE_CORRUPT)
+            break;
+        status = damage_skip(replay, &reader, id, &what, &has_more);
     }
     wal_reader_close(&reader);
+
+    /* `what` may describe earlier damage, and not the failure of a callback. */
     if (ret_error != NULL && status != VARVE_OK && what.status == status)
         *ret_error = what;
     return status;
 }
 
-/* Replays segment `id` if it is part of the log. A missing or unexpected segment is reported as
- * damage. */
-static enum varve_status segment_visit(struct log_replay *replay, const struct store_files *files,
-                                       uint64_t id, struct log_end *ret_end,
-                                       struct varve_error *ret_error)
+/* Replays segment `id` if it is part of the WAL, as opposed to a spare or preallocated file. A
+ * missing or unexpected segment goes to replay->damaged, or returns VARVE_CORRUPT without that
+ * callback. */
+static enum varve_status segment_check_and_replay(struct log_replay *replay,
+                                                  const struct store_files *files, uint64_t id,
+                                                  struct log_end *ret_end,
+                                                  struct varve_error *ret_error)
 {
     struct varve_error what = {0};
     bool in_log = id_list_has(&files->scan.segments, id);
@@ -272,10 +304,13 @@ static enum varve_status segment_visit(struct log_replay *replay, const struct s
     } else if (status != VARVE_OK && ret_error != NULL) {
         *ret_error = what;
     }
-    return status == VARVE_OK && in_log ? log_replay_segment(replay, id, ret_end, ret_error)
-                                        : status;
+    if (status != VARVE_OK || !in_log)
+        return status;
+    return log_replay_segment(replay, id, ret_end, ret_error);
 }
 
+/* Calls log_replay_segment for each file of the live WAL, and compares their ids with those that
+ * the manifest expects. */
 enum varve_status log_replay_all(struct log_replay *replay, const struct store_files *files,
                                  void (*ended)(void *context, uint64_t id,
                                                const struct log_end *end),
@@ -283,22 +318,25 @@ enum varve_status log_replay_all(struct log_replay *replay, const struct store_f
 {
     const struct id_list *segments = &files->scan.segments;
     const struct manifest_state *state = replay->state;
-    uint64_t next = state->first_live_segment;
-    enum varve_status status = VARVE_OK;
+    uint64_t expected = state->first_live_segment;
 
-    for (size_t i = 0; status == VARVE_OK && i <= segments->count; i++) {
+    /* An extra round after the last file, with the id UINT64_MAX, finds segments that are missing
+     * at the end. */
+    for (size_t i = 0; i <= segments->count; i++) {
         struct log_end end = {0};
-        uint64_t id = i < segments->count ? segments->ids[i] : UINT64_MAX;
-        if (id < next)
+        const uint64_t id = i < segments->count ? segments->ids[i] : UINT64_MAX;
+        if (id < expected) /* flushed already */
             continue;
-        if (id > next && next <= state->last_segment) /* report only the first id of a gap */
-            status = segment_visit(replay, files, next, &end, ret_error);
-        if (status != VARVE_OK || i == segments->count)
+        /* Segments that the manifest names are missing before `id`. Report only the first one. */
+        if (id > expected && expected <= state->last_segment)
+            RETURN_UNLESS_OK(segment_check_and_replay(replay, files, expected, &end, ret_error));
+        if (i == segments->count)
             break;
-        status = segment_visit(replay, files, id, &end, ret_error);
-        if (status == VARVE_OK && ended != NULL)
+
+        RETURN_UNLESS_OK(segment_check_and_replay(replay, files, id, &end, ret_error));
+        if (ended != NULL)
             ended(replay->context, id, &end);
-        next = id + 1;
+        expected = id + 1;
     }
-    return status;
+    return VARVE_OK;
 }

@@ -9,7 +9,8 @@
 #include "engine/manifest/check.h"
 #include "format/wal_reader.h"
 
-/* VARVE_CORRUPT or VARVE_UNSUPPORTED unless the frame has as many valid batches as it says. */
+/* Validates the batches of a frame. VARVE_CORRUPT or VARVE_UNSUPPORTED unless the frame has as many
+ * valid batches as it says. */
 MUST_CHECK enum varve_status log_frame_check(const struct wal_frame *frame);
 
 /* Receives a batch and its sequence. The batch is valid until the call returns. */
@@ -31,9 +32,9 @@ struct log_replay {
     const struct manifest_state *state;
     log_batch_fn each;     /* NULL: batches are only checked */
     log_damage_fn damaged; /* NULL: damage ends the replay with VARVE_CORRUPT */
-    /* If not NULL, receives each intact frame before its batches. The manifest is then not relied
-     * on: a frame need not continue the one before it, and this function decides what is missing.
-     * Segments are opened with wal_reader_open_damaged. */
+    /* Set only by a repair. It receives each intact frame before its batches. The manifest is then
+     * not relied on: a frame need not continue the one before it, and this function decides what is
+     * missing. Segments are opened with wal_reader_open_damaged. */
     enum varve_status (*found)(void *context, const struct wal_frame *frame);
     void *context;
     /* The replay updates the fields below, which must be zero at the start. */
@@ -53,14 +54,15 @@ struct log_end {
     uint64_t frames_dropped; /* valid frames in the torn tail */
 };
 
-/* Replays one segment. Call it in ascending order of segment ids. Returns VARVE_CORRUPT on damage
- * if `damaged` is NULL, and passes on the errors of `each` and `damaged`. */
+/* Passes the batches of WAL segment `id` to replay->each, and says in *ret_end where they end. Call
+ * it in ascending order of ids. Damage goes to replay->damaged, and the replay continues after it;
+ * without that callback it returns VARVE_CORRUPT. Passes on the errors of both callbacks. */
 MUST_CHECK enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
                                                 struct log_end *ret_end,
                                                 struct varve_error *ret_error);
 
-/* Replays all segments, and reports missing or unexpected ones. `ended` (may be NULL) receives the
- * end of each segment. */
+/* Replays all live WAL segments in order, and reports missing or unexpected ones as damage. `ended`
+ * (may be NULL) receives the end of each segment. */
 MUST_CHECK enum varve_status
 log_replay_all(struct log_replay *replay, const struct store_files *files,
                void (*ended)(void *context, uint64_t id, const struct log_end *end),

@@ -5,6 +5,7 @@
  */
 #include "engine/wal/reserve.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/coding.h"
@@ -48,25 +49,33 @@ void reserve_deinit(struct reserve *reserve)
     mutex_deinit(&reserve->mu.lock);
 }
 
-static uint64_t reserve_wanted(const struct reserve *reserve, const struct core_space *space)
+/* Returns the size that the reserve file should have now, in whole disk blocks. */
+static uint64_t reserve_wanted_bytes(const struct reserve *reserve, const struct core_space *space)
 {
     const struct varve_options *options = &reserve->core->options;
     const uint64_t tables_bytes = atomic_load(&reserve->core->figures.tables_bytes);
+
+    /* Normally it is a small fraction of the store. A tiny store, small memtables and a small disk
+     * each cap it. */
     uint64_t bytes = (tables_bytes + options->memtable_bytes) / RESERVE_STORE_FRACTION;
     bytes = max_u64(min_u64(bytes, space->store_bytes), RESERVE_BYTES_MIN);
     bytes = min_u64(bytes, options->memtable_bytes / RESERVE_MEMTABLE_FRACTION);
     bytes = min_u64(bytes, space->total_bytes / RESERVE_DISK_FRACTION);
     bytes = min_u64(bytes, RESERVE_BYTES_MAX);
+
+    /* On a crowded disk a compaction of the whole store no longer fits. Space is then freed by
+     * rewriting one table at a time (a sweep), so the reserve must hold a few tables. */
     if (space->is_crowded) {
         const uint64_t table_bytes =
             max_u64(max_u64(options->memtable_bytes, options->table_bytes), LARGE_TABLE_BYTES_MIN);
         bytes = max_u64(bytes, min_u64(space->usable_bytes / RESERVE_DISK_FRACTION,
                                        RESERVE_TABLES * table_bytes));
     }
-    return bytes / 4096 * 4096;
+    return bytes / CORE_DISK_BLOCK_BYTES * CORE_DISK_BLOCK_BYTES;
 }
 
-/* Fills the range [from, until) of `file` with random bytes. */
+/* Fills the range [from, until) of `file` with pseudo-random bytes, so that no file system can save
+ * the space by compression. */
 static enum varve_status reserve_fill(struct env_file *file, uint64_t from, uint64_t until)
 {
     uint64_t state = from + 1;
@@ -92,35 +101,37 @@ static enum varve_status reserve_fill(struct env_file *file, uint64_t from, uint
 /* Removes the reserve file. Returns true if that freed space. */
 static bool reserve_remove_locked(struct reserve *reserve)
 {
+    assert(mutex_is_held(&reserve->mu.lock));
     bool had = atomic_load(&reserve->bytes) > 0;
     bool removed = core_remove_file(reserve->core, FILE_RESERVE, 0);
     atomic_store(&reserve->bytes, 0);
     return had && removed;
 }
 
-/* Extends the reserve to `bytes`. If that fails, the reserve keeps its old size. */
+/* Extends the reserve file to `bytes`, creating it if needed. After a failure it has its old size,
+ * or is removed if it was new. */
 static enum varve_status reserve_write_locked(struct reserve *reserve, uint64_t bytes)
 {
+    assert(mutex_is_held(&reserve->mu.lock));
     char path[FILENAME_BYTES_MAX];
     struct env_file *file = NULL;
-    uint64_t before = atomic_load(&reserve->bytes);
-    enum varve_status status = filename_path(path, reserve->core->dir, FILE_RESERVE, 0);
-    if (status == VARVE_OK)
-        status = env_open(reserve->core->env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file);
-    if (status != VARVE_OK)
-        return status;
-    status = reserve_fill(file, before, bytes);
-    if (status != VARVE_OK && before > 0) {
-        enum varve_status truncated = env_file_truncate(file, before);
+    const uint64_t old_bytes = atomic_load(&reserve->bytes);
+    RETURN_UNLESS_OK(filename_path(path, reserve->core->dir, FILE_RESERVE, 0));
+    RETURN_UNLESS_OK(env_open(reserve->core->env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
+
+    enum varve_status status = reserve_fill(file, old_bytes, bytes);
+    if (status != VARVE_OK && old_bytes > 0) {
+        enum varve_status truncated = env_file_truncate(file, old_bytes);
         if (truncated != VARVE_OK) /* the excess is freed when the reserve is released */
             status = truncated;
     }
     enum varve_status closed = env_file_close(file);
     if (status == VARVE_OK)
         status = closed;
+
     if (status == VARVE_OK)
         atomic_store(&reserve->bytes, bytes);
-    else if (before == 0)
+    else if (old_bytes == 0)
         (void)reserve_remove_locked(reserve);
     return status;
 }
@@ -132,15 +143,19 @@ static void shares_set(struct reserve *reserve, uint64_t bytes)
     atomic_store(&reserve->floor_bytes, bytes / RESERVE_FLOOR_FRACTION);
 }
 
+/* Removes the reserve file, so that deletes and jobs can use its space. True if that freed any. */
 static bool reserve_release(struct reserve *reserve)
 {
     mutex_lock(&reserve->mu.lock);
-    uint64_t bytes = atomic_load(&reserve->bytes);
-    bool release = reserve_remove_locked(reserve);
-    if (release && !atomic_exchange(&reserve->released, true))
-        shares_set(reserve, bytes);
+    const uint64_t bytes = atomic_load(&reserve->bytes);
+    const bool has_freed = reserve_remove_locked(reserve);
+    if (has_freed) {
+        const bool was_released = atomic_exchange(&reserve->released, true);
+        if (!was_released)
+            shares_set(reserve, bytes);
+    }
     mutex_unlock(&reserve->mu.lock);
-    return release;
+    return has_freed;
 }
 
 bool reserve_free_space(struct reserve *reserve)
@@ -159,7 +174,7 @@ uint64_t reserve_final_bytes(const struct reserve *reserve)
 {
     struct core_space space = core_space(reserve->core);
     space.is_crowded = true;
-    return max_u64(reserve_wanted(reserve, &space), atomic_load(&reserve->bytes));
+    return max_u64(reserve_wanted_bytes(reserve, &space), atomic_load(&reserve->bytes));
 }
 
 bool reserve_make_room(struct reserve *reserve, uint64_t bytes)
@@ -191,7 +206,7 @@ bool reserve_is_low(struct reserve *reserve)
     const struct core_space space = core_space(reserve->core);
     const uint64_t available = reserve_available_bytes(reserve);
     /* If space has come back, a floor that was lowered rises again. */
-    const uint64_t bytes = min_u64(available, reserve_wanted(reserve, &space));
+    const uint64_t bytes = min_u64(available, reserve_wanted_bytes(reserve, &space));
     if (bytes / RESERVE_FLOOR_FRACTION > atomic_load(&reserve->floor_bytes))
         shares_set(reserve, bytes);
     return available < atomic_load(&reserve->floor_bytes);
@@ -199,9 +214,11 @@ bool reserve_is_low(struct reserve *reserve)
 
 bool reserve_can_spare(struct reserve *reserve, uint64_t bytes)
 {
-    const uint64_t floor_bytes = atomic_load(&reserve->released)
-                                     ? atomic_load(&reserve->floor_bytes)
-                                     : atomic_load(&reserve->bytes) / RESERVE_FLOOR_FRACTION;
+    uint64_t floor_bytes;
+    if (atomic_load(&reserve->released))
+        floor_bytes = atomic_load(&reserve->floor_bytes);
+    else /* the floor that a release would set */
+        floor_bytes = atomic_load(&reserve->bytes) / RESERVE_FLOOR_FRACTION;
     return reserve_available_bytes(reserve) >= floor_bytes + 2 * bytes;
 }
 
@@ -217,13 +234,15 @@ void reserve_check(struct reserve *reserve)
                       "the disk space reserved for deletes and compactions is used up");
 }
 
+/* Writes the reserve file at its full size. VARVE_NO_SPACE if that does not fit. */
 static enum varve_status reserve_restore_locked(struct reserve *reserve)
 {
     const struct core_space space = core_space(reserve->core);
     const uint64_t had = atomic_load(&reserve->bytes);
-    const uint64_t bytes = max_u64(reserve_wanted(reserve, &space), had);
-    /* A running job keeps as much space as the reserve has. */
-    if (space.free_bytes + had < (atomic_load(&reserve->jobs) > 0 ? 2 * bytes : bytes))
+    const uint64_t bytes = max_u64(reserve_wanted_bytes(reserve, &space), had);
+    /* A running job may need the released space, so leave it as much again as the reserve takes. */
+    const uint64_t needed = atomic_load(&reserve->jobs) > 0 ? 2 * bytes : bytes;
+    if (space.free_bytes + had < needed)
         return VARVE_NO_SPACE;
     enum varve_status status = reserve_write_locked(reserve, bytes);
     /* The write can fail despite the check above, because the reported free space ignores quotas.
@@ -238,9 +257,11 @@ bool reserve_restore(struct reserve *reserve)
     if (!atomic_load_explicit(&reserve->released, memory_order_relaxed))
         return true;
     mutex_lock(&reserve->mu.lock);
-    bool missing = atomic_load(&reserve->released);
+    bool missing = atomic_load(&reserve->released); /* another thread may have restored it */
     if (missing && env_mono_us(reserve->core->env) >= reserve->mu.retry_at_us) {
         enum varve_status status = reserve_restore_locked(reserve);
+        /* Only a lack of space keeps puts refused. After another failure, they continue without a
+         * complete reserve. */
         missing = status == VARVE_NO_SPACE;
         atomic_store(&reserve->released, missing);
         if (!missing && status != VARVE_OK)
@@ -253,6 +274,7 @@ bool reserve_restore(struct reserve *reserve)
     return !missing;
 }
 
+/* True if more than an eighth of the `wanted` size is missing. */
 static bool reserve_is_short(const struct reserve *reserve, uint64_t wanted)
 {
     return atomic_load(&reserve->bytes) < wanted - wanted / RESERVE_GROW_FRACTION;
@@ -261,10 +283,11 @@ static bool reserve_is_short(const struct reserve *reserve, uint64_t wanted)
 void reserve_grow(struct reserve *reserve)
 {
     const struct core_space space = core_space(reserve->core);
-    const uint64_t wanted = reserve_wanted(reserve, &space);
+    const uint64_t wanted = reserve_wanted_bytes(reserve, &space);
     if (!reserve_is_short(reserve, wanted) || space.free_bytes < wanted)
         return;
     mutex_lock(&reserve->mu.lock);
+    /* Check again under the lock: another thread may have enlarged or released it. */
     if (!atomic_load(&reserve->released) && reserve_is_short(reserve, wanted)) {
         enum varve_status status = reserve_write_locked(reserve, wanted);
         if (status != VARVE_OK)
@@ -279,18 +302,20 @@ void reserve_open(struct reserve *reserve)
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
     if (core_state(reserve->core) == VARVE_STATE_READ_ONLY)
-        return; /* recovery opened the store read-only because its WAL is damaged */
+        return; /* nothing will be written, so no reserve is needed */
+
     enum varve_status status = filename_path(path, reserve->core->dir, FILE_RESERVE, 0);
     if (status == VARVE_OK)
         status = env_info(reserve->core->env, path, &info);
     /* Count only allocated bytes: in a copied store, the reserve file may be sparse. */
     if (status == VARVE_OK)
         atomic_store(&reserve->bytes, min_u64(info.size_bytes, info.allocated_bytes));
-    /* A new store needs the reserve before its first write, because the WAL alone can fill the
-     * disk. After a crash the reserve may be missing or short. Until it is complete, deletes use
-     * the remaining free space. */
+
+    /* A new store has no reserve, and after a crash it may be missing or short. If there is none,
+     * or the disk is too crowded to wait for it to grow, mark it as released. reserve_check then
+     * writes it before the first put; until that succeeds, deletes use the remaining free space. */
     const struct core_space space = core_space(reserve->core);
-    const uint64_t wanted = reserve_wanted(reserve, &space);
+    const uint64_t wanted = reserve_wanted_bytes(reserve, &space);
     if (reserve_is_short(reserve, wanted) &&
         (space.is_crowded || atomic_load(&reserve->bytes) == 0)) {
         shares_set(reserve, min_u64(wanted, reserve_available_bytes(reserve)));

@@ -31,8 +31,8 @@ struct reserve {
 void reserve_init(struct reserve *reserve, struct core *core, struct wal_set *wal);
 void reserve_deinit(struct reserve *reserve);
 
-/* Adopts the reserve that an earlier process left, or tries to create one. Call it once the read
- * state is set. */
+/* Adopts the reserve file (disk space held back for deletes and flushes) that an earlier process
+ * left, or tries to create one. Call it once the read state is set. */
 void reserve_open(struct reserve *reserve);
 
 /* Frees space for deletes and jobs that failed on a full disk: removes the kept and spare WAL
@@ -40,7 +40,8 @@ void reserve_open(struct reserve *reserve);
  * caller may hold wal.next.lock and the locks before it in the lock order, but no others. */
 bool reserve_free_space(struct reserve *reserve);
 
-/* The free space, with the reserve and the kept and spare segments. */
+/* Returns the free space, plus what removing the reserve and the kept and spare segments would
+ * free. */
 uint64_t reserve_available_bytes(struct reserve *reserve);
 /* The size to which the reserve grows before the disk is full. */
 uint64_t reserve_final_bytes(const struct reserve *reserve);
@@ -52,22 +53,25 @@ bool reserve_make_room(struct reserve *reserve, uint64_t bytes);
 void reserve_job_begin(struct reserve *reserve);
 void reserve_job_end(struct reserve *reserve);
 
-/* True if the reserve is released, and what is left of it is needed for sweeps. */
+/* True if the reserve is released, and the available space has fallen below the floor: the part
+ * that deletes must leave to sweeps. */
 bool reserve_is_low(struct reserve *reserve);
-/* True if `bytes` of WAL, and their table, would leave that part of the reserve alone. */
+/* True if `bytes` of WAL, and as many for their table, fit without going below that floor. */
 bool reserve_can_spare(struct reserve *reserve, uint64_t bytes);
-/* Leaves half of what is left to deletes. For when a sweep finds nothing to free. */
+/* Lowers the floor to half of the available space, so that deletes may use the other half. Call it
+ * when a sweep finds nothing to free. */
 void reserve_lower_floor(struct reserve *reserve);
 
 /* Restores the reserve, or else sets the store's state to NO_SPACE. Call it after an operation that
  * may have used the reserve. */
 void reserve_check(struct reserve *reserve);
 
-/* Tries to restore the reserve if it was released. Returns false if there is still no space for it;
- * puts must then be refused. */
+/* Tries to write the reserve file again if a full disk has released it. Returns false if there is
+ * still no space for it; puts must then be refused. */
 bool reserve_restore(struct reserve *reserve);
 
-/* Enlarges the reserve as the store grows, if there is space. */
+/* Enlarges the reserve file as the store grows, if there is space. Leaves a released reserve to
+ * reserve_restore. */
 void reserve_grow(struct reserve *reserve);
 
 #endif

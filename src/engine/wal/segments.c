@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
+#include "base/status.h"
 #include "format/wal.h"
 
 static struct wal_segment *at_locked(const struct wal_segments *segments, size_t index)
@@ -39,12 +40,12 @@ void wal_segments_deinit(struct wal_segments *segments)
 
 enum varve_status wal_segments_add(struct wal_segments *segments, const struct wal_segment *segment)
 {
-    enum varve_status status = buf_append(&segments->mu.all, segment, sizeof *segment);
-    if (status == VARVE_OK && segment->file_bytes != 0) {
+    RETURN_UNLESS_OK(buf_append(&segments->mu.all, segment, sizeof *segment));
+    if (segment->file_bytes != 0) {
         segments->mu.kept_count++;
         segments->kept_bytes += segment->file_bytes;
     }
-    return status;
+    return VARVE_OK;
 }
 
 void wal_segments_clear(struct wal_segments *segments)
@@ -110,6 +111,7 @@ struct wal_bounds wal_segments_bounds(struct wal_segments *segments)
 static const struct manifest_segment *find_locked(const struct wal_segments *segments,
                                                   uint64_t revision)
 {
+    assert(count_locked(segments) > 0);
     size_t low = 0, high = count_locked(segments) - 1;
     while (low < high) {
         const size_t middle = low + (high - low) / 2;
@@ -143,6 +145,7 @@ enum varve_status wal_segments_check(struct wal_segments *segments, uint64_t pos
     const bool is_gone = is_gone_locked(segments, position);
     const struct manifest_segment *segment = find_locked(segments, position);
     const bool is_inside = segment->before <= position && position <= segment->last;
+    /* The last revision of a dropped segment is still valid: only skipped revisions follow it. */
     const bool ends_dropped = position < segment->before && position == segments->mu.dropped_last;
     mutex_unlock(&segments->mu.lock);
     if (is_inside || ends_dropped)
@@ -178,6 +181,7 @@ bool wal_segments_keep(struct wal_segments *segments, uint64_t id, uint64_t file
     for (struct wal_segment *segment = at_locked(segments, segments->mu.kept_count);
          segment->meta.id <= id; segment++) {
         segment->meta.time_ms = now_ms;
+        /* Where the size of the file is unknown, the length of the frames counts instead. */
         segment->file_bytes =
             max_u64(segment->meta.id == id ? file_bytes : 0, segment->meta.length);
         segments->kept_bytes += segment->file_bytes;
@@ -187,15 +191,25 @@ bool wal_segments_keep(struct wal_segments *segments, uint64_t id, uint64_t file
     return is_listed;
 }
 
+/* True if one of the rules drops the first segment, which must be a kept one. */
+static bool must_drop_first_locked(const struct wal_segments *segments,
+                                   const struct wal_drop_rules *rules)
+{
+    const struct manifest_segment *first = &at_locked(segments, 0)->meta;
+    if (segments->kept_bytes > rules->max_bytes || first->id <= rules->through_id)
+        return true;
+    /* An expired segment stays until the subscriber has reached the next one. */
+    return first->time_ms < rules->expired_ms &&
+           at_locked(segments, 1)->meta.before <= rules->position;
+}
+
 uint64_t wal_segments_drop(struct wal_segments *segments, const struct wal_drop_rules *rules)
 {
     uint64_t id = 0;
 
     mutex_lock(&segments->mu.lock);
     struct wal_segment *first = at_locked(segments, 0);
-    if (segments->mu.kept_count > 0 &&
-        (segments->kept_bytes > rules->max_bytes || first->meta.id <= rules->through_id ||
-         (first->meta.time_ms < rules->expired_ms && first[1].meta.before <= rules->position))) {
+    if (segments->mu.kept_count > 0 && must_drop_first_locked(segments, rules)) {
         id = first->meta.id;
         segments->mu.dropped_last = first->meta.last;
         segments->kept_bytes -= first->file_bytes;

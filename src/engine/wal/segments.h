@@ -35,15 +35,16 @@ struct wal_segments {
 void wal_segments_init(struct wal_segments *segments);
 void wal_segments_deinit(struct wal_segments *segments);
 
-/* These two are for recovery, which has no other thread. A segment with `file_bytes` is a kept one.
- * VARVE_NO_MEMORY. */
+/* Appends a segment; one with `file_bytes` is a kept one. This and wal_segments_clear take no lock,
+ * because they are for recovery, which has no other thread. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status wal_segments_add(struct wal_segments *segments,
                                               const struct wal_segment *segment);
 void wal_segments_clear(struct wal_segments *segments);
 
-/* The caller of these three holds wal.lock. After wal_segments_reserve has succeeded,
- * wal_segments_begin appends an empty segment that follows `revision`, unless the list has it. */
+/* Allocates room for the next wal_segments_begin. The caller holds wal.lock, as for the next two
+ * functions. */
 MUST_CHECK enum varve_status wal_segments_reserve(struct wal_segments *segments);
+/* Appends an empty segment `id` that follows `revision`, unless the list has it. */
 void wal_segments_begin(struct wal_segments *segments, uint64_t id, uint64_t revision);
 /* Shows a commit group, which ends at `length` in the last segment, to subscribers and sets
  * `*visible` for all other readers, in one step. */
@@ -62,15 +63,18 @@ struct wal_bounds wal_segments_bounds(struct wal_segments *segments);
  * VARVE_HISTORY_GONE: `position` is before the first segment. */
 MUST_CHECK enum varve_status wal_segments_after(struct wal_segments *segments, uint64_t position,
                                                 struct manifest_segment *ret_segment);
-/* VARVE_OK if the store has been at this revision, and all commits since are in the list. Else
- * VARVE_HISTORY_GONE or VARVE_HISTORY_CHANGED, as varve_changes_open says. */
+/* Checks that a subscriber can resume at the revision `position`: the store has been at that
+ * revision, and all commits since are in the list. VARVE_HISTORY_GONE: they have been dropped.
+ * VARVE_HISTORY_CHANGED: the store has skipped that revision, or has not reached it. */
 MUST_CHECK enum varve_status wal_segments_check(struct wal_segments *segments, uint64_t position);
 
-/* Records in `edit` that the live segments up to `id` are kept from `now_ms` on, and which is the
- * first kept one. VARVE_NO_MEMORY. */
+/* Records in `edit` that the live segments up to `id`, which are being flushed, are kept for
+ * subscribers from `now_ms` on. Also records which is the first kept segment. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status wal_segments_to_edit(struct wal_segments *segments, uint64_t id,
                                                   uint64_t now_ms, struct manifest_edit *edit);
-/* Makes the live segments up to `id` kept ones. False if the list begins after `id`. */
+/* Marks the live segments up to `id`, which have been flushed, as kept for subscribers since
+ * `now_ms`. `file_bytes` is the size of the file of segment `id`, or 0 if unknown. False if the
+ * list begins after `id`, so that nothing is kept. */
 bool wal_segments_keep(struct wal_segments *segments, uint64_t id, uint64_t file_bytes,
                        uint64_t now_ms);
 
@@ -81,7 +85,8 @@ struct wal_drop_rules {
     /* It has been kept since before `expired_ms`, and a subscriber at `position` can do without. */
     uint64_t expired_ms, position;
 };
-/* Removes the oldest kept segment from the list and returns its id; 0: it stays. */
+/* Removes the oldest kept segment from the list if one of the rules says so, and returns its id.
+ * Returns 0 if it stays, or if there is none. */
 uint64_t wal_segments_drop(struct wal_segments *segments, const struct wal_drop_rules *rules);
 
 #endif

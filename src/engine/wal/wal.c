@@ -50,28 +50,6 @@ void wal_pin(struct wal_pins *pins, struct wal_pin *pin, uint64_t first, uint64_
     mutex_unlock(&pins->mu.lock);
 }
 
-/* One step of wal_unpin. If the pin's first segment was retired while pinned, unpins that segment.
- * Otherwise removes the pin from the list and sets *ret_done. Returns true if the caller must
- * retire segment *ret_id. */
-static bool wal_pins_shrink(struct wal_pins *pins, struct wal_pin *pin, bool *ret_done,
-                            uint64_t *ret_id)
-{
-    bool mine = false;
-    mutex_lock(&pins->mu.lock);
-    *ret_done = pin->first > pin->last || pin->first >= pins->mu.retired_end;
-    if (*ret_done) {
-        struct wal_pin **link = &pins->mu.first;
-        while (*link != pin)
-            link = &(*link)->next;
-        *link = pin->next;
-    } else {
-        *ret_id = pin->first++;
-        mine = !is_pinned_locked(pins, *ret_id);
-    }
-    mutex_unlock(&pins->mu.lock);
-    return mine;
-}
-
 /* For wal_retire: if segment `id` is pinned, records that its retirement is deferred and returns
  * true. Whoever removes its last pin then retires it. */
 static bool wal_pins_defer(struct wal_pins *pins, uint64_t id)
@@ -104,7 +82,7 @@ static void wal_spares_deinit(struct wal_spares *spares)
     mutex_deinit(&spares->mu.lock);
 }
 
-/* If the free space is unknown, assumes that there is plenty. */
+/* Returns the free disk space, or UINT64_MAX if it is unknown. */
 static uint64_t free_bytes(const struct core *core)
 {
     uint64_t free_bytes = 0, total_bytes = 0;
@@ -156,24 +134,44 @@ static bool wal_spares_drop(struct wal_spares *spares)
 }
 
 /*
- * A partial copy in lost/ is removed, because it wastes space and could pass for a complete one.
+ * Copies of torn tails in lost/.
  */
 
 #define LOST_COPY_BYTES ((size_t)1 << 16)
 
-static enum varve_status range_copy(struct env_file *from, uint64_t offset, uint64_t end,
-                                    struct env_file *to)
+/* Copies the tail from the segment file `from` to the start of `to`, and syncs `to`. Unreadable
+ * sectors are copied as zeros. */
+static enum varve_status tail_copy(struct env_file *from, const struct lost_tail *tail,
+                                   struct env_file *to)
 {
     uint8_t data[LOST_COPY_BYTES];
-    uint64_t start = offset, file_bytes = 0, unreadable_end = 0;
-    enum varve_status status = env_file_size(from, &file_bytes);
-    end = end < file_bytes ? end : file_bytes;
-    while (status == VARVE_OK && offset < end) {
-        size_t size = end - offset < sizeof data ? (size_t)(end - offset) : sizeof data;
-        status = env_file_salvage(from, offset, data, size, &unreadable_end);
-        if (status == VARVE_OK)
-            status = env_file_write(to, offset - start, varve_slice_of(data, size));
-        offset += size;
+    uint64_t file_bytes = 0, unreadable_end = 0;
+    RETURN_UNLESS_OK(env_file_size(from, &file_bytes));
+
+    const uint64_t end = min_u64(tail->end_offset, file_bytes);
+    for (uint64_t offset = tail->offset; offset < end; offset += sizeof data) {
+        const size_t size = (size_t)min_u64(end - offset, sizeof data);
+        RETURN_UNLESS_OK(env_file_salvage(from, offset, data, size, &unreadable_end));
+        RETURN_UNLESS_OK(env_file_write(to, offset - tail->offset, varve_slice_of(data, size)));
+    }
+    return env_file_sync(to);
+}
+
+/* Creates the file `path` with a copy of the tail. A partial copy is removed, because it wastes
+ * space and could pass for a complete one. */
+static enum varve_status tail_file_create(struct env_file *from, const struct lost_tail *tail,
+                                          struct env *lost, const char *path)
+{
+    struct env_file *file = NULL;
+    RETURN_UNLESS_OK(
+        env_open(lost, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_TRUNCATE, &file));
+    enum varve_status status = tail_copy(from, tail, file);
+    const enum varve_status closed = env_file_close(file);
+    if (status == VARVE_OK)
+        status = closed;
+    if (status != VARVE_OK) {
+        enum varve_status removed = env_remove(lost, path);
+        (void)removed; /* return the error of the copy, not of the removal */
     }
     return status;
 }
@@ -182,42 +180,24 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
 {
     char dir[FILENAME_BYTES_MAX], from_path[FILENAME_BYTES_MAX];
     char path[FILENAME_BYTES_MAX + 64];
-    struct env_file *from = NULL, *file = NULL;
+    struct env_file *from = NULL;
     struct env *lost = NULL;
 
-    enum varve_status status = filename_path(from_path, core->dir, FILE_WAL, tail->segment_id);
-    if (status == VARVE_OK)
-        status = store_dir_hold_lost(&core->home, dir, &lost);
-    if (status != VARVE_OK)
-        return status;
-
+    RETURN_UNLESS_OK(filename_path(from_path, core->dir, FILE_WAL, tail->segment_id));
+    RETURN_UNLESS_OK(store_dir_hold_lost(&core->home, dir, &lost));
     snprintf(path, sizeof path, "%s/%06" PRIu64 ".wal-%" PRIu64, dir, tail->segment_id,
              tail->offset);
-    status = env_open(core->env, from_path, ENV_OPEN_READ, &from);
-    if (status != VARVE_OK)
-        goto out;
-
-    status = env_open(lost, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_TRUNCATE, &file);
+    enum varve_status status = env_open(core->env, from_path, ENV_OPEN_READ, &from);
     if (status == VARVE_OK) {
-        status = range_copy(from, tail->offset, tail->end_offset, file);
-        if (status == VARVE_OK)
-            status = env_file_sync(file);
-        enum varve_status closed = env_file_close(file);
-        if (status == VARVE_OK)
-            status = closed;
-        if (status != VARVE_OK) {
-            enum varve_status removed = env_remove(lost, path);
-            (void)removed; /* return the error of the copy, not of the removal */
-        }
+        status = tail_file_create(from, tail, lost, path);
+        (void)env_file_close(from); /* it was only read */
     }
-    (void)env_file_close(from); /* it was only read */
 
     /* Make the name of the copy durable, and that of lost/, which may be new. */
     if (status == VARVE_OK)
         status = env_sync_dir(lost, dir);
     if (status == VARVE_OK)
         status = env_sync_dir(core->env, core->dir);
-out:
     env_release_dir(lost);
     return status;
 }
@@ -272,19 +252,10 @@ void wal_set_deinit(struct wal_set *wal)
  * time. */
 uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes)
 {
-    uint64_t step = wal->core->options.memtable_bytes / 4;
-    if (step > ZERO_STEP_BYTES_MAX)
-        step = ZERO_STEP_BYTES_MAX;
+    uint64_t step = min_u64(wal->core->options.memtable_bytes / 4, ZERO_STEP_BYTES_MAX);
     if (step > free_bytes / ZERO_STEP_FREE_FRACTION)
         step = free_bytes / ZERO_STEP_FREE_FRACTION / WAL_BYTES_MIN * WAL_BYTES_MIN;
-    return step < WAL_BYTES_MIN || core_state(wal->core) != VARVE_STATE_OK ? WAL_BYTES_MIN : step;
-}
-
-static uint64_t zero_step_bytes(struct wal_set *wal)
-{
-    uint64_t free_bytes = 0, total_bytes = 0;
-    enum varve_status status = env_space(wal->core->env, wal->core->dir, &free_bytes, &total_bytes);
-    return wal_zero_step_bytes(wal, status == VARVE_OK ? free_bytes : UINT64_MAX);
+    return core_state(wal->core) == VARVE_STATE_OK ? max_u64(step, WAL_BYTES_MIN) : WAL_BYTES_MIN;
 }
 
 bool wal_cannot_grow(const struct wal_set *wal, uint64_t bytes)
@@ -313,15 +284,16 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
     char path[FILENAME_BYTES_MAX];
     struct wal_writer writer = {0};
 
-    enum varve_status status = filename_path(path, wal->core->dir, FILE_WAL, id);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(filename_path(path, wal->core->dir, FILE_WAL, id));
     if (spare_rename(wal, path))
         COUNT(wal->core->counters.wal_segments_recycled, 1);
-    else if (wal_cannot_grow(wal, WAL_BYTES_MIN))
+    else if (wal_cannot_grow(wal, WAL_BYTES_MIN)) /* a new file would not fit */
         return status_raise(VARVE_NO_SPACE);
-    status = wal_writer_open(&writer, wal->core->env, path, id, core_store_time_ms(wal->core),
-                             zero_step_bytes(wal), atomic_load(&wal->core->format));
+
+    const uint64_t step_bytes = wal_zero_step_bytes(wal, free_bytes(wal->core));
+    enum varve_status status =
+        wal_writer_open(&writer, wal->core->env, path, id, core_store_time_ms(wal->core),
+                        step_bytes, atomic_load(&wal->core->format));
     if (status == VARVE_OK)
         status = env_sync_dir(wal->core->env, wal->core->dir);
     if (status != VARVE_OK) {
@@ -334,9 +306,10 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
 }
 
 /* Maps the status of a rotation or seal to the status of the writes that wait for it. Their frame
- * has not been started, so they definitely failed, even if a manifest edit's outcome is unknown. */
-static enum varve_status failure_resolve(struct wal_set *wal, enum varve_status status,
-                                         const char *what)
+ * has not been started, so they definitely failed, even if a manifest edit's outcome is unknown. An
+ * I/O error makes the store read-only, with `what` as the reason. */
+static enum varve_status failure_for_writers(struct wal_set *wal, enum varve_status status,
+                                             const char *what)
 {
     if (status == VARVE_OUTCOME_UNKNOWN)
         status = core_state(wal->core) == VARVE_STATE_READ_ONLY ? VARVE_READ_ONLY : VARVE_NO_SPACE;
@@ -347,8 +320,10 @@ static enum varve_status failure_resolve(struct wal_set *wal, enum varve_status 
     return status;
 }
 
-/* Accounts for a sync that has ended with `status`, and returns that. */
-static enum varve_status sync_ended(struct core *core, enum varve_status status, uint64_t began_us)
+/* Counts a WAL sync in the statistics, or makes the store read-only if it failed. Returns
+ * `status`. */
+static enum varve_status sync_record_result(struct core *core, enum varve_status status,
+                                            uint64_t began_us)
 {
     if (status != VARVE_OK) {
         core_read_only(core, status, "syncing the WAL");
@@ -362,7 +337,7 @@ static enum varve_status sync_ended(struct core *core, enum varve_status status,
 enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer)
 {
     const uint64_t began_us = env_mono_us(core->env);
-    return sync_ended(core, wal_writer_sync(writer), began_us);
+    return sync_record_result(core, wal_writer_sync(writer), began_us);
 }
 
 enum varve_status wal_sync_unlocking(struct wal_set *wal)
@@ -380,7 +355,7 @@ enum varve_status wal_sync_unlocking(struct wal_set *wal)
     if (status == VARVE_OK)
         status = env_open(core->env, path, ENV_OPEN_WRITE, &file);
     if (status == VARVE_NO_FILES || status == VARVE_NO_MEMORY)
-        return status;
+        return status; /* these may pass; any other failure counts as a failed sync */
 
     mutex_unlock(&wal->lock);
     if (status == VARVE_OK) {
@@ -389,12 +364,12 @@ enum varve_status wal_sync_unlocking(struct wal_set *wal)
         if (status == VARVE_OK)
             status = closed;
     }
-    status = sync_ended(core, status, began_us);
+    status = sync_record_result(core, status, began_us);
     mutex_lock(&wal->lock);
 
     if (status != VARVE_OK)
         return status_raise(VARVE_READ_ONLY);
-    if (writer->segment_id == segment_id)
+    if (writer->segment_id == segment_id) /* there was no rotation meanwhile */
         writer->synced_offset = max_u64(writer->synced_offset, offset);
     return VARVE_OK;
 }
@@ -409,8 +384,11 @@ static enum varve_status full_sync_locked(struct wal_set *wal)
     return VARVE_OK;
 }
 
+/* Seals the previous segment (`full`): syncs it, and then writes a manifest edit that records its
+ * length and names the active segment as the last one. */
 static enum varve_status full_seal_locked(struct wal_set *wal)
 {
+    assert(mutex_is_held(&wal->full.lock));
     const struct wal_writer *writer = &wal->full.writer;
     struct manifest_edit edit = {0};
 
@@ -418,12 +396,14 @@ static enum varve_status full_seal_locked(struct wal_set *wal)
         return status_raise(VARVE_READ_ONLY);
     enum varve_status status = full_sync_locked(wal);
     if (status == VARVE_OK)
-        status = version_set_repair(wal->versions);
+        status = version_set_repair(wal->versions); /* resolves an earlier edit that failed */
+
     edit.has_last_segment = edit.has_last_sequence = true;
     edit.last_segment = writer->segment_id + 1;
     edit.last_sequence = wal->full.last_sequence;
     edit.has_position = core_is_replica(wal->core);
     edit.position = wal->full.position;
+    /* A recovery on a full disk may have reopened a segment whose length is recorded already. */
     if (status == VARVE_OK && writer->segment_id != wal->sealed_id)
         status = manifest_edit_add_sealed(&edit, writer->segment_id, writer->offset);
     if (status == VARVE_OK)
@@ -431,16 +411,18 @@ static enum varve_status full_seal_locked(struct wal_set *wal)
     if (status == VARVE_OK && edit.has_position)
         core_position_synced(wal->core, &edit.position);
     manifest_edit_deinit(&edit);
-    return failure_resolve(wal, status, "sealing a WAL segment");
+    return failure_for_writers(wal, status, "sealing a WAL segment");
 }
 
+/* Copies the torn tails to lost/ that a recovery on a full disk had no space for. */
 static enum varve_status tails_save_locked(struct wal_set *wal)
 {
+    assert(mutex_is_held(&wal->full.lock));
     while (wal->full.tail_count > 0) {
         enum varve_status status =
             lost_tail_save(wal->core, &wal->full.tails[wal->full.tail_count - 1]);
         if (status != VARVE_OK)
-            return failure_resolve(wal, status, "saving the WAL's truncated tail");
+            return failure_for_writers(wal, status, "saving the WAL's truncated tail");
         wal->full.tail_count--;
     }
     return VARVE_OK;
@@ -450,6 +432,8 @@ enum varve_status wal_seal(struct wal_set *wal)
 {
     struct wal_writer sealed = {0};
     mutex_lock(&wal->full.lock);
+    /* A seal would make recovery overlook a torn tail, so any that is not in lost/ yet goes
+     * first. */
     enum varve_status status = tails_save_locked(wal);
     if (status == VARVE_OK && wal->full.writer.file != NULL)
         status = full_seal_locked(wal);
@@ -459,20 +443,19 @@ enum varve_status wal_seal(struct wal_set *wal)
         atomic_store_explicit(&wal->core->figures.full_bytes, 0, memory_order_relaxed);
     }
     mutex_unlock(&wal->full.lock);
-    wal_writer_close(&sealed);
+    wal_writer_close(&sealed); /* without the lock, which writers may be waiting for */
     return status;
 }
 
 enum varve_status wal_seal_locked(struct wal_set *wal)
 {
     assert(mutex_is_held(&wal->lock));
-    enum varve_status status = wal_seal(wal);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(wal_seal(wal));
     wal->must_seal = false;
 
-    /* The seal has recorded a skip of revisions, so it may be shown now. The active segment is
-     * still empty, because no frame is written while `must_seal` is set. */
+    /* A recovery on a full disk postpones its skip of revisions until a seal has recorded it. If
+     * this seal has, readers may see the skip now. The active segment is still empty, because no
+     * frame is written while `must_seal` is set. */
     if (wal->full.last_sequence > wal->last_sequence) {
         wal->last_sequence = wal->full.last_sequence;
         wal_segments_skip(&wal->segments, wal->last_sequence, &wal->versions->read_state.visible);
@@ -480,34 +463,53 @@ enum varve_status wal_seal_locked(struct wal_set *wal)
     return VARVE_OK;
 }
 
-/* The seal comes first, because later frames of the active segment record its sync. */
+static enum varve_status sync_all_locked(struct wal_set *wal)
+{
+    struct wal_writer *writer = &wal->writer;
+    if (core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed)
+        return status_raise(VARVE_READ_ONLY);
+
+    /* Seal first: later frames record the sync of the active segment, and recovery refuses a synced
+     * segment that the manifest does not name. */
+    RETURN_UNLESS_OK(wal_seal_locked(wal));
+    if (writer->synced_offset < writer->offset)
+        return wal_sync_segment(wal->core, writer);
+    return VARVE_OK;
+}
+
 enum varve_status wal_sync_all(struct wal_set *wal)
 {
     mutex_lock(&wal->lock);
-    struct wal_writer *writer = &wal->writer;
-    enum varve_status status = core_state(wal->core) == VARVE_STATE_READ_ONLY || writer->sync_failed
-                                   ? status_raise(VARVE_READ_ONLY)
-                                   : wal_seal_locked(wal);
-    if (status == VARVE_OK && writer->synced_offset < writer->offset)
-        status = wal_sync_segment(wal->core, writer);
+    const enum varve_status status = sync_all_locked(wal);
     mutex_unlock(&wal->lock);
     return status;
 }
 
-static enum varve_status active_finish_locked(struct wal_set *wal)
+/* Ends the WAL for a close: seals the previous segment, syncs the active one, and records its
+ * length and the clean shutdown in the manifest. */
+static enum varve_status finish_locked(struct wal_set *wal)
 {
     struct wal_writer *writer = &wal->writer;
     struct manifest_edit edit = {0};
-    enum varve_status status = VARVE_OK;
-    if (writer->synced_offset < writer->offset)
-        status = writer->sync_failed ? VARVE_READ_ONLY : wal_writer_sync(writer);
-    if (status != VARVE_OK || wal->must_rotate)
-        return status;
+
+    if (core_state(wal->core) == VARVE_STATE_READ_ONLY)
+        return VARVE_READ_ONLY;
+    RETURN_UNLESS_OK(wal_seal_locked(wal));
+    if (writer->synced_offset < writer->offset) {
+        if (writer->sync_failed)
+            return VARVE_READ_ONLY;
+        RETURN_UNLESS_OK(wal_writer_sync(writer));
+    }
+    /* The segment is damaged or could not grow. Leave it unsealed, so that the next open recovers
+     * it as after a crash. */
+    if (wal->must_rotate)
+        return VARVE_OK;
+
     edit.has_clean_shutdown = edit.clean_shutdown = edit.has_last_sequence = true;
     edit.last_sequence = wal->last_sequence;
     edit.has_position = core_is_replica(wal->core);
     edit.position = core_position(wal->core);
-    status = manifest_edit_add_sealed(&edit, writer->segment_id, writer->offset);
+    enum varve_status status = manifest_edit_add_sealed(&edit, writer->segment_id, writer->offset);
     if (status == VARVE_OK)
         status = version_set_install(wal->versions, &edit, NULL);
     manifest_edit_deinit(&edit);
@@ -517,17 +519,14 @@ static enum varve_status active_finish_locked(struct wal_set *wal)
 enum varve_status wal_finish(struct wal_set *wal)
 {
     mutex_lock(&wal->lock);
-    enum varve_status status =
-        core_state(wal->core) == VARVE_STATE_READ_ONLY ? VARVE_READ_ONLY : wal_seal_locked(wal);
-    if (status == VARVE_OK)
-        status = active_finish_locked(wal);
+    const enum varve_status status = finish_locked(wal);
     mutex_unlock(&wal->lock);
     return status;
 }
 
-/* True if the active segment has `bytes_min`, is long beside the tables, and can be rotated without
- * stalling writes. */
-static bool active_segment_reaches(const struct wal_set *wal, uint64_t bytes_min)
+/* True if the active segment has at least `bytes_min` and a quarter of the tables' size, and can be
+ * rotated without stalling writes. */
+static bool active_segment_is_long(const struct wal_set *wal, uint64_t bytes_min)
 {
     const struct figures *figures = &wal->core->figures;
     uint64_t bytes = atomic_load_explicit(&figures->active_bytes, memory_order_relaxed);
@@ -537,17 +536,17 @@ static bool active_segment_reaches(const struct wal_set *wal, uint64_t bytes_min
 
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us)
 {
-    return active_segment_reaches(wal, LONG_BYTES_MIN) &&
+    return active_segment_is_long(wal, LONG_BYTES_MIN) &&
            now_us >= atomic_load(&wal->begun_us) + LONG_US;
 }
 
 bool wal_is_long_at_rest(const struct wal_set *wal)
 {
-    /* A trickle would reach the small size every few seconds. So only what a load has left behind
-     * counts, or what remains when writes stop. */
+    /* A trickle of writes would reach the small size every few seconds. So flush only a segment
+     * that dates from a period of load, or one that remains when writes have stopped. */
     const bool has_seen_load =
         atomic_load(&wal->begun_us) <= atomic_load(&wal->core->figures.last_busy_us);
-    return active_segment_reaches(wal, LONG_AT_REST_BYTES_MIN) && core_is_at_rest(wal->core) &&
+    return active_segment_is_long(wal, LONG_AT_REST_BYTES_MIN) && core_is_at_rest(wal->core) &&
            (has_seen_load || core_is_idle(wal->core));
 }
 
@@ -566,6 +565,7 @@ void wal_flush_early(struct wal_set *wal, uint64_t segment_id)
 
 static void next_figures_update_locked(struct wal_set *wal)
 {
+    assert(mutex_is_held(&wal->next.lock));
     atomic_store_explicit(&wal->core->figures.next_allocated_bytes, wal->next.writer.written_until,
                           memory_order_relaxed);
 }
@@ -597,13 +597,16 @@ void wal_trim(struct wal_set *wal)
 void wal_maintain(struct wal_set *wal)
 {
     enum varve_status status = wal_seal(wal);
-    if (!atomic_load(&wal->spares.wanted))
+    if (!atomic_load(&wal->spares.wanted)) /* writes are too slow for recycling to pay */
         (void)wal_spares_drop(&wal->spares);
+
+    /* Create the next segment in advance, if its id is known and it does not exist yet. */
     mutex_lock(&wal->next.lock);
     if (status == VARVE_OK && wal->next.id != 0 && wal->next.writer.file == NULL)
         status = wal_create_segment(wal, wal->next.id, &wal->next.writer);
     next_figures_update_locked(wal);
     mutex_unlock(&wal->next.lock);
+
     if (status == VARVE_IO)
         core_read_only(wal->core, status, "creating the next WAL segment");
     else if (status != VARVE_OK)
@@ -612,7 +615,8 @@ void wal_maintain(struct wal_set *wal)
                   status_reason(status));
 }
 
-/* Returns the segment that was created in advance, or creates it now. */
+/* Hands over the writer of segment `id`, which was created in advance or is created now. Notes that
+ * `id` + 1 is the next segment to create. */
 static enum varve_status next_take(struct wal_set *wal, uint64_t id, struct wal_writer *ret_writer)
 {
     enum varve_status status = VARVE_OK;
@@ -642,18 +646,22 @@ static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
     mutex_unlock(&wal->next.lock);
 }
 
-/* Publishes `memtable`, and moves the active segment to `full`, in one step. So a flush that finds
- * the previous memtable also finds that its segment has to be sealed. */
+/* Makes `memtable` the active one for readers, and moves the active segment to `full`, where it
+ * awaits its seal. Both happen under full.lock, so a flush that finds the previous memtable also
+ * finds that its segment has to be sealed. */
 static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable *memtable)
 {
+    assert(mutex_is_held(&wal->lock));
     mutex_lock(&wal->full.lock);
+    assert(wal->full.writer.file == NULL); /* the caller has sealed the segment before */
     enum varve_status status = version_set_activate(wal->versions, memtable);
     if (status == VARVE_OK) {
         wal->full.writer = wal->writer;
         wal->full.last_sequence = wal->last_sequence + wal->pending_skip;
         wal->pending_skip = 0;
         wal->full.position = core_position(wal->core);
-        /* A flush can see the full memtable now, and waits only for this lock. */
+        /* List the new segment for subscribers before the flush, which waits only for this lock,
+         * can retire the old one. */
         wal_segments_begin(&wal->segments, memtable_segment_id(memtable), wal->last_sequence);
         atomic_store_explicit(&wal->core->figures.full_bytes, wal->writer.offset,
                               memory_order_relaxed);
@@ -662,14 +670,17 @@ static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable 
     return status;
 }
 
-/* The next frames go to `writer` and their entries to `memtable`. */
+/* Completes a rotation: the next frames go to `writer`, and their entries to `memtable`. */
 static void active_set_locked(struct wal_set *wal, const struct wal_writer *writer,
                               struct memtable *memtable)
 {
+    /* Recycling segments pays only if the one that ends here was written fast. */
     uint64_t now_us = env_mono_us(wal->core->env), passed_us = now_us - wal->begun_us;
     bool fast = passed_us < LONG_US || wal->writer.offset >= passed_us * RECYCLE_BYTES_PER_US;
     atomic_store(&wal->spares.wanted, fast && wal->core->options.wal_segments_spare > 0);
+
     wal->begun_us = now_us;
+    /* After a failed write, only the seal tells recovery where the old segment ends. */
     wal->must_seal = wal->writer.damaged;
     wal->must_rotate = false;
     wal->must_flush = false;
@@ -690,12 +701,12 @@ enum varve_status wal_rotate_locked(struct wal_set *wal)
     struct memtable *memtable = NULL;
     uint64_t id = wal->writer.segment_id + 1;
 
-    enum varve_status status = wal_seal_locked(wal);
-    if (status == VARVE_OK)
-        status = wal_segments_reserve(&wal->segments);
-    if (status != VARVE_OK)
-        return status;
-    status = memtable_new(wal->pool, id, memtable_expected(wal->memtable), &memtable);
+    /* Only one segment can await its seal, so the last rotation must be complete. */
+    RETURN_UNLESS_OK(wal_seal_locked(wal));
+    RETURN_UNLESS_OK(wal_segments_reserve(&wal->segments));
+
+    enum varve_status status =
+        memtable_new(wal->pool, id, memtable_expected(wal->memtable), &memtable);
     if (status == VARVE_OK)
         status = next_take(wal, id, &writer);
     if (status == VARVE_OK) {
@@ -705,11 +716,11 @@ enum varve_status wal_rotate_locked(struct wal_set *wal)
     }
     if (status == VARVE_OK) {
         active_set_locked(wal, &writer, memtable);
-        background_schedule_log(wal->background);
+        background_schedule_log(wal->background); /* seals the old segment */
         background_schedule_flush(wal->background);
     }
-    memtable_unref(memtable);
-    return failure_resolve(wal, status, "starting a new WAL segment");
+    memtable_unref(memtable); /* on success the read state holds it */
+    return failure_for_writers(wal, status, "starting a new WAL segment");
 }
 
 void wal_retire(struct wal_set *wal, uint64_t id)
@@ -722,6 +733,7 @@ void wal_retire(struct wal_set *wal, uint64_t id)
     enum varve_status status = filename_path(path, wal->core->dir, FILE_WAL, id);
     if (status == VARVE_OK)
         status = env_info(wal->core->env, path, &info);
+    /* A file with a second hard link belongs to a checkpoint too, and must not be overwritten. */
     if (status == VARVE_OK && info.link_count == 1 &&
         wal_spares_keep(&wal->spares, id, info.size_bytes))
         return;
@@ -744,7 +756,8 @@ uint64_t wal_kept_bytes_max(struct wal_set *wal)
     const struct core *core = wal->core;
     if (!core->figures.feed_in_use || core_state(core) == VARVE_STATE_NO_SPACE)
         return 0;
-    /* What is dropped becomes free. */
+    /* Kept segments may take an eighth of the free space. Dropping one frees its space, so the
+     * limit is a ninth of both together. */
     const uint64_t share = KEPT_FREE_FRACTION + 1;
     return min_u64(core->options.changes_keep_bytes,
                    free_bytes(core) / share + wal->segments.kept_bytes / share);
@@ -775,6 +788,8 @@ void wal_keep(struct wal_set *wal, uint64_t id)
         (filename_path(path, wal->core->dir, FILE_WAL, id) != VARVE_OK ||
          env_info(wal->core->env, path, &info) != VARVE_OK))
         info.size_bytes = 0; /* its frames count instead */
+    /* If the list for subscribers has the segment, its size limit decides what is retired. That
+     * limit is 0 if the feed is not in use. */
     if (wal_segments_keep(&wal->segments, id, info.size_bytes, core_store_time_ms(wal->core)))
         (void)wal_drop_kept(wal, &(struct wal_drop_rules){.max_bytes = wal_kept_bytes_max(wal)});
     else
@@ -791,9 +806,23 @@ bool wal_free_space(struct wal_set *wal)
 
 void wal_unpin(struct wal_set *wal, struct wal_pin *pin)
 {
-    bool done = false;
-    uint64_t id = 0;
-    while (!done)
-        if (wal_pins_shrink(&wal->pins, pin, &done, &id))
+    struct wal_pins *pins = &wal->pins;
+    mutex_lock(&pins->mu.lock);
+
+    /* Segments below `retired_end` have become obsolete while they were pinned. Take them out of
+     * the pin one by one, and retire each without the lock unless another pin has it. */
+    while (pin->first <= pin->last && pin->first < pins->mu.retired_end) {
+        const uint64_t id = pin->first++;
+        const bool has_other_pin = is_pinned_locked(pins, id);
+        mutex_unlock(&pins->mu.lock);
+        if (!has_other_pin)
             wal_retire(wal, id);
+        mutex_lock(&pins->mu.lock);
+    }
+
+    struct wal_pin **link = &pins->mu.first;
+    while (*link != pin)
+        link = &(*link)->next;
+    *link = pin->next;
+    mutex_unlock(&pins->mu.lock);
 }

@@ -92,7 +92,7 @@ struct wal_set {
     uint64_t last_sequence;    /* of the last frame */
     uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
     size_t range_deletes;      /* in the active segment */
-    uint64_t max_bytes;        /* a segment's share of the disk */
+    uint64_t max_bytes;        /* the size limit of a segment on this disk */
     /* Revisions that recovery must skip, but had no space to record. The next seal does. */
     uint64_t pending_skip;
     bool must_rotate; /* the active segment is damaged, or cannot grow */
@@ -123,42 +123,42 @@ void wal_set_init(struct wal_set *wal, struct core *core, struct version_set *ve
                   struct background *background);
 void wal_set_deinit(struct wal_set *wal);
 
-/* Creates segment `id`, from a spare one if there is one. The file and its name are durable on
- * return. After a failure there is no file. */
+/* Creates WAL segment `id`, by recycling a spare file if there is one. The file and its name are
+ * durable on return. After a failure there is no file. */
 MUST_CHECK enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
                                                 struct wal_writer *ret_writer);
 
 /* The number of bytes by which a segment is preallocated at a time, given the free space. */
 uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes);
 
-/* True if the disk is known to be full and lacks `bytes`. An attempt would only fill it for a
- * moment, again for each refused write. */
+/* True if the disk is known to be full and has less than `bytes` free. The caller then does not
+ * try, because each refused write would fill the disk completely for a moment. */
 bool wal_cannot_grow(const struct wal_set *wal, uint64_t bytes);
 
 /* True if the active segment is large and old enough to justify a flush before the memtable is
  * full. False while another memtable awaits its flush, because rotating could stall writes. */
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
-/* True if the store is at rest and the active segment is long for that. A much smaller one counts
- * then, because it may never grow. */
+/* True if the store is at rest, and the active segment is large enough to justify a flush. A much
+ * smaller one counts than for wal_is_long, because it may never grow. */
 bool wal_is_long_at_rest(const struct wal_set *wal);
 
-/* WAL rotation: starts the next segment and a new memtable. The previous segment moves to `full`
- * and still has to be sealed; see "WAL rotation" in README.md. On failure nothing has changed.
- * VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_BUSY (too many memtables
- * wait). */
+/* Rotates the WAL: starts the next segment and a new memtable, and schedules the flush of the old
+ * one. The previous segment moves to `full` and still has to be sealed; see "WAL rotation" in
+ * README.md. On failure nothing has changed. VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_NO_MEMORY,
+ * VARVE_NO_FILES, VARVE_BUSY (too many memtables wait). */
 MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
 
 /* Starts a flush of the active memtable before it is full, if its segment is still `segment_id` and
  * no other memtable waits for its flush. A failure is only logged. The caller holds no lock. */
 void wal_flush_early(struct wal_set *wal, uint64_t segment_id);
 
-/* Seals the previous segment (`full`), if there is one. If another thread is doing that, waits for
- * it. On OK, every frame before the active segment is durable; hold wal.lock for as long as you
- * rely on that. On failure the segment stays unsealed; the errors are those of
- * wal_rotate_locked. */
+/* Seals the previous segment (`full`), if there is one: syncs it, records its length in the
+ * manifest, and closes it. If another thread is doing that, waits for it. On OK, every frame before
+ * the active segment is durable; hold wal.lock for as long as you rely on that. On failure the
+ * segment stays unsealed; the errors are those of wal_rotate_locked. */
 MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
-/* Like wal_seal, clears `must_seal`, and shows a skip of revisions that the seal has recorded. Call
- * it with wal.lock held, before writing the next frame. */
+/* Calls wal_seal, and clears `must_seal`. Call it with wal.lock held, before writing the next
+ * frame. */
 MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
 
 /* Syncs a segment and records the sync in the statistics. Call it with the lock that guards
@@ -166,8 +166,9 @@ MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
 MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer);
 
 /* Syncs the active segment as far as it is written now. Releases wal.lock during the sync, so that
- * writes continue. The previous segment must be sealed. VARVE_NO_FILES, VARVE_NO_MEMORY, and
- * VARVE_READ_ONLY, which a failed sync makes the store. */
+ * writes continue. The previous segment must be sealed. After VARVE_NO_FILES or VARVE_NO_MEMORY the
+ * call can be repeated. Any other failure makes the store read-only, and returns
+ * VARVE_READ_ONLY. */
 MUST_CHECK enum varve_status wal_sync_unlocking(struct wal_set *wal);
 
 /* Makes all visible entries survive a power failure: seals, and then syncs the active segment. Do
@@ -191,22 +192,25 @@ void wal_trim(struct wal_set *wal);
  * preallocate anyway. */
 bool wal_can_trim(const struct wal_set *wal);
 
-/* Recycles or removes obsolete segment `id`. If it is pinned, the last wal_unpin does that. */
+/* Keeps the file of obsolete segment `id` as a spare for recycling, or else removes it. If a
+ * checkpoint has pinned the segment, the last wal_unpin does that. */
 void wal_retire(struct wal_set *wal, uint64_t id);
 
-/* The two steps of a flush for the segments up to `id`. Before its edit is installed, wal_to_keep
- * records them there if the feed is in use. Afterwards wal_keep keeps or retires them. */
+/* Records in the edit of a flush that the segments up to `id` are kept for subscribers, if the
+ * change feed is in use. */
 MUST_CHECK enum varve_status wal_to_keep(struct wal_set *wal, uint64_t id,
                                          struct manifest_edit *edit);
+/* Disposes of the segments up to `id` once their flush is installed: keeps them for subscribers as
+ * far as wal_kept_bytes_max allows, and retires the rest. */
 void wal_keep(struct wal_set *wal, uint64_t id);
-/* How much the kept segments may take now. */
+/* Returns how much disk space the segments that are kept for subscribers may take now. */
 uint64_t wal_kept_bytes_max(struct wal_set *wal);
 /* Retires kept segments, oldest first, while the rules say so. Returns the id of the last one, or
  * 0. */
 uint64_t wal_drop_kept(struct wal_set *wal, const struct wal_drop_rules *rules);
 /* For a full disk: removes the kept and the spare segments. True if there were any. */
 bool wal_free_space(struct wal_set *wal);
-/* Removes a pin (wal/wal.h), and retires segments that only this pin kept. Call it without
+/* Removes a pin, and retires the obsolete segments that only this pin has kept. Call it without
  * locks. */
 void wal_unpin(struct wal_set *wal, struct wal_pin *pin);
 
