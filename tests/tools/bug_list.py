@@ -231,7 +231,7 @@ BUGS = [
      "entry_user_key(table->key), ENTRY_SEQUENCE_MAX)",
      "engine/test_compaction_sweep"),
     ("leftovers-go-before-the-manifest-is-safe", "engine/recovery/recovery.c",
-     "status = recovery_file_sync(wal->core->env, path);", "(void)path;",
+     "status = recovery_file_sync(core->env, path);", "(void)path;",
      "engine/test_faults_full_disk"),
     ("puts-take-the-reserve", "engine/write/room.c",
      "if (size->puts)\n        RETURN_UNLESS_OK(write_space_admit_puts_locked(",

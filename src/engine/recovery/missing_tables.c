@@ -19,14 +19,14 @@ static enum varve_status table_report(struct core *core, const struct table *tab
                                     .first_key = entry_user_key(table_smallest(table)),
                                     .last_key = entry_user_key(table_largest(table))};
     const size_t begin = report->size;
-    enum varve_status status = finding_describe(&finding, report);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(finding_describe(&finding, report));
 
     log_write(&core->log, VARVE_LOG_ERROR, "%s: %s", core->dir, (const char *)report->data + begin);
     return buf_append_byte(report, '\n');
 }
 
+/* Tries to open the table. If it is missing or damaged, reports it, adds it to the edit
+ * `quarantine`, and returns VARVE_OK. */
 static enum varve_status table_check(struct core *core, const struct table *table,
                                      struct manifest_edit *quarantine, struct buf *report)
 {
@@ -39,8 +39,8 @@ static enum varve_status table_check(struct core *core, const struct table *tabl
     if (status == VARVE_OK || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return status;
 
-    status = table_report(core, table, why.text, report);
-    return status == VARVE_OK ? compaction_damage_edit(quarantine, table) : status;
+    RETURN_UNLESS_OK(table_report(core, table, why.text, report));
+    return compaction_damage_edit(quarantine, table);
 }
 
 enum varve_status missing_tables_find(struct core *core, const struct version *version,

@@ -9,9 +9,10 @@
 
 struct wal_set;
 
-/* The caller has locked the directory and initialized `wal` and its dependencies. On OK the
- * manifest, the active WAL segment, its memtable and the read state are set. On failure no data on
- * disk is lost or changed, and the store can only be closed. */
+/* Opens the store from its files, or creates a new one. The caller has locked the directory and
+ * initialized `wal` and its dependencies. On OK the manifest, the active WAL segment, its memtable
+ * and the read state are set. On failure no data on disk is lost or changed, and the store can only
+ * be closed. */
 MUST_CHECK enum varve_status recovery_run(struct wal_set *wal, struct varve_error *ret_error);
 
 #endif

@@ -16,6 +16,7 @@
 
 #include "base/buf.h"
 #include "base/crc32c.h"
+#include "base/minmax.h"
 
 #define CHUNK_BYTES ((size_t)2 << 20)
 #define ITEMS_MIN 1024u
@@ -29,8 +30,8 @@ struct replay_entry {
     uint32_t value_crc;    /* of a value that stays in the log */
     uint32_t log;          /* index in buffer->logs of the file with that value */
     uint64_t value_offset; /* in that file */
-    uint8_t
-        data[]; /* the key, the header, and the value unless it exceeds VALUE_BYTES_COPIED_MAX */
+    /* The key, the header, and the value unless it exceeds VALUE_BYTES_COPIED_MAX. */
+    uint8_t data[];
 };
 
 struct replay_item {
@@ -84,10 +85,9 @@ enum varve_status replay_buffer_log(struct replay_buffer *buffer, struct env *en
     if (logs == NULL)
         return status_raise(VARVE_NO_MEMORY);
     buffer->logs = logs;
-    enum varve_status status = env_open(env, path, ENV_OPEN_READ, &logs[buffer->log_count]);
-    if (status == VARVE_OK)
-        buffer->log_count++;
-    return status;
+    RETURN_UNLESS_OK(env_open(env, path, ENV_OPEN_READ, &logs[buffer->log_count]));
+    buffer->log_count++;
+    return VARVE_OK;
 }
 
 static enum varve_status items_grow(struct replay_buffer *buffer)
@@ -104,13 +104,10 @@ static enum varve_status items_grow(struct replay_buffer *buffer)
 enum varve_status replay_buffer_add(struct replay_buffer *buffer, uint64_t sequence,
                                     const struct batch_op *op, uint64_t value_offset)
 {
-    if (buffer->arena.chunk_bytes == 0)
+    if (buffer->arena.chunk_bytes == 0) /* a zeroed buffer has no arena yet */
         arena_init(&buffer->arena, CHUNK_BYTES);
-    if (buffer->count == buffer->capacity) {
-        enum varve_status status = items_grow(buffer);
-        if (status != VARVE_OK)
-            return status;
-    }
+    if (buffer->count == buffer->capacity)
+        RETURN_UNLESS_OK(items_grow(buffer));
 
     uint8_t header_room[PUT_HEADER_BYTES_MAX];
     const struct varve_slice header = batch_op_header(header_room, op), value = op->value;
@@ -153,12 +150,14 @@ static struct varve_slice item_user_key(const struct replay_item *item)
     return entry_user_key(item_key(item));
 }
 
-static uint64_t number_of(struct varve_slice user_key, size_t skipped)
+/* Returns a number that sorts like the key without its first `skipped` bytes. It has the next 7
+ * bytes, and then the remaining length, capped at 8. */
+static uint64_t sort_number_of(struct varve_slice user_key, size_t skipped)
 {
     const size_t left = user_key.size - skipped;
     uint8_t piece[PIECE_BYTES + 1] = {0};
-    memcpy(piece, user_key.data + skipped, left < PIECE_BYTES ? left : PIECE_BYTES);
-    piece[PIECE_BYTES] = (uint8_t)(left <= PIECE_BYTES ? left : PIECE_BYTES + 1);
+    memcpy(piece, user_key.data + skipped, min_u64(left, PIECE_BYTES));
+    piece[PIECE_BYTES] = (uint8_t)min_u64(left, PIECE_BYTES + 1);
     uint64_t number = 0;
     memcpy(&number, piece, sizeof number);
     return __builtin_bswap64(number);
@@ -171,7 +170,7 @@ static size_t common_bytes(const struct replay_item *items, size_t count)
     size_t common = first.size;
     for (size_t i = 1; i < count && common > 0; i++) {
         const struct varve_slice key = item_user_key(&items[i]);
-        const size_t most = key.size < common ? key.size : common;
+        const size_t most = min_u64(key.size, common);
         size_t same = 0;
         while (same < most && key.data[same] == first.data[same])
             same++;
@@ -180,24 +179,31 @@ static size_t common_bytes(const struct replay_item *items, size_t count)
     return common;
 }
 
-static int item_compare(const void *a, const void *b)
+static int number_compare(const void *a, const void *b)
 {
     const struct replay_item *x = a, *y = b;
     return (x->number > y->number) - (x->number < y->number);
 }
 
+/* Orders the entries of one key, newest first. */
 static int tag_compare(const void *a, const void *b)
 {
     uint64_t x = entry_key_tag(item_key(a)), y = entry_key_tag(item_key(b));
     return (x < y) - (x > y);
 }
 
+/* Sorts the items by user key, and the entries of one key newest first. To avoid following
+ * pointers, it sorts by a number that holds the 7 key bytes after the common prefix, and then
+ * resolves the ties. */
 static void items_sort(struct replay_item *items, size_t count)
 {
     const size_t common = common_bytes(items, count);
     for (size_t i = 0; i < count; i++)
-        items[i].number = number_of(item_user_key(&items[i]), common);
-    qsort(items, count, sizeof *items, item_compare);
+        items[i].number = sort_number_of(item_user_key(&items[i]), common);
+    qsort(items, count, sizeof *items, number_compare);
+
+    /* Sort each stretch [first, end) of equal numbers. The low byte of a number is the length of
+     * the key after the prefix. */
     for (size_t first = 0, end = 0; first < count; first = end) {
         for (end = first + 1; end < count && items[end].number == items[first].number;)
             end++;
@@ -210,22 +216,19 @@ static void items_sort(struct replay_item *items, size_t count)
     }
 }
 
-/* Joins the entry's header and its value from the log in it->value. */
+/* Reads a large value back from the WAL, and makes it the iterator's value, behind the entry's
+ * header. VARVE_CORRUPT if it has changed since it was replayed. */
 static enum varve_status value_read(struct replay_iterator *it, const struct replay_entry *entry)
 {
     const size_t stored_bytes = (size_t)entry->header_bytes + entry->value_bytes;
     buf_clear(&it->value);
-    enum varve_status status = buf_reserve(&it->value, stored_bytes);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(&it->value, stored_bytes));
 
     const struct varve_slice header = {entry->data + entry->key_bytes, entry->header_bytes};
     uint8_t *value = slice_copy(it->value.data, header);
     size_t size = 0;
-    status = env_file_read(it->buffer->logs[entry->log], entry->value_offset, value,
-                           entry->value_bytes, &size);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(env_file_read(it->buffer->logs[entry->log], entry->value_offset, value,
+                                   entry->value_bytes, &size));
     if (size != entry->value_bytes || crc32c_extend(0, value, size) != entry->value_crc)
         return status_raise(VARVE_CORRUPT);
 
@@ -233,7 +236,9 @@ static enum varve_status value_read(struct replay_iterator *it, const struct rep
     return VARVE_OK;
 }
 
-static void stand_on(struct replay_iterator *it, size_t at)
+/* Moves the iterator to item `at`. It becomes invalid if `at` is past the end, or if the item's
+ * value has stayed in the WAL and cannot be read. */
+static void move_to(struct replay_iterator *it, size_t at)
 {
     it->at = at;
     it->base.status = VARVE_OK;
@@ -252,13 +257,13 @@ static void stand_on(struct replay_iterator *it, size_t at)
 
 static void seek_first(struct entry_iterator *base)
 {
-    stand_on((struct replay_iterator *)base, 0);
+    move_to((struct replay_iterator *)base, 0);
 }
 
 static void seek_last(struct entry_iterator *base)
 {
     struct replay_iterator *it = (struct replay_iterator *)base;
-    stand_on(it, it->buffer->count > 0 ? it->buffer->count - 1 : 0);
+    move_to(it, left_of(it->buffer->count, 1));
 }
 
 static void seek(struct entry_iterator *base, struct varve_slice internal_key)
@@ -272,21 +277,21 @@ static void seek(struct entry_iterator *base, struct varve_slice internal_key)
         else
             high = middle;
     }
-    stand_on(it, low);
+    move_to(it, low);
 }
 
 static void next(struct entry_iterator *base)
 {
     struct replay_iterator *it = (struct replay_iterator *)base;
     assert(base->valid);
-    stand_on(it, it->at + 1);
+    move_to(it, it->at + 1);
 }
 
 static void prev(struct entry_iterator *base)
 {
     struct replay_iterator *it = (struct replay_iterator *)base;
     assert(base->valid);
-    stand_on(it, it->at > 0 ? it->at - 1 : it->buffer->count);
+    move_to(it, it->at > 0 ? it->at - 1 : it->buffer->count);
 }
 
 static void iterator_free(struct entry_iterator *base)

@@ -24,18 +24,24 @@ struct verify {
     struct manifest_state state;
 };
 
-static void found(struct verify *verify, const struct varve_error *what, bool is_damage)
+/* Counts a finding and passes it to the caller's callback. The first damage becomes the error. A
+ * finding with the status VARVE_OK is a torn tail. */
+static void finding_report(struct verify *verify, const struct varve_error *what, bool is_damage)
 {
-    if (is_damage && verify->report.problems++ == 0 && verify->error != NULL)
-        *verify->error = *what;
+    if (is_damage) {
+        if (verify->report.problems == 0 && verify->error != NULL)
+            *verify->error = *what;
+        verify->report.problems++;
+    }
     if (what->status == VARVE_OK)
         verify->report.unfinished++;
     if (verify->each != NULL)
         verify->each(verify->context, what, is_damage);
 }
 
-/* Reports VARVE_CORRUPT as damage and returns OK, so that verification continues. Returns other
- * errors unchanged. `what` describes `status`. */
+/* Handles the result of a check. Reports VARVE_CORRUPT as damage and returns OK, so that
+ * verification continues. Any other error ends the verification, and is returned. `what` is the
+ * check's description of `status`, and may be empty. */
 static enum varve_status damage_report(struct verify *verify, enum varve_status status,
                                        struct varve_error *what)
 {
@@ -44,7 +50,7 @@ static enum varve_status damage_report(struct verify *verify, enum varve_status 
     if (what->text[0] == '\0')
         (void)error_set_path(what, status, verify->files.dir, "%s", status_reason(status));
     if (status == VARVE_CORRUPT) {
-        found(verify, what, true);
+        finding_report(verify, what, /* is_damage */ true);
         return VARVE_OK;
     }
     if (verify->error != NULL)
@@ -60,18 +66,31 @@ static void tail_report(struct verify *verify, enum file_kind kind, uint64_t id,
     struct varve_error what = {0};
     if (filename_path(path, verify->files.dir, kind, id) == VARVE_OK)
         (void)error_set_at(&what, VARVE_OK, path, offset, "%s", text);
-    found(verify, &what, false);
+    finding_report(verify, &what, /* is_damage */ false);
 }
 
-static enum varve_status manifest_check(struct verify *verify, struct varve_error *what)
+/* Lists the directory, and reads CURRENT and the manifest into verify->state. A torn last record is
+ * reported, but is no damage. `what` describes a failure. */
+static enum varve_status manifest_load(struct verify *verify, struct varve_error *what)
 {
+    struct store_files *files = &verify->files;
     struct manifest_replay replay = {.state = &verify->state};
     uint64_t manifest_id = 0, torn_offset = 0;
-    enum varve_status status = store_check_current(&verify->files, &manifest_id, what);
+
+    enum varve_status status = store_scan_read(files->env, files->dir, &files->scan);
     if (status == VARVE_NOT_FOUND)
-        return error_set_path(what, status, verify->files.dir, "there is no store here");
-    if (status == VARVE_OK)
-        status = store_check_manifest(&verify->files, manifest_id, &replay, &torn_offset, what);
+        return error_set_path(what, status, files->dir, "there is no such directory");
+    if (status != VARVE_OK)
+        return error_set_path(what, status, files->dir, "listing failed: %s",
+                              status_reason(status));
+    RETURN_UNLESS_OK(manifest_state_init(&verify->state));
+
+    status = store_check_current(files, &manifest_id, what);
+    if (status == VARVE_NOT_FOUND)
+        return error_set_path(what, status, files->dir, "there is no store here");
+    RETURN_UNLESS_OK(status);
+
+    status = store_check_manifest(files, manifest_id, &replay, &torn_offset, what);
     manifest_replay_deinit(&replay);
     if (status == VARVE_OK && torn_offset != UINT64_MAX)
         tail_report(verify, FILE_MANIFEST, manifest_id, torn_offset,
@@ -86,42 +105,45 @@ static bool is_skipped(const struct verify *verify, const struct table *table)
     return backup_list_find_table(&verify->verified, table->meta.file_id) != NULL;
 }
 
+/* Verifies every block of a table, and adds it to the report. Damage is reported and returns OK. */
+static enum varve_status table_check(struct verify *verify, const struct table *table)
+{
+    struct varve_error what = {0};
+    enum varve_status status = VARVE_OK;
+    if (verify->core != NULL)
+        status = core_check_interrupted(verify->core);
+    if (status == VARVE_OK)
+        status = table_verify(verify->files.env, verify->files.dir, &table->meta,
+                              &verify->report.blocks, &what);
+    if (status == VARVE_OK) {
+        verify->report.tables++;
+        verify->report.entries += table->meta.entry_count;
+        verify->report.table_bytes += table->meta.file_bytes;
+    }
+
+    /* If this is the copy of an open store, damage probably is in that store's table too. The call
+     * ignores any other status. */
+    if (verify->tables != NULL)
+        table_cache_suspect(verify->tables, table, status);
+    return damage_report(verify, status, &what);
+}
+
 static enum varve_status tables_check(struct verify *verify)
 {
     const struct version *version = verify->state.version;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
-            for (size_t t = 0; t < run->table_count; t++) {
-                const struct manifest_table *meta = &run->tables[t]->meta;
-                struct varve_error what = {0};
-                if (is_skipped(verify, run->tables[t]))
-                    continue;
-
-                enum varve_status status =
-                    verify->core != NULL ? core_check_interrupted(verify->core) : VARVE_OK;
-                if (status == VARVE_OK)
-                    status = table_verify(verify->files.env, verify->files.dir, meta,
-                                          &verify->report.blocks, &what);
-                if (status == VARVE_OK) {
-                    verify->report.tables++;
-                    verify->report.entries += meta->entry_count;
-                    verify->report.table_bytes += meta->file_bytes;
-                }
-
-                if (verify->tables != NULL)
-                    table_cache_suspect(verify->tables, run->tables[t], status);
-                status = damage_report(verify, status, &what);
-                if (status != VARVE_OK)
-                    return status;
-            }
+            for (size_t t = 0; t < run->table_count; t++)
+                if (!is_skipped(verify, run->tables[t]))
+                    RETURN_UNLESS_OK(table_check(verify, run->tables[t]));
         }
     return VARVE_OK;
 }
 
 static enum varve_status log_damaged(void *context, const struct log_damage *damage)
 {
-    found(context, damage->what, true);
+    finding_report(context, damage->what, /* is_damage */ true);
     return VARVE_OK;
 }
 
@@ -131,8 +153,10 @@ static void segment_ended(void *context, uint64_t id, const struct log_end *end)
         tail_report(context, FILE_WAL, id, end->offset, end->torn);
 }
 
-/* Damage in a kept segment is reported, but is no damage of the store. */
-static enum varve_status kept_check(struct verify *verify, const struct manifest_segment *segment)
+/* Reads all frames of a flushed WAL segment that is kept for subscribers of the change feed. A
+ * fault in it is reported, but not as damage, because the tables have its data. */
+static enum varve_status kept_segment_check(struct verify *verify,
+                                            const struct manifest_segment *segment)
 {
     char path[FILENAME_BYTES_MAX];
     struct wal_reader reader = {0};
@@ -151,7 +175,7 @@ static enum varve_status kept_check(struct verify *verify, const struct manifest
     }
     wal_reader_close(&reader);
 
-    if (status == VARVE_END) {
+    if (status == VARVE_END) { /* all frames are intact */
         verify->report.kept_segments++;
         return VARVE_OK;
     }
@@ -159,13 +183,15 @@ static enum varve_status kept_check(struct verify *verify, const struct manifest
     (void)error_set_at(&what, status, path, has_header ? reader.offset : 0,
                        "a flushed segment that is kept for subscribers: %s; no data is lost",
                        status_reason(status));
+    /* A lack of resources says nothing about the segment, and ends the verification. */
     if (status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return damage_report(verify, status, &what);
-    found(verify, &what, false);
+    finding_report(verify, &what, /* is_damage */ false);
     return VARVE_OK;
 }
 
-static enum varve_status log_check(struct verify *verify)
+/* Reads all live WAL segments as recovery would, and reports their damage and torn tails. */
+static enum varve_status wal_check(struct verify *verify)
 {
     struct varve_error what = {0};
     struct log_replay log = {.env = verify->files.env,
@@ -180,30 +206,21 @@ static enum varve_status log_check(struct verify *verify)
     return damage_report(verify, status, &what);
 }
 
+/* Checks the manifest, the tables and the WAL. Damage is counted in verify->report and returns OK;
+ * an error means that the verification could not be completed. */
 static enum varve_status all_check(struct verify *verify)
 {
-    struct store_files *files = &verify->files;
+    const struct manifest_state *state = &verify->state;
     struct varve_error what = {0};
-    enum varve_status status = store_scan_read(files->env, files->dir, &files->scan);
-    if (status != VARVE_OK)
-        (void)error_set_path(&what, status, files->dir,
-                             status == VARVE_NOT_FOUND ? "there is no such directory"
-                                                       : "listing failed: %s",
-                             status_reason(status));
-
-    if (status == VARVE_OK)
-        status = manifest_state_init(&verify->state);
-    if (status == VARVE_OK)
-        status = manifest_check(verify, &what);
+    const enum varve_status status = manifest_load(verify, &what);
     if (status != VARVE_OK)
         return damage_report(verify, status, &what); /* nothing else can be verified */
 
-    verify->report.range_tombstones = range_list_count(verify->state.version->ranges);
-    status = tables_check(verify);
-    for (size_t i = store_check_kept(files, &verify->state);
-         status == VARVE_OK && i < verify->state.kept_count; i++)
-        status = kept_check(verify, &verify->state.kept[i]);
-    return status == VARVE_OK ? log_check(verify) : status;
+    verify->report.range_tombstones = range_list_count(state->version->ranges);
+    RETURN_UNLESS_OK(tables_check(verify));
+    for (size_t i = store_check_kept(&verify->files, state); i < state->kept_count; i++)
+        RETURN_UNLESS_OK(kept_segment_check(verify, &state->kept[i]));
+    return wal_check(verify);
 }
 
 static enum varve_status verify_run(struct verify *verify)
@@ -211,7 +228,8 @@ static enum varve_status verify_run(struct verify *verify)
     enum varve_status status = all_check(verify);
     manifest_state_deinit(&verify->state);
     store_scan_deinit(&verify->files.scan);
-    return status == VARVE_OK && verify->report.problems > 0 ? VARVE_CORRUPT : status;
+    RETURN_UNLESS_OK(status);
+    return verify->report.problems > 0 ? VARVE_CORRUPT : VARVE_OK;
 }
 
 enum varve_status store_verify(struct env *env, const char *dir, varve_verify_fn each,
@@ -271,10 +289,8 @@ enum varve_status varve_verify(const char *path, varve_verify_fn each, void *con
 {
     struct env *env = env_posix();
     struct env_lock *lock = NULL;
-    enum varve_status status = store_lock_if_any(env, path, &lock, ret_error);
-    if (status != VARVE_OK)
-        return status;
-    status = store_verify(env, path, each, context, ret_report, ret_error);
+    RETURN_UNLESS_OK(store_lock_if_any(env, path, &lock, ret_error));
+    const enum varve_status status = store_verify(env, path, each, context, ret_report, ret_error);
     if (lock != NULL)
         env_unlock_file(env, lock);
     return status;

@@ -14,9 +14,9 @@ struct backup_list;
 struct core;
 struct table_cache;
 
-/* Locks the store's LOCK file or, failing that, its directory. VARVE_LOCKED: the store is open. If
- * the file system allows neither lock (it may be read-only), returns OK and sets *ret_lock to
- * NULL. */
+/* Locks the store's LOCK file or, failing that, its directory. Never creates LOCK. VARVE_LOCKED:
+ * the store is open. If the file system allows neither lock (it may be read-only), returns OK and
+ * sets *ret_lock to NULL. */
 MUST_CHECK enum varve_status store_lock_if_any(struct env *env, const char *dir,
                                                struct env_lock **ret_lock,
                                                struct varve_error *ret_error);
