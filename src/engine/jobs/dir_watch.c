@@ -5,6 +5,7 @@
  */
 #include "engine/jobs/dir_watch.h"
 
+#include <assert.h>
 #include <errno.h>
 
 #include "engine/core/core.h"
@@ -37,8 +38,9 @@ static bool manifest_is_in_place_locked(const struct core *core, const struct ma
         status = filename_path(path, core->dir, FILE_MANIFEST, writer->manifest_id);
     if (status == VARVE_OK)
         status = env_info(core->env, path, &info);
-    return status == VARVE_OK ? id == writer->manifest_id && info.size_bytes == writer->offset
-                              : !is_lost(status);
+    if (status != VARVE_OK)
+        return !is_lost(status);
+    return id == writer->manifest_id && info.size_bytes == writer->offset;
 }
 
 static bool table_is_missing(const struct core *core, const struct table *table)
@@ -50,27 +52,30 @@ static bool table_is_missing(const struct core *core, const struct table *table)
            env_info(core->env, path, &info) == VARVE_NOT_FOUND;
 }
 
-/* Checks the next CHECK_TABLES table files, and reports a missing one as suspected damage. */
+/* Checks that the next CHECK_TABLES table files exist, so that successive calls cycle through all.
+ * Reports the first missing one as suspected damage; the next call then checks the same tables. */
 static void tables_check_locked(struct dir_watch *watch)
 {
+    assert(mutex_is_held(&watch->manifest->mu.lock));
     const struct version *version = watch->manifest->mu.state.version;
-    size_t at = 0, from = watch->next_table;
+    const size_t first = watch->next_table, end = first + CHECK_TABLES;
+    size_t index = 0; /* among all tables; their count after the loop */
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
-            for (size_t t = 0; t < run->table_count; t++, at++) {
-                if (at < from || at >= from + CHECK_TABLES ||
-                    !table_is_missing(watch->core, run->tables[t]))
-                    continue;
-                table_cache_suspect(watch->tables, run->tables[t], VARVE_CORRUPT);
-                return;
-            }
+            for (size_t t = 0; t < run->table_count; t++, index++)
+                if (index >= first && index < end &&
+                    table_is_missing(watch->core, run->tables[t])) {
+                    table_cache_suspect(watch->tables, run->tables[t], VARVE_CORRUPT);
+                    return;
+                }
         }
-    watch->next_table = from + CHECK_TABLES < at ? from + CHECK_TABLES : 0;
+    watch->next_table = end < index ? end : 0;
 }
 
 /* Rewrites the manifest from memory if it was removed or replaced with an older copy. Otherwise a
- * restart would find an older state and lose acknowledged writes. */
+ * restart would find an older state and lose acknowledged writes. If the manifest is in place,
+ * checks some of the table files instead. */
 static void manifest_check(struct dir_watch *watch)
 {
     struct core *core = watch->core;
@@ -98,18 +103,24 @@ void dir_watch_check(struct dir_watch *watch)
     struct core *core = watch->core;
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
-    uint64_t now_us = env_mono_us(core->env), id = atomic_load(&core->figures.active_segment);
+    const uint64_t now_us = env_mono_us(core->env);
+    const uint64_t id = atomic_load(&core->figures.active_segment);
     if (now_us - watch->checked_us < CHECK_INTERVAL_US || core_state(core) != VARVE_STATE_OK)
         return;
     watch->checked_us = now_us;
+
+    /* A missing segment counts only if it is still the active one, and was not retired
+     * meanwhile. */
     if (filename_path(path, core->dir, FILE_WAL, id) == VARVE_OK &&
         env_info(core->env, path, &info) == VARVE_NOT_FOUND &&
-        id == atomic_load(&core->figures.active_segment)) { /* it was not retired meanwhile */
+        id == atomic_load(&core->figures.active_segment)) {
         core_read_only(core, status_raise_errno(VARVE_IO, ENOENT),
                        "the WAL was removed while in use");
         return;
     }
     manifest_check(watch);
+
+    /* Log only the changes that the last check has not seen. */
     unsigned changes = store_dir_changes(&core->home), added = changes & ~watch->reported;
     watch->reported = changes;
     if ((added & STORE_DIR_MOVED) != 0)

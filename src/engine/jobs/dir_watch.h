@@ -19,10 +19,10 @@ struct dir_watch {
     unsigned reported; /* bits of enum store_dir_change that were logged */
 };
 
-/* Call it often; it checks about once a second. Logs once if the directory was moved or LOCK was
- * removed. Rewrites CURRENT and the manifest if they are gone, and leaves missing tables to a
- * background job to rewrite. If the active WAL segment is gone, acknowledged writes would be lost,
- * so the store becomes read-only. */
+/* Checks, at most once a second, whether somebody has moved or removed files of the open store.
+ * Logs once if the directory was moved or LOCK was removed. Rewrites CURRENT and the manifest if
+ * they are gone, and leaves missing tables to a background job to rewrite. If the active WAL
+ * segment is gone, acknowledged writes would be lost, so the store becomes read-only. */
 void dir_watch_check(struct dir_watch *watch);
 
 #endif

@@ -114,8 +114,9 @@ void garbage_check_after_pause(struct garbage *garbage)
     if (env_mono_us(core->env) < last.pause_until_us)
         return;
 
-    /* The points are always the same, so without one of these events the result would be too. The
-     * horizon moves with each write, and when the oldest snapshot is released. */
+    /* A sample always examines the same places in the tables, so without one of these events its
+     * result would be the same too. The GC horizon (keep.sequence) moves with each write, and when
+     * the oldest snapshot is released. */
     const struct snapshots_keep keep = version_set_keep(garbage->compactions->versions);
     if (last.must_repeat || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
         atomic_load(&core->figures.tables_bytes) != last.tables_bytes ||
@@ -135,11 +136,14 @@ struct store_sample {
     double bytes[FATE_COUNT];      /* how the size of all tables divides */
 };
 
+/* Examines one point (the block at a byte offset) in every `step_bytes` of each table. From those,
+ * estimates how many of the store's bytes are live and how many are each kind of garbage (enum
+ * entry_fate). The caller frees sample->tables. */
 static enum varve_status store_sample_take(const struct core *core, struct store_sample *sample)
 {
     const struct version *version = sample->sampler.read_state->version;
     const uint64_t tables_bytes = version_bytes(version);
-    sample->tables = calloc(version->by_id.count + 1, sizeof *sample->tables);
+    sample->tables = calloc(version->by_id.count + 1, sizeof *sample->tables); /* never 0 bytes */
     if (sample->tables == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
@@ -159,27 +163,29 @@ static enum varve_status store_sample_take(const struct core *core, struct store
         for (size_t fate = 0; fate < FATE_COUNT; fate++)
             sample->bytes[fate] += sample->tables[t].fates[fate];
     }
+
+    /* Scale the counts of points up to bytes. */
     for (size_t fate = 0; points > 0 && fate < FATE_COUNT; fate++)
         sample->bytes[fate] *= (double)tables_bytes / points;
     return VARVE_OK;
 }
 
-/* Notes in `survey` what a full compaction would leave of the tables. */
-static void live_bytes_note(const struct store_sample *sample, struct garbage_survey *survey)
+/* Records in `survey` what a full compaction would leave of the tables. */
+static void live_bytes_record(const struct store_sample *sample, struct garbage_survey *survey)
 {
     const struct read_state *read_state = sample->sampler.read_state;
     size_t memtable_bytes = memtable_used_bytes(read_state->active);
     for (size_t i = 0; i < read_state->waiting_count; i++)
         memtable_bytes += memtable_used_bytes(read_state->waiting[i]);
 
-    /* Memtables that delete often add as much, as those of a log do. Count these additions in
-     * advance, so that the estimate does not fall and rise with each flush. */
+    /* Memtables that delete old keys often add as many new ones, as in a queue. Count these
+     * additions in advance, so that the estimate does not fall and rise with each flush. */
     survey->live_bytes = (uint64_t)(sample->bytes[FATE_LIVE] + 0.5);
     survey->replaced_bytes = min_u64((uint64_t)sample->bytes[FATE_UNFLUSHED], memtable_bytes);
 }
 
-/* Marks the tables of which at least `share_min` is droppable. Sets `*found_any` if there is one.
- */
+/* Marks the tables for a rewrite in which at least the share `share_min` of the sampled points is
+ * droppable garbage. Marks at most MARKS_MAX. Sets `*found_any` if it marks one. */
 static enum varve_status tables_mark(const struct core *core, struct store_sample *sample,
                                      double share_min, bool *found_any)
 {
@@ -191,12 +197,14 @@ static enum varve_status tables_mark(const struct core *core, struct store_sampl
         if (found->points == 0 || found->fates[FATE_DROPPABLE] < share_min * found->points)
             continue;
 
-        /* In a large store, a table has few of the points. They only make it a candidate. */
+        /* In a large store, a table has too few of the points for a decision. Sample it again, more
+         * densely. */
         if (found->points < TABLE_POINTS)
             RETURN_UNLESS_OK(garbage_sample_table(
                 &sample->sampler, table, 1 + table->meta.file_bytes / TABLE_POINTS, found));
         const double share = min_double(1, found->fates[FATE_DROPPABLE] / found->points);
         if (share >= share_min) {
+            /* This is the mark; the planner of compactions looks for it. */
             atomic_store(&table->garbage_bytes, (uint64_t)(share * (double)table->meta.file_bytes));
             *found_any = true;
             marks++;
@@ -215,6 +223,8 @@ static double memtable_bytes_of(const struct core *core, const struct core_space
 static bool flush_pays(const struct core *core, const struct core_space *space,
                        const struct store_sample *sample, const struct garbage_survey *survey)
 {
+    /* The more is being written, the more has to be gained, because an early flush makes a small
+     * table. */
     double bytes_min = SHARE_UNFLUSHED * (double)survey->tables_bytes;
     if (survey->activity == GARBAGE_UNDER_LOAD)
         bytes_min = max_double(bytes_min, memtable_bytes_of(core, space));
@@ -226,10 +236,12 @@ static bool flush_pays(const struct core *core, const struct core_space *space,
            (space->free_bytes >= space->usable_bytes / 8 || core_disk_has_space(core));
 }
 
-/* Returns the least share of droppable bytes at which a table is rewritten now. */
-static double share_that_pays(const struct core *core, const struct core_space *space,
-                              const struct store_sample *sample,
-                              const struct garbage_survey *survey)
+/* Returns the share of droppable bytes from which a table is rewritten now. While the store's
+ * garbage is within its limit, only tables that are nearly all garbage qualify. Beyond the limit,
+ * the share is so low that some table must reach it. */
+static double rewrite_threshold(const struct core *core, const struct core_space *space,
+                                const struct store_sample *sample,
+                                const struct garbage_survey *survey)
 {
     const double *bytes = sample->bytes, total = (double)survey->tables_bytes;
 
@@ -243,8 +255,8 @@ static double share_that_pays(const struct core *core, const struct core_space *
     if (total - bytes[FATE_LIVE] < limit)
         return SHARE_CHEAP;
 
-    /* The store is over its limit. Part of its garbage cannot be dropped yet: tombstones that hide
-     * something. These go after the rest, so only the rest has to be found in a table. */
+    /* The store is over its limit. Tombstones that still hide something count as garbage, but can
+     * be dropped only after what they hide. So lower the share by their part of the garbage. */
     double droppable_part = 1;
     if (bytes[FATE_HIDING] > 0)
         droppable_part = bytes[FATE_DROPPABLE] / (bytes[FATE_DROPPABLE] + bytes[FATE_HIDING]);
@@ -267,7 +279,7 @@ static enum varve_status store_sample_act(struct garbage *garbage, struct store_
         return VARVE_OK;
     }
 
-    return tables_mark(core, sample, share_that_pays(core, &space, sample, survey),
+    return tables_mark(core, sample, rewrite_threshold(core, &space, sample, survey),
                        &survey->must_repeat);
 }
 
@@ -283,7 +295,9 @@ void garbage_sample_and_act(struct garbage *garbage)
         .client_bytes = atomic_load(&core->counters.user_write_bytes),
         .activity = activity_now(core),
     };
-    /* A full disk is no reason to slow down, because it may have space again at any time. */
+
+    /* If the work that the last sample requested has not been done, double the next pause. A full
+     * disk is no reason for that, because it may have space again at any time. */
     if (last.must_repeat && !has_progressed(core, &last) &&
         core_state(core) != VARVE_STATE_NO_SPACE)
         survey.futile_count = (unsigned)min_u64(last.futile_count + 1, PAUSE_DOUBLINGS_MAX);
@@ -300,7 +314,7 @@ void garbage_sample_and_act(struct garbage *garbage)
 
     enum varve_status status = store_sample_take(core, &sample);
     if (status == VARVE_OK)
-        live_bytes_note(&sample, &survey);
+        live_bytes_record(&sample, &survey);
     /* A full disk is left to the sweeps, and a read-only store to the operator. */
     if (status == VARVE_OK && survey.tables_bytes > 0 && core_state(core) == VARVE_STATE_OK)
         status = store_sample_act(garbage, &sample, &survey);
@@ -310,8 +324,9 @@ void garbage_sample_and_act(struct garbage *garbage)
         log_write(&core->log, VARVE_LOG_DEBUG, "cannot estimate the garbage in tables now: %s",
                   status_reason(status));
 
+    /* Save the result, which decides when the next sample is due. Repeat a sample that has failed,
+     * or that could not act. */
     const uint64_t now_us = env_mono_us(core->env);
-    /* Repeat a sample that has failed, or that could not act. */
     survey.must_repeat |= status != VARVE_OK || core_state(core) == VARVE_STATE_NO_SPACE;
     survey.next_expiry_ms = sample.sampler.next_expiry_ms;
     survey.pause_until_us =

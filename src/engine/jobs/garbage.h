@@ -30,8 +30,8 @@ struct garbage_survey {
     uint64_t live_bytes;     /* of the tables, without what the memtables have deleted */
     uint64_t replaced_bytes; /* how much of that the memtables' new entries may make up for */
     uint64_t next_expiry_ms; /* store time at which expiry can change the result */
-    bool must_repeat;        /* it has asked for a flush or a rewrite, or could not */
-    unsigned futile_count;   /* samples in a row before it whose work has not been done */
+    bool must_repeat;        /* the sample has requested work, has failed, or could not act */
+    unsigned futile_count;   /* earlier samples in a row whose requested work was not done */
     uint64_t pause_until_us; /* monotonic */
 };
 
@@ -50,13 +50,16 @@ void garbage_init(struct garbage *garbage, struct compactions *compactions, stru
                   struct background *background);
 void garbage_deinit(struct garbage *garbage);
 
-/* Both schedule a sample if one is due. Call the first after a flush and when no compaction is
- * left, and the second regularly. Neither blocks. */
+/* Schedules a sample if the tables have changed enough. Call it after a flush, and when no
+ * compaction is left. Does not block. */
 void garbage_check_after_job(struct garbage *garbage);
+/* Schedules a sample if the pause after the last one is over, and the result can have changed. Call
+ * it regularly. Does not block. */
 void garbage_check_after_pause(struct garbage *garbage);
 
-/* The job: samples the store, and starts a flush or marks tables if that pays. Blocks on the disk.
- * One call at a time. A failure is logged, and the sample is repeated later. */
+/* Estimates the garbage in the tables from a sample, and starts a flush or marks tables for a
+ * rewrite if that pays. This is a background job: it blocks on the disk, and one runs at a time. A
+ * failure is logged, and the sample is repeated later. */
 void garbage_sample_and_act(struct garbage *garbage);
 
 /* Estimates how many of the current `tables_bytes` a full compaction would leave. */

@@ -31,8 +31,9 @@ struct sampling {
  * The fate of one entry.
  */
 
-/* True if the put has expired for all readers. Otherwise notes when it will. */
-static bool note_expiry(struct garbage_sampler *sampler, const struct put *put)
+/* Returns true if the put has expired for all readers. Otherwise lowers next_expiry_ms to its
+ * expiry, if it has one. */
+static bool expiry_check(struct garbage_sampler *sampler, const struct put *put)
 {
     const uint64_t expires_ms = put->attributes.expires_at_ms;
     if (expiry_has_passed(expires_ms, sampler->keep.time_ms))
@@ -42,8 +43,9 @@ static bool note_expiry(struct garbage_sampler *sampler, const struct put *put)
     return false;
 }
 
-/* True if a flush would make the key take less space: the memtables have deleted it, or have made
- * its value shorter. Any other new value would only take the place of the old one. */
+/* True if a flush would make a table's entry take less space: the memtables have deleted its key,
+ * or have a value for it that has expired or is more than an eighth shorter than `value_bytes`. Any
+ * other new value would only take the place of the old one. */
 static bool memtables_shrink_key(struct garbage_sampler *sampler, struct varve_slice key,
                                  uint64_t sequence, size_t value_bytes)
 {
@@ -51,6 +53,7 @@ static bool memtables_shrink_key(struct garbage_sampler *sampler, struct varve_s
     if (range_view_hides(read_state_ranges(read_state, sampler->keep.sequence), key, sequence))
         return true;
 
+    /* Search the memtables newest first. The first entry decides. */
     uint8_t room[ENTRY_KEY_BYTES_MAX];
     const struct varve_slice target = lookup_target(room, key, sampler->keep.sequence);
     for (size_t i = 0; i <= read_state->waiting_count; i++) {
@@ -61,13 +64,14 @@ static bool memtables_shrink_key(struct garbage_sampler *sampler, struct varve_s
         if (memtable_may_contain(memtable, hash_slice(key)) &&
             memtable_get(memtable, target, &tag, &stored) == VARVE_OK &&
             entry_decode(tag, stored, &put) == VARVE_OK)
-            return entry_tag_kind(tag) == ENTRY_DELETE || note_expiry(sampler, &put) ||
+            return entry_tag_kind(tag) == ENTRY_DELETE || expiry_check(sampler, &put) ||
                    put.value.size < value_bytes - value_bytes / 8;
     }
     return false;
 }
 
-/* Decides the fate of the iterator's entry. Calls it droppable only if merge.c would drop it. */
+/* Classifies the iterator's entry as live or as a kind of garbage. Calls it droppable only if a
+ * compaction (merge.c) would drop it. */
 static enum varve_status entry_fate_find(struct sampling *sampling,
                                          const struct entry_iterator *entry,
                                          enum entry_fate *ret_fate)
@@ -81,7 +85,9 @@ static enum varve_status entry_fate_find(struct sampling *sampling,
     RETURN_UNLESS_OK(key_probe_find(&sampling->probes.newer, key, horizon));
     RETURN_UNLESS_OK(key_probe_find(&sampling->own, key, horizon));
 
-    const bool has_expired = note_expiry(sampler, &put);
+    /* The entry is hidden by a newer one in a newer run or in its own table, or by a range
+     * tombstone. Only those at or below the GC horizon count, which every snapshot sees. */
+    const bool has_expired = expiry_check(sampler, &put);
     const bool is_hidden =
         sampling->probes.newer.found ||
         (sampling->own.found && entry_key_tag(sampling->own.iterator->key) > tag) ||
@@ -92,7 +98,7 @@ static enum varve_status entry_fate_find(struct sampling *sampling,
         *ret_fate = FATE_DROPPABLE;
     else if (sequence > horizon) /* newer than a snapshot, so it may have to stay for long */
         *ret_fate = FATE_LIVE;
-    else if (entry_tag_kind(tag) == ENTRY_DELETE)
+    else if (entry_tag_kind(tag) == ENTRY_DELETE) /* needed while an older table has the key */
         *ret_fate =
             table_probes_older_may_hold(&sampling->probes, key) ? FATE_HIDING : FATE_DROPPABLE;
     else if (memtables_shrink_key(sampler, key, sequence, put_value_bytes(&put)))
@@ -118,8 +124,9 @@ static enum varve_status compressed_size(struct sampling *sampling, const struct
     return VARVE_OK;
 }
 
-/* Finds the share of a compressed block's `stored_bytes` that its live entries take. Their
- * uncompressed size can mislead by any factor, as with text beside random tokens. */
+/* Estimates the share of a compressed block's `stored_bytes` that its live entries take, by
+ * compressing the live and the dead entries separately. Their uncompressed sizes can mislead by any
+ * factor, as with text beside random tokens. */
 static enum varve_status compressed_live_share(struct sampling *sampling, uint64_t stored_bytes,
                                                double *ret_share)
 {
@@ -138,7 +145,8 @@ static enum varve_status compressed_live_share(struct sampling *sampling, uint64
     return VARVE_OK;
 }
 
-/* Examines all entries of a data block, and sets `block_shares`. */
+/* Classifies all entries of a data block, and sets sampling->block_shares to the shares of its
+ * `stored_bytes` that are live and that are each kind of garbage. */
 static enum varve_status block_shares_find(struct sampling *sampling, struct block_iterator *it,
                                            uint64_t stored_bytes, bool is_compressed)
 {
@@ -186,8 +194,9 @@ static bool seek_value_owner(struct block_iterator *it, uint64_t offset)
     return false;
 }
 
-/* Adds the point at `offset` to the sample. It lies in the data block at `handle`, or in one of the
- * value blocks that come before it. */
+/* Adds a sample point to `sample`: classifies the bytes at the file offset `offset` as live or
+ * garbage. They lie in the data block at `handle`, or in one of the value blocks that come before
+ * it. */
 static enum varve_status point_add(struct sampling *sampling, struct varve_slice block,
                                    struct block_handle handle, uint64_t offset,
                                    struct garbage_sample *sample)
@@ -197,6 +206,7 @@ static enum varve_status point_add(struct sampling *sampling, struct varve_slice
     block_iterator_use_key_buffer(&it, key_room);
     RETURN_UNLESS_OK(block_iterator_init(&it, block));
 
+    /* A value block belongs to one entry, whose fate gets the whole point. */
     if (offset < handle.offset && seek_value_owner(&it, offset)) {
         enum entry_fate fate = FATE_LIVE;
         RETURN_UNLESS_OK(entry_fate_find(sampling, &it.base, &fate));
@@ -204,8 +214,11 @@ static enum varve_status point_add(struct sampling *sampling, struct varve_slice
         return VARVE_OK;
     }
 
-    if (sampling->block_offset != handle.offset) /* in a small table, many points share a block */
-        RETURN_UNLESS_OK(block_shares_find(sampling, &it, handle.size, block.size != handle.size));
+    /* A point in a data block is divided like the block's bytes. In a small table many points share
+     * a block, so its shares are cached. */
+    if (sampling->block_offset != handle.offset)
+        RETURN_UNLESS_OK(block_shares_find(sampling, &it, handle.size,
+                                           /* is_compressed */ block.size != handle.size));
     sampling->block_offset = handle.offset;
     for (size_t fate = 0; fate < FATE_COUNT; fate++)
         sample->fates[fate] += sampling->block_shares[fate];
@@ -235,7 +248,8 @@ static uint64_t point_offset(const struct table *table, uint64_t step_bytes, uin
     return i * step_bytes + hash_mix(hash_mix(table->meta.file_id) + i) % step_bytes;
 }
 
-/* Adds the table's `sample->points` points to the sample. */
+/* Reads the data block at each of the table's `sample->points` sample points, and adds its live and
+ * garbage shares to `sample`. */
 static enum varve_status points_add(struct sampling *sampling, uint64_t step_bytes,
                                     struct garbage_sample *sample)
 {
@@ -243,7 +257,8 @@ static enum varve_status points_add(struct sampling *sampling, uint64_t step_byt
     struct block_handle handle = {0}, fetched = {0};
     struct block_ref block = {0};
 
-    /* Index and filter shrink with the data, so the points are mapped to the data alone. */
+    /* Scale the offsets from the whole file to its data blocks, which end with the last one. Index
+     * and filter need no points, because they shrink with the data. */
     enum varve_status status = index_cursor_handle(index, index->count - 1, &handle);
     const double scale =
         (double)block_handle_end(handle) / (double)sampling->table->meta.file_bytes;
@@ -252,9 +267,10 @@ static enum varve_status points_add(struct sampling *sampling, uint64_t step_byt
         const uint64_t offset =
             (uint64_t)(scale * (double)point_offset(sampling->table, step_bytes, i));
         status = block_find(index, offset, &handle);
-        if (status == VARVE_OK && handle.offset != fetched.offset) {
+        if (status == VARVE_OK && handle.offset != fetched.offset) { /* else reuse the block */
             index->fetcher->release(index->fetcher, &block);
-            status = index->fetcher->fetch(index->fetcher, index->reader, handle, false, &block);
+            status = index->fetcher->fetch(index->fetcher, index->reader, handle, /* fill */ false,
+                                           &block);
             fetched = handle;
         }
         if (status == VARVE_OK)
@@ -277,6 +293,8 @@ enum varve_status garbage_sample_table(struct garbage_sampler *sampler, struct t
         return VARVE_OK;
     }
 
+    /* Open the table, and probes that look its keys up in the other runs. If it has several entries
+     * of a key, it also needs a probe into itself. */
     struct table_cache *tables = sampler->tables;
     struct table_handle *open = NULL;
     struct sampling sampling = {.sampler = sampler, .table = table};
@@ -286,13 +304,13 @@ enum varve_status garbage_sample_table(struct garbage_sampler *sampler, struct t
         status = table_probes_open(&sampling.probes, tables, sampler->read_state->version, NULL,
                                    (struct table_list){&sampling.table, 1});
     if (status == VARVE_OK && table->meta.superseded_count > 0)
-        status = run_iterator_new(tables, &sampling.run, false, &sampling.own.iterator);
+        status = run_iterator_new(tables, &sampling.run, /* fill */ false, &sampling.own.iterator);
     if (status == VARVE_OK) {
         index_cursor_init(&sampling.index, table_handle_reader(open), table_cache_fetcher(tables),
-                          false);
+                          /* fill */ false);
         status = points_add(&sampling, step_bytes, ret_sample);
     }
-    if (status != VARVE_OK) /* once it is in quarantine, samples succeed again */
+    if (status != VARVE_OK) /* have it checked for damage; in quarantine it is skipped */
         table_cache_suspect(tables, table, status);
 
     index_cursor_release(&sampling.index);

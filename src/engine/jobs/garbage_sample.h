@@ -9,8 +9,7 @@
 #include "engine/manifest/read_state.h"
 #include "engine/table/cache.h"
 
-/* What a full compaction would do with an entry, and what has to happen before it can be dropped.
- */
+/* What a full compaction would do with an entry, and what must happen before it can be dropped. */
 enum entry_fate {
     FATE_LIVE,      /* it stays, perhaps only for a snapshot */
     FATE_DROPPABLE, /* a rewrite of its table drops it */
@@ -33,9 +32,10 @@ struct garbage_sampler {
     uint64_t next_expiry_ms;
 };
 
-/* Examines one point in every `step_bytes` of the table's file, so a smaller table may have none.
- * The same table and step always give the same points. A quarantined table counts as live. Blocks
- * on the disk. VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. */
+/* Estimates the garbage in a table by examining one point (the block at a byte offset) in every
+ * `step_bytes` of its file, so a smaller table may have none. The same table and step always give
+ * the same points. A quarantined table counts as live. Blocks on the disk. VARVE_IO, VARVE_CORRUPT,
+ * VARVE_NO_MEMORY, VARVE_NO_FILES. */
 MUST_CHECK enum varve_status garbage_sample_table(struct garbage_sampler *sampler,
                                                   struct table *table, uint64_t step_bytes,
                                                   struct garbage_sample *ret_sample);

@@ -22,6 +22,7 @@
 /* A write rate up to this value, averaged over TRICKLE_WINDOW_US, is a trickle. */
 #define TRICKLE_BYTES_PER_S ((uint64_t)16384)
 #define TRICKLE_WINDOW_US CORE_IDLE_US
+#define US_PER_S 1000000u
 
 /* An iterator skips about this many entries per microsecond. */
 #define ENTRIES_PER_US 10u
@@ -38,108 +39,118 @@
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
 #define SPACE_BACK_FRACTION 16u
 
-/* Measures whether the write rate is low (a trickle). The result holds until the next measurement,
- * or until commits exceed the byte limit of a trickle, so a new load is noticed at once. */
-static void trickle_measure(struct housekeeping *own)
+/* Measures the write rate once per window, and publishes whether it is low (a trickle). */
+static void trickle_measure(struct housekeeping *self)
 {
-    uint64_t now_us = env_mono_us(own->core->env), passed_us = now_us - own->measured_us;
+    struct figures *figures = &self->core->figures;
+    const uint64_t now_us = env_mono_us(self->core->env), passed_us = now_us - self->measured_us;
     if (passed_us < TRICKLE_WINDOW_US)
         return;
-    uint64_t bytes = atomic_load(&own->core->counters.user_write_bytes);
-    uint64_t most = passed_us / 1000000 * TRICKLE_BYTES_PER_S;
-    bool trickles = own->measured_us != 0 && bytes - own->measured_bytes <= most;
-    uint64_t until = trickles ? bytes + 2 * TRICKLE_WINDOW_US / 1000000 * TRICKLE_BYTES_PER_S : 0;
-    atomic_store(&own->core->figures.trickle_until_bytes, until);
-    if (!trickles) {
-        atomic_store(&own->core->figures.last_busy_us, now_us);
-        own->was_busy = own->was_busy || bytes - own->measured_bytes > most;
+
+    const uint64_t total_bytes = atomic_load(&self->core->counters.user_write_bytes);
+    const bool is_busy =
+        total_bytes - self->measured_bytes > passed_us / US_PER_S * TRICKLE_BYTES_PER_S;
+    if (is_busy || self->measured_us == 0) { /* the first call has no window to go by */
+        atomic_store(&figures->trickle_until_bytes, 0);
+        atomic_store(&figures->last_busy_us, now_us);
+        self->was_busy = self->was_busy || is_busy;
+    } else {
+        /* The trickle ends as soon as writes exceed the bytes of two windows, so that a new load is
+         * noticed before the next measurement. */
+        atomic_store(&figures->trickle_until_bytes,
+                     total_bytes + 2 * TRICKLE_WINDOW_US / US_PER_S * TRICKLE_BYTES_PER_S);
     }
-    own->measured_us = now_us;
-    own->measured_bytes = bytes;
+    self->measured_us = now_us;
+    self->measured_bytes = total_bytes;
 }
 
 /* Requests idle compactions once, when a period of load has ended. A store that was quiet all along
  * keeps its runs, so neither a trickle nor a restart causes these compactions. */
-static void idle_compactions_request(struct housekeeping *own)
+static void idle_compactions_request(struct housekeeping *self)
 {
-    if (!own->was_busy || !core_is_quiet(own->core))
+    if (!self->was_busy || !core_is_quiet(self->core))
         return;
-    own->was_busy = false;
-    background_request_idle_compactions(own->background);
+    self->was_busy = false;
+    background_request_idle_compactions(self->background);
 }
 
 /* Flushes the memtable of a store at rest if its WAL is long. Otherwise the WAL would occupy its
  * disk space until other writes fill the memtable. */
-static void long_wal_flush(struct housekeeping *own)
+static void long_wal_flush(struct housekeeping *self)
 {
-    const uint64_t segment_id = atomic_load(&own->core->figures.active_segment);
-    if (wal_is_long_at_rest(own->wal) && core_state(own->core) == VARVE_STATE_OK &&
-        core_disk_has_space(own->core))
-        wal_flush_early(own->wal, segment_id);
+    const uint64_t segment_id = atomic_load(&self->core->figures.active_segment);
+    if (wal_is_long_at_rest(self->wal) && core_state(self->core) == VARVE_STATE_OK &&
+        core_disk_has_space(self->core))
+        wal_flush_early(self->wal, segment_id);
 }
 
-/* Has range tombstones flushed and retired while there are many. No commit may come to cause that:
- * a client that waits for room sends none, and the release of a snapshot schedules nothing. Returns
- * true while there are many. */
-static bool ranges_retire(struct housekeeping *own)
+/* Starts the flush or the compaction that removes range tombstones, if the store has many. Returns
+ * true while it has. Nothing else may start that work: a client that waits for room for its range
+ * deletion commits nothing, and the release of a snapshot schedules no job. */
+static bool range_tombstones_reduce(struct housekeeping *self)
 {
     uint64_t sequence = 0;
-    struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
+    struct read_state *read_state = read_state_slot_acquire(&self->versions->read_state, &sequence);
     const bool are_many = read_state_range_count(read_state) >= RANGE_TOMBSTONES_MANY;
 
     /* A commit may replace and free the memtable's list at any time, but not under this lock. */
-    mutex_lock(&own->versions->read_state.change);
+    mutex_lock(&self->versions->read_state.change);
     const bool flush_pays =
         range_list_count(memtable_ranges(read_state->active)) >= FLUSH_RANGES_MIN;
-    mutex_unlock(&own->versions->read_state.change);
+    mutex_unlock(&self->versions->read_state.change);
 
+    /* A compaction helps only if no snapshot and no damaged table needs the flushed tombstones. */
     const bool compaction_pays =
         range_list_is_long(read_state->version->ranges) &&
         version_may_retire_ranges(read_state->version,
-                                  snapshots_horizon(&own->versions->snapshots));
+                                  snapshots_horizon(&self->versions->snapshots));
     const uint64_t segment_id = memtable_segment_id(read_state->active);
     read_state_unref(read_state);
 
-    /* On a full disk the sweeps do this work. */
-    if (!are_many || core_state(own->core) != VARVE_STATE_OK)
+    /* A read-only store runs no jobs, and on a full disk the sweeps do this work. */
+    if (!are_many || core_state(self->core) != VARVE_STATE_OK)
         return are_many;
-    if (flush_pays && core_disk_has_space(own->core))
-        wal_flush_early(own->wal, segment_id);
-    if (compaction_pays && !background_is_compacting(own->background))
-        background_schedule_compaction(own->background);
+    if (flush_pays && core_disk_has_space(self->core))
+        wal_flush_early(self->wal, segment_id);
+    if (compaction_pays && !background_is_compacting(self->background))
+        background_schedule_compaction(self->background);
     return true;
 }
 
 /* Requests a compaction of the keys from `first` to `last` inclusive, where iterators skip garbage.
- * If the active memtable has deletions, it is flushed first. */
-static void range_compact(struct housekeeping *own, struct varve_slice first, struct buf *last)
+ * Changes `last`. A failure is only logged. */
+static void range_compaction_request(struct housekeeping *self, struct varve_slice first,
+                                     struct buf *last)
 {
+    /* A compaction sees only tables. So flush the active memtable first if it has deletions; the
+     * compaction then waits for the flush of that segment (0: none). */
     uint64_t sequence = 0, segment_id = 0;
-    struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
+    struct read_state *read_state = read_state_slot_acquire(&self->versions->read_state, &sequence);
     if (memtable_deletes(read_state->active) > 0)
         segment_id = memtable_segment_id(read_state->active);
     read_state_unref(read_state);
     if (segment_id != 0)
-        wal_flush_early(own->wal, segment_id);
+        wal_flush_early(self->wal, segment_id);
 
     /* The end bound is exclusive, so use the first key after `last`. */
     enum varve_status status = buf_append_byte(last, 0);
     if (status == VARVE_OK)
-        status = manual_compact_for_reads(own->manual, first, buf_slice(last), segment_id);
+        status = manual_compact_for_reads(self->manual, first, buf_slice(last), segment_id);
     if (status != VARVE_OK)
-        log_write(&own->core->log, VARVE_LOG_DEBUG, "compaction for reads postponed: %s",
+        log_write(&self->core->log, VARVE_LOG_DEBUG, "compaction for reads postponed: %s",
                   status_reason(status));
 }
 
-/* Credits the latest client writes to the read-triggered compactions. Returns true if the credit
- * is worth another attempt. */
-static bool read_compactions_credit(struct housekeeping *own)
+/* Updates the budget of read-triggered compactions: each byte that clients have written since the
+ * last call lets them write REWRITE_BYTES_PER_BYTE more. Returns true if the unspent credit is
+ * worth another attempt. */
+static bool read_compactions_credit(struct housekeeping *self)
 {
-    struct figures *figures = &own->core->figures;
-    const uint64_t client_bytes = atomic_load(&own->core->counters.user_write_bytes);
-    const uint64_t spent = atomic_load(&own->core->counters.compacted_for_reads_bytes);
-    const uint64_t payment = REWRITE_BYTES_PER_BYTE * (client_bytes - own->for_reads.client_bytes);
-    own->for_reads.client_bytes = client_bytes;
+    struct figures *figures = &self->core->figures;
+    const uint64_t client_bytes = atomic_load(&self->core->counters.user_write_bytes);
+    const uint64_t spent = atomic_load(&self->core->counters.compacted_for_reads_bytes);
+    const uint64_t payment = REWRITE_BYTES_PER_BYTE * (client_bytes - self->for_reads.client_bytes);
+    self->for_reads.client_bytes = client_bytes;
 
     /* The credit never exceeds one rewrite of the store, with a few steps for what is still in the
      * WAL. Otherwise a large load would let reads rewrite the store again and again for months. */
@@ -149,37 +160,44 @@ static bool read_compactions_credit(struct housekeeping *own)
         min_u64(atomic_load(&figures->for_reads_limit_bytes) + payment, spent + credit_max);
     atomic_store(&figures->for_reads_limit_bytes, limit);
 
-    /* After a refusal, save up for twice as much, because smaller steps come before that one. */
+    /* If the last compaction was refused as too large, wait until the credit covers twice its size,
+     * because the next attempt may spend some on smaller compactions first. */
     const uint64_t needed = min_u64(2 * atomic_load(&figures->for_reads_refused_bytes), credit_max);
     return limit >= spent + needed;
 }
 
-/* Requests compactions, one at a time, of ranges in which iterators skip much garbage. The next one
- * starts when reads have spent as long skipping garbage as the previous compaction took, so its
- * cost stays in line with its benefit. Returns true if one is running or pending. */
-static bool compact_for_reads(struct housekeeping *own)
+/* Requests compactions, one at a time, of ranges in which iterators skip much garbage. Returns true
+ * if one is running or pending. */
+static bool compact_for_reads(struct housekeeping *self)
 {
-    struct core *core = own->core;
-    struct buf first = {0}, last = {0};
-    uint64_t now_us = env_mono_us(core->env);
-    const bool has_credit = read_compactions_credit(own);
-    if (own->for_reads.began_us != 0) {
-        if (background_has_manual(own->background))
+    struct core *core = self->core;
+    struct iterators *iterators = self->iterators;
+    const uint64_t now_us = env_mono_us(core->env);
+    const bool has_credit = read_compactions_credit(self);
+
+    if (self->for_reads.began_us != 0) {
+        if (background_has_manual(
+                self->background)) /* the last one may still be queued or running */
             return true;
-        uint64_t took_us = now_us - own->for_reads.began_us; /* includes time in the queue */
-        atomic_store(&own->iterators->garbage_tolerated,
-                     (took_us < TOOK_US_MAX ? took_us : TOOK_US_MAX) * ENTRIES_PER_US);
-        own->for_reads.began_us = 0;
+        /* It has ended. The next starts when reads have spent as long skipping garbage as this one
+         * took, including its time in the queue. So their cost stays in line with their benefit. */
+        const uint64_t took_us = min_u64(now_us - self->for_reads.began_us, TOOK_US_MAX);
+        atomic_store(&iterators->garbage_tolerated, took_us * ENTRIES_PER_US);
+        self->for_reads.began_us = 0;
     }
-    if (atomic_load(&own->iterators->garbage) <= atomic_load(&own->iterators->garbage_tolerated) ||
-        core_state(core) == VARVE_STATE_READ_ONLY || !has_credit)
+
+    const bool is_due =
+        atomic_load(&iterators->garbage) > atomic_load(&iterators->garbage_tolerated);
+    if (!is_due || core_state(core) == VARVE_STATE_READ_ONLY || !has_credit)
         return false;
     if (core_state(core) != VARVE_STATE_OK || !core_disk_has_space(core))
-        return true;
-    if (iterators_take_garbage(own->iterators, &first, &last)) {
-        own->for_reads.began_us = now_us;
+        return true; /* it stays pending until the disk has space */
+
+    struct buf first = {0}, last = {0};
+    if (iterators_take_garbage(iterators, &first, &last)) {
+        self->for_reads.began_us = now_us;
         atomic_store(&core->figures.for_reads_refused_bytes, 0);
-        range_compact(own, buf_slice(&first), &last);
+        range_compaction_request(self, buf_slice(&first), &last);
     }
     buf_deinit(&first);
     buf_deinit(&last);
@@ -188,65 +206,73 @@ static bool compact_for_reads(struct housekeeping *own)
 
 /* When the store is idle, returns unused memtable memory to the system, except for one memtable's
  * worth. Returns true if the trim is postponed. */
-static bool memtables_trim(struct housekeeping *own)
+static bool memtables_trim(struct housekeeping *self)
 {
-    if (memtable_pool_is_trimmed(own->memtables))
+    if (memtable_pool_is_trimmed(self->memtables))
         return false;
-    if (!core_is_idle(own->core))
+    if (!core_is_idle(self->core))
         return true;
-    memtable_pool_trim_to(own->memtables, own->core->options.memtable_bytes);
+    memtable_pool_trim_to(self->memtables, self->core->options.memtable_bytes);
     return false;
 }
 
 /* Frees the disk space that the log keeps for later writes. Returns true if the trim is
  * postponed. */
-static bool log_trim(struct housekeeping *own)
+static bool wal_trim_when_quiet(struct housekeeping *self)
 {
-    if (!wal_can_trim(own->wal))
+    if (!wal_can_trim(self->wal))
         return false;
-    if (!core_is_quiet(own->core))
+    if (!core_is_quiet(self->core))
         return true;
-    wal_trim(own->wal);
+    wal_trim(self->wal);
     return false;
 }
 
-/* Has a full disk swept, and ends CORE_NO_SPACE_LOG when there is space again, so that an idle
- * store recovers by itself. True if the store is still short of space. */
-static bool space_check(struct housekeeping *own)
+/* Lets a store with a full disk recover by itself, even if nobody writes: schedules a sweep, which
+ * removes garbage, and clears the causes of NO_SPACE that have passed. True if the store is still
+ * short of space. */
+static bool full_disk_recheck(struct housekeeping *self)
 {
-    uint64_t free_bytes = 0, total_bytes = 0;
-    if (core_state(own->core) != VARVE_STATE_NO_SPACE)
+    struct core *core = self->core;
+    if (core_state(core) != VARVE_STATE_NO_SPACE)
         return false;
-    background_schedule_sweep(own->background);
-    if (!reserve_restore(own->reserve))
+    background_schedule_sweep(self->background);
+
+    /* Free space goes to the reserve file first, which keeps deletes possible. */
+    if (!reserve_restore(self->reserve))
         return true;
-    enum varve_status status = env_space(own->core->env, own->core->dir, &free_bytes, &total_bytes);
-    uint64_t enough = total_bytes / SPACE_BACK_FRACTION;
-    if (enough > SPACE_BACK_BYTES)
-        enough = SPACE_BACK_BYTES;
-    if (status == VARVE_OK && free_bytes > 0 && free_bytes >= enough &&
-        write_room_log_grows(own->room))
-        core_space_back(own->core, CORE_NO_SPACE_LOG);
-    return core_state(own->core) == VARVE_STATE_NO_SPACE;
+
+    /* The reported free space ignores quotas, so also test that the WAL can really grow. */
+    uint64_t free_bytes = 0, total_bytes = 0;
+    const enum varve_status status = env_space(core->env, core->dir, &free_bytes, &total_bytes);
+    const uint64_t enough = min_u64(total_bytes / SPACE_BACK_FRACTION, SPACE_BACK_BYTES);
+    const bool has_space = status == VARVE_OK && free_bytes > 0 && free_bytes >= enough;
+    if (has_space && write_room_log_grows(self->room))
+        core_space_back(core, CORE_NO_SPACE_LOG);
+    return core_state(core) == VARVE_STATE_NO_SPACE;
 }
 
-bool housekeeping_run(struct housekeeping *own)
+bool housekeeping_run(struct housekeeping *self)
 {
-    dir_watch_check(&own->dir_watch);
-    trickle_measure(own);
-    idle_compactions_request(own);
-    long_wal_flush(own);
-    garbage_check_after_pause(own->garbage);
-    if ((atomic_load(&own->core->clock.unsaved) || feed_is_due(own->feed)) &&
-        core_state(own->core) == VARVE_STATE_OK)
-        background_schedule_log(own->background);
+    dir_watch_check(&self->dir_watch);
+    trickle_measure(self);
+    idle_compactions_request(self);
+    long_wal_flush(self);
+    garbage_check_after_pause(self->garbage);
 
-    /* Each of these says whether it wants to be called again soon. */
-    bool later = ranges_retire(own);
-    later = compact_for_reads(own) || later;
-    later = memtables_trim(own) || later;
-    later = log_trim(own) || later;
-    later = stall_check_end(own->stall) || later;
-    later = space_check(own) || later;
-    return background_retry_due(own->background) || later;
+    /* The WAL's job also saves the store time, and drops the segments that subscribers no longer
+     * need. Both may wait for the disk. */
+    if ((atomic_load(&self->core->clock.unsaved) || feed_is_due(self->feed)) &&
+        core_state(self->core) == VARVE_STATE_OK)
+        background_schedule_log(self->background);
+
+    /* Each of these returns true if it has work left for a later call. */
+    bool has_more = range_tombstones_reduce(self);
+    has_more |= compact_for_reads(self);
+    has_more |= memtables_trim(self);
+    has_more |= wal_trim_when_quiet(self);
+    has_more |= stall_check_end(self->stall);
+    has_more |= full_disk_recheck(self);
+    has_more |= background_retry_due(self->background);
+    return has_more;
 }

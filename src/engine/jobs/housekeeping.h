@@ -51,6 +51,6 @@ struct housekeeping {
 
 /* Runs or schedules the work that is due, and retries failed jobs (background.h). Call it
  * regularly. Returns true if work remains for a later call. */
-bool housekeeping_run(struct housekeeping *own);
+bool housekeeping_run(struct housekeeping *self);
 
 #endif
