@@ -129,7 +129,7 @@ BUGS = [
      "atomic_load(&core->positions.synced_ms)", "atomic_load(&core->positions.applied_ms)",
      "engine/test_model_replicas"),
     ("replica-position-not-with-data", "engine/replica/replica.c",
-     "        group->position = &entry->position;\n", "", "engine/test_model_replicas"),
+     "    group->position = &entry->position;\n", "", "engine/test_model_replicas"),
     ("linked-segment-reused", "engine/wal/wal.c",
      "status == VARVE_OK && info.link_count == 1 &&", "status == VARVE_OK &&",
      "engine/test_backup_checkpoint"),

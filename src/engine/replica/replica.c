@@ -4,6 +4,7 @@
  */
 #include "engine/replica/replica.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/hash.h"
@@ -24,13 +25,13 @@
 #include "format/compress.h"
 #include "os/pages.h"
 
-/* Of a batch with its conditions. No setting allows as much. */
+/* The largest encoding of a batch with its conditions. No setting allows as much. */
 #define ENCODED_BYTES_MAX ((size_t)1 << 31)
 
-#define COMPRESSED_FROM_BYTES 1024u
+#define COMPRESS_BYTES_MIN 1024u
 
 /* Revisions stay below 2^53, and the store needs room for its own. */
-#define ABOVE_END ((uint64_t)1 << 52)
+#define METADATA_ABOVE_LIMIT ((uint64_t)1 << 52)
 
 /* After this many sync markers the segment is rotated, so that an idle replica's log is short. */
 #define SEGMENT_MARKERS_MAX 2048u
@@ -39,14 +40,16 @@
  * Becoming a replica.
  */
 
-/* Flushes all segments. They may have positions in a log that the store has followed before. */
-static enum varve_status log_empty(const struct manual *manual)
+/* Flushes all WAL segments, and waits for that. They may have positions in a replicated log that
+ * the store has followed before. */
+static enum varve_status wal_flush_all(const struct manual *manual)
 {
     mutex_lock(&manual->wal->lock);
     const uint64_t segment_id = manual->wal->writer.segment_id;
     enum varve_status status = write_room_rotate_locked(manual->room);
     mutex_unlock(&manual->wal->lock);
-    return status == VARVE_OK ? manual_flush_wait(manual, segment_id) : status;
+    RETURN_UNLESS_OK(status);
+    return manual_flush_wait(manual, segment_id);
 }
 
 enum varve_status replica_begin(struct replication *replica)
@@ -59,27 +62,27 @@ enum varve_status replica_begin(struct replication *replica)
         return status_raise(VARVE_INVALID);
     if (core_is_replica(core))
         return VARVE_OK;
-    enum varve_status status = log_empty(replica->manual);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(wal_flush_all(replica->manual));
+
     mutex_lock(&wal->lock);
-    status = wal_seal_locked(wal);
+    enum varve_status status = wal_seal_locked(wal);
     if (status == VARVE_OK) {
-        /* Time stops before the edit, so that no compaction goes by a later one. */
+        /* From now on only the replicated log advances the store's time. Stop the time before the
+         * edit records it, so that no compaction drops expired entries by a later time. */
         edit.position.time_ms = core_store_time_ms(core);
         edit.position.clock_offset_ms = store_clock_offset_ms(&core->clock);
         core_replica_start(core, &edit.position);
         status = version_set_install(wal->versions, &edit, NULL);
     }
-    if (status != VARVE_OK) {
+    if (status != VARVE_OK) { /* undo core_replica_start */
         atomic_store(&core->positions.is_replica, false);
         atomic_store(&core->positions.applied_ms, 0);
     }
     mutex_unlock(&wal->lock);
-    if (status != VARVE_OK)
-        return status;
-    feed_tend(replica->feed);
-    core->wake(core); /* the commit thread sleeps less from now on */
+    RETURN_UNLESS_OK(status);
+
+    feed_tend(replica->feed); /* a replica's change feed is always in use */
+    core->wake(core);         /* the commit thread sleeps less from now on */
     return VARVE_OK;
 }
 
@@ -97,7 +100,7 @@ enum varve_status varve_batch_set_metadata(struct varve_batch *batch,
 {
     if (metadata_change->bytes.size == 0 ||
         metadata_change->bytes.size > VARVE_METADATA_BYTES_MAX ||
-        metadata_change->above >= ABOVE_END)
+        metadata_change->above >= METADATA_ABOVE_LIMIT)
         return status_raise(VARVE_INVALID);
     batch->metadata.above = metadata_change->above;
     batch->metadata.begins_epoch = metadata_change->begins_epoch;
@@ -109,32 +112,32 @@ static bool sets_metadata(const struct varve_batch *batch)
     return batch->metadata.bytes.size > 0;
 }
 
-/* Writes what precedes the operations into the batch's `scratch`. */
+/* Starts the batch's encoding in its `scratch`, with the byte that names the compression, and the
+ * conditions. */
 static enum varve_status encoding_begin(struct varve_batch *batch)
 {
     buf_clear(&batch->scratch);
-    const enum varve_status status = buf_append_byte(&batch->scratch, COMPRESSION_NONE);
-    return status == VARVE_OK ? conditions_encode(batch, &batch->scratch) : status;
+    RETURN_UNLESS_OK(buf_append_byte(&batch->scratch, COMPRESSION_NONE));
+    return conditions_encode(batch, &batch->scratch);
 }
 
-/* What stands in place of the operations begins with a count of 0, which no batch has. */
+/* Encodes a batch that replaces the replica metadata into its `scratch`. VARVE_INVALID if it also
+ * has operations or conditions. */
 static enum varve_status metadata_change_encode(struct varve_batch *batch,
                                                 struct varve_proposal *ret_proposal)
 {
     struct buf *out = &batch->scratch;
     if (batch->count > 0 || batch->conditions.count > 0)
         return status_raise(VARVE_INVALID);
-    enum varve_status status = encoding_begin(batch);
-    if (status == VARVE_OK)
-        status = buf_append_zeros(out, BATCH_HEADER_BYTES);
-    if (status == VARVE_OK)
-        status = buf_append_byte(out, batch->metadata.begins_epoch);
-    if (status == VARVE_OK)
-        status = buf_append_varint(out, batch->metadata.above);
-    if (status == VARVE_OK)
-        status = buf_append_slice(out, buf_slice(&batch->metadata.bytes));
+
+    /* Such a batch is alone in its entry. A count of 0 operations, which no other batch has, tells
+     * it apart. */
     *ret_proposal = (struct varve_proposal){.ends_entry = true, .begins_entry = true};
-    return status;
+    RETURN_UNLESS_OK(encoding_begin(batch));
+    RETURN_UNLESS_OK(buf_append_zeros(out, BATCH_HEADER_BYTES));
+    RETURN_UNLESS_OK(buf_append_byte(out, batch->metadata.begins_epoch));
+    RETURN_UNLESS_OK(buf_append_varint(out, batch->metadata.above));
+    return buf_append_slice(out, buf_slice(&batch->metadata.bytes));
 }
 
 static enum varve_status metadata_change_decode(struct varve_batch *batch, struct varve_slice in)
@@ -150,6 +153,7 @@ static enum varve_status metadata_change_decode(struct varve_batch *batch, struc
     return status == VARVE_INVALID ? status_raise(VARVE_CORRUPT) : status;
 }
 
+/* Returns VARVE_BUSY if the store has no room for `ranges` more range tombstones. */
 static enum varve_status ranges_admit(const struct wal_set *wal, size_t ranges)
 {
     uint64_t sequence = 0;
@@ -162,37 +166,36 @@ static enum varve_status ranges_admit(const struct wal_set *wal, size_t ranges)
     return status_raise(VARVE_BUSY);
 }
 
+/* Encodes an ordinary batch, with its conditions, into its `scratch`, and describes it in
+ * *ret_proposal. */
 static enum varve_status writes_encode(struct replication *replica, struct varve_batch *batch,
                                        struct varve_proposal *ret_proposal)
 {
     /* Check the limits here, before the batch is proposed. Once it is in the log, every replica
      * must apply it, whatever its own limits are. */
     struct batch_sealed sealed = {0};
-    enum varve_status status = batch_check_limits(batch, &replica->core->options);
-    if (status == VARVE_OK && batch->has_given_expiries)
+    RETURN_UNLESS_OK(batch_check_limits(batch, &replica->core->options));
+    if (batch->has_given_expiries) /* convert them to store time, which all replicas share */
         batch_resolve_expiries(batch, replica_clock_measure(&replica->core->clock));
-    if (status == VARVE_OK)
-        status = batch_seal(batch, &sealed);
-    if (status == VARVE_OK && sealed.ranges > 0)
-        status = ranges_admit(replica->write->wal, sealed.ranges);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(batch_seal(batch, &sealed));
+    if (sealed.ranges > 0)
+        RETURN_UNLESS_OK(ranges_admit(replica->write->wal, sealed.ranges));
 
-    status = encoding_begin(batch);
-    if (status == VARVE_OK && batch->scratch.size + sealed.bytes.size > ENCODED_BYTES_MAX)
-        status = status_raise(VARVE_TOO_LARGE);
-    if (status == VARVE_OK)
-        status = buf_append_slice(&batch->scratch, sealed.bytes);
+    /* A range deletion ends its entry, because conditions of later batches would not see it. */
     *ret_proposal = (struct varve_proposal){
         .has_puts = sealed.puts, .is_sum = batch->sum.is_set, .ends_entry = sealed.ranges > 0};
-    return status;
+    RETURN_UNLESS_OK(encoding_begin(batch));
+    if (batch->scratch.size + sealed.bytes.size > ENCODED_BYTES_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    return buf_append_slice(&batch->scratch, sealed.bytes);
 }
 
-/* Compresses what follows the first byte in place, if that pays. */
+/* Compresses an encoded batch in place, unless it is short or does not shrink. Its first byte names
+ * the compression, and stays uncompressed. */
 static enum varve_status encoding_compress(struct buf *encoded)
 {
     const struct varve_slice raw = slice_skip(buf_slice(encoded), 1);
-    if (raw.size < COMPRESSED_FROM_BYTES)
+    if (raw.size < COMPRESS_BYTES_MIN)
         return VARVE_OK;
     uint8_t *block = malloc(raw.size);
     if (block == NULL)
@@ -202,7 +205,7 @@ static enum varve_status encoding_compress(struct buf *encoded)
     size_t size = 0;
     const enum varve_status status =
         compress_block(&compressor, COMPRESSION_LZ4, raw, block, &size);
-    if (status == VARVE_OK && size > 0) {
+    if (status == VARVE_OK && size > 0) { /* 0: it does not shrink */
         encoded->data[0] = COMPRESSION_LZ4;
         memcpy(encoded->data + 1, block, size);
         encoded->size = 1 + size;
@@ -215,39 +218,44 @@ static enum varve_status encoding_compress(struct buf *encoded)
 enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,
                                  struct varve_proposal *ret_proposal)
 {
-    if (!sum_is_valid(batch))
+    if (!sum_is_valid(batch)) /* a batch that adds to a counter must be a single put */
         return status_raise(VARVE_INVALID);
-    enum varve_status status = sets_metadata(batch) ? metadata_change_encode(batch, ret_proposal)
-                                                    : writes_encode(replica, batch, ret_proposal);
-    if (status != VARVE_OK)
-        return status;
+    if (sets_metadata(batch))
+        RETURN_UNLESS_OK(metadata_change_encode(batch, ret_proposal));
+    else
+        RETURN_UNLESS_OK(writes_encode(replica, batch, ret_proposal));
 
     ret_proposal->unpacked_bytes = batch->scratch.size;
-    status = encoding_compress(&batch->scratch);
+    const enum varve_status status = encoding_compress(&batch->scratch);
     ret_proposal->bytes = buf_slice(&batch->scratch);
     return status;
 }
 
+/* Fills the empty `batch` from its uncompressed encoding: the conditions, and then the operations
+ * or new replica metadata. VARVE_CORRUPT if that is invalid. */
 static enum varve_status unpacked_decode(struct varve_batch *batch, struct varve_slice bytes)
 {
-    enum varve_status status = bytes.size <= ENCODED_BYTES_MAX ? conditions_decode(batch, &bytes)
-                                                               : status_raise(VARVE_CORRUPT);
-    /* A batch without operations carries new replica metadata. */
-    if (status == VARVE_OK)
-        status = bytes.size >= BATCH_HEADER_BYTES && fixed32_decode(bytes.data) == 0
-                     ? metadata_change_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES))
-                     : batch_assign(batch, bytes);
-    if (status == VARVE_OK && !sum_is_valid(batch))
-        status = status_raise(VARVE_CORRUPT);
-    return status;
+    if (bytes.size > ENCODED_BYTES_MAX)
+        return status_raise(VARVE_CORRUPT);
+    RETURN_UNLESS_OK(conditions_decode(batch, &bytes));
+
+    /* A batch with a count of 0 operations carries new replica metadata. */
+    if (bytes.size >= BATCH_HEADER_BYTES && fixed32_decode(bytes.data) == 0)
+        RETURN_UNLESS_OK(metadata_change_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES)));
+    else
+        RETURN_UNLESS_OK(batch_assign(batch, bytes));
+    if (!sum_is_valid(batch))
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
 enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_slice bytes)
 {
     uint8_t compression = COMPRESSION_NONE, *unpacked = NULL;
-    enum varve_status status =
-        slice_take_byte(&bytes, &compression) ? VARVE_OK : status_raise(VARVE_CORRUPT);
-    if (status == VARVE_OK && compression != COMPRESSION_NONE) {
+    enum varve_status status = VARVE_OK;
+    if (!slice_take_byte(&bytes, &compression)) {
+        status = status_raise(VARVE_CORRUPT);
+    } else if (compression != COMPRESSION_NONE) {
         size_t size = 0;
         status = uncompress_block(compression, bytes, &unpacked, &size);
         bytes = varve_slice_of(unpacked, size);
@@ -256,7 +264,7 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
     varve_batch_clear(batch);
     if (status == VARVE_OK)
         status = unpacked_decode(batch, bytes);
-    if (status != VARVE_OK)
+    if (status != VARVE_OK) /* leave no partly decoded batch */
         varve_batch_clear(batch);
     buffer_free(unpacked);
     return status;
@@ -275,6 +283,7 @@ void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batc
  * Applying.
  */
 
+/* An entry of the replicated log, while it is applied. */
 struct entry {
     struct varve_applied *batches;
     size_t count;
@@ -283,61 +292,69 @@ struct entry {
     struct commit_group group;            /* the accepted ones */
 };
 
+/* Mixes `number` into the running hash, by which replicas notice that their results differ. */
 static void hash_add(struct entry *entry, uint64_t number)
 {
     entry->position.running_hash = hash_mix(entry->position.running_hash + 1) ^ hash_mix(number);
 }
 
-static bool has_metadata(const struct commit_write *write, const struct varve_batch *batch)
+/* True if the batch was made for the store's current replica metadata. Otherwise its keys may have
+ * moved to another group. */
+static bool metadata_matches(const struct commit_write *write, const struct varve_batch *batch)
 {
     return batch->metadata.required == atomic_load(&write->wal->versions->metadata.revision);
 }
 
 static enum varve_status sum_validate(const struct commit_write *write, struct entry *entry,
                                       struct varve_batch *batch, const struct key_index *pending,
-                                      bool *ret_hold)
+                                      bool *ret_accepted)
 {
     const enum varve_status status =
         sum_evaluate(write->lookups, batch, pending, entry->position.time_ms);
     hash_add(entry, batch->sum.result.outcome);
     hash_add(entry, (uint64_t)batch->sum.result.number);
-    *ret_hold = batch->sum.result.outcome == VARVE_SUM_WRITTEN;
+    *ret_accepted = batch->sum.result.outcome == VARVE_SUM_WRITTEN;
     return status;
 }
 
-/* Validates a batch as if those in `pending` were committed. */
+/* Decides whether a batch is accepted: checks its conditions or, if it adds to a counter (a sum),
+ * computes its value. The writes in `pending`, of earlier batches of the entry, count as committed.
+ * Adds what it has found to the running hash. */
 static enum varve_status batch_validate(const struct commit_write *write, struct entry *entry,
                                         struct varve_batch *batch, const struct key_index *pending,
-                                        bool *ret_hold)
+                                        bool *ret_accepted)
 {
     uint64_t sequence = 0;
-    *ret_hold = true;
+    *ret_accepted = true;
     if (batch->sum.is_set)
-        return sum_validate(write, entry, batch, pending, ret_hold);
+        return sum_validate(write, entry, batch, pending, ret_accepted);
     if (batch->conditions.count == 0)
         return VARVE_OK;
-    enum varve_status status = conditions_observe(write->lookups, batch, false);
-    if (status != VARVE_OK)
-        return status;
+
+    RETURN_UNLESS_OK(conditions_observe(write->lookups, batch, /* must_not_wait */ false));
     struct read_state *read_state = read_state_slot_acquire(write->env.read_state, &sequence);
-    status = conditions_validate(batch, read_state, pending, entry->position.time_ms, ret_hold);
+    const enum varve_status status =
+        conditions_validate(batch, read_state, pending, entry->position.time_ms, ret_accepted);
     read_state_unref(read_state);
     for (size_t i = 0; i < batch->conditions.count; i++)
         hash_add(entry, condition_at(batch, i)->current);
     return status;
 }
 
-/* Sets the results and the running hash, and gathers the accepted batches. */
+/* Decides in order which batches of a log entry are accepted, and adds those to entry->group, to be
+ * committed together. Sets the status and the revision of each batch, and mixes them into the
+ * running hash, by which replicas compare their results. */
 static enum varve_status entry_validate(const struct commit_write *write, struct entry *entry)
 {
     struct key_index pending = {0};
     uint64_t revision = atomic_load(&write->env.read_state->visible);
-    size_t last_conditional = 0;
+    size_t last_conditional = 0; /* the last batch that reads keys */
     enum varve_status status = VARVE_OK;
 
     for (size_t i = 0; i < entry->count; i++) {
         const struct varve_batch *batch = entry->batches[i].batch;
-        /* Conditions do not see the range deletions of their own group. */
+        /* Refuse a batch that is empty or was not encoded for the log. A range deletion must be in
+         * the last batch, because conditions do not see those of their own entry. */
         if (batch->count == 0 || batch->has_given_expiries ||
             (batch->ranges > 0 && i + 1 < entry->count))
             return status_raise(VARVE_INVALID);
@@ -350,30 +367,31 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
     for (size_t i = 0; status == VARVE_OK && i < entry->count; i++) {
         struct varve_applied *applied = &entry->batches[i];
         struct varve_write_request *request = &entry->requests[i];
-        bool holds = false;
+        bool is_accepted = false;
         request->batch = applied->batch;
         batch_resolve_durations(applied->batch, entry->position.time_ms);
 
-        /* A batch that was prepared for other replica metadata may have keys that have moved away.
-         */
-        const bool belongs = has_metadata(write, applied->batch);
-        if (belongs)
-            status = batch_validate(write, entry, applied->batch, &pending, &holds);
+        /* A batch that was made for other replica metadata may have keys that have moved away. */
+        const bool is_current = metadata_matches(write, applied->batch);
+        if (is_current)
+            status = batch_validate(write, entry, applied->batch, &pending, &is_accepted);
         if (status == VARVE_OK)
             status = batch_seal(applied->batch, &pending_of(request)->sealed);
 
-        if (holds)
+        if (is_accepted) {
             applied->status = VARVE_OK;
-        else
-            applied->status = belongs ? VARVE_CONFLICT : VARVE_MOVED;
-        applied->revision = holds ? ++revision : 0;
+            applied->revision = ++revision;
+        } else {
+            applied->status = is_current ? VARVE_CONFLICT : VARVE_MOVED;
+            applied->revision = 0;
+        }
         hash_add(entry, applied->revision);
-        if (status != VARVE_OK || !holds)
+        if (status != VARVE_OK || !is_accepted)
             continue;
 
         request_take(request);
         request_list_push(&entry->group.requests, request);
-        commit_group_count(&entry->group, request, false);
+        commit_group_count(&entry->group, request, /* sync_by_default */ false);
         /* The conditions and sums of later batches must see what this one writes. */
         if (i < last_conditional)
             status = key_index_set_batch(&pending, pending_of(request)->sealed.bytes, revision);
@@ -382,15 +400,17 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
     return status;
 }
 
-/* A frame of unknown fate does no harm: if a recovery finds it, its position says so, and otherwise
- * it is sealed off before the next attempt. */
-static enum varve_status failure_resolve(const struct core *core, enum varve_status status)
+/* Turns VARVE_OUTCOME_UNKNOWN on a full disk into VARVE_NO_SPACE, so that the caller tries again.
+ * The frame in doubt does no harm: if a recovery finds it, its position says so, and otherwise it
+ * is sealed off before the next attempt. */
+static enum varve_status failure_for_caller(const struct core *core, enum varve_status status)
 {
     return core_lacks_space(core, status) ? VARVE_NO_SPACE : status;
 }
 
-/* A plain store refuses puts once it needs its reserve. Here the deletes that would make room come
- * behind them in the log, so the puts are treated like deletes while the reserve can spare that. */
+/* Makes room for an entry in the memtable and the WAL. A plain store refuses puts once it needs its
+ * reserve of disk space. Here the deletes that would make room come behind them in the log, so the
+ * puts are treated like deletes while the reserve can spare that. */
 static enum varve_status entry_find_room_locked(struct commit_write *write, struct write_size size)
 {
     struct commit_env *env = &write->env;
@@ -401,58 +421,79 @@ static enum varve_status entry_find_room_locked(struct commit_write *write, stru
     return env->find_room(env, &size);
 }
 
+/* Shows readers that the store has reached `position`, and so its time. */
+static void position_publish(struct commit_write *write, const struct varve_position *position)
+{
+    snapshots_raise_time(&write->wal->versions->snapshots, position->time_ms);
+    core_position_applied(write->env.core, position);
+}
+
+/* Writes the accepted batches of a log entry and its position to the WAL as one frame, and
+ * publishes both. If no batch was accepted, the position advances in memory only. */
 static enum varve_status entry_commit_locked(struct commit_write *write, struct entry *entry)
 {
     struct commit_env *env = &write->env;
     struct commit_group *group = &entry->group;
-    const bool writes = group->size.count > 0;
-    enum varve_status status = VARVE_OK;
+    assert(mutex_is_held(env->lock));
 
     if (core_state(env->core) == VARVE_STATE_READ_ONLY)
         return status_raise(VARVE_READ_ONLY);
-    if (writes) {
-        atomic_store(&env->core->figures.last_commit_us, group->began_us);
-        group->position = &entry->position;
-        group->size.bytes += WAL_POSITION_BYTES;
-        status = entry_find_room_locked(write, group->size);
+    if (group->size.count == 0) {
+        position_publish(write, &entry->position);
+        return VARVE_OK;
     }
-    if (writes && status == VARVE_OK)
+
+    atomic_store(&env->core->figures.last_commit_us, group->began_us);
+    group->position = &entry->position;
+    group->size.bytes += WAL_POSITION_BYTES;
+    enum varve_status status = entry_find_room_locked(write, group->size);
+    if (status == VARVE_OK)
         status = env->write(env, group);
-    if (status == VARVE_OK) { /* the time first: the writes were accepted at that time */
-        snapshots_raise_time(&write->wal->versions->snapshots, entry->position.time_ms);
-        core_position_applied(env->core, &entry->position);
-    }
-    if (writes && status == VARVE_OK)
+    if (status == VARVE_OK) {
+        /* The position comes first, so that no reader sees the writes at an earlier time than the
+         * one at which they were accepted. */
+        position_publish(write, &entry->position);
         env->publish(env, group);
-    if (writes)
-        commit_group_account(env, group, status);
-    return failure_resolve(env->core, status);
+    }
+    commit_group_account(env, group, status);
+    return failure_for_caller(env->core, status);
 }
 
-/* Commits replica metadata by an edit of the manifest; README.md has the steps. */
+/* Makes new replica metadata durable, as a manifest edit between two WAL segments. The edit takes a
+ * revision, and only the start of a segment may skip one. */
+static enum varve_status metadata_write_locked(struct commit_write *write,
+                                               struct manifest_edit *edit)
+{
+    struct wal_set *wal = write->wal;
+    struct varve_position before = {0};
+    assert(mutex_is_held(&wal->lock));
+
+    /* End the active segment with a sync marker, so that recovery finds the revision at which it
+     * stood. */
+    RETURN_UNLESS_OK(commit_write_position_locked(write, &before));
+    if (wal_sync_segment(wal->core, &wal->writer) != VARVE_OK)
+        return status_raise(VARVE_OUTCOME_UNKNOWN);
+    RETURN_UNLESS_OK(write_room_rotate_locked(write->room));
+    RETURN_UNLESS_OK(wal_seal_locked(wal));
+    return version_set_install(wal->versions, edit, NULL);
+}
+
+/* Commits the replica metadata in `edit`, and then shows it and its revision to readers. */
 static enum varve_status metadata_commit_locked(struct commit_write *write,
                                                 struct manifest_edit *edit)
 {
-    struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
     struct version_set *versions = wal->versions;
-    struct varve_position before = {0};
 
-    enum varve_status status = commit_write_position_locked(write, &before);
-    if (status == VARVE_OK && wal_sync_segment(core, &wal->writer) != VARVE_OK)
-        status = status_raise(VARVE_OUTCOME_UNKNOWN);
-    if (status == VARVE_OK)
-        status = write_room_rotate_locked(write->room);
-    if (status == VARVE_OK)
-        status = wal_seal_locked(wal);
-    if (status == VARVE_OK)
-        status = version_set_install(versions, edit, NULL);
+    const enum varve_status status = metadata_write_locked(write, edit);
     if (status != VARVE_OK)
-        return failure_resolve(core, status);
-    snapshots_raise_time(&versions->snapshots, edit->position.time_ms);
-    core_position_applied(core, &edit->position);
-    core_position_synced(core, &edit->position);
+        return failure_for_caller(wal->core, status);
+
+    position_publish(write, &edit->position);
+    core_position_synced(wal->core, &edit->position);
     wal->last_sequence = edit->last_sequence;
+
+    /* Do both under one lock, so that whoever gets the metadata also sees its revision. */
     mutex_lock(&versions->metadata.mu.lock);
     metadata_slot_set_locked(&versions->metadata, edit->metadata);
     wal_segments_skip(&wal->segments, edit->last_sequence, &versions->read_state.visible);
@@ -460,46 +501,56 @@ static enum varve_status metadata_commit_locked(struct commit_write *write,
     return VARVE_OK;
 }
 
+/* Applies a log entry whose only batch replaces the replica metadata (which says what keys belong
+ * to this store). The batch is refused with VARVE_MOVED if that has changed since it was made; then
+ * only the position advances. */
 static enum varve_status entry_set_metadata(struct replication *replica, struct entry *entry)
 {
     struct commit_write *write = replica->write;
     struct varve_applied *applied = entry->batches;
     const struct varve_batch *batch = applied->batch;
-    const uint64_t before = atomic_load(&write->env.read_state->visible);
-    const bool holds = has_metadata(write, batch);
+    const uint64_t last_revision = atomic_load(&write->env.read_state->visible);
+    const bool is_accepted = metadata_matches(write, batch);
 
-    applied->status = holds ? VARVE_OK : VARVE_MOVED;
-    applied->revision = holds ? max_u64(before, batch->metadata.above) + 1 : 0;
+    /* The batch may ask for a revision above a given one. The running hash, by which replicas
+     * compare their results, covers the outcome. */
+    applied->status = is_accepted ? VARVE_OK : VARVE_MOVED;
+    applied->revision = is_accepted ? max_u64(last_revision, batch->metadata.above) + 1 : 0;
     hash_add(entry, entry->position.entry_hash);
-    hash_add(entry, before);
+    hash_add(entry, last_revision);
     hash_add(entry, applied->revision);
+
     struct manifest_edit edit = {.has_last_sequence = true,
                                  .last_sequence = applied->revision,
                                  .has_position = true,
                                  .position = entry->position};
+    const uint64_t old_epoch = atomic_load(&write->wal->versions->metadata.epoch);
     const struct varve_metadata metadata = {
         .revision = applied->revision,
-        .epoch = batch->metadata.begins_epoch ? applied->revision
-                                              : atomic_load(&write->wal->versions->metadata.epoch),
+        .epoch = batch->metadata.begins_epoch ? applied->revision : old_epoch,
         .bytes = buf_slice(&batch->metadata.bytes)};
-    enum varve_status status = holds ? manifest_metadata_new(&metadata, &edit.metadata) : VARVE_OK;
+    enum varve_status status = VARVE_OK;
+    if (is_accepted)
+        status = manifest_metadata_new(&metadata, &edit.metadata);
+
     mutex_lock(write->env.lock);
-    if (status == VARVE_OK)
-        status = holds ? metadata_commit_locked(write, &edit) : entry_commit_locked(write, entry);
+    if (!is_accepted)
+        status = entry_commit_locked(write, entry);
+    else if (status == VARVE_OK)
+        status = metadata_commit_locked(write, &edit);
     mutex_unlock(write->env.lock);
     manifest_edit_deinit(&edit);
-    if (status == VARVE_OK && holds)
+
+    if (status == VARVE_OK && is_accepted) /* no frame tells subscribers of this commit */
         feed_wake_all(replica->feed);
     return status;
 }
 
 static enum varve_status entry_write(struct commit_write *write, struct entry *entry)
 {
-    enum varve_status status = entry_validate(write, entry);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(entry_validate(write, entry));
     mutex_lock(write->env.lock);
-    status = entry_commit_locked(write, entry);
+    const enum varve_status status = entry_commit_locked(write, entry);
     mutex_unlock(write->env.lock);
     return status;
 }
@@ -510,29 +561,40 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
     struct core *core = replica->core;
     struct commit_env *env = &replica->write->env;
     const struct varve_position before = core_position(core);
-    struct entry entry = {batches, count, *position, .group.began_us = env_mono_us(core->env)};
+    struct entry entry = {.batches = batches,
+                          .count = count,
+                          .position = *position,
+                          .group.began_us = env_mono_us(core->env)};
 
     if (position->version != before.version + 1 || position->time_ms > STORE_CLOCK_MS_MAX)
         return status_raise(VARVE_INVALID);
-    entry.requests = count > 0 ? calloc(count, sizeof *entry.requests) : NULL;
-    if (count > 0 && entry.requests == NULL)
-        return status_raise(VARVE_NO_MEMORY);
+    if (count > 0) {
+        entry.requests = calloc(count, sizeof *entry.requests);
+        if (entry.requests == NULL)
+            return status_raise(VARVE_NO_MEMORY);
+    }
 
-    if (position->time_ms != 0)
-        replica_clock_follow(&core->clock, position->time_ms, position->clock_offset_ms);
+    /* Log time never goes back, and stands still if the entry has no time (0). */
     entry.position.time_ms = max_u64(before.time_ms, position->time_ms);
     entry.position.running_hash = before.running_hash;
-    /* Only numbers from the log may decide the time of change. An entry without a time of its own
-     * gets the log time. */
-    entry.group.entry_wall_ms = position->time_ms != 0
-                                    ? wall_time_at(position->time_ms, position->clock_offset_ms)
-                                    : wall_time_at(entry.position.time_ms, 0);
+
+    /* The time of change that puts get must be equal on all replicas, so only numbers from the log
+     * decide it. */
+    if (position->time_ms != 0) {
+        replica_clock_follow(&core->clock, position->time_ms, position->clock_offset_ms);
+        entry.group.entry_wall_ms = wall_time_at(position->time_ms, position->clock_offset_ms);
+    } else {
+        entry.group.entry_wall_ms = wall_time_at(entry.position.time_ms, 0);
+    }
     entry.position.clock_offset_ms = store_clock_offset_ms(&core->clock);
 
+    /* Like a commit group, the entry shows in the stall statistics while it is in progress. */
+    enum varve_status status;
     atomic_store(&env->stall->busy_since_us, entry.group.began_us);
-    const enum varve_status status = count == 1 && sets_metadata(batches->batch)
-                                         ? entry_set_metadata(replica, &entry)
-                                         : entry_write(replica->write, &entry);
+    if (count == 1 && sets_metadata(batches->batch))
+        status = entry_set_metadata(replica, &entry);
+    else
+        status = entry_write(replica->write, &entry);
     atomic_store(&env->stall->busy_since_us, 0);
 
     free(entry.requests);
@@ -546,9 +608,11 @@ enum varve_status replica_sync(struct replication *replica)
     struct wal_set *wal = replica->write->wal;
     struct varve_position position = {0};
 
-    /* The marker needs this seal, and would otherwise wait for it under the lock. */
+    /* The marker needs the previous segment sealed. Do that now, and not under the lock. */
     enum varve_status status = wal_seal(wal);
 
+    /* Markers never fill a memtable, so rotate after many of them. Otherwise the WAL of an idle
+     * replica would grow forever. */
     mutex_lock(&wal->lock);
     if (status == VARVE_OK && replica->marked_segment == wal->writer.segment_id &&
         replica->markers >= SEGMENT_MARKERS_MAX)
@@ -556,8 +620,9 @@ enum varve_status replica_sync(struct replication *replica)
     if (status == VARVE_OK)
         status = commit_write_position_locked(replica->write, &position);
     if (status == VARVE_OK) {
-        replica->markers =
-            replica->marked_segment == wal->writer.segment_id ? replica->markers + 1 : 1;
+        if (replica->marked_segment != wal->writer.segment_id)
+            replica->markers = 0;
+        replica->markers++;
         replica->marked_segment = wal->writer.segment_id;
         status = wal_sync_unlocking(wal);
     }
@@ -565,7 +630,7 @@ enum varve_status replica_sync(struct replication *replica)
 
     if (status == VARVE_OK)
         core_position_synced(replica->core, &position);
-    return failure_resolve(replica->core, status);
+    return failure_for_caller(replica->core, status);
 }
 
 enum varve_status replica_reclaim(struct replication *replica)
@@ -576,7 +641,7 @@ enum varve_status replica_reclaim(struct replication *replica)
     /* Only a flush frees the garbage in the WAL. It is worth one if it is as large as a table. */
     const bool is_long =
         atomic_load(&core->figures.active_bytes) >= core_space(core).max_table_bytes;
-    return is_long && atomic_load(&core->figures.waiting_memtables) == 0
-               ? manual_flush(replica->manual, false)
-               : VARVE_OK;
+    if (!is_long || atomic_load(&core->figures.waiting_memtables) > 0)
+        return VARVE_OK;
+    return manual_flush(replica->manual, /* wait */ false);
 }

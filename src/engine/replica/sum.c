@@ -33,6 +33,8 @@ struct counter {
     int64_t number;
 };
 
+/* Reads the newest entry of `key`, even an expired one, into `counter`, which must be zeroed. It
+ * stays zeroed if the key is absent or deleted. */
 static enum varve_status counter_read(const struct lookup_env *env, struct varve_slice key,
                                       struct counter *counter)
 {
@@ -67,11 +69,8 @@ static enum varve_status counter_read(const struct lookup_env *env, struct varve
 static enum varve_status op_replace(struct varve_batch *batch, const struct batch_op *op)
 {
     buf_clear(&batch->scratch);
-    enum varve_status status = buf_append(&batch->scratch, batch->bytes.data, BATCH_HEADER_BYTES);
-    if (status == VARVE_OK)
-        status = batch_op_encode(&batch->scratch, op);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_append(&batch->scratch, batch->bytes.data, BATCH_HEADER_BYTES));
+    RETURN_UNLESS_OK(batch_op_encode(&batch->scratch, op));
 
     const struct buf old = batch->bytes;
     batch->bytes = batch->scratch;
@@ -84,22 +83,18 @@ enum varve_status sum_evaluate(const struct lookup_env *env, struct varve_batch 
 {
     struct batch_reader reader = {0};
     struct batch_op op = {0};
-    enum varve_status status = batch_reader_init(&reader, buf_slice(&batch->bytes));
-    if (status == VARVE_OK)
-        status = batch_reader_next(&reader, &op);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(batch_reader_init(&reader, buf_slice(&batch->bytes)));
+    RETURN_UNLESS_OK(batch_reader_next(&reader, &op));
 
-    /* An earlier batch of the same entry has the newest write. */
+    /* Read the old value. If an earlier batch of the same entry has written the key, take that. */
     struct counter old = {0};
     struct varve_slice written = {0};
     if (key_index_get(pending, op.key, &old.state, &written))
         old.is_number = digits_read_signed(written, &old.number);
     else
-        status = counter_read(env, op.key, &old);
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(counter_read(env, op.key, &old));
 
+    /* An absent or expired key counts as 0. */
     const bool exists = old.state.revision != 0 && !expiry_has_passed(old.state.expires_ms, now_ms);
     int64_t number = 0;
     struct varve_sum *result = &batch->sum.result;
@@ -111,6 +106,7 @@ enum varve_status sum_evaluate(const struct lookup_env *env, struct varve_batch 
     if (result->outcome != VARVE_SUM_WRITTEN)
         return VARVE_OK;
 
+    /* Rewrite the put. An existing key keeps its expiry, and a new one gets that of the put. */
     char text[DIGITS_MAX + 1];
     op.value = varve_slice_of(text, digits_write_signed(number, text));
     if (exists)
