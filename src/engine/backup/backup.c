@@ -51,16 +51,17 @@ static enum varve_status list_add(struct env *env, const char *dir, struct backu
     struct backup_file file = {.kind = kind, .id = id, .bytes = bytes};
     struct env_file_info info = {0};
 
-    enum varve_status status = filename_path(path, dir, kind, id);
-    if (status == VARVE_OK && bytes == 0) {
-        status = env_info(env, path, &info);
+    RETURN_UNLESS_OK(filename_path(path, dir, kind, id));
+    if (bytes == 0) {
+        RETURN_UNLESS_OK(env_info(env, path, &info));
         file.bytes = info.size_bytes;
     }
-    if (status == VARVE_OK)
-        status = file_checksum(env, path, file.bytes, watch, &file.crc);
-    return status == VARVE_OK ? backup_list_add(list, &file) : status;
+    RETURN_UNLESS_OK(file_checksum(env, path, file.bytes, watch, &file.crc));
+    return backup_list_add(list, &file);
 }
 
+/* Adds a table to the list. Tables never change, so one that an earlier backup lists is not read
+ * again. */
 static enum varve_status list_add_table(struct core *core, const char *dir,
                                         const struct checkpoint *checkpoint,
                                         const struct manifest_table *table,
@@ -71,9 +72,7 @@ static enum varve_status list_add_table(struct core *core, const char *dir,
         return backup_list_add(list, known);
 
     const struct file_watch watch = checkpoint_watch(core);
-    const enum varve_status status = core_check_interrupted(core);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(core_check_interrupted(core));
     return list_add(checkpoint->env, dir, list, &watch, FILE_TABLE, table->file_id,
                     table->file_bytes);
 }
@@ -86,6 +85,8 @@ static bool may_be_left_out(const struct checkpoint *checkpoint, const struct ta
     return checkpoint->salvage && table_is_quarantined(table) && status == VARVE_NOT_FOUND;
 }
 
+/* Lists the files of the checkpoint in `dir` with their sizes and checksums, in the order that a
+ * restore needs: tables by id, WAL segments, the manifest, and CURRENT last. */
 static enum varve_status list_fill(struct core *core, const char *dir,
                                    const struct checkpoint *checkpoint,
                                    const struct backup_list *earlier, struct backup_list *list)
@@ -93,7 +94,6 @@ static enum varve_status list_fill(struct core *core, const char *dir,
     const struct manifest_state *state = &checkpoint->state;
     const struct file_watch watch = checkpoint_watch(core);
     struct env *env = checkpoint->env;
-    enum varve_status status = VARVE_OK;
 
     list->revision = state->last_sequence;
     list->store_time_ms = state->wall_time_ms;
@@ -101,26 +101,25 @@ static enum varve_status list_fill(struct core *core, const char *dir,
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < state->version->levels[l].run_count; r++) {
             const struct run *run = &state->version->levels[l].runs[r];
-            for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
-                status =
+            for (size_t t = 0; t < run->table_count; t++) {
+                const enum varve_status status =
                     list_add_table(core, dir, checkpoint, &run->tables[t]->meta, earlier, list);
-                if (may_be_left_out(checkpoint, run->tables[t], status))
-                    status = VARVE_OK;
+                if (status != VARVE_OK && !may_be_left_out(checkpoint, run->tables[t], status))
+                    return status;
             }
         }
     if (list->count > 0)
         qsort(list->files, list->count, sizeof list->files[0], file_compare);
 
-    for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++)
-        status = list_add(env, dir, list, &watch, FILE_WAL, state->sealed[i].segment_id,
-                          state->sealed[i].length);
-    if (status == VARVE_OK)
-        status = list_add(env, dir, list, &watch, FILE_MANIFEST, checkpoint->manifest_id, 0);
-    if (status == VARVE_OK)
-        status = list_add(env, dir, list, &watch, FILE_CURRENT, 0, 0);
-    return status;
+    for (size_t i = 0; i < state->sealed_count; i++)
+        RETURN_UNLESS_OK(list_add(env, dir, list, &watch, FILE_WAL, state->sealed[i].segment_id,
+                                  state->sealed[i].length));
+    RETURN_UNLESS_OK(list_add(env, dir, list, &watch, FILE_MANIFEST, checkpoint->manifest_id, 0));
+    return list_add(env, dir, list, &watch, FILE_CURRENT, 0, 0);
 }
 
+/* Writes the list to the file BACKUP in `dir`, durably. Refuses a list that is too long to be read
+ * back. */
 static enum varve_status list_write(struct env *env, const char *dir,
                                     const struct backup_list *list, struct varve_error *ret_error)
 {
@@ -142,7 +141,8 @@ static enum varve_status list_write(struct env *env, const char *dir,
 
 /* Changes the error's path from the backup's hard link to the store's own file, because the link is
  * removed with the unfinished backup. */
-static void place_in_store(const struct core *core, const char *dir, struct varve_error *error)
+static void error_point_to_store(const struct core *core, const char *dir,
+                                 struct varve_error *error)
 {
     char name[64];
     size_t size = strlen(dir);
@@ -162,12 +162,13 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
     struct backup_list list = {0}, earlier = {0};
     struct core *core = source->core;
 
-    /* If the earlier backup's list cannot be read, all tables are. */
+    /* Tables that an earlier backup lists are not read again. If its list cannot be read, continue
+     * with an empty one. */
     if (kind.earlier_path != NULL &&
         backup_read_list(core->env, kind.earlier_path, &earlier, NULL) != VARVE_OK)
         backup_list_deinit(&earlier);
 
-    COUNT(core->counters.copies, 1);
+    COUNT(core->counters.copies, 1); /* counts the running ones */
     checkpoint_clear_beside(core, path);
     enum varve_status status = staged_dir_begin(&dir, core->env, path, ret_error);
     if (status == VARVE_OK)
@@ -177,9 +178,9 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
     if (status == VARVE_OK)
         status = store_verify_copy(core, source->tables, dir.env, dir.partial, kind.salvage,
                                    &earlier, ret_error);
-    /* The files are hard links, so the damage is in the store itself. Name that file. */
+    /* If the files are hard links, the damage is in the store itself. Name that file. */
     if (status == VARVE_CORRUPT && !checkpoint.copies)
-        place_in_store(core, dir.partial, ret_error);
+        error_point_to_store(core, dir.partial, ret_error);
 
     /* The list makes the checkpoint a backup. Then the directory gets its final name. */
     if (status == VARVE_OK) {
@@ -246,12 +247,23 @@ enum varve_status backup_read_list(struct env *env, const char *dir, struct back
     return status;
 }
 
-/* Compares a file with its entry in the list. If `to_dir` is not NULL, also copies the file there.
- * CURRENT is copied under its temporary name. */
+/* Copies a file of a backup from `path` into `to_dir`, and returns its checksum. CURRENT gets its
+ * temporary name, so that the directory does not open as a store yet. */
+static enum varve_status file_restore(struct env *env, const char *path, const char *to_dir,
+                                      const struct backup_file *file, uint32_t *ret_crc)
+{
+    char to[FILENAME_BYTES_MAX];
+    const enum file_kind kind = file->kind == FILE_CURRENT ? FILE_CURRENT_TEMPORARY : file->kind;
+    RETURN_UNLESS_OK(filename_path(to, to_dir, kind, file->id));
+    return file_copy(env, path, to, file->bytes, NULL, ret_crc);
+}
+
+/* Compares the size and the checksum of a backup's file with its entry in the list. If `to_dir` is
+ * not NULL, copies the file there while it reads it. */
 static enum varve_status file_check(struct env *env, const char *dir, const char *to_dir,
                                     const struct backup_file *file, struct varve_error *ret_error)
 {
-    char path[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
     uint32_t crc = 0;
 
@@ -262,26 +274,25 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
     if (status == VARVE_NOT_FOUND)
         return error_set_path(ret_error, VARVE_CORRUPT, path, "a file of the backup is missing");
 
-    /* A segment counts up to its sealed length. What follows is preallocated, or from before it was
-     * recycled. */
-    bool longer_is_fine = file->kind == FILE_WAL;
-    if (status == VARVE_OK &&
-        (info.size_bytes < file->bytes || (info.size_bytes > file->bytes && !longer_is_fine)))
+    /* A WAL segment may be longer than listed. What follows its frames is preallocated, or from
+     * before it was recycled. */
+    const bool has_size =
+        info.size_bytes == file->bytes || (file->kind == FILE_WAL && info.size_bytes > file->bytes);
+    if (status == VARVE_OK && !has_size)
         return error_set_at(ret_error, VARVE_CORRUPT, path, info.size_bytes,
                             "the file has %" PRIu64 " bytes, not %" PRIu64, info.size_bytes,
                             file->bytes);
 
     if (status == VARVE_OK && to_dir == NULL)
         status = file_checksum(env, path, file->bytes, NULL, &crc);
-    if (status == VARVE_OK && to_dir != NULL)
-        status = filename_path(
-            to, to_dir, file->kind == FILE_CURRENT ? FILE_CURRENT_TEMPORARY : file->kind, file->id);
-    if (status == VARVE_OK && to_dir != NULL)
-        status = file_copy(env, path, to, file->bytes, NULL, &crc);
+    else if (status == VARVE_OK)
+        status = file_restore(env, path, to_dir, file, &crc);
+    if (status != VARVE_OK && to_dir == NULL)
+        return error_set_path(ret_error, status, path, "reading it failed: %s",
+                              status_reason(status));
     if (status != VARVE_OK)
-        return error_set_path(ret_error, status, path, "%s%s failed: %s",
-                              to_dir != NULL ? "copying it to " : "reading it",
-                              to_dir != NULL ? to_dir : "", status_reason(status));
+        return error_set_path(ret_error, status, path, "copying it to %s failed: %s", to_dir,
+                              status_reason(status));
 
     if (crc != file->crc)
         return error_set_path(ret_error, VARVE_CORRUPT, path,
@@ -314,7 +325,7 @@ enum varve_status backup_verify(const char *path, struct env *env,
     if (status == VARVE_OK)
         status = store_lock_if_any(env, path, &lock, ret_error);
     for (size_t i = 0; status == VARVE_OK && i < list.count; i++)
-        status = file_check(env, path, NULL, &list.files[i], ret_error);
+        status = file_check(env, path, /* to_dir */ NULL, &list.files[i], ret_error);
     if (status == VARVE_OK)
         status = store_verify(env, path, NULL, NULL, &report, ret_error);
     if (status == VARVE_OK)
@@ -327,7 +338,7 @@ enum varve_status backup_verify(const char *path, struct env *env,
     return status;
 }
 
-static enum varve_status history_take(void *history, const struct manifest_edit *edit)
+static enum varve_status history_from_edit(void *history, const struct manifest_edit *edit)
 {
     if (edit->has_history)
         *(uint64_t *)history = edit->history;
@@ -348,8 +359,10 @@ static enum varve_status history_read(struct env *env, const char *dir,
     enum varve_status status = filename_path(path, dir, FILE_MANIFEST, id);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir, "the path is too long");
-    status =
-        manifest_read(env, path, id, history_take, history, &bad_offset, &valid_follows, ret_error);
+    status = manifest_read(env, path, id, history_from_edit, history, &bad_offset, &valid_follows,
+                           ret_error);
+    /* A backup's manifest was complete when it was written, so even a torn last record is
+     * damage. */
     if (status == VARVE_NOT_FOUND || (status == VARVE_OK && bad_offset != UINT64_MAX))
         return error_set_at(ret_error, VARVE_CORRUPT, path, bad_offset,
                             "the manifest of the backup is missing or damaged");
@@ -371,27 +384,25 @@ static enum varve_status format_check(struct env *env, const char *dir,
     return VARVE_UNSUPPORTED;
 }
 
-/* Restores all files in the order of the list. CURRENT comes last and is copied under a temporary
- * name. Once all files are durable, renaming it to CURRENT completes the store. */
+/* Completes a restored store: once all its files are durable, renames the temporary CURRENT. */
+static enum varve_status current_commit(struct env *env, const char *dir)
+{
+    char temporary[FILENAME_BYTES_MAX], current[FILENAME_BYTES_MAX];
+    RETURN_UNLESS_OK(filename_path(temporary, dir, FILE_CURRENT_TEMPORARY, 0));
+    RETURN_UNLESS_OK(filename_path(current, dir, FILE_CURRENT, 0));
+    RETURN_UNLESS_OK(env_sync_dir(env, dir));
+    RETURN_UNLESS_OK(env_rename(env, temporary, current));
+    return env_sync_dir(env, dir);
+}
+
+/* Copies and checks all files of the backup in `from`, and then makes `to` a store. */
 static enum varve_status files_restore(struct env *env, const char *from, const char *to,
                                        const struct backup_list *list,
                                        struct varve_error *ret_error)
 {
-    char temporary[FILENAME_BYTES_MAX], current[FILENAME_BYTES_MAX];
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < list->count; i++)
-        status = file_check(env, from, to, &list->files[i], ret_error);
-    if (status != VARVE_OK)
-        return status;
-    status = filename_path(temporary, to, FILE_CURRENT_TEMPORARY, 0);
-    if (status == VARVE_OK)
-        status = filename_path(current, to, FILE_CURRENT, 0);
-    if (status == VARVE_OK)
-        status = env_sync_dir(env, to);
-    if (status == VARVE_OK)
-        status = env_rename(env, temporary, current);
-    if (status == VARVE_OK)
-        status = env_sync_dir(env, to);
+    for (size_t i = 0; i < list->count; i++)
+        RETURN_UNLESS_OK(file_check(env, from, to, &list->files[i], ret_error));
+    const enum varve_status status = current_commit(env, to);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, to, "syncing failed: %s", status_reason(status));
     return VARVE_OK;
@@ -410,7 +421,7 @@ enum varve_status backup_restore(const char *backup_path, const char *store_path
     if (status == VARVE_OK)
         status = format_check(env, backup_path, &list, ret_error);
     if (status == VARVE_OK) {
-        (void)staged_dir_sweep_beside(env, store_path);
+        (void)staged_dir_sweep_beside(env, store_path); /* leftovers of interrupted restores */
         status = staged_dir_begin_in(&dir, env, store_path, ret_error);
         if (status == VARVE_OK)
             status = files_restore(dir.env, backup_path, dir.partial, &list, ret_error);
@@ -431,14 +442,14 @@ enum varve_status backup_remove(const char *path, struct env *env, struct varve_
     struct backup_list list = {0};
     struct env_lock *lock = NULL;
 
+    /* The list and the lock only prove that this is a backup, and that nobody is using it. */
     enum varve_status status = backup_read_list(env, path, &list, ret_error);
     backup_list_deinit(&list);
-    if (status == VARVE_OK)
-        status = store_lock_if_any(env, path, &lock, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(store_lock_if_any(env, path, &lock, ret_error));
     if (lock != NULL)
         env_unlock_file(env, lock);
+
     status = staged_dir_remove(env, path);
     if (status == VARVE_OK)
         return VARVE_OK;

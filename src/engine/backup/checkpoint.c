@@ -22,26 +22,23 @@ void checkpoint_deinit(struct checkpoint *checkpoint)
     *checkpoint = (struct checkpoint){0};
 }
 
-/* Checks whether files of the store can be linked into `dir`. If not, for whatever reason, all
- * files are copied, and copying reports any other problem. The test links LOCK, which has no
- * content to lose. With `links_only`, returns the failure of that link. */
+/* Tests whether files of the store can be hard-linked into `dir`, and sets checkpoint->copies if
+ * not. That failure is returned only with `links_only`; otherwise copying reports any real problem.
+ * The test links LOCK, which has no content to lose. */
 static enum varve_status links_try(const struct core *core, const char *dir,
                                    struct checkpoint *checkpoint)
 {
     char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
-    enum varve_status status = filename_path(from, core->dir, FILE_LOCK, 0);
-    if (status == VARVE_OK)
-        status = filename_path(to, dir, FILE_CURRENT_TEMPORARY, 0);
-    if (status != VARVE_OK)
-        return status;
-    status = env_link(checkpoint->env, from, to);
+    RETURN_UNLESS_OK(filename_path(from, core->dir, FILE_LOCK, 0));
+    RETURN_UNLESS_OK(filename_path(to, dir, FILE_CURRENT_TEMPORARY, 0));
+    const enum varve_status status = env_link(checkpoint->env, from, to);
     checkpoint->copies = status != VARVE_OK;
     if (!checkpoint->copies)
         return env_remove(checkpoint->env, to);
     return checkpoint->links_only ? status : VARVE_OK;
 }
 
-static enum varve_status piece_account(void *context, uint64_t bytes)
+static enum varve_status progress_count(void *context, uint64_t bytes)
 {
     struct core *core = context;
     COUNT(core->counters.copied_bytes, bytes);
@@ -50,68 +47,70 @@ static enum varve_status piece_account(void *context, uint64_t bytes)
 
 struct file_watch checkpoint_watch(struct core *core)
 {
-    return (struct file_watch){.piece = piece_account, .context = core};
+    return (struct file_watch){.piece = progress_count, .context = core};
 }
 
-static enum varve_status file_keep(struct core *core, const char *dir,
-                                   const struct checkpoint *checkpoint, enum file_kind kind,
-                                   uint64_t id, uint64_t bytes)
+/* Hard-links a file of the store into `dir`. If links do not work, copies its first `bytes`. */
+static enum varve_status file_link_or_copy(struct core *core, const char *dir,
+                                           const struct checkpoint *checkpoint, enum file_kind kind,
+                                           uint64_t id, uint64_t bytes)
 {
     char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
     const struct file_watch watch = checkpoint_watch(core);
     uint32_t crc = 0;
-    enum varve_status status = filename_path(from, core->dir, kind, id);
-    if (status == VARVE_OK)
-        status = filename_path(to, dir, kind, id);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(filename_path(from, core->dir, kind, id));
+    RETURN_UNLESS_OK(filename_path(to, dir, kind, id));
     if (!checkpoint->copies)
         return env_link(checkpoint->env, from, to);
     /* A missing file is VARVE_IO, as it is for a link. */
     return env_needed(file_copy(checkpoint->env, from, to, bytes, &watch, &crc));
 }
 
-static enum varve_status segments_keep(struct core *core, const char *dir,
-                                       const struct checkpoint *checkpoint)
+static enum varve_status segments_link_or_copy(struct core *core, const char *dir,
+                                               const struct checkpoint *checkpoint)
 {
     const struct manifest_state *state = &checkpoint->state;
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++) {
-        status = core_check_interrupted(core);
-        if (status == VARVE_OK)
-            status = file_keep(core, dir, checkpoint, FILE_WAL, state->sealed[i].segment_id,
-                               state->sealed[i].length);
+    for (size_t i = 0; i < state->sealed_count; i++) {
+        RETURN_UNLESS_OK(core_check_interrupted(core));
+        RETURN_UNLESS_OK(file_link_or_copy(core, dir, checkpoint, FILE_WAL,
+                                           state->sealed[i].segment_id, state->sealed[i].length));
     }
-    return status;
+    return VARVE_OK;
 }
 
-/* Fixes the checkpoint's content: copies the manifest state, without the newly started WAL segment,
- * and hard-links the live segments. If links do not work, only pins the segments; the caller copies
- * them after unlocking, because copying to another disk may take arbitrarily long. */
-static enum varve_status cut_take_locked(const struct checkpoint_source *source, const char *dir,
-                                         struct checkpoint *checkpoint, struct wal_pin *pin)
+/* Decides the checkpoint's content: copies the manifest state, and hard-links the live WAL
+ * segments. If links do not work, only pins the segments; the caller copies them after unlocking,
+ * because copying to another disk may take arbitrarily long. */
+static enum varve_status state_capture_locked(const struct checkpoint_source *source,
+                                              const char *dir, struct checkpoint *checkpoint,
+                                              struct wal_pin *pin)
 {
     assert(mutex_is_held(&source->manifest->mu.lock));
     struct manifest_state *state = &checkpoint->state;
-    enum varve_status status = manifest_state_copy(&source->manifest->mu.state, state);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(manifest_state_copy(&source->manifest->mu.state, state));
+
+    /* Leave out the segment that the caller's rotation has just started. All others are sealed, as
+     * after a clean shutdown. */
     state->last_segment--;
     state->clean_shutdown = true;
     state->replica = checkpoint->is_replica;
-    state->copy = !state->replica;
-    state->feed_in_use = false; /* a copy begins its own history */
+    state->copy = !state->replica; /* its first open then starts a new history */
+    state->feed_in_use = false;    /* the segments that are kept for subscribers are not copied */
     state->kept_count = 0;
     assert(state->last_segment + 1 - state->first_live_segment == state->sealed_count);
+
     checkpoint->manifest_id = manifest_new_file_id(source->manifest);
     if (!checkpoint->copies)
-        return segments_keep(source->core, dir, checkpoint);
+        return segments_link_or_copy(source->core, dir, checkpoint);
     wal_pin(&source->wal->pins, pin, state->first_live_segment, state->last_segment);
     return VARVE_OK;
 }
 
-static enum varve_status cut_take(const struct checkpoint_source *source, const char *dir,
-                                  struct checkpoint *checkpoint)
+/* Takes a consistent cut of the store: rotates and seals the WAL, so that no later write is in the
+ * sealed segments. Saves the manifest state in `checkpoint`, and links or copies those segments
+ * into `dir`. */
+static enum varve_status state_capture(const struct checkpoint_source *source, const char *dir,
+                                       struct checkpoint *checkpoint)
 {
     struct wal_pin pin = {0};
     mutex_lock(&source->wal->lock);
@@ -122,19 +121,25 @@ static enum varve_status cut_take(const struct checkpoint_source *source, const 
         mutex_unlock(&source->wal->lock);
         return status;
     }
+
+    /* Take the manifest's lock before the WAL's is released, so that no later segment is sealed
+     * before the state is copied. */
     mutex_lock(&source->manifest->mu.lock);
     mutex_unlock(&source->wal->lock);
-    status = cut_take_locked(source, dir, checkpoint, &pin);
+    status = state_capture_locked(source, dir, checkpoint, &pin);
     mutex_unlock(&source->manifest->mu.lock);
+
+    /* Without hard links, the segments have only been pinned. Copy them now, without a lock. */
     if (status == VARVE_OK && checkpoint->copies) {
-        status = segments_keep(source->core, dir, checkpoint);
+        status = segments_link_or_copy(source->core, dir, checkpoint);
         wal_unpin(source->wal, &pin);
     }
     return status;
 }
 
-/* Keeps a quarantined table. If parts of its file are unreadable, copies the rest, because a hard
- * link would share the bad sectors. The table is left out only if its file cannot be opened. */
+/* Puts a quarantined (damaged) table into the checkpoint. Links it if all of it can be read.
+ * Otherwise copies the readable parts, because a hard link would share the bad sectors. The table
+ * is left out only if its file cannot be opened. */
 static enum varve_status table_salvage(struct core *core, const char *dir,
                                        const struct checkpoint *checkpoint,
                                        const struct manifest_table *meta)
@@ -143,55 +148,50 @@ static enum varve_status table_salvage(struct core *core, const char *dir,
     const struct file_watch watch = checkpoint_watch(core);
     struct env_file *file = NULL;
     uint32_t crc = 0;
-    enum varve_status status = filename_path(from, core->dir, FILE_TABLE, meta->file_id);
-    if (status == VARVE_OK)
-        status = filename_path(to, dir, FILE_TABLE, meta->file_id);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(filename_path(from, core->dir, FILE_TABLE, meta->file_id));
+    RETURN_UNLESS_OK(filename_path(to, dir, FILE_TABLE, meta->file_id));
     if (!checkpoint->copies &&
         file_checksum(checkpoint->env, from, meta->file_bytes, &watch, &crc) == VARVE_OK)
         return env_link(checkpoint->env, from, to);
-    status = env_open(checkpoint->env, from, ENV_OPEN_READ, &file);
+
+    enum varve_status status = env_open(checkpoint->env, from, ENV_OPEN_READ, &file);
     if (status == VARVE_NOT_FOUND || status == VARVE_IO) {
         log_write(&core->log, VARVE_LOG_WARNING, "the backup leaves out %s: %s", from,
                   status_reason(status));
         return VARVE_OK;
     }
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(status);
     status = file_salvage(checkpoint->env, file, to, meta->file_bytes, &watch);
     (void)env_file_close(file); /* the file is read-only, so a failed close loses nothing */
     return status;
 }
 
-static enum varve_status table_keep(const struct checkpoint_source *source, const char *dir,
-                                    const struct checkpoint *checkpoint, const struct table *table)
+static enum varve_status table_link_or_copy(const struct checkpoint_source *source, const char *dir,
+                                            const struct checkpoint *checkpoint,
+                                            const struct table *table)
 {
     const struct manifest_table *meta = &table->meta;
     if (checkpoint->salvage && table_is_quarantined(table))
         return table_salvage(source->core, dir, checkpoint, meta);
-    enum varve_status status =
-        file_keep(source->core, dir, checkpoint, FILE_TABLE, meta->file_id, meta->file_bytes);
+    enum varve_status status = file_link_or_copy(source->core, dir, checkpoint, FILE_TABLE,
+                                                 meta->file_id, meta->file_bytes);
     if (status == VARVE_IO || status == VARVE_CORRUPT)
         table_cache_suspect(source->tables, table, status);
     return status;
 }
 
-static enum varve_status tables_keep(const struct checkpoint_source *source, const char *dir,
-                                     const struct checkpoint *checkpoint)
+static enum varve_status tables_link_or_copy(const struct checkpoint_source *source,
+                                             const char *dir, const struct checkpoint *checkpoint)
 {
     const struct version *version = checkpoint->state.version;
-    enum varve_status status = VARVE_OK;
-
-    for (size_t i = 0; status == VARVE_OK && i < version->by_id.count; i++) {
-        status = core_check_interrupted(source->core);
-        if (status == VARVE_OK)
-            status = table_keep(source, dir, checkpoint, version->by_id.tables[i]);
+    for (size_t i = 0; i < version->by_id.count; i++) {
+        RETURN_UNLESS_OK(core_check_interrupted(source->core));
+        RETURN_UNLESS_OK(table_link_or_copy(source, dir, checkpoint, version->by_id.tables[i]));
     }
-    return status;
+    return VARVE_OK;
 }
 
-static enum varve_status manifest_make(const char *dir, const struct checkpoint *checkpoint)
+static enum varve_status manifest_write(const char *dir, const struct checkpoint *checkpoint)
 {
     struct manifest_edit edit = {0};
     struct manifest_writer writer = {0};
@@ -218,21 +218,23 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
     enum varve_status status = links_try(source->core, dir, checkpoint);
     if (checkpoint->copies && checkpoint->links_only)
         return error_set_path(ret_error, VARVE_UNSUPPORTED, dir, "%s", status_reason(status));
+
+    /* WAL segments stay pinned while they are copied, so flush first to have few of them. */
     if (status == VARVE_OK && checkpoint->copies) {
         what = "flushing";
-        status = manual_flush(source->manual, true);
+        status = manual_flush(source->manual, /* wait */ true);
     }
     if (status == VARVE_OK) {
         what = "collecting the WAL segments";
-        status = cut_take(source, dir, checkpoint);
+        status = state_capture(source, dir, checkpoint);
     }
     if (status == VARVE_OK) {
         what = "linking or copying tables";
-        status = tables_keep(source, dir, checkpoint);
+        status = tables_link_or_copy(source, dir, checkpoint);
     }
     if (status == VARVE_OK) {
         what = "writing the manifest";
-        status = manifest_make(dir, checkpoint);
+        status = manifest_write(dir, checkpoint);
     }
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir, "%s failed: %s", what, status_reason(status));
@@ -255,7 +257,7 @@ enum varve_status checkpoint_create(const struct checkpoint_source *source, cons
     struct varve_error error = {0};
     struct core *core = source->core;
 
-    COUNT(core->counters.copies, 1);
+    COUNT(core->counters.copies, 1); /* counts the running ones */
     checkpoint_clear_beside(core, path);
     enum varve_status status = staged_dir_begin(&dir, core->env, path, &error);
     if (status == VARVE_OK)

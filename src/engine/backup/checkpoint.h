@@ -59,7 +59,8 @@ MUST_CHECK enum varve_status checkpoint_fill(const struct checkpoint_source *sou
                                              struct checkpoint *checkpoint,
                                              struct varve_error *ret_error);
 
-/* Implements varve_checkpoint. */
+/* Makes a checkpoint (a directory that opens as a copy of the store) at `path`, atomically, and
+ * returns its revision. Logs a failure. Implements varve_checkpoint. */
 MUST_CHECK enum varve_status checkpoint_create(const struct checkpoint_source *source,
                                                const char *path, uint64_t *ret_revision);
 

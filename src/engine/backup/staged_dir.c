@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/buf.h"
+#include "base/slice.h"
 #include "format/backup_list.h"
 
 #define PARTIAL_SUFFIX ".partial"
@@ -29,20 +30,27 @@ static bool name_is_ours(const char *name)
 static enum varve_status name_gather(void *context, const char *name)
 {
     struct buf *names = context;
-    return name_is_ours(name) && strcmp(name, "CURRENT") != 0
-               ? buf_append(names, name, strlen(name) + 1)
-               : VARVE_OK;
+    if (!name_is_ours(name) || strcmp(name, "CURRENT") == 0)
+        return VARVE_OK;
+    return buf_append(names, name, strlen(name) + 1);
+}
+
+/* Removes CURRENT or LOCK. */
+static enum varve_status file_remove(struct env *env, const char *dir, enum file_kind kind)
+{
+    char path[FILENAME_BYTES_MAX];
+    RETURN_UNLESS_OK(filename_path(path, dir, kind, 0));
+    return env_remove(env, path);
 }
 
 static enum varve_status work_remove(struct env *env, const char *dir);
 
 /* Removes the files of a store except LOCK and CURRENT, and any store in STAGED_DIR_WORK. */
-static enum varve_status most_remove(struct env *env, const char *dir)
+static enum varve_status data_files_remove(struct env *env, const char *dir)
 {
     struct buf names = {0}, path = {0};
-    enum varve_status status = work_remove(env, dir);
-    if (status == VARVE_OK)
-        status = env_list(env, dir, name_gather, &names);
+    RETURN_UNLESS_OK(work_remove(env, dir));
+    enum varve_status status = env_list(env, dir, name_gather, &names);
     for (size_t at = 0; status == VARVE_OK && at < names.size;
          at += strlen((const char *)names.data + at) + 1) {
         buf_clear(&path);
@@ -59,12 +67,9 @@ static enum varve_status most_remove(struct env *env, const char *dir)
  * unfinished restore. */
 static enum varve_status files_remove(struct env *env, const char *dir)
 {
-    char current[FILENAME_BYTES_MAX];
-    enum varve_status status = most_remove(env, dir);
+    enum varve_status status = data_files_remove(env, dir);
     if (status == VARVE_OK)
-        status = filename_path(current, dir, FILE_CURRENT, 0);
-    if (status == VARVE_OK)
-        status = env_remove(env, current);
+        status = file_remove(env, dir, FILE_CURRENT);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
@@ -72,18 +77,20 @@ static enum varve_status path_join(char ret_path[FILENAME_BYTES_MAX], const char
                                    const char *name)
 {
     const int size = snprintf(ret_path, FILENAME_BYTES_MAX, "%s/%s", dir, name);
-    return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
+    if (size >= FILENAME_BYTES_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    return VARVE_OK;
 }
 
-/* Removes the subdirectory STAGED_DIR_WORK of `dir`, if there is one. */
+/* Removes the subdirectory STAGED_DIR_WORK of `dir` and the store in it, if there is one. Follows
+ * no symbolic link. */
 static enum varve_status work_remove(struct env *env, const char *dir)
 {
-    char work[FILENAME_BYTES_MAX], lock[FILENAME_BYTES_MAX];
+    char work[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
     struct env *held = NULL;
-    enum varve_status status = path_join(work, dir, STAGED_DIR_WORK);
-    if (status == VARVE_OK)
-        status = env_info(env, work, &info);
+    RETURN_UNLESS_OK(path_join(work, dir, STAGED_DIR_WORK));
+    enum varve_status status = env_info(env, work, &info);
     if (status == VARVE_OK)
         status = env_hold_dir(env, work, ENV_HOLD_NO_LINKS, &held);
     if (status != VARVE_OK)
@@ -91,11 +98,11 @@ static enum varve_status work_remove(struct env *env, const char *dir)
 
     status = files_remove(held, work);
     if (status == VARVE_OK)
-        status = filename_path(lock, work, FILE_LOCK, 0);
-    if (status == VARVE_OK)
-        status = env_remove(held, lock);
+        status = file_remove(held, work, FILE_LOCK);
     env_release_dir(held);
-    return status == VARVE_OK || status == VARVE_NOT_FOUND ? env_remove_dir(env, work) : status;
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND) /* it need not have a LOCK */
+        return status;
+    return env_remove_dir(env, work);
 }
 
 /* Returns VARVE_EXISTS unless `name` comes from a new file system or from an earlier attempt. */
@@ -109,6 +116,7 @@ static enum varve_status not_empty_refuse(void *context, const char *name)
     return may_stay ? VARVE_OK : status_raise(VARVE_EXISTS);
 }
 
+/* Returns VARVE_EXISTS unless `name` is LOCK or the mark. */
 static enum varve_status foreign_refuse(void *context, const char *name)
 {
     enum file_kind kind = FILE_CURRENT;
@@ -119,7 +127,7 @@ static enum varve_status foreign_refuse(void *context, const char *name)
     return stays ? VARVE_OK : status_raise(VARVE_EXISTS);
 }
 
-static enum varve_status mark_make(struct env *env, const char *dir)
+static enum varve_status mark_create(struct env *env, const char *dir)
 {
     struct buf path = {0};
     struct env_file *file = NULL;
@@ -156,16 +164,15 @@ static enum varve_status paths_make(struct staged_dir *dir, const char *path)
     return VARVE_OK;
 }
 
+/* Opens the directory `dir->partial` and locks it. The caller calls partial_release, also after a
+ * failure. */
 static enum varve_status partial_lock(struct staged_dir *dir)
 {
     char path[FILENAME_BYTES_MAX];
     const unsigned flags = dir->in_place ? 0 : ENV_HOLD_NO_LINKS;
-    enum varve_status status = env_hold_dir(dir->outer, dir->partial, flags, &dir->env);
-    if (status == VARVE_OK)
-        status = filename_path(path, dir->partial, FILE_LOCK, 0);
-    if (status == VARVE_OK)
-        status = env_lock_file(dir->env, path, &dir->lock);
-    return status;
+    RETURN_UNLESS_OK(env_hold_dir(dir->outer, dir->partial, flags, &dir->env));
+    RETURN_UNLESS_OK(filename_path(path, dir->partial, FILE_LOCK, 0));
+    return env_lock_file(dir->env, path, &dir->lock);
 }
 
 static void partial_release(struct staged_dir *dir)
@@ -178,10 +185,10 @@ static void partial_release(struct staged_dir *dir)
     dir->env = NULL;
 }
 
-/* Removes what a crash left: the files of a store, then the directory. */
+/* Removes the unfinished directory `dir->partial` with the store files in it. VARVE_LOCKED: it is
+ * still being created. VARVE_EXISTS: it also has foreign files, so those and the directory stay. */
 static enum varve_status leftover_remove(struct staged_dir *dir)
 {
-    char path[FILENAME_BYTES_MAX];
     enum varve_status status = partial_lock(dir);
     if (status == VARVE_OK)
         status = files_remove(dir->env, dir->partial);
@@ -191,9 +198,7 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
     if (status == VARVE_OK)
         status = mark_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
-        status = filename_path(path, dir->partial, FILE_LOCK, 0);
-    if (status == VARVE_OK)
-        status = env_remove(dir->env, path);
+        status = file_remove(dir->env, dir->partial, FILE_LOCK);
     if (status == VARVE_OK)
         status = env_remove_dir(dir->outer, dir->partial);
     partial_release(dir);
@@ -201,18 +206,17 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
 }
 
 /* Creates, locks and marks NAME.partial. If a crash left one, removes that first. */
-static enum varve_status partial_take(struct staged_dir *dir)
+static enum varve_status partial_create(struct staged_dir *dir)
 {
     enum varve_status status = env_make_dir(dir->outer, dir->partial);
     if (status == VARVE_EXISTS) {
-        status = leftover_remove(dir);
-        if (status == VARVE_OK)
-            status = env_make_dir(dir->outer, dir->partial);
+        RETURN_UNLESS_OK(leftover_remove(dir));
+        status = env_make_dir(dir->outer, dir->partial);
     }
-    dir->made = status == VARVE_OK;
-    if (status == VARVE_OK)
-        status = partial_lock(dir);
-    return status == VARVE_OK ? mark_make(dir->env, dir->partial) : status;
+    RETURN_UNLESS_OK(status);
+    dir->made = true;
+    RETURN_UNLESS_OK(partial_lock(dir));
+    return mark_create(dir->env, dir->partial);
 }
 
 /* Checks whether `path` is the CURRENT of an interrupted restore. */
@@ -220,36 +224,34 @@ static enum varve_status unfinished_check(struct env *env, const char *path, boo
 {
     struct buf text = {0};
     enum varve_status status = env_read_file(env, path, CURRENT_BYTES_MAX, &text);
-    *ret_unfinished = status == VARVE_OK && text.size == sizeof CURRENT_UNFINISHED - 1 &&
-                      memcmp(text.data, CURRENT_UNFINISHED, text.size) == 0;
+    *ret_unfinished = status == VARVE_OK && slice_is(buf_slice(&text), CURRENT_UNFINISHED);
     buf_deinit(&text);
     return status == VARVE_NOT_FOUND || status == VARVE_TOO_LARGE ? VARVE_OK : status;
 }
 
-/* Prepares to fill `dir->path` in place: locks it and writes the placeholder CURRENT. It must be
- * empty except for the leftovers of an earlier attempt, which are removed. */
-static enum varve_status in_place_take(struct staged_dir *dir)
+/* Prepares to fill the existing directory `dir->path` in place: locks it and writes the placeholder
+ * CURRENT. VARVE_EXISTS unless it is empty, except for the leftovers of an unfinished attempt,
+ * which are removed. */
+static enum varve_status in_place_prepare(struct staged_dir *dir)
 {
     char current[FILENAME_BYTES_MAX];
     bool unfinished = false;
-    enum varve_status status = filename_path(current, dir->path, FILE_CURRENT, 0);
-    if (status == VARVE_OK)
-        status = unfinished_check(dir->outer, current, &unfinished);
-    if (status == VARVE_OK)
-        status = env_list(dir->outer, dir->path, not_empty_refuse, &unfinished);
-    if (status == VARVE_OK) {
-        snprintf(dir->partial, sizeof dir->partial, "%s", dir->path);
-        dir->in_place = true;
-        status = partial_lock(dir);
-    }
-    if (status == VARVE_OK) /* check again, now that the directory is locked */
-        status = env_list(dir->env, dir->path, not_empty_refuse, &unfinished);
-    if (status == VARVE_OK)
-        status =
-            env_replace_file(dir->env, dir->partial, current,
-                             varve_slice_of(CURRENT_UNFINISHED, sizeof CURRENT_UNFINISHED - 1));
-    dir->made = status == VARVE_OK;
-    return status == VARVE_OK ? most_remove(dir->env, dir->partial) : status;
+
+    /* Check before locking, so that no LOCK is created in somebody else's directory. */
+    RETURN_UNLESS_OK(filename_path(current, dir->path, FILE_CURRENT, 0));
+    RETURN_UNLESS_OK(unfinished_check(dir->outer, current, &unfinished));
+    RETURN_UNLESS_OK(env_list(dir->outer, dir->path, not_empty_refuse, &unfinished));
+
+    /* Then check again, because files may have appeared until it was locked. */
+    snprintf(dir->partial, sizeof dir->partial, "%s", dir->path);
+    dir->in_place = true;
+    RETURN_UNLESS_OK(partial_lock(dir));
+    RETURN_UNLESS_OK(env_list(dir->env, dir->path, not_empty_refuse, &unfinished));
+
+    RETURN_UNLESS_OK(
+        env_replace_file(dir->env, dir->partial, current, varve_slice_str(CURRENT_UNFINISHED)));
+    dir->made = true;
+    return data_files_remove(dir->env, dir->partial);
 }
 
 enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env, const char *path,
@@ -263,7 +265,7 @@ enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env, c
         !info.is_directory)
         return staged_dir_begin(dir, env, path, ret_error);
 
-    enum varve_status status = in_place_take(dir);
+    enum varve_status status = in_place_prepare(dir);
     if (status == VARVE_OK)
         return VARVE_OK;
     if (status == VARVE_LOCKED)
@@ -287,7 +289,7 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
     if (status == VARVE_OK)
         return error_set_path(ret_error, VARVE_EXISTS, dir->path, "exists already");
     if (status == VARVE_NOT_FOUND)
-        status = partial_take(dir);
+        status = partial_create(dir);
     if (status == VARVE_OK)
         return VARVE_OK;
 
@@ -313,22 +315,23 @@ enum varve_status staged_dir_remove(struct env *env, const char *path)
 {
     struct staged_dir dir = {.outer = env};
     struct env *held = NULL;
-    enum varve_status status = paths_make(&dir, path);
-    if (status == VARVE_OK)
-        status = env_hold_dir(env, dir.path, ENV_HOLD_NO_LINKS, &held);
-    if (status == VARVE_OK) {
-        status = mark_make(held, dir.path);
-        env_release_dir(held);
-    }
-    if (status == VARVE_OK)
-        status = env_rename(env, dir.path, dir.partial);
-    if (status == VARVE_OK)
-        status = parent_sync(env, dir.path); /* before any file is removed */
-    return status == VARVE_OK ? leftover_remove(&dir) : status;
+    RETURN_UNLESS_OK(paths_make(&dir, path));
+
+    /* Make it look like an unfinished directory: marked, and named NAME.partial. */
+    RETURN_UNLESS_OK(env_hold_dir(env, dir.path, ENV_HOLD_NO_LINKS, &held));
+    const enum varve_status status = mark_create(held, dir.path);
+    env_release_dir(held);
+    RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(env_rename(env, dir.path, dir.partial));
+
+    /* The rename must be durable first, or a crash could leave a part under the final name. */
+    RETURN_UNLESS_OK(parent_sync(env, dir.path));
+    return leftover_remove(&dir);
 }
 
 enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *ret_error)
 {
+    assert(dir->made);
     if (dir->in_place) { /* writing the real CURRENT was the commit */
         dir->made = false;
         return VARVE_OK;
@@ -338,7 +341,9 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
         status = env_rename(dir->outer, dir->partial, dir->path);
     if (status == VARVE_OK) {
         status = parent_sync(dir->outer, dir->path);
-        if (status != VARVE_OK) { /* undo the rename; the directory is complete either way */
+        if (status != VARVE_OK) {
+            /* Undo the rename, so that staged_dir_end removes the directory. If that fails too, a
+             * complete directory stays under the final name. */
             enum varve_status back = env_rename(dir->outer, dir->path, dir->partial);
             (void)back;
         }
@@ -350,26 +355,26 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
     return VARVE_OK;
 }
 
+/* Removes a directory that was begun but not committed. staged_dir_begin may have failed before it
+ * had opened (`env`) or locked it. One that was filled in place is only emptied. */
+static enum varve_status uncommitted_remove(const struct staged_dir *dir)
+{
+    if (dir->env != NULL) {
+        RETURN_UNLESS_OK(files_remove(dir->env, dir->partial));
+        RETURN_UNLESS_OK(mark_remove(dir->env, dir->partial));
+    }
+    if (dir->lock != NULL)
+        RETURN_UNLESS_OK(file_remove(dir->env, dir->partial, FILE_LOCK));
+    if (dir->in_place)
+        return VARVE_OK;
+    return env_remove_dir(dir->outer, dir->partial);
+}
+
 void staged_dir_end(struct staged_dir *dir)
 {
-    char path[FILENAME_BYTES_MAX];
     assert(dir->lock == NULL || dir->env != NULL); /* the lock is taken through it */
-    if (dir->made) {
-        /* Errors are ignored: the next attempt to create the directory removes what is left. */
-        enum varve_status status = VARVE_OK;
-        if (dir->env != NULL)
-            status = files_remove(dir->env, dir->partial);
-        if (dir->env != NULL && status == VARVE_OK)
-            status = mark_remove(dir->env, dir->partial);
-        if (dir->lock != NULL && status == VARVE_OK)
-            status = filename_path(path, dir->partial, FILE_LOCK, 0);
-        if (dir->lock != NULL && status == VARVE_OK)
-            status = env_remove(dir->env, path);
-        if (status == VARVE_OK && !dir->in_place)
-            status = env_remove_dir(dir->outer, dir->partial);
-        (void)status;
-    }
-
+    if (dir->made)
+        (void)uncommitted_remove(dir); /* the next attempt to create it removes what is left */
     partial_release(dir);
     *dir = (struct staged_dir){0};
 }
@@ -397,11 +402,13 @@ static enum varve_status work_move_up(const struct staged_dir *dir, const char *
     }
     buf_deinit(&names);
 
-    if (status == VARVE_OK)
-        status = work_remove(dir->env, dir->partial);
-    return status == VARVE_OK ? env_sync_dir(dir->env, dir->partial) : status;
+    RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(work_remove(dir->env, dir->partial));
+    return env_sync_dir(dir->env, dir->partial);
 }
 
+/* Lets `build` make a store in the subdirectory STAGED_DIR_WORK, and then moves its files up into
+ * the staged directory. */
 static enum varve_status work_build(const struct staged_dir *dir, staged_dir_build_fn build,
                                     void *context, struct varve_error *ret_error)
 {
@@ -410,9 +417,7 @@ static enum varve_status work_build(const struct staged_dir *dir, staged_dir_bui
     if (status == VARVE_OK)
         status = env_make_dir(dir->env, work);
     if (status == VARVE_OK) {
-        status = build(context, work, ret_error);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(build(context, work, ret_error)); /* it describes its own failure */
         status = work_move_up(dir, work);
     }
     if (status != VARVE_OK)
@@ -437,9 +442,7 @@ enum varve_status staged_dir_build_store(struct env *env, const char *path,
 }
 
 /*
- * Finds the directories NAME.partial that interrupted copies left behind. It does not remove them
- * itself: staged_dir_begin removes the leftovers of an earlier attempt, and staged_dir_end without
- * a commit removes the directory.
+ * Removing the directories NAME.partial that interrupted copies have left.
  */
 
 /* Collects the NUL-terminated final names of all incomplete directories. */
@@ -449,8 +452,8 @@ static enum varve_status partial_gather(void *context, const char *name)
     size_t size = strlen(name), suffix = strlen(PARTIAL_SUFFIX);
     if (size <= suffix || strcmp(name + size - suffix, PARTIAL_SUFFIX) != 0)
         return VARVE_OK;
-    enum varve_status status = buf_append(names, name, size - suffix);
-    return status == VARVE_OK ? buf_append_byte(names, 0) : status;
+    RETURN_UNLESS_OK(buf_append(names, name, size - suffix));
+    return buf_append_byte(names, 0);
 }
 
 static bool is_marked(struct env *env, const char *path)
@@ -465,6 +468,9 @@ static bool is_marked(struct env *env, const char *path)
     return status == VARVE_OK;
 }
 
+/* Removes `path`.partial if it has the mark, and returns true if it is gone. staged_dir_begin
+ * removes the leftovers of an earlier attempt, and staged_dir_end without a commit removes the
+ * directory. */
 static bool sweep_one(struct env *env, const char *path)
 {
     struct staged_dir dir = {0};

@@ -21,7 +21,7 @@ struct staged_dir {
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX];    /* the directory's final name */
     char partial[FILENAME_BYTES_MAX]; /* its name until staged_dir_commit */
-    bool made;                        /* staged_dir_end has to clean up */
+    bool made;                        /* begun but not committed: staged_dir_end removes it */
     bool in_place;                    /* an existing directory is filled; both names are the same */
 };
 
@@ -60,8 +60,8 @@ MUST_CHECK enum varve_status staged_dir_build_store(struct env *env, const char 
  * exist. */
 MUST_CHECK enum varve_status staged_dir_sweep(struct env *env, const char *parent,
                                               uint64_t *ret_count);
-/* Calls staged_dir_sweep on the parent directory of `path` and returns its count, or 0 on failure.
- * A later call tries again. */
+/* Calls staged_dir_sweep on the parent directory of `path`, to remove the unfinished directories
+ * there. Returns how many it removed, or 0 on failure. A later call tries again. */
 uint64_t staged_dir_sweep_beside(struct env *env, const char *path);
 
 /* Removes a complete directory. It is renamed to NAME.partial first, so that staged_dir_sweep can
