@@ -1,6 +1,7 @@
 /* A repair does not know the options of the store, so it writes tables with the default ones. */
 #include "engine/repair/job.h"
 
+#include "base/minmax.h"
 #include "engine/table/open.h"
 
 #define COMPRESSION COMPRESSION_LZ4
@@ -8,9 +9,7 @@
 enum varve_status repair_report(struct repair_job *job, const struct finding *finding)
 {
     size_t begin = job->report.size;
-    enum varve_status status = finding_describe(finding, &job->report);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(finding_describe(finding, &job->report));
 
     if (finding->is_loss)
         job->losses++;
@@ -27,14 +26,14 @@ enum varve_status repair_refuse_to_stop(struct repair_job *job, const char *reas
                           reason);
 }
 
-void repair_saw(struct repair_job *job, uint64_t sequence, uint64_t time_ms)
+void repair_raise_maxima(struct repair_job *job, uint64_t sequence, uint64_t time_ms)
 {
-    if (job->last_sequence < sequence)
-        job->last_sequence = sequence;
-    if (job->time_ms < time_ms)
-        job->time_ms = time_ms;
+    job->last_sequence = max_u64(job->last_sequence, sequence);
+    job->time_ms = max_u64(job->time_ms, time_ms);
 }
 
+/* Starts a new table in the staging directory. A repair does not know the store's options, so it
+ * uses the defaults. */
 static enum varve_status table_begin(struct repair_job *job)
 {
     char path[FILENAME_BYTES_MAX];
@@ -50,32 +49,32 @@ static enum varve_status table_begin(struct repair_job *job)
         .time_max_ms = job->time_ms,
     };
     buf_clear(&job->last_key);
-    enum varve_status status = filename_path(path, job->stage, FILE_TABLE, options.file_id);
-    return status == VARVE_OK ? sstable_writer_new(job->env, path, &options, &job->writer) : status;
+    RETURN_UNLESS_OK(filename_path(path, job->stage, FILE_TABLE, options.file_id));
+    return sstable_writer_new(job->env, path, &options, &job->writer);
 }
 
 enum varve_status repair_write(struct repair_job *job, struct varve_slice internal_key,
                                const struct put *put)
 {
     struct varve_slice key = entry_user_key(internal_key);
-    repair_saw(job, entry_tag_sequence(entry_key_tag(internal_key)), 0);
+    repair_raise_maxima(job, entry_tag_sequence(entry_key_tag(internal_key)), 0);
     if (job->stage == NULL)
         return VARVE_OK;
 
-    enum varve_status status = job->writer == NULL ? table_begin(job) : VARVE_OK;
-    if (status != VARVE_OK || varve_slice_compare(key, buf_slice(&job->last_key)) == 0)
-        return status;
-    status = buf_assign(&job->last_key, key);
-    return status == VARVE_OK ? sstable_writer_add(job->writer, internal_key, put) : status;
+    if (job->writer == NULL)
+        RETURN_UNLESS_OK(table_begin(job));
+    if (varve_slice_compare(key, buf_slice(&job->last_key)) == 0) /* an older entry of that key */
+        return VARVE_OK;
+    RETURN_UNLESS_OK(buf_assign(&job->last_key, key));
+    return sstable_writer_add(job->writer, internal_key, put);
 }
 
 enum varve_status repair_copy(struct repair_job *job, struct entry_iterator *at)
 {
     struct put put;
-    enum varve_status status = entry_decode(entry_key_tag(at->key), at->value, &put);
-    if (status == VARVE_OK)
-        status = entry_iterator_read_value(at, &put);
-    return status == VARVE_OK ? repair_write(job, at->key, &put) : status;
+    RETURN_UNLESS_OK(entry_decode(entry_key_tag(at->key), at->value, &put));
+    RETURN_UNLESS_OK(entry_iterator_read_value(at, &put));
+    return repair_write(job, at->key, &put);
 }
 
 enum varve_status repair_write_end(struct repair_job *job, uint32_t level, uint64_t run_id)

@@ -11,7 +11,7 @@
 #define BUFFER_BYTES ((size_t)64 << 20)
 /* A sequence gap this large is a deliberate skip (lineage.h): no segment holds that many
  * commits. */
-#define LEAP_MIN ((uint64_t)1 << 31)
+#define SKIP_MIN ((uint64_t)1 << 31)
 
 struct log_repair {
     struct repair_job *job;
@@ -35,37 +35,45 @@ static enum varve_status damage_add(struct log_repair *log, uint64_t id, uint64_
     return buf_append(&log->damage, &damage, sizeof damage);
 }
 
-/* Reports the damage found since the previous intact frame. The sequences from log->next_sequence
- * to `last` are lost; if that range is empty, the damage does not count as a loss. */
+/* Reports the damage found since the previous intact frame, now that it is known what it has cost:
+ * the sequences from log->next_sequence to `last`. If that range is empty, the damage is no loss.
+ * With stop_at_damage, a loss ends the part of the WAL that is kept. */
 static enum varve_status damage_report(struct log_repair *log, uint64_t last)
 {
-    bool is_loss = last >= log->next_sequence;
-    enum varve_status status = VARVE_OK;
-    if (log->damage.size == 0 && log->uncertain_id != 0 && is_loss &&
-        last - log->next_sequence < LEAP_MIN)
-        status = damage_add(log, log->uncertain_id, 0, 0,
-                            "writes are missing from the WAL, and were not flushed to a table");
+    const bool is_loss = last >= log->next_sequence;
 
-    /* See "A log that the tables need" in recovery/README.md. */
+    /* Sequences may be missing without visible damage, if a segment has lost its end. A very large
+     * gap is a deliberate skip of revisions instead. */
+    if (log->damage.size == 0 && log->uncertain_id != 0 && is_loss &&
+        last - log->next_sequence < SKIP_MIN)
+        RETURN_UNLESS_OK(
+            damage_add(log, log->uncertain_id, 0, 0,
+                       "writes are missing from the WAL, and were not flushed to a table"));
+
+    /* On a full disk, the tables may have dropped keys because of batches up to needed_sequence.
+     * See "A log that the tables need" in recovery/README.md. */
     const bool loses_writes = log->damage.size > 0 && is_loss;
     const bool splits_batches =
         loses_writes && log->next_sequence <= log->job->state.needed_sequence;
-    if (status == VARVE_OK && splits_batches)
-        status = damage_add(log, ((struct finding *)(void *)log->damage.data)->id, 0, 0,
-                            "lost batches may be partly visible, since a full disk has dropped "
-                            "keys that they deleted or replaced");
+    if (splits_batches) {
+        const uint64_t segment_id = ((struct finding *)(void *)log->damage.data)->id;
+        RETURN_UNLESS_OK(
+            damage_add(log, segment_id, 0, 0,
+                       "lost batches may be partly visible, since a full disk has dropped "
+                       "keys that they deleted or replaced"));
+    }
 
     struct finding *found = (struct finding *)(void *)log->damage.data;
-    for (size_t i = 0; status == VARVE_OK && i < log->damage.size / sizeof *found; i++) {
+    for (size_t i = 0; i < log->damage.size / sizeof *found; i++) {
         found[i].is_loss = is_loss;
         found[i].first_revision = log->next_sequence;
         found[i].last_revision = last;
-        status = repair_report(log->job, &found[i]);
+        RETURN_UNLESS_OK(repair_report(log->job, &found[i]));
     }
     buf_clear(&log->damage);
     log->uncertain_id = 0;
-    if (status != VARVE_OK || !loses_writes || !log->job->options->stop_at_damage)
-        return status;
+    if (!loses_writes || !log->job->options->stop_at_damage)
+        return VARVE_OK;
 
     if (splits_batches)
         return repair_refuse_to_stop(log->job, "the tables already show a part of lost batches");
@@ -73,37 +81,49 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
     return VARVE_OK;
 }
 
+/* Writes the buffered WAL entries to a table that forms a new run of level 0, and empties the
+ * buffer. */
 static enum varve_status buffer_flush(struct log_repair *log)
 {
     struct entry_iterator *it = NULL;
     if (log->buffer.count == 0)
         return VARVE_OK;
-    enum varve_status status = replay_buffer_sort(&log->buffer, &it);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(replay_buffer_sort(&log->buffer, &it));
+
+    enum varve_status status = VARVE_OK;
     for (it->ops->seek_first(it); status == VARVE_OK && it->valid; it->ops->next(it))
         status = repair_copy(log->job, it);
     if (status == VARVE_OK)
         status = it->status;
     entry_iterator_free(it);
     replay_buffer_clear(&log->buffer);
-    return status == VARVE_OK ? repair_write_end(log->job, 0, log->job->state.next_run_id++)
-                              : status;
+    RETURN_UNLESS_OK(status);
+    return repair_write_end(log->job, /* level */ 0, log->job->state.next_run_id++);
 }
 
+/* The replay's callback for an intact frame, before its batches. Reports the damage that precedes
+ * it, because its sequence shows which writes are missing. */
 static enum varve_status frame_found(void *context, const struct wal_frame *frame)
 {
     struct log_repair *log = context;
-    if (frame->first_sequence == 0)
+    if (frame->first_sequence == 0) /* sequences start at 1 */
         return VARVE_CORRUPT;
-    enum varve_status status = damage_report(log, frame->first_sequence - 1);
-    repair_saw(log->job, frame->first_sequence + frame->batch_count - 1, frame->time.store_ms);
+    RETURN_UNLESS_OK(damage_report(log, frame->first_sequence - 1));
+
+    repair_raise_maxima(log->job, frame->first_sequence + frame->batch_count - 1,
+                        frame->time.store_ms);
+    /* Level 0 must be newer than all other data. If this frame is not, merge all tables. */
     if (frame->batch_count > 0 && frame->first_sequence < log->next_sequence)
-        log->job->must_merge = true; /* the frame is not newer than all earlier data */
+        log->job->must_merge = true;
     log->next_sequence = log->job->last_sequence + 1;
-    return status == VARVE_OK && log->buffer.bytes >= BUFFER_BYTES ? buffer_flush(log) : status;
+
+    if (log->buffer.bytes >= BUFFER_BYTES)
+        return buffer_flush(log);
+    return VARVE_OK;
 }
 
+/* The replay's callback for an intact batch: buffers its operations for a new table, and adds its
+ * range deletions to the new store. */
 static enum varve_status batch_keep(void *context, const struct wal_frame *frame,
                                     struct varve_slice batch, uint64_t sequence)
 {
@@ -111,8 +131,10 @@ static enum varve_status batch_keep(void *context, const struct wal_frame *frame
     struct batch_reader reader = {0};
     struct batch_op op = {0};
 
-    if (sequence <= log->obsolete_until)
+    if (sequence <= log->obsolete_until) /* flushed long ago, and left in a spare segment */
         return VARVE_OK;
+
+    /* With stop_at_damage, batches after the first loss are only counted for the report. */
     if (log->has_stopped) {
         if (log->dropped_batches == 0)
             log->dropped = (struct finding){.kind = FILE_WAL,
@@ -140,14 +162,17 @@ static enum varve_status batch_keep(void *context, const struct wal_frame *frame
 
 #define END_DAMAGED "the last frames are damaged, missing or unfinished"
 
+/* The replay's callback for damage. Saves it for damage_report, which needs the next intact frame
+ * to say what is lost. */
 static enum varve_status damage_found(void *context, const struct log_damage *damage)
 {
     struct log_repair *log = context;
     const char *text = damage->next_sequence != 0 ? "damaged frames" : END_DAMAGED;
 
     if (damage->offset < WAL_HEADER_BLOCK_BYTES) {
-        /* The header of a segment that no record of the manifest names may not be written yet.
-         * The intact records of a damaged manifest count too. */
+        /* A segment without frames that no record of the manifest names is no damage: a crash may
+         * have come before its header was written. The intact records of a damaged manifest count
+         * too. */
         const uint64_t last_named =
             max_u64(log->job->state.last_segment, log->job->traces.last_segment);
         if (damage->segment_id > last_named && damage->next_sequence == 0)
@@ -157,6 +182,7 @@ static enum varve_status damage_found(void *context, const struct log_damage *da
     return damage_add(log, damage->segment_id, damage->offset, damage->end_offset, text);
 }
 
+/* Writes the intact frames of WAL segment `id` to tables, and saves its damage for the report. */
 static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
 {
     struct repair_job *job = log->job;
@@ -171,20 +197,21 @@ static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
     char path[FILENAME_BYTES_MAX];
 
     log->segment_id = id;
-    enum varve_status status = filename_path(path, job->files.dir, FILE_WAL, id);
-    if (status == VARVE_OK)
-        status = replay_buffer_log(&log->buffer, job->files.env, path);
-    if (status == VARVE_OK)
-        status = log_replay_segment(&replay, id, &end, job->error);
-    if (status == VARVE_OK && end.torn != NULL)
-        status = damage_add(log, id, end.offset, end.end_offset, END_DAMAGED);
+    RETURN_UNLESS_OK(filename_path(path, job->files.dir, FILE_WAL, id));
+    RETURN_UNLESS_OK(replay_buffer_log(&log->buffer, job->files.env, path));
+    RETURN_UNLESS_OK(log_replay_segment(&replay, id, &end, job->error));
+    if (end.torn != NULL)
+        RETURN_UNLESS_OK(damage_add(log, id, end.offset, end.end_offset, END_DAMAGED));
+
+    /* Without a recorded length, the segment may have lost its end unnoticed. */
     if (manifest_state_sealed_length(&job->state, id) == 0)
         log->uncertain_id = id;
-    return status == VARVE_OK ? buffer_flush(log) : status;
+    return buffer_flush(log);
 }
 
-/* Records that the segments in [first, end) are missing. */
-static enum varve_status segments_miss(struct log_repair *log, uint64_t first, uint64_t end)
+/* Records that the segments in [first, end) do not exist. That is damage if the manifest names
+ * them; otherwise only a gap in the sequences can show a loss. */
+static enum varve_status missing_segments_add(struct log_repair *log, uint64_t first, uint64_t end)
 {
     uint64_t last = log->job->state.last_segment;
     if (first >= end)
@@ -192,27 +219,31 @@ static enum varve_status segments_miss(struct log_repair *log, uint64_t first, u
     log->uncertain_id = end - 1;
     if (first > last)
         return VARVE_OK;
+    const bool are_several = first + 1 < end && first < last;
     return damage_add(log, first, 0, 0,
-                      first + 1 < end && first < last ? "this file and later ones are missing"
-                                                      : "the file is missing");
+                      are_several ? "this file and later ones are missing" : "the file is missing");
 }
 
-/* Without a manifest, reports data that may be missing after the last frame. All existing segments
- * have ids below `next`. A store never removes its last segment, so at least one should exist. */
-static enum varve_status end_examine(struct log_repair *log, uint64_t next)
+/* Reports what may be missing after the last frame, if no manifest says where the WAL ends. All
+ * existing segments have ids below `next`. */
+static enum varve_status unknown_end_report(struct log_repair *log, uint64_t next)
 {
     struct repair_job *job = log->job;
-    if (job->files.scan.segments.count == 0)
+    if (job->files.scan.segments.count == 0) /* a store never removes its last segment */
         return damage_add(log, next, 0, 0, "the whole WAL is missing");
+    /* An intact record of the damaged manifest, or the file LIVE, may name a later segment. */
     if (next <= job->traces.last_segment || next <= job->live.first_live_segment)
         return damage_add(log, next, 0, 0, "this WAL segment and all later ones are missing");
+    if (log->damage.size > 0) /* damage at the end is reported as a loss anyway */
+        return VARVE_OK;
+
     const struct finding doubt = {.kind = FILE_WAL,
                                   .id = next - 1,
                                   .text = "the end position of the WAL is unknown",
                                   .is_doubt = true,
                                   .first_revision = log->next_sequence,
                                   .last_revision = UINT64_MAX};
-    return log->damage.size == 0 ? repair_report(job, &doubt) : VARVE_OK;
+    return repair_report(job, &doubt);
 }
 
 static enum varve_status dropped_report(const struct log_repair *log)
@@ -225,43 +256,47 @@ static enum varve_status dropped_report(const struct log_repair *log)
     return repair_report(log->job, &dropped);
 }
 
-enum varve_status repair_log(struct repair_job *job)
+/* Repairs the WAL segments in the order of their ids, and reports the missing ones. */
+static enum varve_status segments_repair(struct log_repair *log)
 {
+    struct repair_job *job = log->job;
     const struct id_list *segments = &job->files.scan.segments;
     const struct manifest_state *state = &job->state;
-    bool has_manifest = state->last_segment != 0;
-    uint64_t flushed = job->last_sequence, next = state->first_live_segment;
-    struct log_repair log = {.job = job, .next_sequence = flushed + 1};
-    enum varve_status status = VARVE_OK;
+    const bool has_manifest = state->last_segment != 0;
+    const uint64_t flushed_sequence = job->last_sequence; /* the newest in the tables */
 
-    if (!has_manifest && next < job->live.first_live_segment)
-        next = job->live.first_live_segment;
-    for (size_t i = 0; status == VARVE_OK && i < segments->count; i++) {
-        uint64_t id = segments->ids[i];
-        if (id < next)
+    /* Skip the flushed segments. Without a manifest, the file LIVE may know more of them. */
+    uint64_t expected = state->first_live_segment;
+    if (!has_manifest)
+        expected = max_u64(expected, job->live.first_live_segment);
+    for (size_t i = 0; i < segments->count; i++) {
+        const uint64_t id = segments->ids[i];
+        if (id < expected)
             continue;
 
         /* Without a manifest, a segment before a gap in the ids may be an obsolete spare. Skip its
          * frames unless they are newer than all tables: replaying old puts could resurrect keys
          * whose tombstones have been dropped. */
-        bool before_gap = segments->ids[segments->count - 1] - id > segments->count - 1 - i;
-        log.obsolete_until = before_gap && !has_manifest ? flushed : 0;
-        status = segments_miss(&log, next, id);
-        if (status == VARVE_OK)
-            status = segment_repair(&log, id);
-        next = id + 1;
+        const bool before_gap = segments->ids[segments->count - 1] - id > segments->count - 1 - i;
+        log->obsolete_until = before_gap && !has_manifest ? flushed_sequence : 0;
+        RETURN_UNLESS_OK(missing_segments_add(log, expected, id));
+        RETURN_UNLESS_OK(segment_repair(log, id));
+        expected = id + 1;
     }
 
     /* Report what is missing at the end. Only a clean shutdown tells the last revision. */
-    if (status == VARVE_OK)
-        status = segments_miss(&log, next, state->last_segment + 1);
-    if (status == VARVE_OK && !has_manifest)
-        status = end_examine(&log, next);
-    if (status == VARVE_OK)
-        status = damage_report(&log, state->clean_shutdown ? state->last_sequence : UINT64_MAX);
+    RETURN_UNLESS_OK(missing_segments_add(log, expected, state->last_segment + 1));
+    if (!has_manifest)
+        RETURN_UNLESS_OK(unknown_end_report(log, expected));
+    return damage_report(log, state->clean_shutdown ? state->last_sequence : UINT64_MAX);
+}
+
+enum varve_status repair_log(struct repair_job *job)
+{
+    struct log_repair log = {.job = job, .next_sequence = job->last_sequence + 1};
+    enum varve_status status = segments_repair(&log);
     if (status == VARVE_OK && log.dropped_batches > 0)
         status = dropped_report(&log);
-
     replay_buffer_deinit(&log.buffer);
     buf_deinit(&log.damage);
     return status;

@@ -4,6 +4,7 @@
  */
 #include "engine/repair/job.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "engine/table/open.h"
@@ -32,17 +33,18 @@ static int smallest_compare(const void *a, const void *b)
     return entry_key_compare(buf_slice(&x->smallest), buf_slice(&y->smallest));
 }
 
+/* Opens a table as an input of the merge, at its first entry. The caller closes the input, also
+ * after a failure. */
 static enum varve_status input_open(struct merge *merge, const struct manifest_table *table)
 {
     struct repair_job *job = merge->job;
     struct input *input = &merge->open[merge->open_count++];
+    /* A table that this repair has written is still in the staging directory. */
     const char *dir = table->file_id >= job->first_new_id ? job->stage : job->files.dir;
     *input = (struct input){0};
-    enum varve_status status = table_open(job->env, dir, table, &input->reader, job->error);
-    if (status == VARVE_OK)
-        status = sstable_iterator_new(input->reader, &merge->fetcher.base, false, &input->it);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(table_open(job->env, dir, table, &input->reader, job->error));
+    RETURN_UNLESS_OK(
+        sstable_iterator_new(input->reader, &merge->fetcher.base, /* fill */ false, &input->it));
     input->it->ops->seek_first(input->it);
     return input->it->status;
 }
@@ -64,32 +66,31 @@ static struct input *input_first(const struct merge *merge)
     return first;
 }
 
-/* Writes the newest entry of each key. Tombstones, also those of ranges, are dropped with what they
- * hide, because no older data remains. */
+/* Writes the iterator's entry to the output if it is the newest of its key, and not deleted.
+ * Tombstones, also those of ranges, are dropped with what they hide, because no older data
+ * remains. */
 static enum varve_status entry_write(struct merge *merge, struct entry_iterator *it)
 {
-    struct repair_job *job = merge->job;
-    if (varve_slice_compare(entry_user_key(it->key), buf_slice(&merge->last_key)) == 0)
-        return VARVE_OK;
-    enum varve_status status = buf_assign(&merge->last_key, entry_user_key(it->key));
+    const struct varve_slice key = entry_user_key(it->key);
     const uint64_t tag = entry_key_tag(it->key);
-    if (status != VARVE_OK || entry_tag_kind(tag) == ENTRY_DELETE ||
-        range_view_hides(range_view_of(&merge->ranges, UINT64_MAX), entry_user_key(it->key),
-                         entry_tag_sequence(tag)))
-        return status;
-    status = repair_copy(job, it);
-    if (status == VARVE_OK && sstable_writer_bytes(job->writer) >= TABLE_BYTES)
-        status = repair_write_end(job, LEVEL, merge->run_id);
-    return status;
+    if (varve_slice_compare(key, buf_slice(&merge->last_key)) == 0) /* a newer entry came before */
+        return VARVE_OK;
+    RETURN_UNLESS_OK(buf_assign(&merge->last_key, key));
+    if (entry_tag_kind(tag) == ENTRY_DELETE ||
+        range_view_hides(range_view_of(&merge->ranges, UINT64_MAX), key, entry_tag_sequence(tag)))
+        return VARVE_OK;
+
+    RETURN_UNLESS_OK(repair_copy(merge->job, it));
+    if (sstable_writer_bytes(merge->job->writer) >= TABLE_BYTES)
+        return repair_write_end(merge->job, LEVEL, merge->run_id);
+    return VARVE_OK;
 }
 
 static enum varve_status input_advance(struct merge *merge, struct input *input)
 {
-    enum varve_status status = entry_write(merge, input->it);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(entry_write(merge, input->it));
     input->it->ops->next(input->it);
-    status = input->it->status;
+    const enum varve_status status = input->it->status;
     if (!input->it->valid)
         input_close(merge, input);
     return status;
@@ -97,6 +98,7 @@ static enum varve_status input_advance(struct merge *merge, struct input *input)
 
 enum varve_status repair_merge(struct repair_job *job)
 {
+    assert(job->stage != NULL);
     struct manifest_edit inputs = job->tables;
     if (inputs.added_count == 0)
         return VARVE_OK;
@@ -107,13 +109,15 @@ enum varve_status repair_merge(struct repair_job *job)
     if (merge.open == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
+    /* `inputs` owns the old list now, and job->tables receives the outputs. */
     job->tables = (struct manifest_edit){0};
     qsort(inputs.added, inputs.added_count, sizeof *inputs.added, smallest_compare);
     const struct manifest_table *next = inputs.added, *end = next + inputs.added_count;
     enum varve_status status = range_list_apply(NULL, buf_slice(&inputs.ranges_added),
                                                 varve_slice_of(NULL, 0), &merge.ranges);
 
-    /* Open the next table as soon as the merge reaches its first key. */
+    /* Write the smallest entry of the open inputs, again and again. Open the next table only when
+     * the merge reaches its first key, so that few are open at a time. */
     while (status == VARVE_OK && (next < end || merge.open_count > 0)) {
         struct input *first = input_first(&merge);
         if (first == NULL ||
@@ -129,5 +133,6 @@ enum varve_status repair_merge(struct repair_job *job)
     range_list_unref(merge.ranges);
     buf_deinit(&merge.last_key);
     manifest_edit_deinit(&inputs);
-    return status == VARVE_OK ? repair_write_end(job, LEVEL, merge.run_id) : status;
+    RETURN_UNLESS_OK(status);
+    return repair_write_end(job, LEVEL, merge.run_id);
 }

@@ -3,6 +3,8 @@
  * complete. */
 #include "engine/repair/repair.h"
 
+#include <assert.h>
+
 #include <varve/backup.h>
 
 #include "base/minmax.h"
@@ -15,13 +17,16 @@
 
 #define ID_MAX ((uint64_t)1 << 62) /* leaves room for the ids of new files */
 
-static enum varve_status note(struct repair_job *job, enum file_kind kind, uint64_t id,
-                              const char *text)
+/* Reports a finding about a file that is no loss in itself. */
+static enum varve_status remark_report(struct repair_job *job, enum file_kind kind, uint64_t id,
+                                       const char *text)
 {
     return repair_report(job, &(struct finding){.kind = kind, .id = id, .text = text});
 }
 
-/* Reads the LIVE file into `content` and decodes it into job->live, which points into `content`. */
+/* Reads the file LIVE, which says what files are obsolete, into `content`. Decodes it into
+ * job->live, which points into `content`. A damaged LIVE is only reported, and a missing one is
+ * normal. */
 static enum varve_status live_read(struct repair_job *job, struct buf *content)
 {
     char path[FILENAME_BYTES_MAX];
@@ -31,12 +36,13 @@ static enum varve_status live_read(struct repair_job *job, struct buf *content)
     if (status == VARVE_OK)
         status = live_list_decode(buf_slice(content), &job->live);
     if (status == VARVE_CORRUPT || status == VARVE_TOO_LARGE || status == VARVE_IO)
-        return note(
+        return remark_report(
             job, FILE_LIVE, 0,
             "damaged: if the manifest is lost too, deleted keys may reappear from obsolete files");
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
+/* True if a table or a live WAL segment that the manifest lists is missing. */
 static bool lacks_files(const struct repair_job *job)
 {
     const struct table_list *tables = &job->state.version->by_id;
@@ -49,8 +55,9 @@ static bool lacks_files(const struct repair_job *job)
     return false;
 }
 
-/* Loads a manifest. If files that it lists are missing, either they are lost or the manifest is
- * outdated. Returns VARVE_CORRUPT if there is evidence that the manifest is outdated. */
+/* Reads manifest `id` into job->state, and decides whether tables that it does not list must be
+ * recovered too (adopt_orphans). `is_guess` says that it may not be the current one. Returns
+ * VARVE_CORRUPT if it is damaged, or if there is evidence that it is outdated. */
 static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool is_guess)
 {
     const struct id_list *segments = &job->files.scan.segments;
@@ -74,14 +81,18 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
     if (status != VARVE_OK || !lacks_files(job))
         return status;
 
-    /* Files are missing. If the manifest may be an old one, they were probably replaced. */
+    /* Files that it lists are missing. If the manifest may be an old one, they were probably
+     * replaced. A higher file id in LIVE shows that the store has continued. */
     if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id)
         return error_set(job->error, VARVE_CORRUPT, "the manifest is older than the other files");
+
+    /* The manifest may still have lost its last records, unless it ends with a clean shutdown. */
     job->adopt_orphans = !job->state.clean_shutdown;
     return VARVE_OK;
 }
 
-/* Discards a damaged or outdated manifest, keeping only the facts that still hold. */
+/* Continues the repair without a manifest, and reports that against the file `kind`, `id`. If
+ * manifest `id` exists, its intact records still give some facts about files (job->traces). */
 static enum varve_status manifest_discard(struct repair_job *job, enum file_kind kind, uint64_t id)
 {
     manifest_state_deinit(&job->state);
@@ -90,64 +101,74 @@ static enum varve_status manifest_discard(struct repair_job *job, enum file_kind
         status = repair_traces_read(&job->traces, &job->files, id, &job->state);
     job->manifest_id = 0;
     job->adopt_orphans = true;
-    if (status != VARVE_OK)
-        return status;
-    return note(job, kind, id,
-                "without a manifest, all tables are merged by revision. A missing table, a "
-                "truncated WAL, or a missing or outdated LIVE file may go unnoticed, so older "
-                "values or deleted keys may reappear");
+    RETURN_UNLESS_OK(status);
+    return remark_report(
+        job, kind, id,
+        "without a manifest, all tables are merged by revision. A missing table, a "
+        "truncated WAL, or a missing or outdated LIVE file may go unnoticed, so older "
+        "values or deleted keys may reappear");
 }
 
+/* Loads the manifest that CURRENT names, or else the newest one. If there is none, or it is damaged
+ * or outdated, the repair continues without a manifest. Reports each of these faults. */
 static enum varve_status manifest_choose(struct repair_job *job)
 {
     const struct id_list *manifests = &job->files.scan.manifests;
     uint64_t id = 0;
     enum varve_status status = store_check_current(&job->files, &id, job->error);
-    bool is_named = status == VARVE_OK && id_list_has(manifests, id);
+    const bool is_named = status == VARVE_OK && id_list_has(manifests, id);
     if (status == VARVE_CORRUPT)
-        status = note(job, FILE_CURRENT, 0, job->files.scan.has_current ? "damaged" : "missing");
+        status = remark_report(job, FILE_CURRENT, 0,
+                               job->files.scan.has_current ? "damaged" : "missing");
     else if (status == VARVE_OK && !is_named)
-        status = note(job, FILE_MANIFEST, id, "missing");
-    if (status != VARVE_OK)
-        return status;
-
-    /* Without a usable CURRENT, take the newest manifest. That is a guess if another one exists, or
-     * if CURRENT has named a later one. */
+        status = remark_report(job, FILE_MANIFEST, id, "missing");
+    RETURN_UNLESS_OK(status);
     if (manifests->count == 0)
         return manifest_discard(job, id != 0 ? FILE_MANIFEST : FILE_CURRENT, id);
-    uint64_t newest = manifests->ids[manifests->count - 1];
-    bool is_guess = is_named ? id < newest : manifests->count > 1 || id > newest;
-    id = is_named ? id : newest;
-    status = manifest_load(job, id, is_guess);
 
+    /* The named manifest is a guess if a newer one exists. Without it, the newest one is a guess if
+     * another one exists, or if CURRENT has named a later one. */
+    const uint64_t newest = manifests->ids[manifests->count - 1];
+    bool is_guess = id < newest;
+    if (!is_named) {
+        is_guess = manifests->count > 1 || id > newest;
+        id = newest;
+    }
+    status = manifest_load(job, id, is_guess);
     if (status != VARVE_CORRUPT && status != VARVE_IO)
         return status;
-    status = note(job, FILE_MANIFEST, id, job->error->text);
-    return status == VARVE_OK ? manifest_discard(job, FILE_MANIFEST, id) : status;
+
+    RETURN_UNLESS_OK(remark_report(job, FILE_MANIFEST, id, job->error->text));
+    return manifest_discard(job, FILE_MANIFEST, id);
 }
 
-/* Writes an empty segment, the manifest and CURRENT. The new store has a history of its own, and
- * skips all revisions that the lost parts may have had. */
+/* Completes the new store in the staging directory: writes an empty WAL segment, a manifest with
+ * job->tables, and CURRENT. */
 static enum varve_status state_write(struct repair_job *job)
 {
+    assert(job->stage != NULL);
     const struct id_list *segments = &job->files.scan.segments;
     struct manifest_state *state = &job->state;
     uint64_t manifest_id = job->next_file_id++, random[2] = {0};
-    uint64_t segment =
-        max_u64(state->last_segment, segments->count > 0 ? segments->ids[segments->count - 1] : 0);
+    const uint64_t last_file = segments->count > 0 ? segments->ids[segments->count - 1] : 0;
+    const uint64_t last_segment = max_u64(state->last_segment, last_file);
     struct manifest_writer manifest = {0};
     struct wal_writer wal = {0};
     char path[FILENAME_BYTES_MAX];
 
-    repair_saw(job, max_u64(state->last_sequence, job->live.last_sequence), state->store_time_ms);
+    repair_raise_maxima(job, max_u64(state->last_sequence, job->live.last_sequence),
+                        state->store_time_ms);
     /* If no file recorded the store time, use the wall clock: at time 0 nothing would expire. */
     if (job->time_ms == 0)
         job->time_ms = env_wall_ms(job->env);
 
-    if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
+    if (last_segment > ID_MAX || job->first_new_id > ID_MAX ||
+        job->last_sequence > ENTRY_SEQUENCE_MAX)
         return error_set_path(job->error, VARVE_TOO_LARGE, job->files.dir,
                               "a file number or revision is too large");
 
+    /* Like a copy, the new store gets a history id of its own, and skips all revisions that the
+     * lost parts may have had. Store time keeps its offset from the wall clock. */
     enum varve_status status = env_random(job->env, random, sizeof random);
     struct manifest_state next = {
         .next_run_id = state->next_run_id,
@@ -155,8 +176,8 @@ static enum varve_status state_write(struct repair_job *job)
             max_u64(job->last_sequence, job->options->revisions_above), random[0]),
         .store_time_ms = job->time_ms,
         .wall_time_ms = state->wall_time_ms + (job->time_ms - state->store_time_ms),
-        .first_live_segment = segment + 1,
-        .last_segment = segment + 1,
+        .first_live_segment = last_segment + 1,
+        .last_segment = last_segment + 1,
         .history = max_u64(random[1], 1),
         .metadata = manifest_metadata_ref(state->metadata),
     };
@@ -190,7 +211,7 @@ static enum varve_status ranges_keep(struct repair_job *job)
     if (status == VARVE_OK && job->adopt_orphans)
         status = buf_append_slice(ranges, job->live.ranges);
     for (struct varve_slice rest = buf_slice(ranges); range_tombstone_take(&rest, &tombstone);)
-        repair_saw(job, tombstone.sequence, 0);
+        repair_raise_maxima(job, tombstone.sequence, 0);
     return status;
 }
 
@@ -209,40 +230,45 @@ static enum varve_status tables_keep_exactly(struct repair_job *job)
     return status;
 }
 
-static enum varve_status job_run(struct repair_job *job)
+/* Does the steps of a repair: keeps the intact parts of the old store, reports the rest, and writes
+ * the new store to job->stage. `live` is a buffer for the file LIVE. */
+static enum varve_status store_rebuild(struct repair_job *job, struct buf *live)
 {
-    struct buf live = {0};
-
-    /* Find out how far the manifest can be trusted. */
-    enum varve_status status = store_scan_read(job->files.env, job->files.dir, &job->files.scan);
-    if (status == VARVE_OK)
-        status = manifest_state_init(&job->state);
-    if (status == VARVE_OK)
-        status = live_read(job, &live);
-    if (status == VARVE_OK)
-        status = manifest_choose(job);
+    /* Find out how far the manifest can be trusted. New files get ids that no old one has had. */
+    RETURN_UNLESS_OK(store_scan_read(job->files.env, job->files.dir, &job->files.scan));
+    RETURN_UNLESS_OK(manifest_state_init(&job->state));
+    RETURN_UNLESS_OK(live_read(job, live));
+    RETURN_UNLESS_OK(manifest_choose(job));
     job->first_new_id = job->next_file_id =
         max_u64(max_u64(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
 
     /* Keep what is intact, and report the rest. */
-    if (status == VARVE_OK)
-        status = job->options->stop_at_damage ? tables_keep_exactly(job) : repair_tables(job);
+    if (job->options->stop_at_damage)
+        RETURN_UNLESS_OK(tables_keep_exactly(job));
+    else
+        RETURN_UNLESS_OK(repair_tables(job));
     /* New runs must not join a kept one, whatever the manifest says the next id is. */
     for (size_t i = 0; i < job->tables.added_count; i++)
         job->state.next_run_id = max_u64(job->state.next_run_id, job->tables.added[i].run_id + 1);
-    if (status == VARVE_OK)
-        status = ranges_keep(job);
-    if (status == VARVE_OK)
-        status = repair_log(job);
+    RETURN_UNLESS_OK(ranges_keep(job));
+    RETURN_UNLESS_OK(repair_log(job));
 
-    /* Only now is all loss known. A dry run has no stage, and ends here too. */
-    if (status == VARVE_OK && job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)
-        status = error_set_path(job->error, VARVE_CORRUPT, job->files.dir,
-                                "data would be lost, so nothing was changed");
-    if (status == VARVE_OK && job->stage != NULL && job->must_merge)
-        status = repair_merge(job);
-    if (status == VARVE_OK && job->stage != NULL)
-        status = state_write(job);
+    /* Only now is all loss known. */
+    if (job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)
+        return error_set_path(job->error, VARVE_CORRUPT, job->files.dir,
+                              "data would be lost, so nothing was changed");
+    if (job->stage == NULL) /* a dry run */
+        return VARVE_OK;
+    if (job->must_merge)
+        RETURN_UNLESS_OK(repair_merge(job));
+    return state_write(job);
+}
+
+/* Runs store_rebuild, and frees all of the job except its report. */
+static enum varve_status job_run(struct repair_job *job)
+{
+    struct buf live = {0};
+    const enum varve_status status = store_rebuild(job, &live);
 
     sstable_writer_free(job->writer);
     buf_deinit(&job->last_key);
@@ -256,7 +282,7 @@ static enum varve_status job_run(struct repair_job *job)
 }
 
 /* Writes the new files to the stage and marks the store as under repair. */
-static enum varve_status job_commit(struct repair_job *job, struct repair_stage *stage)
+static enum varve_status job_run_and_commit(struct repair_job *job, struct repair_stage *stage)
 {
     job->env = stage->env;
     job->stage = stage->path;
@@ -278,34 +304,36 @@ enum varve_status store_repair(struct env *env, const char *path,
     struct repair_stage stage = {0};
     struct varve_verify_report verified = {0};
     struct varve_error error = {0};
-    bool marked = false;
+    bool is_resumed = false;
 
-    enum varve_status status = store_dir_open(&home, env, path, false, &error);
+    enum varve_status status = store_dir_open(&home, env, path, /* create */ false, &error);
     struct repair_job job = {
         .options = options, .files = {.env = home.env, .dir = home.path}, .error = &error};
 
     /* A repair that was interrupted after its commit only has to finish its renames. Any other
      * begins by checking whether there is damage at all. */
     if (status == VARVE_OK)
-        status = repair_stage_is_marked(&home, &marked);
-    *ret_result = (struct repair_result){.was_damaged = marked, .was_resumed = marked};
-    if (status == VARVE_OK && !marked) {
+        status = repair_stage_is_marked(&home, &is_resumed);
+    *ret_result = (struct repair_result){.was_damaged = is_resumed, .was_resumed = is_resumed};
+    if (status == VARVE_OK && !is_resumed) {
         status = store_verify(home.env, home.path, NULL, NULL, &verified, &error);
         ret_result->has_torn_tail = verified.unfinished > 0;
         ret_result->was_damaged = status == VARVE_CORRUPT || status == VARVE_IO;
     }
 
     if (ret_result->was_damaged && options->mode == REPAIR_DRY_RUN) {
-        status = marked ? VARVE_OK : job_run(&job);
+        if (!is_resumed) /* without a stage, the job only reports */
+            status = job_run(&job);
     } else if (ret_result->was_damaged) {
+        /* Build the new store in a staging directory, and then swap it with the old files. */
         status = repair_stage_open(&stage, &home);
-        if (status == VARVE_OK && !marked)
-            status = job_commit(&job, &stage);
+        if (status == VARVE_OK && !is_resumed)
+            status = job_run_and_commit(&job, &stage);
         if (status == VARVE_OK)
             status = repair_stage_install(&stage, ret_result->aside, &error);
     }
 
-    if (status != VARVE_OK && error.status != status)
+    if (status != VARVE_OK && error.status != status) /* no step has described it */
         (void)error_set_path(&error, status, path, "%s", status_reason(status));
     if (status != VARVE_OK && ret_error != NULL)
         *ret_error = error;

@@ -6,7 +6,8 @@
 
 #include "engine/repair/job.h"
 
-/* Reports each finding to options->found. A dry run returns VARVE_OK even if it finds damage.
+/* Verifies the closed store at `path` and, if it is damaged, rebuilds it from its intact parts.
+ * Reports each finding to options->found. A dry run returns VARVE_OK even if it finds damage.
  * Returns VARVE_CORRUPT if data would be lost and the mode does not allow that. With
  * stop_at_damage, every mode returns VARVE_INVALID if no earlier state is left. After other errors
  * (VARVE_NOT_FOUND, VARVE_LOCKED, VARVE_UNSUPPORTED, VARVE_NO_SPACE, VARVE_IO, ...) the call can be

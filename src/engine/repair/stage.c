@@ -18,7 +18,9 @@ static enum varve_status path_join(char ret_path[FILENAME_BYTES_MAX], const char
                                    const char *name)
 {
     int size = snprintf(ret_path, FILENAME_BYTES_MAX, "%s/%s", dir, name);
-    return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
+    if (size >= FILENAME_BYTES_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    return VARVE_OK;
 }
 
 /* Creates a directory in lost/ if needed, and keeps it open (env_hold_dir). */
@@ -26,23 +28,20 @@ static enum varve_status dir_hold(const struct repair_stage *stage, struct env *
                                   const char *name, char ret_path[FILENAME_BYTES_MAX],
                                   struct env **ret_env)
 {
-    enum varve_status status = path_join(ret_path, stage->lost, name);
-    if (status == VARVE_OK)
-        status = env_make_dir(env, ret_path);
-    if (status == VARVE_OK || status == VARVE_EXISTS)
-        status = env_sync_dir(env, stage->lost);
-    return status == VARVE_OK ? env_hold_dir(env, ret_path, ENV_HOLD_NO_LINKS, ret_env) : status;
+    RETURN_UNLESS_OK(path_join(ret_path, stage->lost, name));
+    const enum varve_status status = env_make_dir(env, ret_path);
+    if (status != VARVE_OK && status != VARVE_EXISTS)
+        return status;
+    RETURN_UNLESS_OK(env_sync_dir(env, stage->lost));
+    return env_hold_dir(env, ret_path, ENV_HOLD_NO_LINKS, ret_env);
 }
 
 enum varve_status repair_stage_open(struct repair_stage *stage, const struct store_dir *home)
 {
     *stage = (struct repair_stage){.home = home};
-    enum varve_status status = store_dir_hold_lost(home, stage->lost, &stage->lost_env);
-    if (status == VARVE_OK)
-        status = env_sync_dir(home->env, home->path);
-    if (status == VARVE_OK)
-        status = dir_hold(stage, stage->lost_env, STAGE_NAME, stage->path, &stage->env);
-    return status;
+    RETURN_UNLESS_OK(store_dir_hold_lost(home, stage->lost, &stage->lost_env));
+    RETURN_UNLESS_OK(env_sync_dir(home->env, home->path));
+    return dir_hold(stage, stage->lost_env, STAGE_NAME, stage->path, &stage->env);
 }
 
 void repair_stage_close(struct repair_stage *stage)
@@ -80,8 +79,8 @@ static enum varve_status staged_remove(void *context, const char *name)
 {
     struct repair_stage *stage = context;
     char path[FILENAME_BYTES_MAX];
-    enum varve_status status = path_join(path, stage->path, name);
-    return status == VARVE_OK ? env_remove(stage->env, path) : status;
+    RETURN_UNLESS_OK(path_join(path, stage->path, name));
+    return env_remove(stage->env, path);
 }
 
 enum varve_status repair_stage_clear(struct repair_stage *stage)
@@ -106,21 +105,20 @@ enum varve_status repair_stage_commit(struct repair_stage *stage, struct varve_s
     char current[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
     uint32_t crc = 0;
-    enum varve_status status = filename_path(current, stage->home->path, FILE_CURRENT, 0);
-    if (status == VARVE_OK)
-        status = path_join(path, stage->path, OLD_CURRENT_NAME);
-    if (status == VARVE_OK)
-        status = env_info(stage->env, current, &info);
+    RETURN_UNLESS_OK(filename_path(current, stage->home->path, FILE_CURRENT, 0));
+
+    /* Save the original CURRENT, unless it is missing. */
+    RETURN_UNLESS_OK(path_join(path, stage->path, OLD_CURRENT_NAME));
+    enum varve_status status = env_info(stage->env, current, &info);
     if (status == VARVE_OK)
         status = file_copy(stage->env, current, path, info.size_bytes, NULL, &crc);
-    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
-        status = path_join(path, stage->path, REPORT_NAME);
-    if (status == VARVE_OK)
-        status = env_replace_file(stage->env, stage->path, path, report);
-    if (status == VARVE_OK)
-        status = env_replace_file(stage->env, stage->home->path, current,
-                                  varve_slice_str(CURRENT_IN_REPAIR));
-    return status;
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+
+    RETURN_UNLESS_OK(path_join(path, stage->path, REPORT_NAME));
+    RETURN_UNLESS_OK(env_replace_file(stage->env, stage->path, path, report));
+    return env_replace_file(stage->env, stage->home->path, current,
+                            varve_slice_str(CURRENT_IN_REPAIR));
 }
 
 struct install {
@@ -135,12 +133,12 @@ static enum varve_status file_move(struct env *env, const char *name, const char
                                    const char *to_dir)
 {
     char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
-    enum varve_status status = path_join(from, from_dir, name);
-    if (status == VARVE_OK)
-        status = path_join(to, to_dir, name);
-    return status == VARVE_OK ? env_rename(env, from, to) : status;
+    RETURN_UNLESS_OK(path_join(from, from_dir, name));
+    RETURN_UNLESS_OK(path_join(to, to_dir, name));
+    return env_rename(env, from, to);
 }
 
+/* True if the file is not part of the repaired store. */
 static bool is_obsolete(const struct install *install, enum file_kind kind, uint64_t id)
 {
     return kind == FILE_LIVE || (kind == FILE_MANIFEST && id != install->manifest_id) ||
@@ -148,7 +146,7 @@ static bool is_obsolete(const struct install *install, enum file_kind kind, uint
            (kind == FILE_TABLE && version_find(install->state.version, id) == NULL);
 }
 
-static enum varve_status original_move(void *context, const char *name)
+static enum varve_status original_set_aside(void *context, const char *name)
 {
     const struct install *install = context;
     enum file_kind kind = FILE_LOCK;
@@ -158,35 +156,37 @@ static enum varve_status original_move(void *context, const char *name)
     return file_move(install->env, name, install->stage->home->path, install->aside);
 }
 
-static enum varve_status staged_move(void *context, const char *name)
+/* Moves a file of the staging directory to where it belongs, which is usually the store. */
+static enum varve_status staged_file_install(void *context, const char *name)
 {
     const struct install *install = context;
     struct repair_stage *stage = install->stage;
     enum file_kind kind = FILE_LOCK;
     uint64_t id = 0;
-    if (!filename_parse(name, &kind, &id))
+    if (!filename_parse(name, &kind, &id)) /* the report, or the old CURRENT */
         return file_move(install->env, name, stage->path, install->aside);
     if (is_obsolete(install, kind, id)) /* an intermediate table of the repair's merge */
         return staged_remove(stage, name);
-    return kind == FILE_CURRENT ? VARVE_OK
-                                : file_move(install->env, name, stage->path, stage->home->path);
+    if (kind == FILE_CURRENT) /* it is moved last, because that ends the repair */
+        return VARVE_OK;
+    return file_move(install->env, name, stage->path, stage->home->path);
 }
 
+/* Reads the repaired store's manifest into install->state. The staged CURRENT names it. */
 static enum varve_status manifest_load(struct install *install, struct varve_error *ret_error)
 {
     struct store_files files = {.env = install->stage->env, .dir = install->stage->path};
     struct manifest_replay replay = {.state = &install->state};
     uint64_t torn_offset = 0;
-    enum varve_status status = manifest_state_init(&install->state);
-    if (status == VARVE_OK)
-        status = store_scan_read(files.env, files.dir, &files.scan);
+    RETURN_UNLESS_OK(manifest_state_init(&install->state));
+    enum varve_status status = store_scan_read(files.env, files.dir, &files.scan);
     if (status == VARVE_OK && !files.scan.has_current)
         status =
             error_set_path(ret_error, VARVE_NOT_FOUND, files.dir,
                            "the files of an unfinished repair are missing here; put them back");
     if (status == VARVE_OK)
         status = store_check_current(&files, &install->manifest_id, ret_error);
-    if (files.scan.manifests.count == 0) /* the manifest was already moved into the store */
+    if (files.scan.manifests.count == 0) /* an interrupted call has moved it into the store */
         files.dir = install->stage->home->path;
     if (status == VARVE_OK)
         status =
@@ -203,14 +203,19 @@ enum varve_status repair_stage_install(struct repair_stage *stage,
     const char *home = stage->home->path, *const dirs[] = {ret_aside, stage->path, home};
     struct install install = {.stage = stage, .aside = ret_aside};
     char name[32];
+
+    /* The new manifest says which files belong to the store. Its history id names the directory for
+     * the originals, so a repeated call finds the same one. */
     enum varve_status status = manifest_load(&install, ret_error);
     snprintf(name, sizeof name, "repair-%016" PRIx64, install.state.history);
     if (status == VARVE_OK)
         status = dir_hold(stage, stage->env, name, ret_aside, &install.env);
     if (status == VARVE_OK)
-        status = dir_visit(install.env, stage->path, staged_move, &install);
+        status = dir_visit(install.env, stage->path, staged_file_install, &install);
     if (status == VARVE_OK)
-        status = dir_visit(install.env, home, original_move, &install);
+        status = dir_visit(install.env, home, original_set_aside, &install);
+
+    /* Once all moves are durable, the new CURRENT replaces the mark. */
     for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(dirs); i++)
         status = env_sync_dir(install.env, dirs[i]);
     if (status == VARVE_OK)

@@ -25,9 +25,9 @@ void repair_stage_close(struct repair_stage *stage);
 /* Removes all staged files. Not allowed between repair_stage_commit and repair_stage_install. */
 MUST_CHECK enum varve_status repair_stage_clear(struct repair_stage *stage);
 
-/* Adds the report and a copy of the store's CURRENT to the stage, then marks the store as under
- * repair. The stage must already have the new manifest and CURRENT. The store may be marked even if
- * the call fails. */
+/* Commits a repair: adds the report and a copy of the store's CURRENT to the staging directory, and
+ * then replaces that CURRENT by a mark that no version opens. The stage must already have the new
+ * manifest and CURRENT. The store may be marked even if the call fails. */
 MUST_CHECK enum varve_status repair_stage_commit(struct repair_stage *stage,
                                                  struct varve_slice report);
 /* Moves the staged files into the store, which must be marked as under repair. Moves the replaced
@@ -37,6 +37,7 @@ MUST_CHECK enum varve_status repair_stage_install(struct repair_stage *stage,
                                                   char ret_aside[FILENAME_BYTES_MAX],
                                                   struct varve_error *ret_error);
 
+/* Checks whether the store is marked as under repair, so that only repair_stage_install remains. */
 MUST_CHECK enum varve_status repair_stage_is_marked(const struct store_dir *home, bool *ret_marked);
 
 #endif

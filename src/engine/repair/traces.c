@@ -25,32 +25,38 @@ static enum varve_status trace_add(struct repair_traces *traces, struct table_tr
     return buf_append(&traces->tables, &trace, sizeof trace);
 }
 
-static enum varve_status edit_follow(void *context, const struct manifest_edit *edit)
+/* Records an intact edit of a damaged manifest: saves a trace for each table that it adds or
+ * removes, and applies the rest of it to the state. */
+static enum varve_status edit_record(void *context, const struct manifest_edit *edit)
 {
     const struct reading *reading = context;
     struct repair_traces *traces = reading->traces;
+
+    /* Keep even the range tombstones that the edit retires, because the repair may adopt an old
+     * table that needs them. */
     struct manifest_replay replay = {.state = reading->state};
     struct manifest_edit rest = *edit;
     rest.added_count = rest.removed_count = 0;
-    rest.ranges_retired = (struct buf){0}; /* a table that needed one may be adopted */
-    enum varve_status status = manifest_replay_edit(&replay, &rest);
+    rest.ranges_retired = (struct buf){0};
+    const enum varve_status status = manifest_replay_edit(&replay, &rest);
     manifest_replay_deinit(&replay);
     traces->has_first |= edit->has_first_live_segment;
     traces->has_last |= edit->has_last_segment;
-    for (size_t i = 0; status == VARVE_OK && i < edit->removed_count; i++)
-        status = trace_add(
-            traces, (struct table_trace){.file_id = edit->removed[i].file_id, .is_removed = true});
-    for (size_t i = 0; status == VARVE_OK && i < edit->added_count; i++) {
-        status =
-            trace_add(traces, (struct table_trace){.file_id = edit->added[i].file_id,
-                                                   .replaces_tables = edit->removed_count > 0});
-        if (status == VARVE_OK)
-            status = manifest_edit_add_table(&traces->edit, &edit->added[i]);
+    RETURN_UNLESS_OK(status);
+
+    for (size_t i = 0; i < edit->removed_count; i++)
+        RETURN_UNLESS_OK(trace_add(
+            traces, (struct table_trace){.file_id = edit->removed[i].file_id, .is_removed = true}));
+    for (size_t i = 0; i < edit->added_count; i++) {
+        const struct table_trace trace = {.file_id = edit->added[i].file_id,
+                                          .replaces_tables = edit->removed_count > 0};
+        RETURN_UNLESS_OK(trace_add(traces, trace));
+        RETURN_UNLESS_OK(manifest_edit_add_table(&traces->edit, &edit->added[i]));
     }
-    return status;
+    return VARVE_OK;
 }
 
-static void gap_follow(void *context, uint64_t offset, uint64_t size)
+static void gap_record(void *context, uint64_t offset, uint64_t size)
 {
     struct repair_traces *traces = ((struct reading *)context)->traces;
     (void)offset;
@@ -93,14 +99,15 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
     const struct id_list *manifests = &files->scan.manifests;
     enum varve_status status = filename_path(path, files->dir, FILE_MANIFEST, id);
     if (status == VARVE_OK)
-        status = manifest_read_around_damage(files->env, path, id, edit_follow, gap_follow,
+        status = manifest_read_around_damage(files->env, path, id, edit_record, gap_record,
                                              &reading, NULL);
 
-    /* If the manifest may be outdated, assume that records are lost at its end. A manifest without
-     * gaps is such a case: it is undamaged, so it can only have been rejected as outdated. */
+    /* Assume that records are lost at the end too (a gap), if the manifest may be outdated: it was
+     * not read to its end, it has no damage to explain its rejection, another one exists, or a WAL
+     * segment is two beyond its last. */
     if (status != VARVE_OK || traces->gaps == 0 || manifests->count > 1 ||
         id_list_has(&files->scan.segments, state->last_segment + 2))
-        gap_follow(&reading, 0, 0);
+        gap_record(&reading, 0, 0);
 
     tables_sort(&traces->tables);
     traces->last_segment = state->last_segment;
@@ -123,5 +130,7 @@ const struct table_trace *repair_traces_find(const struct repair_traces *traces,
 {
     const struct table_trace key = {.file_id = file_id};
     size_t count = traces->tables.size / sizeof key;
-    return count > 0 ? bsearch(&key, traces->tables.data, count, sizeof key, id_compare) : NULL;
+    if (count == 0)
+        return NULL;
+    return bsearch(&key, traces->tables.data, count, sizeof key, id_compare);
 }

@@ -9,7 +9,7 @@
 /* The last intact manifest record that mentions a table. */
 struct table_trace {
     uint64_t file_id;
-    size_t order;
+    size_t order;         /* rises with the place of the record in the manifest */
     size_t gaps;          /* number of gaps before the record */
     size_t table;         /* index in repair_traces.edit.added, unless is_removed */
     bool is_removed;      /* the table is obsolete */
@@ -27,9 +27,10 @@ struct repair_traces {
 };
 void repair_traces_deinit(struct repair_traces *traces);
 
-/* Reads manifest `id` into `traces`, which must be zeroed. Stores the manifest's counters and
- * sealed segment lengths in `state`, which must be empty. state->last_segment is 0 unless the range
- * of live segments is certain. Damage does not fail the call. VARVE_NO_MEMORY, ... */
+/* Reads the intact records of the damaged or outdated manifest `id` into `traces`, which must be
+ * zeroed. Stores the manifest's counters and sealed segment lengths in `state`, which must be
+ * empty. state->last_segment is 0 unless the range of live segments is certain. Damage does not
+ * fail the call. VARVE_NO_MEMORY, ... */
 MUST_CHECK enum varve_status repair_traces_read(struct repair_traces *traces,
                                                 const struct store_files *files, uint64_t id,
                                                 struct manifest_state *state);
