@@ -52,7 +52,7 @@ APART = {
     'programs/tool': {'cli'},
 }
 # Layers whose meson.build lists the files lowest first: a file may only use files listed before it.
-ORDERED_LAYERS = ['engine', 'cluster', 'shards', 'service']
+ORDERED_LAYERS = ['engine', 'cluster', 'shards', 'service', 'programs']
 
 # Structs that contain all parts of a layer: header, layer, the pattern of an access, and the
 # files that may access it: those that create it, and the public functions, whose callers pass it.
@@ -216,7 +216,8 @@ class Source:
     def words(self):
         """Offset and text of each identifier that is neither a member nor being declared."""
         before = ''
-        for match in re.finditer(r'\w+|->|[^\w\s]', self.code):
+        code = re.sub(r'(?m)^extern [^;{]*;', lambda m: blank(m[0]), self.code)
+        for match in re.finditer(r'\w+|->|[^\w\s]', code):
             if before not in ('.', '->') and (before in ('return', 'else', 'case')
                                               or not re.match(r'\w', before)):
                 yield match.start(), match[0]

@@ -161,7 +161,7 @@ class LintTest(unittest.TestCase):
 
     def test_order_of_files(self):
         for layer in lint.ORDERED_LAYERS:
-            folder = 'core/' if lint.FOLDERS[layer] else ''
+            folder = lint.FOLDERS[layer][0] + '/' if lint.FOLDERS[layer] else ''
             low, high = f'{layer}/{folder}low', f'{layer}/{folder}high'
             self.put(f'src/{layer}/meson.build',
                      f"files('{folder}low.c', '{folder}high.c')  # '{folder}low.c'\n")
@@ -174,6 +174,14 @@ class LintTest(unittest.TestCase):
             self.assertEqual(self.findings(), {'order'})
             self.put_file(low)
 
+    def test_declaring_a_table_is_no_use_of_it(self):
+        self.put('src/programs/meson.build', "files('cli/low.c', 'cli/high.c')\n")
+        self.put('src/programs/cli/high.c', '/* Some. */\nconst int sizes[] = {1};\n')
+        declared = '/* Some. */\nextern const int counts[], sizes[];\n'
+        self.put('src/programs/cli/low.c', declared)
+        self.assertEqual(self.findings(), set())
+        self.assert_found('order', 'src/programs/cli/low.c', declared + 'const int *at = sizes;\n')
+
     def test_list_follows_the_folders(self):
         self.put_file('engine/core/low')
         self.put_file('engine/wal/high')
@@ -185,9 +193,10 @@ class LintTest(unittest.TestCase):
         self.put_file('programs/cli/high', 'programs/common/low')
         self.put_file('programs/main', 'programs/cli/high')
         self.assertEqual(self.findings(), set())
-        for later in ('programs/tool/some', 'programs/main'):
-            self.put_file('programs/cli/high', later)
-            self.assertEqual(self.findings(), {'folders'})
+        self.put_file('programs/cli/high', 'programs/tool/some')
+        self.assertEqual(self.findings(), {'folders'})
+        self.put_file('programs/cli/high', 'programs/main')
+        self.assertEqual(self.findings(), {'folders', 'order'})
 
     def test_folders_that_stay_apart(self):
         self.put('src/programs/meson.build', "files('cli/low.c', 'tool/high.c')\n")

@@ -13,21 +13,13 @@
 #include "base/escape.h"
 #include "os/sync.h"
 #include "os/system.h"
+#include "programs/cli/api.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/commit.h"
 #include "programs/common/print_line.h"
 
 #define NAME_BYTES 256u
-
-double cli_stats_number(json_t *at, const char *path)
-{
-    char names[64], *rest = names;
-    snprintf(names, sizeof names, "%s", path);
-    while (rest != NULL)
-        at = json_object_get(at, strsep(&rest, "."));
-    return json_number_value(at);
-}
 
 static enum varve_status print_json(struct varve_slice json)
 {
@@ -45,7 +37,7 @@ static enum cli_exit health(struct cli *cli, int count, char **operands)
     enum cli_exit result = status == VARVE_OK ? CLI_OK : CLI_REFUSED;
     if (GIVEN(cli, json))
         return print_json(text) == VARVE_OK ? result : CLI_OTHER;
-    json_t *document = json_loadb((const char *)text.data, text.size, 0, NULL);
+    json_t *document = api_parse(text);
     if (document == NULL ||
         json_unpack(document, "{s:s, s?s}", "status", &state, "reason", &reason) != 0)
         result = cli_fail_store(cli, status, NULL);
@@ -103,7 +95,7 @@ static enum cli_exit stats(struct cli *cli, int count, char **operands)
         return cli_fail_store(cli, status, NULL);
     if (GIVEN(cli, json))
         return print_json(text) == VARVE_OK ? CLI_OK : CLI_OTHER;
-    json_t *document = json_loadb((const char *)text.data, text.size, 0, NULL);
+    json_t *document = api_parse(text);
     status = document != NULL ? print_flat("", document) : VARVE_CORRUPT;
     json_decref(document);
     return status == VARVE_OK ? CLI_OK : cli_fail(CLI_OTHER, "%s", varve_status_text(status));
@@ -239,21 +231,21 @@ static double rate_of(const struct sample *before, const struct sample *now, con
 {
     if (before->stats == NULL || now->at_ms <= before->at_ms)
         return 0;
-    return (cli_stats_number(now->stats, path) - cli_stats_number(before->stats, path)) * 1000 /
+    return (member_at_path(now->stats, path) - member_at_path(before->stats, path)) * 1000 /
            (double)(now->at_ms - before->at_ms);
 }
 
 static void print_disk(const struct sample *before, const struct sample *now)
 {
-    double used = cli_stats_number(now->stats, "disk.table_bytes") +
-                  cli_stats_number(now->stats, "disk.wal_bytes");
-    double free_bytes = cli_stats_number(now->stats, "disk.free_bytes");
+    double used = member_at_path(now->stats, "disk.table_bytes") +
+                  member_at_path(now->stats, "disk.wal_bytes");
+    double free_bytes = member_at_path(now->stats, "disk.free_bytes");
     double growth =
         rate_of(before, now, "disk.table_bytes") + rate_of(before, now, "disk.wal_bytes");
     printf("disk      %.1f MiB used", used / MIB);
 
     /* Only a server measures its file system. */
-    if (cli_stats_number(now->stats, "disk.size_bytes") > 0) {
+    if (member_at_path(now->stats, "disk.size_bytes") > 0) {
         printf(", %.1f MiB free", free_bytes / MIB);
         if (growth > 0)
             printf(", full in %.1f hours at this rate", free_bytes / growth / 3600);
@@ -271,8 +263,8 @@ static void print_operations(const struct sample *before, const struct sample *n
         snprintf(p50, sizeof p50, "ops.%s.p50_us", names[i]);
         snprintf(p99, sizeof p99, "ops.%s.p99_us", names[i]);
         printf("%-8s %12.0f %12.0f %10.0f %10.0f\n", names[i], rate_of(before, now, count),
-               cli_stats_number(now->stats, count), cli_stats_number(now->stats, p50),
-               cli_stats_number(now->stats, p99));
+               member_at_path(now->stats, count), member_at_path(now->stats, p50),
+               member_at_path(now->stats, p99));
     }
 }
 
@@ -283,9 +275,9 @@ static void print_levels(json_t *levels)
     printf("\n%-8s %12s %12s %10s\n", "level", "runs", "tables", "MiB");
     json_array_foreach(levels, i, level)
     {
-        if (cli_stats_number(level, "tables") > 0)
-            printf("%-8zu %12.0f %12.0f %10.1f\n", i, cli_stats_number(level, "runs"),
-                   cli_stats_number(level, "tables"), cli_stats_number(level, "bytes") / MIB);
+        if (member_at_path(level, "tables") > 0)
+            printf("%-8zu %12.0f %12.0f %10.1f\n", i, member_at_path(level, "runs"),
+                   member_at_path(level, "tables"), member_at_path(level, "bytes") / MIB);
     }
 }
 
@@ -295,14 +287,13 @@ static void print_sample(const char *state, const char *reason, const struct sam
     const char *stall =
         json_string_value(json_object_get(json_object_get(now->stats, "stalls"), "state"));
     print_line(stdout, "state     %s%s%s, up for %.0f s", state, reason != NULL ? ": " : "",
-               reason != NULL ? reason : "", cli_stats_number(now->stats, "server.uptime_seconds"));
+               reason != NULL ? reason : "", member_at_path(now->stats, "server.uptime_seconds"));
     print_disk(before, now);
     print_line(stdout, "stalls    %s, compaction debt %.0f %%, %.0f writes had to wait",
-               stall != NULL ? stall : "unknown",
-               cli_stats_number(now->stats, "stalls.debt_percent"),
-               cli_stats_number(now->stats, "stalls.count"));
-    printf("memory    %.1f of %.1f MiB\n", cli_stats_number(now->stats, "memory.used_bytes") / MIB,
-           cli_stats_number(now->stats, "memory.budget_bytes") / MIB);
+               stall != NULL ? stall : "unknown", member_at_path(now->stats, "stalls.debt_percent"),
+               member_at_path(now->stats, "stalls.count"));
+    printf("memory    %.1f of %.1f MiB\n", member_at_path(now->stats, "memory.used_bytes") / MIB,
+           member_at_path(now->stats, "memory.budget_bytes") / MIB);
     print_operations(before, now);
     print_levels(json_object_get(now->stats, "levels"));
 }
@@ -314,7 +305,7 @@ static enum cli_exit draw(struct cli *cli, struct sample *before)
     enum varve_status status = STORE_CALL(cli->store, read, VARVE_CLIENT_HEALTH, &text);
     if (status != VARVE_OK && status != VARVE_BUSY)
         return cli_fail_store(cli, status, NULL);
-    json_t *health = json_loadb((const char *)text.data, text.size, 0, NULL);
+    json_t *health = api_parse(text);
     const char *state = json_string_value(json_object_get(health, "status"));
     const char *reason = json_string_value(json_object_get(health, "reason"));
     enum cli_exit result = CLI_OK;
@@ -327,8 +318,7 @@ static enum cli_exit draw(struct cli *cli, struct sample *before)
             status = output_text("\n");
         (void)status; /* output_end reports a failed write */
     } else {
-        struct sample now = {json_loadb((const char *)text.data, text.size, 0, NULL),
-                             monotonic_ms()};
+        struct sample now = {api_parse(text), monotonic_ms()};
         if (output_is_terminal())
             printf(CLEAR);
         print_sample(state != NULL ? state : "unknown", reason, before, &now);

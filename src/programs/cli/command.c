@@ -2,11 +2,9 @@
  * codes. */
 #include "programs/cli/command.h"
 
-#include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/escape.h"
 #include "base/minmax.h"
 #include "os/env.h"
 #include "programs/cli/output.h"
@@ -16,48 +14,45 @@
 
 #define OP_SYNTAX_BYTES 48u /* about the JSON around a key and its value */
 
-volatile sig_atomic_t cli_interrupted;
-
 #define OPTION_ROW(name, kind, ...) {#name, FLAG_##kind, __VA_ARGS__},
 const struct flag cli_flags[OPTION_COUNT] = {CLI_OPTION_MAP(OPTION_ROW)};
 
-const struct command *const commands[] = {
-    &command_get,     &command_put,        &command_incr,    &command_touch,
-    &command_del,     &command_ls,         &command_count,   &command_du,
-    &command_watch,   &command_lock,       &command_batch,   &command_export,
-    &command_import,  &command_health,     &command_stats,   &command_top,
-    &command_cluster, &command_token,      &command_backup,  &command_flush,
-    &command_compact, &command_discard,    &command_shell,   &command_serve,
-    &command_help,    &command_completion, &command_version, NULL,
-};
-
 const struct command_synonym command_synonyms[] = {
-    {"set", &command_put},    {"rm", &command_del},
-    {"delete", &command_del}, {"list", &command_ls},
-    {"keys", &command_ls},    {"status", &command_health},
-    {"info", &command_stats}, {NULL},
+    {"set", "put"}, {"rm", "del"},        {"delete", "del"}, {"list", "ls"},
+    {"keys", "ls"}, {"status", "health"}, {"info", "stats"}, {NULL},
 };
 
-const struct command *command_find(const char *name)
+const struct command *command_find(const struct cli *cli, const char *name)
 {
     for (size_t i = 0; command_synonyms[i].name != NULL; i++)
         if (strcmp(command_synonyms[i].name, name) == 0)
-            return command_synonyms[i].command;
-    for (size_t i = 0; commands[i] != NULL; i++)
-        if (strcmp(commands[i]->name, name) == 0)
-            return commands[i];
+            name = command_synonyms[i].command;
+    for (size_t i = 0; cli->commands[i] != NULL; i++)
+        if (strcmp(cli->commands[i]->name, name) == 0)
+            return cli->commands[i];
     return NULL;
 }
 
-enum cli_exit cli_fail(enum cli_exit result, const char *format, ...)
+void cli_print_options(uint64_t options)
 {
-    char text[PRINT_LINE_BYTES];
-    va_list args;
-    va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
-    va_end(args);
-    print_line(stderr, "varve: %s", text);
-    return result;
+    char line[FLAG_TEXT_BYTES];
+    for (size_t i = 0; i < OPTION_COUNT; i++) {
+        if ((options >> i & 1) != 0)
+            puts(flag_describe(&cli_flags[i], line));
+    }
+}
+
+void command_print_help(const struct command *command)
+{
+    printf("usage: varve %s%s%s\n%s\n", command->name, command->operands[0] != '\0' ? " " : "",
+           command->operands, command->summary);
+    if (command->print_details != NULL) {
+        printf("\n");
+        command->print_details();
+    }
+    if (command->options != 0)
+        printf("\n");
+    cli_print_options(command->options);
 }
 
 enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
@@ -67,9 +62,9 @@ enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
         if (strcmp(name, of_tool[i]) == 0)
             return cli_fail(CLI_USAGE, "this is a varve-tool command: run varve-tool %s", name);
     struct similar similar = {.typed = name};
-    for (size_t i = 0; commands[i] != NULL; i++)
-        (void)similar_offer(&similar, commands[i]->name);
-    if (similar.nearest != NULL && command_find(name) == NULL)
+    for (size_t i = 0; cli->commands[i] != NULL; i++)
+        (void)similar_offer(&similar, cli->commands[i]->name);
+    if (similar.nearest != NULL && command_find(cli, name) == NULL)
         return cli_fail(CLI_USAGE, "there is no command \"%s\"; did you mean %s?", name,
                         similar.nearest);
     return cli_fail(CLI_USAGE, "there is no command \"%s\"%s help lists them", name,
@@ -102,14 +97,6 @@ static enum cli_exit exit_of(enum varve_status status, int http_status)
     default:
         return http_status == 403 ? CLI_REFUSED : CLI_OTHER;
     }
-}
-
-enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const char *text)
-{
-    char name[ESCAPE_SHORT_BYTES];
-    fprintf(stderr, "varve: %s: ", escape_short(key, name));
-    print_line(stderr, "%s", text);
-    return result;
 }
 
 enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
@@ -221,8 +208,10 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
     count = cli_parse(cli, allowed | command->options, false, count, arguments);
     if (count < 0)
         return CLI_USAGE;
-    if (GIVEN(cli, help))
-        return command_help.run(cli, 1, &name);
+    if (GIVEN(cli, help)) {
+        command_print_help(command);
+        return CLI_OK;
+    }
 
     if (count < command->operands_min || count > command->operands_max)
         return cli_fail(CLI_USAGE, "usage: varve %s%s%s", command->name,

@@ -7,44 +7,22 @@
 
 #define SUMMARY_COLUMN 36
 
-static void print_options(uint64_t options)
-{
-    char line[FLAG_TEXT_BYTES];
-    for (size_t i = 0; i < OPTION_COUNT; i++) {
-        if ((options >> i & 1) != 0)
-            puts(flag_describe(&cli_flags[i], line));
-    }
-}
-
-static void print_command(const struct command *command)
-{
-    printf("usage: varve %s%s%s\n%s\n", command->name, command->operands[0] != '\0' ? " " : "",
-           command->operands, command->summary);
-    if (command->print_details != NULL) {
-        printf("\n");
-        command->print_details();
-    }
-    if (command->options != 0)
-        printf("\n");
-    print_options(command->options);
-}
-
 static enum cli_exit help(struct cli *cli, int count, char **operands)
 {
-    const struct command *command = count > 0 ? command_find(operands[0]) : NULL;
+    const struct command *command = count > 0 ? command_find(cli, operands[0]) : NULL;
     if (count > 0 && command == NULL)
         return cli_fail_command(cli, operands[0]);
     if (command != NULL) {
-        print_command(command);
+        command_print_help(command);
         return CLI_OK;
     }
     printf("usage: varve [OPTION...] COMMAND [ARGUMENT...]\n\n");
-    for (size_t i = 0; commands[i] != NULL; i++) {
-        const int width = printf("  %-10s %s", commands[i]->name, commands[i]->operands);
-        printf("%*s%s\n", SUMMARY_COLUMN - width, "", commands[i]->summary);
+    for (size_t i = 0; cli->commands[i] != NULL; i++) {
+        const int width = printf("  %-10s %s", cli->commands[i]->name, cli->commands[i]->operands);
+        printf("%*s%s\n", SUMMARY_COLUMN - width, "", cli->commands[i]->summary);
     }
     printf("\n");
-    print_options(WITH_GLOBAL | WITH(version));
+    cli_print_options(WITH_GLOBAL | WITH(version));
     printf(
         "\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
         "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
@@ -68,10 +46,10 @@ const struct command command_help = {
 #define CLUSTER_WORDS                                                                              \
     "status init remove-node raise-format shard add remove move rebalance confirm assign"
 
-static void print_names(void)
+static void print_names(const struct cli *cli)
 {
-    for (size_t i = 0; commands[i] != NULL; i++)
-        printf("%s%s", i > 0 ? " " : "", commands[i]->name);
+    for (size_t i = 0; cli->commands[i] != NULL; i++)
+        printf("%s%s", i > 0 ? " " : "", cli->commands[i]->name);
 }
 
 static bool takes_keys(const struct command *command)
@@ -80,36 +58,36 @@ static bool takes_keys(const struct command *command)
 }
 
 /* Prints the names and synonyms of the commands whose operands are completed as keys. */
-static void print_key_commands(const char *separator)
+static void print_key_commands(const struct cli *cli, const char *separator)
 {
     const char *before = "";
-    for (size_t i = 0; commands[i] != NULL; i++) {
-        if (takes_keys(commands[i])) {
-            printf("%s%s", before, commands[i]->name);
+    for (size_t i = 0; cli->commands[i] != NULL; i++) {
+        if (takes_keys(cli->commands[i])) {
+            printf("%s%s", before, cli->commands[i]->name);
             before = separator;
         }
     }
     for (size_t i = 0; command_synonyms[i].name != NULL; i++) {
-        if (takes_keys(command_synonyms[i].command))
+        if (takes_keys(command_find(cli, command_synonyms[i].command)))
             printf("%s%s", separator, command_synonyms[i].name);
     }
 }
 
 /* The script completes keys by running varve ls in the shell's current environment. */
-static void print_bash(void)
+static void print_bash(const struct cli *cli)
 {
     printf("_varve() {\n"
            "    local word=${COMP_WORDS[COMP_CWORD]}\n"
            "    COMPREPLY=()\n"
            "    if [ \"$COMP_CWORD\" -eq 1 ]; then\n"
            "        mapfile -t COMPREPLY < <(compgen -W '");
-    print_names();
+    print_names(cli);
     printf("' -- \"$word\")\n"
            "        return\n"
            "    fi\n"
            "    case ${COMP_WORDS[1]} in\n"
            "    ");
-    print_key_commands(" | ");
+    print_key_commands(cli, " | ");
     printf(")\n"
            "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- ${word:+\"$word\"} "
            "2>/dev/null |\n"
@@ -125,7 +103,7 @@ static void print_bash(void)
            "        ;;\n"
            "    help)\n"
            "        mapfile -t COMPREPLY < <(compgen -W '");
-    print_names();
+    print_names(cli);
     printf("' -- \"$word\")\n"
            "        ;;\n"
            "    esac\n"
@@ -133,18 +111,18 @@ static void print_bash(void)
            "complete -o default -o nosort -F _varve varve\n");
 }
 
-static void print_zsh(void)
+static void print_zsh(const struct cli *cli)
 {
     printf("#compdef varve\n"
            "_varve() {\n"
            "    if ((CURRENT == 2)); then\n"
            "        compadd ");
-    print_names();
+    print_names(cli);
     printf("\n"
            "    else\n"
            "        case ${words[2]} in\n"
            "        ");
-    print_key_commands(" | ");
+    print_key_commands(cli, " | ");
     printf(")\n"
            "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
            "        cluster) ((CURRENT != 3)) || compadd " CLUSTER_WORDS " ;;\n"
@@ -158,11 +136,11 @@ static void print_zsh(void)
            "fi\n");
 }
 
-static void print_fish(void)
+static void print_fish(const struct cli *cli)
 {
-    for (size_t i = 0; commands[i] != NULL; i++) {
-        printf("complete -c varve -n __fish_use_subcommand -f -a %s -d '", commands[i]->name);
-        for (const char *at = commands[i]->summary; *at != '\0'; at++)
+    for (size_t i = 0; cli->commands[i] != NULL; i++) {
+        printf("complete -c varve -n __fish_use_subcommand -f -a %s -d '", cli->commands[i]->name);
+        for (const char *at = cli->commands[i]->summary; *at != '\0'; at++)
             printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
         printf("'\n");
     }
@@ -170,7 +148,7 @@ static void print_fish(void)
            "'\n");
     printf("complete -c varve -n 'test (commandline -opc)[-1] = token' -f -a '" TOKEN_WORDS "'\n");
     printf("complete -c varve -n '__fish_seen_subcommand_from ");
-    print_key_commands(" ");
+    print_key_commands(cli, " ");
     printf(
         "' -f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
 }
@@ -179,12 +157,11 @@ static enum cli_exit completion(struct cli *cli, int count, char **operands)
 {
     static const struct {
         const char *shell;
-        void (*print)(void);
+        void (*print)(const struct cli *cli);
     } shells[] = {{"bash", print_bash}, {"zsh", print_zsh}, {"fish", print_fish}};
-    (void)cli, (void)count;
     for (size_t i = 0; i < ARRAY_COUNT(shells); i++)
         if (strcmp(operands[0], shells[i].shell) == 0) {
-            shells[i].print();
+            shells[i].print(cli);
             return CLI_OK;
         }
     return cli_fail(CLI_USAGE, "there is no completion for %s, only for bash, zsh and fish",

@@ -12,7 +12,27 @@
 
 #define PIECE_BYTES 4096u
 
+volatile sig_atomic_t cli_interrupted;
 static int write_error; /* errno of the first failed write to standard output; 0: none */
+
+enum cli_exit cli_fail(enum cli_exit result, const char *format, ...)
+{
+    char text[PRINT_LINE_BYTES];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    print_line(stderr, "varve: %s", text);
+    return result;
+}
+
+enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const char *text)
+{
+    char name[ESCAPE_SHORT_BYTES];
+    fprintf(stderr, "varve: %s: ", escape_short(key, name));
+    print_line(stderr, "%s", text);
+    return result;
+}
 
 bool output_is_terminal(void)
 {

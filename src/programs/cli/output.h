@@ -1,18 +1,40 @@
 /*
- * programs/cli/output.h: prints to standard output: exact bytes to files and pipes, but never
- * control characters to a terminal.
+ * programs/cli/output.h: what varve reports: its exit status, its messages on stderr, and its
+ * standard output. Files and pipes get exact bytes, but a terminal never gets control characters.
  */
 #ifndef PROGRAMS_CLI_OUTPUT_H
 #define PROGRAMS_CLI_OUTPUT_H
 
+#include <signal.h>
 #include <stdbool.h>
 #include <stdint.h>
 
 #include <varve/slice.h>
 
-#include "programs/cli/command.h"
 #include "programs/common/progress.h"
 #include "json/tree.h"
+
+/* The exit status of varve. */
+enum cli_exit {
+    CLI_OK = 0,
+    CLI_ABSENT = 1,
+    CLI_USAGE = 2,
+    CLI_UNREACHABLE = 3,
+    CLI_REFUSED = 4,
+    CLI_CONDITION = 5, /* a condition failed */
+    CLI_UNKNOWN = 6,   /* it is not known whether a write has happened */
+    CLI_OTHER = 7,
+    CLI_INTERRUPTED = 130,
+    CLI_PIPE_CLOSED = 141, /* the exit status that shells report after SIGPIPE */
+};
+
+/* Set by Ctrl-C in an interactive shell. Commands that may run long then end. */
+extern volatile sig_atomic_t cli_interrupted;
+
+/* Prints "varve: …" to stderr, with untrusted text escaped. Returns `result`. */
+enum cli_exit cli_fail(enum cli_exit result, const char *format, ...) PRINTF_LIKE(2, 3);
+/* Like cli_fail, about a key, which may contain any byte. */
+enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const char *text);
 
 /* These print the exact bytes to a file or pipe. On a terminal, unprintable bytes are escaped as
  * \xNN unless `raw` is set; output_key also escapes line feeds. VARVE_IO: writing failed; see

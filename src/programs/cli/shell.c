@@ -46,7 +46,10 @@ static bool is_end(const char *word)
 static enum cli_exit run_command(struct shell *shell, const struct command *command, int count,
                                  char **words, bool is_capital)
 {
-    struct cli own = {.shell = shell->cli, .in_shell = true, .says_nil = is_capital};
+    struct cli own = {.commands = shell->cli->commands,
+                      .shell = shell->cli,
+                      .in_shell = true,
+                      .says_nil = is_capital};
     own.options[OPTION_json] = shell->cli->options[OPTION_json];
     own.options[OPTION_key64] = shell->cli->options[OPTION_key64];
     enum cli_exit result = cli_run(&own, command, count, words);
@@ -58,7 +61,7 @@ static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char 
     char name[16];
     snprintf(name, sizeof name, "%s", capitals[i].command);
     words[0] = name;
-    const struct command *command = command_find(name);
+    const struct command *command = command_find(shell->cli, name);
 
     /* In PUT KEY VALUE the value may be anything, even if it looks like an option. */
     char end_of_options[] = "--";
@@ -81,7 +84,7 @@ static enum cli_exit run_words(struct shell *shell, int count, char **words)
     for (size_t i = 0; i < ARRAY_COUNT(capitals); i++)
         if (strcmp(words[0], capitals[i].word) == 0)
             return run_capital(shell, i, count, words);
-    const struct command *command = command_find(words[0]);
+    const struct command *command = command_find(shell->cli, words[0]);
     shell->has_ended = is_end(words[0]);
     if (shell->has_ended)
         return CLI_OK;
@@ -165,7 +168,8 @@ static enum varve_status add_match(void *context, const struct varve_client_item
     return status == VARVE_OK ? buf_append_byte(&matches->list, '\n') : status;
 }
 
-static void match_commands(struct matches *matches, struct varve_slice word)
+static void match_commands(struct matches *matches, const struct command *const *commands,
+                           struct varve_slice word)
 {
     for (size_t i = 0; commands[i] != NULL; i++)
         if (strncmp(commands[i]->name, (const char *)word.data, word.size) == 0) {
@@ -216,7 +220,7 @@ static unsigned char complete(EditLine *editor, int key)
         word--;
     struct varve_slice begun = varve_slice_of(word, (size_t)(line->cursor - word));
     if (word == line->buffer)
-        match_commands(&matches, begun);
+        match_commands(&matches, shell->cli->commands, begun);
     else if (shell->cli->store != NULL)
         match_keys(&matches, shell->cli->store, begun);
     matches.common.size = plain_word_size(buf_slice(&matches.common));

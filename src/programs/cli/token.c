@@ -3,7 +3,8 @@
 
 #include <errno.h>
 
-#include "programs/cli/cluster.h"
+#include "programs/cli/api.h"
+#include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 #include "service/config/limits.h"
@@ -204,8 +205,7 @@ static enum cli_exit run_token(struct cli *cli, int count, char **operands)
     if (one->send == export_list)
         return output_value(buf_slice(&client->response), false) == VARVE_OK ? CLI_OK : CLI_OTHER;
 
-    json_t *response =
-        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    json_t *response = api_parse(buf_slice(&client->response));
     status = response != NULL ? print_response(cli, response) : VARVE_CORRUPT;
     json_decref(response);
     return status == VARVE_OK

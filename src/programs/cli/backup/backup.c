@@ -10,7 +10,8 @@
 #include "os/env.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
-#include "programs/cli/command.h"
+#include "programs/cli/api.h"
+#include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 #include "json/tree.h"
@@ -47,7 +48,7 @@ static enum varve_status ask(struct varve_client *client, const char *method, co
         status = request_perform(client, &request);
     if (status != VARVE_OK || ret_json == NULL)
         return status;
-    *ret_json = json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    *ret_json = api_parse(buf_slice(&client->response));
     if (json_is_array(json_object_get(*ret_json, name != NULL ? "files" : "backups")))
         return VARVE_OK;
     return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
@@ -83,8 +84,8 @@ static void watch_backup(struct backup *backup, struct store *store)
         sleep_us(WATCH_US);
         if (STORE_CALL(store, read, VARVE_CLIENT_STATS, &text) != VARVE_OK)
             continue; /* the backup itself will report the error */
-        json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
-        double bytes = cli_stats_number(stats, "disk.backup_bytes");
+        json_t *stats = api_parse(text);
+        double bytes = member_at_path(stats, "disk.backup_bytes");
         json_decref(stats);
         before = before < 0 ? bytes : before;
         progress_set(&progress, (uint64_t)(bytes - before));
@@ -117,8 +118,8 @@ static double count_damaged(struct store *store)
     struct varve_slice text = {0};
     if (STORE_CALL(store, read, VARVE_CLIENT_STATS, &text) != VARVE_OK)
         return -1;
-    json_t *stats = json_loadb((const char *)text.data, text.size, 0, NULL);
-    double count = cli_stats_number(stats, "disk.tables_damaged");
+    json_t *stats = api_parse(text);
+    double count = member_at_path(stats, "disk.tables_damaged");
     json_decref(stats);
     return count;
 }
@@ -174,8 +175,7 @@ static enum varve_status print_made(const struct cli *cli, const struct backup *
 /* Passes on why the server had to copy the store, if its last response says so. */
 static void print_note(const struct varve_client *client)
 {
-    json_t *response =
-        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    json_t *response = api_parse(buf_slice(&client->response));
     const char *note = json_string_value(json_object_get(response, "note"));
     if (note != NULL)
         (void)cli_fail(CLI_OK, "%s", note);

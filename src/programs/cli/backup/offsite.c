@@ -4,7 +4,7 @@
 #include "offsite/lines.h"
 #include "offsite/sender.h"
 #include "offsite/spans.h"
-#include "programs/cli/command.h"
+#include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 #include "programs/common/scratch.h"

@@ -14,6 +14,7 @@
 #include "base/slice.h"
 #include "format/replica.h"
 #include "os/env.h"
+#include "programs/cli/backup/subcommands.h"
 #include "programs/cli/backup/undo_source.h"
 #include "programs/cli/output.h"
 #include "programs/common/scratch.h"

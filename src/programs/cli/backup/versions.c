@@ -10,6 +10,7 @@
 #include "engine/db.h"
 #include "offsite/storage/utc.h"
 #include "offsite/until.h"
+#include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/bucket_restore.h"
 #include "programs/common/scratch.h"

@@ -1,9 +1,10 @@
 /* varve cluster: its subcommands, and `status`, which shows nodes, groups and slots. */
-#include "programs/cli/cluster.h"
-
 #include <string.h>
 
-#include "programs/cli/output.h"
+#include "programs/cli/cluster/groups.h"
+#include "programs/cli/cluster/move.h"
+#include "programs/cli/cluster/nodes.h"
+#include "programs/cli/command.h"
 #include "programs/common/print_line.h"
 
 static enum varve_status print_slots(const struct group *group, const struct slot_set *slots)
@@ -88,15 +89,15 @@ static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *vi
     struct varve_client *client = cli->store->client;
     struct slot_set slots;
     json_t *view = NULL;
-    if (cluster_read_view(client, &group->nodes, &view) != VARVE_OK) {
+    if (view_read(client, &group->nodes, &view) != VARVE_OK) {
         json_decref(view);
         (void)cli_fail(CLI_OK, "group %s: %s", group->listed.name, client->failure.text);
         return json_object_set_new(views, group->listed.name, json_null()) == 0 ? CLI_REFUSED
                                                                                 : CLI_OTHER;
     }
-    enum cli_exit result = group->is_read ? cluster_health_of(view) : CLI_REFUSED;
+    enum cli_exit result = group->is_read ? view_exit_status(view) : CLI_REFUSED;
     if (!GIVEN(cli, json))
-        cluster_print_view(view, "group");
+        view_print(view, "group");
     if (group->is_read) {
         slot_map_slots_of(group->map, group->self, &slots);
         if (result == CLI_OK && group->map->move.problem[0] != '\0')
@@ -161,7 +162,7 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
 
     /* A 404 says that the store is not sharded. Once there are groups, each shows its own failure.
      */
-    enum varve_status status = cluster_read_view(client, &client->named, &view);
+    enum varve_status status = view_read(client, &client->named, &view);
     if (status == VARVE_OK && view_is_ready(view) && groups_refresh(client, true) != VARVE_OK &&
         client->groups == NULL && client->failure.http_status != 404)
         status = client->failure.status;
@@ -173,14 +174,14 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
     else if (client->groups != NULL)
         result = show_groups(cli, client->groups, view);
     else
-        result = cluster_health_of(view);
+        result = view_exit_status(view);
     if (status == VARVE_OK && client->groups != NULL && has_lost_slots(client->groups))
         result = cli_fail(CLI_REFUSED, "%s", refresh.text);
 
     if (status == VARVE_OK && GIVEN(cli, json))
         result = output_tree(json_incref(view)) == VARVE_OK ? result : CLI_OTHER;
     else if (status == VARVE_OK && client->groups == NULL)
-        cluster_print_view(view, "cluster");
+        view_print(view, "cluster");
 
     client->retry = retry;
     json_decref(view);
@@ -298,34 +299,34 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     case STATUS:
         return run_status(cli, client);
     case INIT:
-        status = cluster_init(client);
+        status = cli_cluster_init(client);
         break;
     case REMOVE_NODE:
-        status = cluster_remove_one(client, operands[1]);
+        status = cli_cluster_remove_node(client, operands[1]);
         break;
     case RAISE_FORMAT:
-        status = cluster_raise(client);
+        status = cli_cluster_raise_format(client);
         break;
     case SHARD:
-        status = cluster_shard(client, count - 1, operands + 1);
+        status = cli_cluster_shard(client, count - 1, operands + 1);
         break;
     case ADD:
-        status = cluster_add(client, operands[1]);
+        status = cli_cluster_add(client, operands[1]);
         break;
     case REMOVE:
-        status = cluster_remove(client, operands[1]);
+        status = cli_cluster_remove(client, operands[1]);
         break;
     case CONFIRM:
-        status = cluster_confirm(client, operands[1], GIVEN(cli, drop));
+        status = cli_cluster_confirm(client, operands[1], GIVEN(cli, drop));
         break;
     case ASSIGN:
-        status = cluster_assign(client, first, last, TEXT_OF(cli, to));
+        status = cli_cluster_assign(client, first, last, TEXT_OF(cli, to));
         break;
     case MOVE:
-        status = cluster_move(cli, first, last);
+        status = cli_cluster_move(cli, first, last);
         break;
     case REBALANCE:
-        status = cluster_rebalance(cli);
+        status = cli_cluster_rebalance(cli);
         break;
     }
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);

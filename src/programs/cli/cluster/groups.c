@@ -2,51 +2,20 @@
  * varve cluster shard, add, remove, confirm and assign. Only the last two change a group's own
  * slots once it has a map. Each can be run again after it has failed halfway.
  */
-#include "programs/cli/cluster.h"
+#include "programs/cli/cluster/groups.h"
 
 #include <stdlib.h>
 #include <string.h>
 
+#include "programs/cli/cluster/nodes.h"
 #include "programs/cli/token.h"
 
-enum varve_status cluster_read_view(struct varve_client *client, struct nodes *nodes,
-                                    json_t **ret_view)
-{
-    enum varve_status status = VARVE_OK;
-    *ret_view = NULL;
-    client->nodes = nodes;
-
-    /* Prefer the view of a node that is ready. If none is, the last one counts. */
-    for (size_t i = 0; status == VARVE_OK && i < nodes->count &&
-                       strcmp(member_text(*ret_view, "state"), "ready") != 0;
-         i++) {
-        struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
-        if (i > 0)
-            nodes_advance(nodes);
-        status = target_begin(client, "/cluster");
-        if (status == VARVE_OK)
-            status = request_perform(client, &request);
-        if (status == VARVE_OK) {
-            json_decref(*ret_view);
-            *ret_view =
-                json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
-        }
-    }
-    client->nodes = &client->named;
-
-    if (json_is_array(json_object_get(*ret_view, "nodes")))
-        return VARVE_OK;
-    return status != VARVE_OK
-               ? status
-               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
-}
-
-enum varve_status cluster_read_maps(struct varve_client *client, const char *spared)
+enum varve_status cli_cluster_read_maps(struct varve_client *client, const char *may_be_down)
 {
     enum varve_status status = groups_refresh(client, true);
     for (unsigned i = 0; status == VARVE_OK && i < client->groups->count; i++) {
         struct group *group = &client->groups->at[i];
-        if (!group->is_read && strcmp(group->listed.name, spared) != 0)
+        if (!group->is_read && strcmp(group->listed.name, may_be_down) != 0)
             status = group_read(client, group); /* says why */
     }
     return status;
@@ -65,7 +34,7 @@ static enum varve_status introduce(struct varve_client *client, const char *urls
     struct nodes nodes = {0};
     json_t *view = NULL;
     enum varve_status status = nodes_add(&nodes, client, urls, &error);
-    status = status == VARVE_OK ? cluster_read_view(client, &nodes, &view)
+    status = status == VARVE_OK ? view_read(client, &nodes, &view)
                                 : request_fail(client, status, "%s", error.text);
 
     json_t *list = json_object_get(view, "nodes");
@@ -177,7 +146,7 @@ static enum varve_status share_tokens(struct varve_client *client, const struct 
     return status;
 }
 
-enum varve_status cluster_shard(struct varve_client *client, int count, char **urls)
+enum varve_status cli_cluster_shard(struct varve_client *client, int count, char **urls)
 {
     struct slot_map *map = calloc(1, sizeof *map);
     if (map == NULL)
@@ -261,7 +230,7 @@ static enum varve_status publish(struct varve_client *client, const struct group
     return status;
 }
 
-enum varve_status cluster_add(struct varve_client *client, const char *urls)
+enum varve_status cli_cluster_add(struct varve_client *client, const char *urls)
 {
     struct slot_group listed;
     struct group *group = NULL, *asked = NULL;
@@ -275,7 +244,7 @@ enum varve_status cluster_add(struct varve_client *client, const char *urls)
         return status;
 
     group->is_pinned = true;
-    status = cluster_read_maps(client, listed.name);
+    status = cli_cluster_read_maps(client, listed.name);
     /* The refresh may have read it at the client's URL, and `urls` may be those of a namesake. */
     if (status == VARVE_OK)
         status = group->is_read ? group_read(client, group) : inspect(client, group, &has_keys);
@@ -296,9 +265,9 @@ enum varve_status cluster_add(struct varve_client *client, const char *urls)
     return status;
 }
 
-enum varve_status cluster_remove(struct varve_client *client, const char *name)
+enum varve_status cli_cluster_remove(struct varve_client *client, const char *name)
 {
-    enum varve_status status = cluster_read_maps(client, name);
+    enum varve_status status = cli_cluster_read_maps(client, name);
     const struct group *group = groups_find(client, name);
     if (status != VARVE_OK)
         return status;
@@ -339,7 +308,7 @@ static enum varve_status refresh_and_find(struct varve_client *client, const cha
     return group_read(client, *ret_group);
 }
 
-enum varve_status cluster_confirm(struct varve_client *client, const char *name, bool drops)
+enum varve_status cli_cluster_confirm(struct varve_client *client, const char *name, bool drop)
 {
     struct group *group = NULL;
     enum varve_status status = refresh_and_find(client, name, &group);
@@ -361,7 +330,7 @@ enum varve_status cluster_confirm(struct varve_client *client, const char *name,
              strcmp(contender->map->groups[contender->map->owners[slot]].name, name) == 0 &&
              contender->map->move.phase == SLOT_GIVEN))
             confirmed++;
-        else if (drops && is_claimed && give_up(group->map, slot, contender))
+        else if (drop && is_claimed && give_up(group->map, slot, contender))
             dropped++;
         else
             slot_set_add(&left, slot, slot);
@@ -399,8 +368,8 @@ static enum varve_status check_unowned(struct varve_client *client, const struct
 
 /* The checks here only spare the operator a dispute. What makes it safe is that the slots are
  * unconfirmed: the group's nodes serve them once they know that no other group has them. */
-enum varve_status cluster_assign(struct varve_client *client, unsigned first, unsigned last,
-                                 const char *name)
+enum varve_status cli_cluster_assign(struct varve_client *client, unsigned first, unsigned last,
+                                     const char *name)
 {
     struct group *group = NULL;
     enum varve_status status = refresh_and_find(client, name, &group);

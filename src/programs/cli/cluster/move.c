@@ -2,7 +2,7 @@
  * varve cluster move and rebalance. The command only writes a move into the maps of its two groups,
  * and then watches them. The nodes do the work (shards/mover.c), also if the command ends.
  */
-#include "programs/cli/cluster.h"
+#include "programs/cli/cluster/move.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -10,6 +10,7 @@
 #include "base/slice.h"
 #include "os/env.h"
 #include "os/sync.h"
+#include "programs/cli/cluster/groups.h"
 #include "programs/common/progress.h"
 
 /* The target's revisions begin so far above the source's. */
@@ -288,7 +289,7 @@ static void find_source(struct mover *mover, bool aborts)
     mover->from = source != NULL || aborts ? source : owner;
 }
 
-enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
+enum varve_status cli_cluster_move(struct cli *cli, unsigned first, unsigned last)
 {
     struct varve_client *client = cli->store->client;
     struct mover mover = {.client = client, .first = first, .last = last};
@@ -304,7 +305,8 @@ enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
     if (mover.from != NULL && mover.from != mover.to)
         return run(cli, mover, GIVEN(cli, abort));
     /* There is nothing to do, unless a silent group has such a move. */
-    enum varve_status status = refreshed == VARVE_OK ? cluster_read_maps(client, "") : refreshed;
+    enum varve_status status =
+        refreshed == VARVE_OK ? cli_cluster_read_maps(client, "") : refreshed;
     if (status == VARVE_OK && !GIVEN(cli, abort) && !has_slots(&mover, mover.to))
         return request_fail(client, VARVE_INVALID,
                             "slots %u-%u do not have one owner; move the part of each group "
@@ -388,14 +390,14 @@ static void choose_slots(const uint8_t *owners, unsigned owner, unsigned count, 
     mover->first = mover->last + 1 - (count < longest ? count : longest);
 }
 
-enum varve_status cluster_rebalance(struct cli *cli)
+enum varve_status cli_cluster_rebalance(struct cli *cli)
 {
     struct varve_client *client = cli->store->client;
     int surplus[SLOT_GROUPS_MAX] = {0};
     uint8_t owners[SLOT_COUNT];
     enum varve_status status = await_moves(cli, client);
     if (status == VARVE_OK)
-        status = cluster_read_maps(client, "");
+        status = cli_cluster_read_maps(client, "");
     if (status == VARVE_OK)
         status = find_surplus(client, TEXT_OF(cli, empty), surplus);
     if (status != VARVE_OK)

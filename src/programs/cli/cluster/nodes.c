@@ -1,5 +1,5 @@
 /* varve cluster: the table of `status`, and init, remove-node and raise-format. */
-#include "programs/cli/cluster.h"
+#include "programs/cli/cluster/nodes.h"
 
 #include <string.h>
 
@@ -9,14 +9,44 @@
 #define SILENT_MS 10000 /* a node renews its record each second */
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyz0123456789-"
 
-static uint64_t number_of(json_t *object, const char *name)
-{
-    return (uint64_t)json_integer_value(json_object_get(object, name));
-}
-
 static json_t *members_of(json_t *view)
 {
     return json_object_get(json_object_get(view, "etcd"), "members");
+}
+
+bool view_is_ready(json_t *view)
+{
+    return strcmp(member_text(view, "state"), "ready") == 0;
+}
+
+enum varve_status view_read(struct varve_client *client, struct nodes *nodes, json_t **ret_view)
+{
+    enum varve_status status = VARVE_OK;
+    *ret_view = NULL;
+    client->nodes = nodes;
+
+    /* Prefer the view of a node that is ready. If none is, the last one counts. */
+    for (size_t i = 0; status == VARVE_OK && i < nodes->count &&
+                       strcmp(member_text(*ret_view, "state"), "ready") != 0;
+         i++) {
+        struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+        if (i > 0)
+            nodes_advance(nodes);
+        status = target_begin(client, "/cluster");
+        if (status == VARVE_OK)
+            status = request_perform(client, &request);
+        if (status == VARVE_OK) {
+            json_decref(*ret_view);
+            *ret_view = api_parse(buf_slice(&client->response));
+        }
+    }
+    client->nodes = &client->named;
+
+    if (json_is_array(json_object_get(*ret_view, "nodes")))
+        return VARVE_OK;
+    return status != VARVE_OK
+               ? status
+               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
 }
 
 /* The status */
@@ -27,7 +57,7 @@ static const char *state_of(json_t *view, json_t *node)
 {
     if (strcmp(member_text(node, "name"), member_text(view, "node")) == 0)
         return member_text(view, "state");
-    if (number_of(node, "seen_ms") <= SILENT_MS)
+    if (member_uint(node, "seen_ms") <= SILENT_MS)
         return member_text(node, "state");
     return view_is_ready(view) ? "silent" : "unknown";
 }
@@ -52,7 +82,7 @@ static bool has_node(json_t *view, json_t *member)
     return false;
 }
 
-enum cli_exit cluster_health_of(json_t *view)
+enum cli_exit view_exit_status(json_t *view)
 {
     json_t *one = NULL;
     size_t i = 0;
@@ -91,7 +121,7 @@ static void print_nodes(json_t *view, int width)
     json_t *nodes = json_object_get(view, "nodes"), *node = NULL, *member = NULL;
     uint64_t newest = 0;
     size_t i = 0, j = 0;
-    json_array_foreach(nodes, i, node) newest = max_u64(newest, number_of(node, "version"));
+    json_array_foreach(nodes, i, node) newest = max_u64(newest, member_uint(node, "version"));
 
     json_array_foreach(nodes, i, node)
     {
@@ -104,9 +134,9 @@ static void print_nodes(json_t *view, int width)
         }
         print_line(stdout, "  %-*s  %-11s %8" PRIu64 " %8.1f s  %-7s  %-16s  %s", width,
                    member_text(node, "name"), state_of(view, node),
-                   newest - number_of(node, "version"), (double)number_of(node, "seen_ms") / 1000,
-                   member_text(node, "release"), describe_member(own, text),
-                   member_text(node, "url"));
+                   newest - member_uint(node, "version"),
+                   (double)member_uint(node, "seen_ms") / 1000, member_text(node, "release"),
+                   describe_member(own, text), member_text(node, "url"));
     }
 }
 
@@ -143,7 +173,7 @@ static void print_differences(json_t *view)
 static void print_conclusions(json_t *view)
 {
     json_t *etcd = json_object_get(view, "etcd"), *nodes = json_object_get(view, "nodes");
-    const uint64_t can_lose = number_of(view, "can_lose");
+    const uint64_t can_lose = member_uint(view, "can_lose");
     if (view_is_ready(view))
         printf("  It can lose %" PRIu64 " machine%s.\n", can_lose, can_lose == 1 ? "" : "s");
     else if (json_array_size(members_of(view)) > 0 &&
@@ -163,14 +193,14 @@ static void print_conclusions(json_t *view)
 
     uint64_t format = json_array_size(nodes) > 0 ? UINT64_MAX : 0;
     for (size_t i = 0; i < json_array_size(nodes); i++)
-        format = min_u64(format, number_of(json_array_get(nodes, i), "newest_format"));
-    if (view_is_ready(view) && format > number_of(view, "format"))
+        format = min_u64(format, member_uint(json_array_get(nodes, i), "newest_format"));
+    if (view_is_ready(view) && format > member_uint(view, "format"))
         printf("  It writes the format %" PRIu64 ", and all nodes read %" PRIu64
                "; see varve cluster raise-format.\n",
-               number_of(view, "format"), format);
+               member_uint(view, "format"), format);
 }
 
-void cluster_print_view(json_t *view, const char *kind)
+void view_print(json_t *view, const char *kind)
 {
     json_t *lists[] = {json_object_get(view, "nodes"), members_of(view)};
     size_t width = strlen("NODE");
@@ -180,8 +210,8 @@ void cluster_print_view(json_t *view, const char *kind)
     }
 
     print_line(stdout, "%s %s at revision %" PRIu64 ", says node %s, which is %s", kind,
-               member_text(view, "cluster"), number_of(view, "revision"), member_text(view, "node"),
-               member_text(view, "state"));
+               member_text(view, "cluster"), member_uint(view, "revision"),
+               member_text(view, "node"), member_text(view, "state"));
     printf("  %-*s  %-11s %8s %10s  %-7s  %-16s  URL\n", (int)width, "NODE", "STATE", "BEHIND",
            "SEEN", "VARVE", "ETCD");
     print_nodes(view, (int)width);
@@ -201,12 +231,11 @@ static enum varve_status send_change(struct varve_client *client, const char *me
     if (status == VARVE_OK)
         status = request_perform(client, &request);
     if (status == VARVE_OK && ret_response != NULL)
-        *ret_response =
-            json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+        *ret_response = api_parse(buf_slice(&client->response));
     return status;
 }
 
-enum varve_status cluster_init(struct varve_client *client)
+enum varve_status cli_cluster_init(struct varve_client *client)
 {
     json_t *response = NULL;
     const enum varve_status status = send_change(client, "POST", "/admin/cluster/init", &response);
@@ -218,18 +247,18 @@ enum varve_status cluster_init(struct varve_client *client)
     return status;
 }
 
-enum varve_status cluster_raise(struct varve_client *client)
+enum varve_status cli_cluster_raise_format(struct varve_client *client)
 {
     json_t *response = NULL;
     const enum varve_status status =
         send_change(client, "POST", "/admin/cluster/format", &response);
     if (status == VARVE_OK)
-        printf("the cluster writes the format %" PRIu64 "\n", number_of(response, "format"));
+        printf("the cluster writes the format %" PRIu64 "\n", member_uint(response, "format"));
     json_decref(response);
     return status;
 }
 
-enum varve_status cluster_remove_one(struct varve_client *client, const char *name)
+enum varve_status cli_cluster_remove_node(struct varve_client *client, const char *name)
 {
     char path[128];
     if (name[strspn(name, NAME_CHARACTERS)] != '\0' ||
