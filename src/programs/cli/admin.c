@@ -21,26 +21,25 @@
 
 #define NAME_BYTES 256u
 
-static enum varve_status print_json(struct varve_slice json)
-{
-    enum varve_status status = output_json(json);
-    return status == VARVE_OK ? output_text("\n") : status;
-}
-
+/* Runs `varve health`: prints the state of the store, and the reason if it is not ready. */
 static enum cli_exit health(struct cli *cli, int count, char **operands)
 {
+    /* VARVE_BUSY means that the server is not ready. Its response then says why. */
     struct varve_slice text = {0};
-    const char *state = "", *reason = NULL;
-    enum varve_status status = STORE_CALL(cli->store, read, VARVE_CLIENT_HEALTH, &text);
+    const enum varve_status status = STORE_CALL(cli->store, read, VARVE_CLIENT_HEALTH, &text);
     if (status != VARVE_OK && status != VARVE_BUSY)
         return cli_fail_store(cli, status, NULL);
     enum cli_exit result = status == VARVE_OK ? CLI_OK : CLI_REFUSED;
-    if (GIVEN(cli, json))
-        return print_json(text) == VARVE_OK ? result : CLI_OTHER;
+    if (GIVEN(cli, json)) {
+        const enum varve_status printed = output_json_line(text);
+        return printed == VARVE_OK ? result : CLI_OTHER;
+    }
+
+    const char *state = "", *reason = NULL;
     json_t *document = api_parse(text);
     if (document == NULL ||
         json_unpack(document, "{s:s, s?s}", "status", &state, "reason", &reason) != 0)
-        result = cli_fail_store(cli, status, NULL);
+        result = cli_fail_store(cli, status, NULL); /* the response is no health report */
     else if (output_format("%s%s%s\n", state, reason != NULL ? ": " : "",
                            reason != NULL ? reason : "") != VARVE_OK)
         result = CLI_OTHER;
@@ -56,28 +55,26 @@ const struct command command_health = {
     .run = health,
 };
 
-/* Prints every scalar in the JSON `value` with its path, such as disk.free_bytes. */
+/* Prints one line for every scalar in the JSON `value`, with its path, such as disk.free_bytes.
+ * `name` is the path of `value` itself. */
 static enum varve_status print_flat(const char *name, json_t *value)
 {
+    /* Each of the two loops does nothing for a value of another type. */
     const char *member = NULL;
     json_t *inner = NULL;
-    size_t i = 0;
-    enum varve_status status = VARVE_OK;
     char path[NAME_BYTES];
     json_object_foreach(value, member, inner)
     {
         snprintf(path, sizeof path, "%s%s%s", name, name[0] != '\0' ? "." : "", member);
-        if (status == VARVE_OK)
-            status = print_flat(path, inner);
+        RETURN_UNLESS_OK(print_flat(path, inner));
     }
-    json_array_foreach(value, i, inner)
-    {
+    for (size_t i = 0; i < json_array_size(value); i++) {
         snprintf(path, sizeof path, "%s.%zu", name, i);
-        if (status == VARVE_OK)
-            status = print_flat(path, inner);
+        RETURN_UNLESS_OK(print_flat(path, json_array_get(value, i)));
     }
-    if (status != VARVE_OK || json_is_object(value) || json_is_array(value))
-        return status;
+    if (json_is_object(value) || json_is_array(value))
+        return VARVE_OK;
+
     if (json_is_string(value))
         return output_format("%-40s %s\n", name, json_string_value(value));
     if (json_is_real(value))
@@ -87,6 +84,7 @@ static enum varve_status print_flat(const char *name, json_t *value)
     return output_format("%-40s %s\n", name, json_is_true(value) ? "true" : "false");
 }
 
+/* Runs `varve stats`: prints each statistic on a line, or with --json the whole document. */
 static enum cli_exit stats(struct cli *cli, int count, char **operands)
 {
     struct varve_slice text = {0};
@@ -94,11 +92,16 @@ static enum cli_exit stats(struct cli *cli, int count, char **operands)
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     if (GIVEN(cli, json))
-        return print_json(text) == VARVE_OK ? CLI_OK : CLI_OTHER;
+        return output_exit_status(output_json_line(text));
+
     json_t *document = api_parse(text);
-    status = document != NULL ? print_flat("", document) : VARVE_CORRUPT;
+    if (document == NULL)
+        return cli_fail(CLI_OTHER, "%s", varve_status_text(VARVE_CORRUPT));
+    status = print_flat("", document);
     json_decref(document);
-    return status == VARVE_OK ? CLI_OK : cli_fail(CLI_OTHER, "%s", varve_status_text(status));
+    if (status != VARVE_OK)
+        return cli_fail(CLI_OTHER, "%s", varve_status_text(status));
+    return CLI_OK;
 }
 
 const struct command command_stats = {
@@ -111,8 +114,7 @@ const struct command command_stats = {
 
 static enum cli_exit flush(struct cli *cli, int count, char **operands)
 {
-    enum varve_status status = STORE_CALL(cli->store, flush);
-    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+    return cli_report(cli, STORE_CALL(cli->store, flush));
 }
 
 const struct command command_flush = {
@@ -126,11 +128,9 @@ const struct command command_flush = {
 static enum cli_exit compact(struct cli *cli, int count, char **operands)
 {
     struct varve_client_range range = {0};
-    enum cli_exit result = cli_read_range(cli, 0, operands, &range);
-    if (result != CLI_OK)
-        return result;
-    enum varve_status status = STORE_CALL(cli->store, compact, range.start, range.end);
-    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+    if (!cli_read_range(cli, 0, operands, &range))
+        return CLI_USAGE;
+    return cli_report(cli, STORE_CALL(cli->store, compact, range.start, range.end));
 }
 
 const struct command command_compact = {
@@ -143,12 +143,12 @@ const struct command command_compact = {
 };
 
 struct losses {
-    const char *verb;
+    const char *verb; /* begins each line */
     uint64_t count;
-    enum varve_status status;
+    enum varve_status status; /* of printing */
 };
 
-static void loss_print(void *context, const struct varve_loss *loss)
+static void print_loss(void *context, const struct varve_loss *loss)
 {
     struct losses *losses = context;
     char first[4 * VARVE_KEY_BYTES_MAX], last[4 * VARVE_KEY_BYTES_MAX];
@@ -158,11 +158,13 @@ static void loss_print(void *context, const struct varve_loss *loss)
     if (losses->status == VARVE_OK)
         losses->status = output_format(
             "%s: table %" PRIu64 ", revisions from %" PRIu64 " to %" PRIu64
-            ", keys from \"%.*s\" up to \"%.*s\"; with the older values of %" PRIu64 " keys\n",
+            ", keys from \"%.*s\" up to \"%.*s\"; also the older values of %" PRIu64 " keys\n",
             losses->verb, loss->table, loss->first_revision, loss->last_revision, first_size, first,
             last_size, last, loss->keys_deleted);
 }
 
+/* Runs `varve discard-damaged`: prints the ranges of keys that damaged tables have lost. It
+ * discards them only with --accept-data-loss. */
 static enum cli_exit discard(struct cli *cli, int count, char **operands)
 {
     const bool accepts = GIVEN(cli, accept_data_loss);
@@ -171,30 +173,31 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
         return cli_fail(CLI_USAGE,
                         "discard-damaged prints no JSON; POST /admin/discard-damaged does");
     enum varve_status status =
-        STORE_CALL(cli->store, discard_damaged, accepts, loss_print, &losses);
+        STORE_CALL(cli->store, discard_damaged, accepts, print_loss, &losses);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
-    if (losses.status != VARVE_OK)
+    if (losses.status != VARVE_OK) /* printing has failed; output_end reports why */
         return CLI_OTHER;
 
-    /* The store looks only at tables in quarantine, so an empty report proves nothing. */
     if (losses.count == 0) {
-        (void)cli_fail(CLI_OK, "no table is known to be damaged in a way that loses data");
-        (void)cli_fail(CLI_OK, "the store learns of damage when a read or varve backup meets it; "
-                               "varve-tool verify checks all of a closed store");
+        /* The store looks only at tables in which it has met damage, so this proves nothing. */
+        cli_note("no table is known to be damaged in a way that loses data");
+        cli_note("damage is found only when a read or varve backup meets it; "
+                 "to check everything, run varve-tool verify on the closed store");
     } else {
-        (void)cli_fail(CLI_OK, "keys that have been written since the damaged table are kept, even "
-                               "if they are named here");
+        cli_note("keys written since the damaged table are kept, even if they lie in these ranges");
         if (accepts)
-            (void)cli_fail(CLI_OK, "the store's folder lost/ lists the deleted keys");
+            cli_note("the store's folder lost/ lists the deleted keys");
     }
-    return accepts ? CLI_OK : cli_fail(CLI_OK, "nothing was changed without --accept-data-loss");
+    if (!accepts)
+        cli_note("nothing was changed without --accept-data-loss");
+    return CLI_OK;
 }
 
 const struct command command_discard = {
     .name = "discard-damaged",
     .operands = "",
-    .summary = "discard what cannot be read in damaged tables, and print what is lost",
+    .summary = "discard the unreadable parts of damaged tables, and print what is lost",
     .options = WITH(accept_data_loss),
     .needs = NEEDS_STORE,
     .run = discard,
@@ -202,9 +205,8 @@ const struct command command_discard = {
 
 static enum cli_exit version(struct cli *cli, int count, char **operands)
 {
-    const enum varve_status status = output_format(
-        "varve %s (format %u, commit %s)\n", varve_version(), varve_format_version(), build_commit);
-    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+    return output_exit_status(output_format("varve %s (format %u, commit %s)\n", varve_version(),
+                                            varve_format_version(), build_commit));
 }
 
 const struct command command_version = {
@@ -218,7 +220,7 @@ const struct command command_version = {
 /* varve top: shows the activity of a server, updated every second. */
 
 #define ROUND_US 1000000u
-#define CLEAR "\x1b[H\x1b[2J"
+#define CLEAR_SCREEN "\x1b[H\x1b[2J"
 #define MIB 1048576.0
 
 struct sample {
@@ -227,7 +229,8 @@ struct sample {
 };
 
 /* Returns the increase per second of the statistic at `path`; 0 if there is no previous sample. */
-static double rate_of(const struct sample *before, const struct sample *now, const char *path)
+static double rate_per_second(const struct sample *before, const struct sample *now,
+                              const char *path)
 {
     if (before->stats == NULL || now->at_ms <= before->at_ms)
         return 0;
@@ -235,13 +238,14 @@ static double rate_of(const struct sample *before, const struct sample *now, con
            (double)(now->at_ms - before->at_ms);
 }
 
+/* Prints the line about disk space. If the store grows, it estimates when the disk will be full. */
 static void print_disk(const struct sample *before, const struct sample *now)
 {
     double used = member_at_path(now->stats, "disk.table_bytes") +
                   member_at_path(now->stats, "disk.wal_bytes");
     double free_bytes = member_at_path(now->stats, "disk.free_bytes");
-    double growth =
-        rate_of(before, now, "disk.table_bytes") + rate_of(before, now, "disk.wal_bytes");
+    double growth = rate_per_second(before, now, "disk.table_bytes") +
+                    rate_per_second(before, now, "disk.wal_bytes");
     printf("disk      %.1f MiB used", used / MIB);
 
     /* Only a server measures its file system. */
@@ -256,13 +260,13 @@ static void print_disk(const struct sample *before, const struct sample *now)
 static void print_operations(const struct sample *before, const struct sample *now)
 {
     static const char *const names[] = {"get", "put", "delete", "range", "batch"};
-    printf("\n%-8s %12s %12s %10s %10s\n", "", "a second", "all", "p50 us", "p99 us");
+    printf("\n%-8s %12s %12s %10s %10s\n", "", "per second", "total", "p50 us", "p99 us");
     for (size_t i = 0; i < ARRAY_COUNT(names); i++) {
         char count[32], p50[32], p99[32];
         snprintf(count, sizeof count, "ops.%s.count", names[i]);
         snprintf(p50, sizeof p50, "ops.%s.p50_us", names[i]);
         snprintf(p99, sizeof p99, "ops.%s.p99_us", names[i]);
-        printf("%-8s %12.0f %12.0f %10.0f %10.0f\n", names[i], rate_of(before, now, count),
+        printf("%-8s %12.0f %12.0f %10.0f %10.0f\n", names[i], rate_per_second(before, now, count),
                member_at_path(now->stats, count), member_at_path(now->stats, p50),
                member_at_path(now->stats, p99));
     }
@@ -281,13 +285,16 @@ static void print_levels(json_t *levels)
     }
 }
 
-static void print_sample(const char *state, const char *reason, const struct sample *before,
-                         const struct sample *now)
+/* Prints one screen of `varve top`. Rates come from the difference between `before` and `now`. */
+static void print_sample(json_t *health, const struct sample *before, const struct sample *now)
 {
+    const char *state = json_string_value(json_object_get(health, "status"));
+    const char *reason = json_string_value(json_object_get(health, "reason"));
     const char *stall =
         json_string_value(json_object_get(json_object_get(now->stats, "stalls"), "state"));
-    print_line(stdout, "state     %s%s%s, up for %.0f s", state, reason != NULL ? ": " : "",
-               reason != NULL ? reason : "", member_at_path(now->stats, "server.uptime_seconds"));
+    print_line(stdout, "state     %s%s%s, up for %.0f s", state != NULL ? state : "unknown",
+               reason != NULL ? ": " : "", reason != NULL ? reason : "",
+               member_at_path(now->stats, "server.uptime_seconds"));
     print_disk(before, now);
     print_line(stdout, "stalls    %s, compaction debt %.0f %%, %.0f writes had to wait",
                stall != NULL ? stall : "unknown", member_at_path(now->stats, "stalls.debt_percent"),
@@ -298,61 +305,66 @@ static void print_sample(const char *state, const char *reason, const struct sam
     print_levels(json_object_get(now->stats, "levels"));
 }
 
-/* Reads health and statistics and prints them once. */
-static enum cli_exit draw(struct cli *cli, struct sample *before)
+/* Reads the health and the statistics of the store, and prints one round of `varve top`. Replaces
+ * `before` by the new sample, for the rates of the next round. */
+static enum cli_exit print_round(struct cli *cli, struct sample *before)
 {
+    /* VARVE_BUSY means that the server is not ready. Its response then says why. */
     struct varve_slice text = {0};
     enum varve_status status = STORE_CALL(cli->store, read, VARVE_CLIENT_HEALTH, &text);
     if (status != VARVE_OK && status != VARVE_BUSY)
         return cli_fail_store(cli, status, NULL);
     json_t *health = api_parse(text);
-    const char *state = json_string_value(json_object_get(health, "status"));
-    const char *reason = json_string_value(json_object_get(health, "reason"));
-    enum cli_exit result = CLI_OK;
+
     status = STORE_CALL(cli->store, read, VARVE_CLIENT_STATS, &text);
-    if (status != VARVE_OK) {
-        result = cli_fail_store(cli, status, NULL);
-    } else if (GIVEN(cli, json)) {
-        status = output_json(text);
-        if (status == VARVE_OK)
-            status = output_text("\n");
-        (void)status; /* output_end reports a failed write */
-    } else {
-        struct sample now = {api_parse(text), monotonic_ms()};
+    if (status == VARVE_OK && GIVEN(cli, json)) {
+        (void)!output_json_line(text); /* output_end reports a failed write */
+    } else if (status == VARVE_OK) {
+        const struct sample now = {api_parse(text), monotonic_ms()};
         if (output_is_terminal())
-            printf(CLEAR);
-        print_sample(state != NULL ? state : "unknown", reason, before, &now);
+            printf(CLEAR_SCREEN);
+        print_sample(health, before, &now);
         json_decref(before->stats);
         *before = now;
     }
     json_decref(health);
-    return result != CLI_OK ? result : output_end(CLI_OK);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+    return output_end(CLI_OK);
 }
 
-/* Waits for the next round, or for a key. Returns false after q. The terminal's mode is changed
- * only meanwhile, and keys that send signals do so after it is restored. */
+/* Waits until the next round of `varve top` is due, or a key is pressed. Returns false if the user
+ * quits with q. */
 static bool wait_for_round(void)
 {
-    struct termios before, mode;
-    struct pollfd input = {.fd = STDIN_FILENO, .events = POLLIN};
-    cc_t key = ' ';
+    /* Only a job in the foreground of a terminal can read keys. */
+    struct termios before;
     if (!output_is_terminal() || tcgetpgrp(STDIN_FILENO) != getpgrp() ||
         tcgetattr(STDIN_FILENO, &before) != 0) {
         sleep_us(ROUND_US);
         return true;
     }
-    mode = before;
+
+    /* Read a single key, without echo. Ctrl-C and Ctrl-Z arrive as keys too, because their signals
+     * would leave the terminal in this mode. */
+    struct termios mode = before;
+    struct pollfd input = {.fd = STDIN_FILENO, .events = POLLIN};
+    cc_t key = ' ';
     mode.c_lflag &= ~(tcflag_t)(ICANON | ECHO | ISIG);
     mode.c_cc[VMIN] = 1;
     (void)tcsetattr(STDIN_FILENO, TCSANOW, &mode);
     if (poll(&input, 1, ROUND_US / 1000) == 1 && read(STDIN_FILENO, &key, 1) != 1)
-        key = 'q';
+        key = 'q'; /* the terminal is gone */
     (void)tcsetattr(STDIN_FILENO, TCSANOW, &before);
+
+    /* Now that the mode is restored, send the signal that the terminal would have sent. */
     if (key == before.c_cc[VINTR] || key == before.c_cc[VSUSP])
         (void)kill(0, key == before.c_cc[VINTR] ? SIGINT : SIGTSTP);
     return key != 'q';
 }
 
+/* Runs `varve top`: prints the statistics each second, --times times. By default it continues until
+ * interrupted on a terminal, and prints once anywhere else. */
 static enum cli_exit top(struct cli *cli, int count, char **operands)
 {
     struct sample before = {0};
@@ -364,7 +376,7 @@ static enum cli_exit top(struct cli *cli, int count, char **operands)
     for (uint64_t i = 0; result == CLI_OK && !cli_interrupted && (rounds == 0 || i < rounds); i++) {
         if (i > 0 && !wait_for_round())
             break;
-        result = draw(cli, &before);
+        result = print_round(cli, &before);
     }
     json_decref(before.stats);
     return result;
@@ -383,12 +395,12 @@ const struct command command_top = {
 
 #define PROGRAM "varved"
 
-/* Prefers the varved in the directory of this program to one in PATH. */
+/* Runs `varve serve`: replaces this process by varved. It prefers the one in the directory of this
+ * program to one in PATH, and returns only if neither starts. */
 static enum cli_exit serve(struct cli *cli, int count, char **arguments)
 {
     char path[PATH_MAX];
     arguments[0] = PROGRAM; /* replaces "serve" */
-    (void)cli, (void)count;
     if (system_find_sibling(PROGRAM, path))
         execv(path, arguments);
     execvp(PROGRAM, arguments);

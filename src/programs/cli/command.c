@@ -1,11 +1,12 @@
-/* Runs a command with its options and its store, and converts failures of the store to exit
- * codes. */
+/* Runs a command with its options and its store, and holds what several commands need. */
 #include "programs/cli/command.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/minmax.h"
+#include "base/slice.h"
 #include "os/env.h"
 #include "programs/cli/output.h"
 #include "programs/common/local.h"
@@ -55,12 +56,14 @@ void command_print_help(const struct command *command)
     cli_print_options(command->options);
 }
 
-enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
+enum cli_exit cli_fail_unknown_command(const struct cli *cli, const char *name)
 {
-    static const char *const of_tool[] = {"restore", "drill", "verify", "check", "repair"};
-    for (size_t i = 0; i < ARRAY_COUNT(of_tool); i++)
-        if (strcmp(name, of_tool[i]) == 0)
+    static const char *const tool_commands[] = {"restore", "drill", "verify", "check", "repair"};
+    for (size_t i = 0; i < ARRAY_COUNT(tool_commands); i++)
+        if (strcmp(name, tool_commands[i]) == 0)
             return cli_fail(CLI_USAGE, "this is a varve-tool command: run varve-tool %s", name);
+
+    /* Suggest a similar name, unless the command exists and is only unavailable in the shell. */
     struct similar similar = {.typed = name};
     for (size_t i = 0; cli->commands[i] != NULL; i++)
         (void)similar_offer(&similar, cli->commands[i]->name);
@@ -71,7 +74,9 @@ enum cli_exit cli_fail_command(const struct cli *cli, const char *name)
                     cli->in_shell ? " here;" : "; varve");
 }
 
-static enum cli_exit exit_of(enum varve_status status, int http_status)
+/* Returns the exit status for the result of a call. `http_status` is that of the response, or 0 if
+ * there was none. */
+static enum cli_exit exit_status_of(enum varve_status status, int http_status)
 {
     switch (status) {
     case VARVE_OK:
@@ -102,34 +107,52 @@ static enum cli_exit exit_of(enum varve_status status, int http_status)
 enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
                              const struct varve_slice *key)
 {
-    const struct varve_client_failure *failure = store_failure(cli->store);
-    if (status == VARVE_IO && output_has_failed()) /* output_end reports the cause */
+    /* The store has only passed on that a callback could not print. output_end reports why. */
+    if (status == VARVE_IO && output_has_failed())
         return CLI_OTHER;
-    enum cli_exit result = exit_of(status, failure->http_status);
+
+    const struct varve_client_failure *failure = store_failure(cli->store);
+    const enum cli_exit result = exit_status_of(status, failure->http_status);
     const char *hint =
         failure->http_status == 401 ? " (--token-file or VARVE_CLIENT_TOKEN gives a token)" : "";
+    if (key == NULL)
+        return cli_fail(result, "%s%s", failure->text, hint);
+
+    /* After a failed condition, failure->revision is the key's revision, or 0 if it is absent. */
     char text[PRINT_LINE_BYTES];
-    if (key != NULL && status == VARVE_CONFLICT && failure->revision != 0)
+    if (status == VARVE_CONFLICT && failure->revision != 0)
         snprintf(text, sizeof text,
                  "nothing was written: the key exists, and its revision is %" PRIu64,
                  failure->revision);
-    else if (key != NULL && status == VARVE_CONFLICT && NUMBER_OF(cli, if_revision) != 0)
+    else if (status == VARVE_CONFLICT && NUMBER_OF(cli, if_revision) != 0)
         snprintf(text, sizeof text, "nothing was written: there is no such key");
-    else if (key != NULL && status == VARVE_NOT_FOUND)
+    else if (status == VARVE_NOT_FOUND)
         snprintf(text, sizeof text, "there is no such key");
     else
         snprintf(text, sizeof text, "%s%s", failure->text, hint);
-    return key != NULL ? cli_fail_key(result, *key, text) : cli_fail(result, "%s", text);
+    return cli_fail_key(result, *key, text);
+}
+
+enum cli_exit cli_report(const struct cli *cli, enum varve_status status)
+{
+    if (status == VARVE_OK)
+        return CLI_OK;
+    return cli_fail_store(cli, status, NULL);
+}
+
+static enum cli_exit fail_with(enum cli_exit result, const struct varve_error *error)
+{
+    return cli_fail(result, "%s%s%s", error->path, error->path[0] != '\0' ? ": " : "", error->text);
 }
 
 enum cli_exit cli_fail_error(const struct varve_error *error)
 {
-    return cli_fail(exit_of(error->status, 0), "%s%s%s", error->path,
-                    error->path[0] != '\0' ? ": " : "", error->text);
+    return fail_with(exit_status_of(error->status, 0), error);
 }
 
-/* Opens the store that the options name, unless it is already open. */
-static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
+/* Sets cli->store to the server or directory that --url or VARVE_URL names, or else to the server
+ * on this machine. Does nothing if it is set already. Prints a failure. */
+static enum cli_exit open_store(struct cli *cli, enum cli_needs needs)
 {
     struct varve_client_options options;
     struct varve_options engine;
@@ -149,20 +172,22 @@ static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
         options.timeout_ms = (uint32_t)NUMBER_OF(cli, timeout);
     engine.create_if_missing = needs == NEEDS_WRITER;
 
+    if (status == VARVE_OK && url != NULL)
+        status = store_open(&options, engine, &cli->store, &error);
+    else if (status == VARVE_OK)
+        status = local_open(options, &cli->store, &error);
     if (status == VARVE_OK)
-        status = url != NULL ? store_open(&options, engine, &cli->store, &error)
-                             : local_open(options, &cli->store, &error);
-    const bool is_server = strstr(options.url, "://") != NULL;
-    if (status == VARVE_OK || (status == VARVE_NOT_FOUND && needs == NEEDS_PLACE && !is_server))
         return CLI_OK;
 
-    /* Opening a server only checks the options: the first request connects. */
-    enum cli_exit result = CLI_OTHER;
+    /* Opening a server does not connect yet, so only its options can have been wrong. */
+    const bool is_server = strstr(options.url, "://") != NULL;
     if (is_server || status == VARVE_INVALID)
-        result = CLI_USAGE;
-    else if (status == VARVE_NOT_FOUND || status == VARVE_LOCKED)
-        result = CLI_UNREACHABLE;
-    return cli_fail(result, "%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text);
+        return fail_with(CLI_USAGE, &error);
+    if (status == VARVE_NOT_FOUND && needs == NEEDS_PLACE)
+        return CLI_OK; /* the shell starts without a store, and its first write creates one */
+    if (status == VARVE_NOT_FOUND || status == VARVE_LOCKED)
+        return fail_with(CLI_UNREACHABLE, &error);
+    return fail_with(CLI_OTHER, &error);
 }
 
 enum cli_exit cli_close(struct cli *cli)
@@ -171,9 +196,9 @@ enum cli_exit cli_close(struct cli *cli)
         return CLI_OK;
     enum varve_status status = store_close(cli->store);
     cli->store = NULL;
-    return status == VARVE_OK
-               ? CLI_OK
-               : cli_fail(CLI_UNKNOWN, "closing the store failed: %s", varve_status_text(status));
+    if (status != VARVE_OK)
+        return cli_fail(CLI_UNKNOWN, "closing the store failed: %s", varve_status_text(status));
+    return CLI_OK;
 }
 
 int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int count, char **arguments)
@@ -182,12 +207,14 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
     struct varve_error error = {0};
     char name[FLAG_TEXT_BYTES];
     if (flags_parse(&line, count, arguments, &error) != VARVE_OK) {
-        cli_fail(CLI_USAGE, "%s", error.text);
+        cli_note("%s", error.text);
         return -1;
     }
+
+    /* The parser knows the options of all commands, so refuse those that are not allowed here. */
     for (size_t i = 0; i < OPTION_COUNT; i++) {
         if (cli->options[i].text != NULL && (allowed >> i & 1) == 0) {
-            cli_fail(CLI_USAGE, "%s does not apply here; help COMMAND lists the options",
+            cli_note("%s does not apply here; help COMMAND lists the options",
                      flag_spell(&cli_flags[i], name));
             return -1;
         }
@@ -195,17 +222,28 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
     return line.operand_count;
 }
 
+uint64_t cli_given_options(const struct cli *cli)
+{
+    uint64_t mask = 0;
+    for (size_t i = 0; i < OPTION_COUNT; i++)
+        mask |= (uint64_t)cli->options[i].given << i;
+    return mask;
+}
+
 enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments)
 {
-    char *name = arguments[0];
-    if (command->takes_all) /* an option before its name would be lost */
-        return cli_parse(cli, 0, false, 1, (char *[]){name}) < 0
-                   ? CLI_USAGE
-                   : command->run(cli, count, arguments);
+    /* Such a command parses its arguments itself, and would never see an option that stood before
+     * its name. Parsing only the name, with no option allowed, refuses those. */
+    if (command->takes_all) {
+        if (cli_parse(cli, 0, /* stops_at_operand */ false, 1, (char *[]){arguments[0]}) < 0)
+            return CLI_USAGE;
+        return command->run(cli, count, arguments);
+    }
 
-    /* In a shell, the connection is that of the shell. */
-    const uint64_t allowed = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
-    count = cli_parse(cli, allowed | command->options, false, count, arguments);
+    /* A command in the shell uses the shell's connection, so it cannot choose another. */
+    const uint64_t global = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
+    count =
+        cli_parse(cli, global | command->options, /* stops_at_operand */ false, count, arguments);
     if (count < 0)
         return CLI_USAGE;
     if (GIVEN(cli, help)) {
@@ -224,56 +262,67 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
             return cli_fail(CLI_USAGE, "%s: an argument is empty", command->name);
     }
 
-    /* A dry run must not create a store. */
-    struct cli *opener = cli->shell != NULL ? cli->shell : cli;
+    /* A dry run opens no store, because opening a directory may create one. The shell keeps the
+     * store open for its later commands. */
+    struct cli *owner = cli->shell != NULL ? cli->shell : cli;
     const bool needs_store =
         command->needs == NEEDS_SERVER || (command->needs != NEEDS_NOTHING && !GIVEN(cli, dry_run));
-    enum cli_exit result = needs_store ? cli_open(opener, command->needs) : CLI_OK;
-    cli->store = opener->store;
-    return result == CLI_OK ? command->run(cli, count, arguments) : result;
+    if (needs_store) {
+        const enum cli_exit result = open_store(owner, command->needs);
+        if (result != CLI_OK)
+            return result;
+    }
+    cli->store = owner->store;
+    return command->run(cli, count, arguments);
 }
 
-enum cli_exit cli_read_key(const struct cli *cli, const char *text, struct varve_slice *ret_key)
+bool cli_read_key(const struct cli *cli, const char *text, struct varve_slice *ret_key)
 {
     struct buf bytes = {0};
     *ret_key = varve_slice_str(text);
     if (!GIVEN(cli, key64))
-        return CLI_OK;
-    enum varve_status status = base64url_decode(*ret_key, &bytes);
-    if (bytes.size == 0 && ret_key->size > 0) /* only padding */
-        status = VARVE_INVALID;
-    if (status == VARVE_OK) {
-        char *argument = (char *)(uintptr_t)text; /* a program may change its arguments */
-        for (size_t i = 0; i < bytes.size; i++)
-            argument[i] = (char)bytes.data[i];
-        *ret_key = varve_slice_of(text, bytes.size);
+        return true;
+
+    const enum varve_status status = base64url_decode(*ret_key, &bytes);
+    const bool is_only_padding = bytes.size == 0 && ret_key->size > 0;
+    const bool is_valid = status == VARVE_OK && !is_only_padding;
+    if (is_valid) {
+        /* The key is shorter than its text, and a program may overwrite its arguments. */
+        slice_copy((uint8_t *)(uintptr_t)text, buf_slice(&bytes));
+        ret_key->size = bytes.size;
+    } else {
+        cli_note("%s: not base64url", text);
     }
     buf_deinit(&bytes);
-    return status == VARVE_OK ? CLI_OK : cli_fail(CLI_USAGE, "%s: not base64url", text);
+    return is_valid;
 }
 
-enum cli_exit cli_read_range(struct cli *cli, int count, char **operands,
-                             struct varve_client_range *ret_range)
+bool cli_read_range(struct cli *cli, int count, char **operands,
+                    struct varve_client_range *ret_range)
 {
-    enum cli_exit result = CLI_OK;
     const char *prefix = count > 0 ? operands[0] : TEXT_OF(cli, prefix);
+    const bool has_bound = GIVEN(cli, start) || GIVEN(cli, end);
+    const char *problem = NULL;
     if (prefix != NULL && prefix[0] == '\0')
-        return cli_fail(CLI_USAGE, "--prefix: it is empty");
-    if ((count > 0) + GIVEN(cli, prefix) + (GIVEN(cli, start) || GIVEN(cli, end)) > 1)
-        return cli_fail(CLI_USAGE, "use one prefix, or --start and --end, but not both");
+        problem = "--prefix: it is empty";
+    else if ((count > 0 && GIVEN(cli, prefix)) || (prefix != NULL && has_bound))
+        problem = "use one prefix, or --start and --end, but not both";
+    else if (GIVEN(cli, group) && cli->store->client == NULL)
+        problem = "--group: a directory has no groups";
+    if (problem != NULL) {
+        cli_note("%s", problem);
+        return false;
+    }
+
     ret_range->group = TEXT_OF(cli, group);
-    if (ret_range->group != NULL && cli->store->client == NULL)
-        return cli_fail(CLI_USAGE, "--group: a directory has no groups");
     if (prefix != NULL)
-        result = cli_read_key(cli, prefix, &ret_range->prefix);
-    if (result == CLI_OK && GIVEN(cli, start))
-        result = cli_read_key(cli, TEXT_OF(cli, start), &ret_range->start);
-    if (result == CLI_OK && GIVEN(cli, end))
-        result = cli_read_key(cli, TEXT_OF(cli, end), &ret_range->end);
-    return result;
+        return cli_read_key(cli, prefix, &ret_range->prefix);
+    if (GIVEN(cli, start) && !cli_read_key(cli, TEXT_OF(cli, start), &ret_range->start))
+        return false;
+    return !GIVEN(cli, end) || cli_read_key(cli, TEXT_OF(cli, end), &ret_range->end);
 }
 
-static enum varve_status take_key_size(void *context, const struct varve_client_item *item)
+static enum varve_status save_key_size(void *context, const struct varve_client_item *item)
 {
     *(long *)context = (long)item->key.size;
     return VARVE_OK;
@@ -284,17 +333,17 @@ long cli_first_key_size(struct cli *cli, struct varve_slice prefix)
     const struct varve_client_range first = {
         .prefix = prefix, .limit = 1, .keys_only = true, .paged = true};
     long size = 0;
-    return STORE_CALL(cli->store, range, &first, take_key_size, &size, NULL) == VARVE_OK ? size
-                                                                                         : -1;
+    if (STORE_CALL(cli->store, range, &first, save_key_size, &size, NULL) != VARVE_OK)
+        return -1;
+    return size;
 }
 
-void cli_warn_of_pattern(struct cli *cli, struct varve_slice prefix)
+void cli_warn_of_wildcard(struct cli *cli, struct varve_slice prefix)
 {
     if (!GIVEN(cli, key64) && prefix.size > 0 && memchr(prefix.data, '*', prefix.size) != NULL &&
         cli_first_key_size(cli, prefix) == 0)
-        (void)cli_fail_key(CLI_OK, prefix,
-                           "no key has this prefix; * is not a wildcard, so give ls or del "
-                           "--prefix only the beginning of the keys");
+        cli_note_key(prefix, "no key has this prefix; * is not a wildcard, so give ls or del "
+                             "--prefix only the beginning of the keys");
 }
 
 bool cli_confirm(const char *question)
@@ -316,9 +365,9 @@ static size_t op_bytes(const struct varve_client_op *op)
     return op->key.size + op->value.size + OP_SYNTAX_BYTES;
 }
 
-/* Drops the check and the put of each key whose check has failed. Moves the
- * others to the end, and returns their number. */
-static size_t drop_kept(struct varve_client_op *ops, size_t count)
+/* Takes pairs of a check and a put, and moves those whose check has not failed to the end of `ops`,
+ * in their order. Returns the number of these operations. */
+static size_t drop_failed_checks(struct varve_client_op *ops, size_t count)
 {
     size_t left = 0;
     for (size_t i = count; i >= 2; i -= 2) {
@@ -330,10 +379,11 @@ static size_t drop_kept(struct varve_client_op *ops, size_t count)
     return left;
 }
 
-/* Writes one key without the JSON around it, which makes a value a third larger. A PUT cannot give
- * a time of change, so the key gets a new one. `check` may be NULL. */
-static enum varve_status write_alone(struct cli *cli, const struct varve_client_op *check,
-                                     const struct varve_client_op *op)
+/* Writes a key that is too large for a batch with a PUT of its own: in a batch, base64 makes a
+ * value a third larger. `check` becomes the condition of the PUT, and may be NULL. A PUT cannot
+ * carry a time of change, so the key gets a new one. */
+static enum varve_status put_without_batch(struct cli *cli, const struct varve_client_op *check,
+                                           const struct varve_client_op *op)
 {
     const uint64_t now_ms = env_wall_ms(env_posix());
     struct varve_client_write how = {
@@ -342,61 +392,69 @@ static enum varve_status write_alone(struct cli *cli, const struct varve_client_
         .if_revision = check != NULL ? check->revision : 0,
         .sync = cli_sync(cli),
     };
+    /* A PUT takes only a time to live, and 0 would mean that the key never expires. */
     if (op->attributes.expires_at_ms != 0)
         how.ttl_ms = max_u64(left_of(op->attributes.expires_at_ms, now_ms), 1);
     return STORE_CALL(cli->store, put, op->key, op->value, &how, NULL);
 }
 
-/* Returns how many operations go into the next batch: those of one key at least. Each key has
- * `step` operations, of which the last is its put. */
+/* Returns how many of the operations fit into the next batch, and sets `ret_bytes` to their size.
+ * The first key always fits. Each key has `ops_per_key` operations, and the last is its put. */
 static size_t measure_batch(const struct cli_bulk *bulk, const struct varve_client_op *ops,
-                            size_t count, size_t step, size_t *ret_bytes)
+                            size_t count, size_t ops_per_key, size_t *ret_bytes)
 {
-    size_t part = step;
-    *ret_bytes = op_bytes(&ops[step - 1]);
-    for (; part < count; part += step) {
-        const size_t bytes = *ret_bytes + op_bytes(&ops[part + step - 1]);
+    size_t fitting = ops_per_key;
+    *ret_bytes = op_bytes(&ops[ops_per_key - 1]);
+    for (; fitting < count; fitting += ops_per_key) {
+        const size_t bytes = *ret_bytes + op_bytes(&ops[fitting + ops_per_key - 1]);
         if (bulk->max_bytes != 0 && bytes > bulk->max_bytes)
             break;
         *ret_bytes = bytes;
     }
-    return part;
+    return fitting;
+}
+
+/* Writes the first `*count` operations as one batch. A sharded store takes only the keys of one
+ * group at a time: those are moved to the front, and `*count` shrinks to their operations. */
+static enum varve_status send_batch(struct cli *cli, struct varve_client_op *ops, size_t *count)
+{
+    if (cli->store->client != NULL)
+        return varve_client_batch_some(cli->store->client, ops, *count, cli_sync(cli), count);
+    return directory_batch(cli->store->directory, ops, *count, cli_sync(cli), NULL);
 }
 
 enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)
 {
-    struct cli *cli = bulk->cli;
-    struct store *store = cli->store;
-    const size_t step = count > 0 && ops[0].kind == VARVE_CLIENT_CHECK ? 2 : 1;
+    const bool has_checks = count > 0 && ops[0].kind == VARVE_CLIENT_CHECK;
+    const size_t ops_per_key = has_checks ? 2 : 1;
+    assert(count % ops_per_key == 0);
     while (count > 0 && !cli_interrupted) {
-        /* In a sharded store, the batch shrinks to the keys of one group. */
-        size_t bytes = 0, part = measure_batch(bulk, ops, count, step, &bytes);
-        enum varve_status status =
-            store->client != NULL
-                ? varve_client_batch_some(store->client, ops, part, cli_sync(cli), &part)
-                : directory_batch(store->directory, ops, part, cli_sync(cli), NULL);
+        size_t bytes = 0, sent = measure_batch(bulk, ops, count, ops_per_key, &bytes);
+        enum varve_status status = send_batch(bulk->cli, ops, &sent);
+        const bool is_one_key = sent == ops_per_key;
 
         /* The server's limit is not known, so halve the batch until it fits. */
-        if (status == VARVE_TOO_LARGE && part > step) {
+        if (status == VARVE_TOO_LARGE && sent > ops_per_key) {
             bulk->max_bytes = bytes / 2;
             continue;
         }
         if (status == VARVE_TOO_LARGE) {
-            status = write_alone(cli, step == 2 ? &ops[0] : NULL, &ops[step - 1]);
-            ops[0].failed = status == VARVE_CONFLICT;
+            status =
+                put_without_batch(bulk->cli, has_checks ? &ops[0] : NULL, &ops[ops_per_key - 1]);
+            ops[0].failed = status == VARVE_CONFLICT; /* as a batch marks a failed check */
         }
 
-        /* A conflict writes nothing. Drop the keys whose check has failed, and resend the rest. */
-        size_t done = 0;
+        size_t done = 0; /* operations at the front that need not be sent again */
         if (status == VARVE_OK) {
-            done = part;
-            bulk->written += done / step;
-        } else if (status == VARVE_CONFLICT && step == 2) {
-            done = part - drop_kept(ops, part);
-            bulk->kept += done / step;
+            done = sent;
+            bulk->written += done / ops_per_key;
+        } else if (status == VARVE_CONFLICT && has_checks) {
+            /* Nothing was written. Skip the keys whose check has failed, and resend the rest. */
+            done = sent - drop_failed_checks(ops, sent);
+            bulk->kept += done / ops_per_key;
         }
-        if (done == 0) /* not a conflict, or the server named no keys */
-            return cli_fail_store(cli, status, part == step ? &ops[0].key : NULL);
+        if (done == 0) /* another failure, or a conflict for which the server has named no key */
+            return cli_fail_store(bulk->cli, status, is_one_key ? &ops[0].key : NULL);
 
         ops += done;
         count -= done;

@@ -1,5 +1,5 @@
-/* Not every kernel lists a process's children in /proc, so this reads the parent of each process.
- */
+/* Finds the descendants from the parent of each process in /proc, because not every kernel lists
+ * the children of a process there. */
 #include "programs/cli/descendants.h"
 
 #include <dirent.h>
@@ -42,7 +42,7 @@ static bool read_process(const char *name, struct process *ret_process)
            sscanf(rest, ") %*c %d %d", &ret_process->parent, &ret_process->group) == 2;
 }
 
-/* Appends a struct process for each process of the machine. */
+/* Appends a struct process to `list` for each process of the machine. Returns 0 or an errno. */
 static int list_processes(struct buf *list)
 {
     DIR *directory = opendir("/proc");
@@ -64,6 +64,8 @@ static int list_processes(struct buf *list)
 /* Moves this process's descendants to the front, parents first, and returns their number. */
 static size_t select_descendants(struct process *processes, size_t count)
 {
+    /* Search breadth first, with the front of the array as the queue: each round moves the children
+     * of one process there. */
     size_t found = 0;
     pid_t parent = getpid();
     for (size_t visited = 0;; visited++) {
@@ -90,25 +92,27 @@ int descendants_adopt(void)
 
 int descendants_signal(pid_t group, int number)
 {
-    /* List them first, so that what a handler starts in order to clean up gets no signal. */
+    /* List them before sending anything, so that a process which a signal handler starts in order
+     * to clean up gets no signal. */
     struct buf list = {0};
     int error = list_processes(&list);
     struct process *processes = (void *)list.data;
-    const size_t count =
-        processes == NULL ? 0 : select_descendants(processes, list.size / sizeof *processes);
+    const size_t count = select_descendants(processes, list.size / sizeof *processes);
 
+    /* One call reaches the whole group, including members that were forked since. Then signal the
+     * others one by one. ESRCH: that one has exited meanwhile. */
     if (group != 0)
         (void)kill(-group, number);
     for (size_t i = 0; i < count; i++) {
-        const bool is_done = group != 0 && processes[i].group == group;
-        if (!is_done && kill(processes[i].pid, number) != 0 && errno != ESRCH)
+        const bool is_in_group = group != 0 && processes[i].group == group;
+        if (!is_in_group && kill(processes[i].pid, number) != 0 && errno != ESRCH)
             error = errno;
     }
     buf_deinit(&list);
     return error;
 }
 
-/* Returns whether any child is left. */
+/* Reaps the children that have exited. Returns whether any child is left. */
 static bool reap_children(void)
 {
     for (;;) {
@@ -123,7 +127,7 @@ void descendants_kill(pid_t group)
     if (group != 0)
         (void)kill(-group, SIGKILL);
 
-    /* Each round finds those that were forked during the round before. */
+    /* Repeat until no child is left: each round kills those that were forked during the last. */
     bool has_warned = false;
     uint64_t pause_us = KILL_PAUSE_US_MIN;
     while (reap_children()) {

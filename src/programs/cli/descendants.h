@@ -17,7 +17,8 @@ int descendants_adopt(void);
  * of a child that has not been reaped, or 0. */
 int descendants_signal(pid_t group, int number);
 
-/* Kills and reaps all descendants. If one cannot be killed, prints that, and waits for it. */
+/* Kills and reaps all descendants, beginning with the process group `group` unless that is 0. If
+ * one cannot be killed, prints that, and waits for it. */
 void descendants_kill(pid_t group);
 
 #endif

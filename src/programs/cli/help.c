@@ -7,30 +7,35 @@
 
 #define SUMMARY_COLUMN 36
 
+/* Runs `varve help`: prints the help of one command, or else lists all commands. */
 static enum cli_exit help(struct cli *cli, int count, char **operands)
 {
-    const struct command *command = count > 0 ? command_find(cli, operands[0]) : NULL;
-    if (count > 0 && command == NULL)
-        return cli_fail_command(cli, operands[0]);
-    if (command != NULL) {
+    if (count > 0) {
+        const struct command *command = command_find(cli, operands[0]);
+        if (command == NULL)
+            return cli_fail_unknown_command(cli, operands[0]);
         command_print_help(command);
         return CLI_OK;
     }
+
     printf("usage: varve [OPTION...] COMMAND [ARGUMENT...]\n\n");
     for (size_t i = 0; cli->commands[i] != NULL; i++) {
-        const int width = printf("  %-10s %s", cli->commands[i]->name, cli->commands[i]->operands);
-        printf("%*s%s\n", SUMMARY_COLUMN - width, "", cli->commands[i]->summary);
+        const struct command *command = cli->commands[i];
+        const int width = printf("  %-10s %s", command->name, command->operands);
+        printf("%*s%s\n", SUMMARY_COLUMN - width, "", command->summary);
     }
     printf("\n");
     cli_print_options(WITH_GLOBAL | WITH(version));
-    printf(
-        "\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
-        "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
-        "--cacert; VARVE_CLIENT_TOKEN holds the token itself, and VARVE_CLIENT_INSECURE=true\n"
-        "stands for --insecure. Without a URL, varve finds this machine's server by its settings,\n"
-        "or else uses http://127.0.0.1:7070.\n"
-        "Exit status: 0 success, 1 no such key, 2 wrong usage, 3 unreachable, 4 refused,\n"
-        "5 a condition does not hold, 6 a write may or may not have happened, 7 other error.\n");
+    printf("\n"
+           "  VARVE_URL                    default for --url\n"
+           "  VARVE_CLIENT_TOKEN_FILE      default for --token-file\n"
+           "  VARVE_CLIENT_TOKEN           the token itself, if no token file is given\n"
+           "  VARVE_CACERT                 default for --cacert\n"
+           "  VARVE_CLIENT_INSECURE=true   the same as --insecure\n\n"
+           "Run varve help COMMAND for the options of a command. Without a URL, varve finds the\n"
+           "server on this machine from its settings, or else uses http://127.0.0.1:7070.\n"
+           "Exit status: 0 success, 1 no such key, 2 wrong usage, 3 unreachable, 4 refused,\n"
+           "5 a condition failed, 6 a write may or may not have happened, 7 other error.\n");
     return CLI_OK;
 }
 
@@ -46,7 +51,7 @@ const struct command command_help = {
 #define CLUSTER_WORDS                                                                              \
     "status init remove-node raise-format shard add remove move rebalance confirm assign"
 
-static void print_names(const struct cli *cli)
+static void print_command_names(const struct cli *cli)
 {
     for (size_t i = 0; cli->commands[i] != NULL; i++)
         printf("%s%s", i > 0 ? " " : "", cli->commands[i]->name);
@@ -73,7 +78,8 @@ static void print_key_commands(const struct cli *cli, const char *separator)
     }
 }
 
-/* The script completes keys by running varve ls in the shell's current environment. */
+/* Prints the completion script for bash. It completes the names of commands and subcommands from
+ * fixed lists, and keys by running varve ls in the current environment. */
 static void print_bash(const struct cli *cli)
 {
     printf("_varve() {\n"
@@ -81,7 +87,7 @@ static void print_bash(const struct cli *cli)
            "    COMPREPLY=()\n"
            "    if [ \"$COMP_CWORD\" -eq 1 ]; then\n"
            "        mapfile -t COMPREPLY < <(compgen -W '");
-    print_names(cli);
+    print_command_names(cli);
     printf("' -- \"$word\")\n"
            "        return\n"
            "    fi\n"
@@ -103,7 +109,7 @@ static void print_bash(const struct cli *cli)
            "        ;;\n"
            "    help)\n"
            "        mapfile -t COMPREPLY < <(compgen -W '");
-    print_names(cli);
+    print_command_names(cli);
     printf("' -- \"$word\")\n"
            "        ;;\n"
            "    esac\n"
@@ -111,13 +117,14 @@ static void print_bash(const struct cli *cli)
            "complete -o default -o nosort -F _varve varve\n");
 }
 
+/* Prints the completion script for zsh, which works like that for bash. */
 static void print_zsh(const struct cli *cli)
 {
     printf("#compdef varve\n"
            "_varve() {\n"
            "    if ((CURRENT == 2)); then\n"
            "        compadd ");
-    print_names(cli);
+    print_command_names(cli);
     printf("\n"
            "    else\n"
            "        case ${words[2]} in\n"
@@ -136,10 +143,12 @@ static void print_zsh(const struct cli *cli)
            "fi\n");
 }
 
+/* Prints the completion script for fish, which also shows the summary of each command. */
 static void print_fish(const struct cli *cli)
 {
     for (size_t i = 0; cli->commands[i] != NULL; i++) {
         printf("complete -c varve -n __fish_use_subcommand -f -a %s -d '", cli->commands[i]->name);
+        /* The summary stands in single quotes, so escape quotes and backslashes. */
         for (const char *at = cli->commands[i]->summary; *at != '\0'; at++)
             printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
         printf("'\n");
@@ -153,6 +162,7 @@ static void print_fish(const struct cli *cli)
         "' -f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
 }
 
+/* Runs `varve completion`: prints the script for the shell that the operand names. */
 static enum cli_exit completion(struct cli *cli, int count, char **operands)
 {
     static const struct {

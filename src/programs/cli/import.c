@@ -4,6 +4,7 @@
  * The last line of an export has the number of its items, which shows whether the file is whole.
  * The complete items of a truncated file are still written; importing them again does no harm.
  */
+#include <assert.h>
 #include <errno.h>
 #include <fts.h>
 #include <stdlib.h>
@@ -30,7 +31,7 @@ struct batch {
     size_t count;
 };
 
-/* While `is_running`, the thread owns the other members and the store. */
+/* The thread that writes one batch. While `is_running`, it owns the other members and the store. */
 struct sender {
     pthread_t thread;
     bool is_running;
@@ -47,9 +48,9 @@ struct import {
     struct buf decoded; /* key and value of one item */
     struct batch batches[2], *batch;
     struct sender sender;
-    uint64_t items; /* since the last line with a count */
-    bool has_end;   /* such a line was the last one */
-    uint64_t expired;
+    uint64_t items;   /* read since the previous line with a count; exports may be concatenated */
+    bool is_complete; /* the input may end here: it is no export, or such a line came last */
+    uint64_t expired; /* keys that were left out */
     struct progress progress;
 };
 
@@ -61,6 +62,7 @@ static void *send_batch(void *context)
     return NULL;
 }
 
+/* Waits until the sender has written its batch, if it has one, and returns the result of that. */
 static enum cli_exit sender_wait(struct sender *sender)
 {
     if (sender->is_running)
@@ -69,29 +71,41 @@ static enum cli_exit sender_wait(struct sender *sender)
     return sender->result;
 }
 
-/* Hands the batch to the sender, once that has written the one before, and begins the next. */
-static enum cli_exit submit(struct import *import)
+/* With --if-absent, a check that the key is absent precedes each put. */
+static size_t ops_per_key(const struct import *import)
+{
+    return GIVEN(import->cli, if_absent) ? 2 : 1;
+}
+
+/* Hands the current batch to the sender thread, as soon as that has written the previous one. Then
+ * switches to the other batch, and empties it. Fails if the previous batch has failed. */
+static enum cli_exit submit_batch(struct import *import)
 {
     struct sender *sender = &import->sender;
     struct batch *batch = import->batch;
+
+    /* Point the operations into `bytes` only now, because it moves while it grows. A check shares
+     * its key with the put that follows it. */
     const uint8_t *at = batch->bytes.data;
-    for (size_t i = 0; i < batch->count; i++) { /* only now: `bytes` may have moved */
+    for (size_t i = 0; i < batch->count; i++) {
         struct varve_client_op *op = &batch->ops[i];
         op->key.data = at;
         op->value.data = at + op->key.size;
         if (op->kind == VARVE_CLIENT_PUT)
             at += op->key.size + op->value.size;
     }
+
     if (sender_wait(sender) != CLI_OK)
         return sender->result;
     sender->batch = batch;
     if (GIVEN(import->cli, dry_run))
-        sender->bulk.written += batch->count / (GIVEN(import->cli, if_absent) ? 2 : 1);
+        sender->bulk.written += batch->count / ops_per_key(import);
     else if (thread_start(&sender->thread, send_batch, sender) == VARVE_OK)
         sender->is_running = true;
     else
-        send_batch(sender);
-    import->batch = &import->batches[batch == &import->batches[0]];
+        send_batch(sender); /* without a thread, write it here */
+
+    import->batch = batch == &import->batches[0] ? &import->batches[1] : &import->batches[0];
     import->batch->count = 0;
     buf_clear(&import->batch->bytes);
     return CLI_OK;
@@ -104,38 +118,41 @@ static enum cli_exit fail_input(const struct import *import, const char *what)
     return cli_fail(CLI_USAGE, "%s: line %" PRIu64 ": %s", import->path, import->line_number, what);
 }
 
-/* Copies key and value of `put` into the batch. */
+/* Applies --strip and --add to the key of `put`, and copies it with its value into the current
+ * batch. Submits the batch when it is full. */
 static enum cli_exit add_put(struct import *import, struct varve_client_op put)
 {
     struct batch *batch = import->batch;
     struct varve_slice key = put.key;
-    const bool has_check = GIVEN(import->cli, if_absent);
     if (!slice_begins(key, import->strip))
         return fail_input(import, "the key does not begin with the prefix of --strip");
     key = slice_skip(key, import->strip.size);
     if (key.size + import->add.size == 0)
         return fail_input(import, "the key is empty after --strip removes its prefix");
     import->items++;
-    import->has_end = false;
-    /* Writing it would delete a live key of the same name. */
+    import->is_complete = false;
+
+    /* Leave out a key that has expired: writing it would delete a live key of the same name. */
     if (put.attributes.expires_at_ms != 0 &&
         put.attributes.expires_at_ms <= env_wall_ms(env_posix())) {
         import->expired++;
         return CLI_OK;
     }
+
     if (buf_append_slice(&batch->bytes, import->add) != VARVE_OK ||
         buf_append_slice(&batch->bytes, key) != VARVE_OK ||
         buf_append_slice(&batch->bytes, put.value) != VARVE_OK)
         return fail_input(import, "out of memory");
-    key.size += import->add.size;
-    if (has_check)
+    key.size += import->add.size; /* submit_batch sets the pointers */
+    if (GIVEN(import->cli, if_absent))
         batch->ops[batch->count++] =
             (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
     put.key = key;
     batch->ops[batch->count++] = put;
-    const bool is_full =
-        batch->count >= (has_check ? 2 : 1) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES;
-    return is_full ? submit(import) : CLI_OK;
+
+    if (batch->count >= ops_per_key(import) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES)
+        return submit_batch(import);
+    return CLI_OK;
 }
 
 static enum cli_exit add_item(struct import *import, const struct varve_client_item *item)
@@ -146,10 +163,17 @@ static enum cli_exit add_item(struct import *import, const struct varve_client_i
                                                     .attributes = item->attributes});
 }
 
+static struct varve_slice skip_byte_order_mark(struct varve_slice text)
+{
+    const struct varve_slice mark = varve_slice_str(BYTE_ORDER_MARK);
+    return slice_begins(text, mark) ? slice_skip(text, mark.size) : text;
+}
+
 /* Exports */
 
-/* Says what a first line that is no item seems to be; NULL: unknown. */
-static const char *other_format(struct varve_slice line)
+/* Guesses the format of an input whose first line is no item, and returns advice on how to import
+ * it. Returns NULL if it has no guess. */
+static const char *hint_for_other_format(struct varve_slice line)
 {
     static const char *const beginnings[][2] = {
         {"\x1f\x8b", "this is compressed: use gzip -dc FILE | varve import"},
@@ -172,12 +196,13 @@ static const char *other_format(struct varve_slice line)
         memmem(line.data, line.size, etcd_member, strlen(etcd_member)) != NULL)
         return "this is JSON of etcd; the guide \"Moving in\" (migration.md) shows how to convert "
                "it";
-    return line.data[0] != '{' && memchr(line.data, ',', line.size) != NULL
-               ? "this is not JSON; for lines of key,value use --csv"
-               : NULL;
+    if (line.data[0] != '{' && memchr(line.data, ',', line.size) != NULL)
+        return "this is not JSON; for lines of key,value use --csv";
+    return NULL;
 }
 
-static enum cli_exit take_end(struct import *import, const struct item_end *end)
+/* Fails unless the last line of an export shows that all of its items have been read. */
+static enum cli_exit check_last_line(struct import *import, const struct item_end *end)
 {
     if (end->truncated)
         return fail_input(import,
@@ -185,13 +210,13 @@ static enum cli_exit take_end(struct import *import, const struct item_end *end)
     if (end->count != import->items)
         return fail_input(
             import, "the export is incomplete: the count in its last line does not match its keys");
-    import->has_end = true;
+    import->is_complete = true;
     import->items = 0;
     return CLI_OK;
 }
 
 /* Returns whether `object` is the last line of an export, and has no other members. */
-static bool read_end(json_t *object, struct item_end *ret_end)
+static bool parse_last_line(json_t *object, struct item_end *ret_end)
 {
     for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at)) {
         if (!batch_is_trailer_member(json_object_iter_key(at)))
@@ -200,23 +225,27 @@ static bool read_end(json_t *object, struct item_end *ret_end)
     return item_read_end(object, ret_end);
 }
 
-/* Takes a line that is no operation: the end of an export, or else a mistake. `refusal` is what the
- * parser of operations has said about it. */
-static enum cli_exit take_other(struct import *import, struct varve_slice line,
-                                const struct body_refusal *refusal)
+/* Handles a line that does not parse as an operation. It is either the last line of an export, or a
+ * mistake, which gets the most helpful message. `refusal` says why the parser has refused it. */
+static enum cli_exit import_other_line(struct import *import, struct varve_slice line,
+                                       const struct body_refusal *refusal)
 {
+    assert(line.size > 0); /* blank lines are skipped */
     struct item_end end = {0};
     json_t *object = json_loadb((const char *)line.data, line.size, ITEM_JSON_FLAGS, NULL);
-    const bool is_json = object != NULL, is_end = is_json && read_end(object, &end);
+    const bool is_json = object != NULL, is_end = is_json && parse_last_line(object, &end);
     json_decref(object);
     if (is_end)
-        return take_end(import, &end);
+        return check_last_line(import, &end);
 
-    const char *hint = import->items == 0 ? other_format(line) : NULL;
+    /* If no item came before, the whole file probably has another format. */
+    const char *hint = import->items == 0 ? hint_for_other_format(line) : NULL;
     if (hint != NULL)
         return fail_input(import, hint);
+
+    /* The file was truncated in this line. That is reported after the earlier items are written. */
     if (!is_json && line.data[line.size - 1] != '\n') {
-        import->has_end = false; /* the file is truncated */
+        import->is_complete = false;
         return CLI_OK;
     }
     if (!is_json)
@@ -226,15 +255,20 @@ static enum cli_exit take_other(struct import *import, struct varve_slice line,
                       refusal->error_count > 0 ? refusal->errors[0].detail : refusal->detail);
 }
 
-/* Reads the line as a batch of its own, so that it means what it would mean to POST /kv/batch. */
-static enum cli_exit take_parsed(struct import *import, struct varve_slice line)
+/* Imports one line of an export. It is parsed as a batch of one operation, so that it means the
+ * same as in POST /kv/batch. */
+static enum cli_exit import_json_line(struct import *import, struct varve_slice line)
 {
+    line = skip_byte_order_mark(line);
+    if (text_is_blank(line))
+        return CLI_OK;
+
     struct batch_ops parsed = {0};
     struct body_refusal refusal = {0};
-    enum cli_exit result = CLI_OK;
+    enum cli_exit result;
     if (batch_parse(line, BATCH_LINES, VARVE_VALUE_BYTES_MAX, &parsed, &refusal) != VARVE_OK ||
         parsed.count == 0)
-        result = take_other(import, line, &refusal);
+        result = import_other_line(import, line, &refusal);
     else if (parsed.ops[0].kind == VARVE_CLIENT_PUT)
         result = add_put(import, parsed.ops[0]);
     else
@@ -244,20 +278,14 @@ static enum cli_exit take_parsed(struct import *import, struct varve_slice line)
     return result;
 }
 
-static enum cli_exit take_line(struct import *import, struct varve_slice line)
-{
-    if (slice_begins(line, varve_slice_str(BYTE_ORDER_MARK)))
-        line = slice_skip(line, strlen(BYTE_ORDER_MARK));
-    return text_is_blank(line) ? CLI_OK : take_parsed(import, line);
-}
-
 /* CSV, as in RFC 4180 */
 
-/* Appends the field at the front of `*record` to `out`, and leaves what follows it. */
-static bool take_field(struct varve_slice *record, struct buf *out)
+/* Appends the first field of `*record` to `out`, without its quotes, and advances `*record` past
+ * it. Returns false if memory runs out. */
+static bool read_csv_field(struct varve_slice *record, struct buf *out)
 {
     const bool is_quoted = record->size > 0 && record->data[0] == '"';
-    size_t at = is_quoted;
+    size_t at = is_quoted ? 1 : 0;
     for (; at < record->size; at++) {
         const uint8_t byte = record->data[at];
         if (!is_quoted && (byte == ',' || byte == '"'))
@@ -274,11 +302,25 @@ static bool take_field(struct varve_slice *record, struct buf *out)
     return true;
 }
 
-static enum cli_exit take_record(struct import *import, struct varve_slice record)
+/* Appends the key and then the value to `fields`. Returns false unless the record has exactly these
+ * two columns, and the key is not empty. */
+static bool split_csv_record(struct varve_slice record, struct buf *fields, size_t *ret_key_size)
+{
+    if (!read_csv_field(&record, fields) || fields->size == 0)
+        return false;
+    *ret_key_size = fields->size;
+    if (!slice_begins(record, varve_slice_str(",")))
+        return false;
+    record = slice_skip(record, 1);
+    return read_csv_field(&record, fields) && record.size == 0;
+}
+
+/* Imports one record of CSV. Skips empty lines, and a first line that reads key,value. */
+static enum cli_exit import_csv_record(struct import *import, struct varve_slice record)
 {
     struct buf *fields = &import->decoded;
-    if (import->line_number == 1 && slice_begins(record, varve_slice_str(BYTE_ORDER_MARK)))
-        record = slice_skip(record, strlen(BYTE_ORDER_MARK));
+    if (import->line_number == 1)
+        record = skip_byte_order_mark(record);
     if (record.size > 0 && record.data[record.size - 1] == '\n')
         record.size--;
     if (record.size > 0 && record.data[record.size - 1] == '\r')
@@ -287,23 +329,26 @@ static enum cli_exit take_record(struct import *import, struct varve_slice recor
         return CLI_OK;
 
     buf_clear(fields);
-    bool is_read = take_field(&record, fields) && slice_begins(record, varve_slice_str(","));
-    const size_t key_size = fields->size;
-    record = slice_skip(record, is_read);
-    if (!is_read || key_size == 0 || !take_field(&record, fields) || record.size > 0)
+    size_t key_size = 0;
+    if (!split_csv_record(record, fields, &key_size))
         return fail_input(import, "expected two columns, a key and a value");
 
     const struct varve_client_item item = {.key = varve_slice_of(fields->data, key_size),
                                            .value = slice_skip(buf_slice(fields), key_size)};
     const bool is_heading =
         import->line_number == 1 && slice_is(item.key, "key") && slice_is(item.value, "value");
-    return is_heading ? CLI_OK : add_item(import, &item);
+    if (is_heading)
+        return CLI_OK;
+    return add_item(import, &item);
 }
 
-/* Collects lines in `record` until all their quotes are closed. */
-static enum cli_exit take_csv_line(struct import *import, struct buf *record,
-                                   struct varve_slice line)
+/* Appends the line to `record`, and imports that once it is complete. A record continues on the
+ * next line while a quoted field is open. */
+static enum cli_exit import_csv_line(struct import *import, struct buf *record,
+                                     struct varve_slice line)
 {
+    /* Each quote opens or closes a field; an escaped one does both. Earlier lines are kept only
+     * while a quote is open. */
     bool is_open = record->size > 0;
     for (size_t i = 0; i < line.size; i++)
         is_open ^= line.data[i] == '"';
@@ -311,12 +356,13 @@ static enum cli_exit take_csv_line(struct import *import, struct buf *record,
         return fail_input(import, "out of memory");
     if (is_open)
         return CLI_OK;
-    enum cli_exit result = take_record(import, buf_slice(record));
+    enum cli_exit result = import_csv_record(import, buf_slice(record));
     buf_clear(record);
     return result;
 }
 
-static enum cli_exit read_lines(struct import *import, FILE *file)
+/* Imports the file line by line, as an export or with --csv as CSV. */
+static enum cli_exit import_lines(struct import *import, FILE *file)
 {
     const bool is_csv = GIVEN(import->cli, csv);
     struct buf record = {0};
@@ -329,7 +375,10 @@ static enum cli_exit read_lines(struct import *import, FILE *file)
             break;
         const struct varve_slice line = varve_slice_of(text, (size_t)size);
         import->line_number++;
-        result = is_csv ? take_csv_line(import, &record, line) : take_line(import, line);
+        if (is_csv)
+            result = import_csv_line(import, &record, line);
+        else
+            result = import_json_line(import, line);
         progress_set(&import->progress, import->progress.done + line.size);
     }
 
@@ -337,7 +386,7 @@ static enum cli_exit read_lines(struct import *import, FILE *file)
         result = cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(errno));
     if (result == CLI_OK && record.size > 0)
         result = fail_input(import, "a quote is not closed");
-    import->has_end |= is_csv;
+    import->is_complete |= is_csv; /* CSV has no last line with a count */
     free(text);
     buf_deinit(&record);
     return result;
@@ -345,7 +394,8 @@ static enum cli_exit read_lines(struct import *import, FILE *file)
 
 /* Directories */
 
-static enum cli_exit take_file(struct import *import, const FTSENT *entry, const char *key)
+/* Imports the content of a file as the value of `key`. */
+static enum cli_exit import_file(struct import *import, const FTSENT *entry, const char *key)
 {
     struct buf *value = &import->decoded;
     FILE *file = fopen(entry->fts_accpath, "re");
@@ -355,18 +405,22 @@ static enum cli_exit take_file(struct import *import, const FTSENT *entry, const
     while (feof(file) == 0 && ferror(file) == 0 && value->size <= VARVE_VALUE_BYTES_MAX &&
            buf_reserve(value, READ_BYTES) == VARVE_OK)
         value->size += fread(value->data + value->size, 1, READ_BYTES, file);
+
     int error = 0;
     if (feof(file) == 0)
         error = value->size > VARVE_VALUE_BYTES_MAX ? EFBIG : errno;
     (void)fclose(file); /* the file was only read */
     if (error != 0)
         return cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(error));
+
     progress_set(&import->progress, import->progress.done + value->size);
     return add_item(import, &(struct varve_client_item){.key = varve_slice_str(key),
                                                         .value = buf_slice(value)});
 }
 
-static enum cli_exit read_directory(struct import *import, char *path)
+/* Imports each regular file below the directory `path`. Its key is its path within that
+ * directory. */
+static enum cli_exit import_directory(struct import *import, char *path)
 {
     FTS *walk = fts_open((char *[]){path, NULL}, FTS_PHYSICAL | FTS_COMFOLLOW | FTS_NOCHDIR, NULL);
     enum cli_exit result = CLI_OK;
@@ -377,24 +431,29 @@ static enum cli_exit read_directory(struct import *import, char *path)
         const char *key = entry->fts_path + strlen(path);
         import->path = entry->fts_path;
         if (entry->fts_info == FTS_F)
-            result = take_file(import, entry, key + strspn(key, "/"));
+            result = import_file(import, entry, key + strspn(key, "/"));
         else if (entry->fts_errno != 0)
             result = cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(entry->fts_errno));
-        else if (entry->fts_info != FTS_D && entry->fts_info != FTS_DP)
-            (void)cli_fail(CLI_OK, "%s: left out: not a regular file", import->path);
+        else if (entry->fts_info != FTS_D && entry->fts_info != FTS_DP) /* not a directory */
+            cli_note("%s: left out: not a regular file", import->path);
     }
-    if (result == CLI_OK && errno != 0) /* fts_read clears it at the end */
+
+    /* At the end of the walk fts_read clears errno. So if it is set, fts_open or fts_read failed.
+     */
+    if (result == CLI_OK && errno != 0)
         result = cli_fail(CLI_OTHER, "%s: %s", path, strerror(errno));
     if (walk != NULL)
         (void)fts_close(walk);
     import->path = path;
-    import->has_end = true;
+    import->is_complete = true; /* a directory has no last line with a count */
     return result;
 }
 
 /* The command */
 
-static enum cli_exit report(const struct import *import, enum cli_exit result)
+/* Prints how many keys were written or skipped, also after a failure. `result` is the exit status
+ * of the import. Returns that, or CLI_OTHER if only the printing has failed. */
+static enum cli_exit print_summary(const struct import *import, enum cli_exit result)
 {
     const struct cli_bulk *bulk = &import->sender.bulk;
     const bool is_dry = GIVEN(import->cli, dry_run);
@@ -403,8 +462,9 @@ static enum cli_exit report(const struct import *import, enum cli_exit result)
             json_pack("{s:o, s:o, s:o, s:b, s:b}", "written", tree_uint(bulk->written), "kept",
                       tree_uint(bulk->kept), "expired", tree_uint(import->expired), "complete",
                       result == CLI_OK, "dry_run", is_dry));
-        return status == VARVE_OK || result != CLI_OK ? result : CLI_OTHER;
+        return result != CLI_OK ? result : output_exit_status(status);
     }
+
     fprintf(stderr, "%" PRIu64 " key%s %s", bulk->written, bulk->written == 1 ? "" : "s",
             is_dry ? "would be written" : "written");
     if (GIVEN(import->cli, if_absent))
@@ -416,7 +476,8 @@ static enum cli_exit report(const struct import *import, enum cli_exit result)
     return result;
 }
 
-/* `path` is NULL for standard input. */
+/* Imports the file or directory `path`, or standard input if that is NULL. Waits until all keys are
+ * written, and prints the summary. */
 static enum cli_exit import_from(struct import *import, char *path)
 {
     struct stat info = {0};
@@ -424,27 +485,39 @@ static enum cli_exit import_from(struct import *import, char *path)
     if (file == NULL)
         return cli_fail(CLI_USAGE, "%s: %s", path, strerror(errno));
     (void)fstat(fileno(file), &info); /* if this fails, so does reading */
-    progress_begin(&import->progress, "bytes", false,
+    progress_begin(&import->progress, "bytes", /* has_output */ false,
                    S_ISREG(info.st_mode) ? (uint64_t)info.st_size : 0);
-    enum cli_exit result = path != NULL && S_ISDIR(info.st_mode) && !GIVEN(import->cli, csv)
-                               ? read_directory(import, path)
-                               : read_lines(import, file);
+
+    enum cli_exit result;
+    if (path != NULL && S_ISDIR(info.st_mode) && !GIVEN(import->cli, csv))
+        result = import_directory(import, path);
+    else
+        result = import_lines(import, file);
     if (result == CLI_OK)
-        result = submit(import);
+        result = submit_batch(import); /* the last one, which is not full */
     if (sender_wait(&import->sender) != CLI_OK)
         result = import->sender.result;
     progress_end(&import->progress);
-    if (result == CLI_OK && !import->has_end)
+
+    if (result == CLI_OK && !import->is_complete)
         result = cli_fail(CLI_OTHER,
                           "%s: the export is incomplete: its last line, {\"count\":N}, is missing",
                           import->path);
     if (path != NULL)
         (void)fclose(file); /* the file was only read */
-    return report(import, result);
+    return print_summary(import, result);
 }
 
+/* Runs `varve import`: sets up its state from the options, imports the input, and frees the
+ * state. */
 static enum cli_exit run_import(struct cli *cli, int count, char **operands)
 {
+    struct varve_slice strip = {0}, add = {0};
+    if (GIVEN(cli, strip) && !cli_read_key(cli, TEXT_OF(cli, strip), &strip))
+        return CLI_USAGE;
+    if (GIVEN(cli, add) && !cli_read_key(cli, TEXT_OF(cli, add), &add))
+        return CLI_USAGE;
+
     char *path = count > 0 && strcmp(operands[0], "-") != 0 ? operands[0] : NULL;
     struct import *import = calloc(1, sizeof *import);
     if (import == NULL)
@@ -452,13 +525,10 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
     import->cli = import->sender.bulk.cli = cli;
     import->path = path != NULL ? path : "standard input";
     import->batch = &import->batches[0];
-    enum cli_exit result = CLI_OK;
-    if (GIVEN(cli, strip))
-        result = cli_read_key(cli, TEXT_OF(cli, strip), &import->strip);
-    if (result == CLI_OK && GIVEN(cli, add))
-        result = cli_read_key(cli, TEXT_OF(cli, add), &import->add);
-    if (result == CLI_OK)
-        result = import_from(import, path);
+    import->strip = strip;
+    import->add = add;
+    const enum cli_exit result = import_from(import, path);
+
     buf_deinit(&import->decoded);
     buf_deinit(&import->batches[0].bytes);
     buf_deinit(&import->batches[1].bytes);
@@ -468,11 +538,11 @@ static enum cli_exit run_import(struct cli *cli, int count, char **operands)
 
 static void print_format(void)
 {
-    printf(
-        "An export has a line for each key, and then their number. Without \"encoding\", a value\n"
-        "is read as base64. A line may have a time to live: \"ttl\" in seconds, or \"ttl_ms\".\n"
-        "  {\"key\":\"user/1\",\"value\":\"Ada\",\"encoding\":\"utf8\"}\n"
-        "  {\"count\":1}\n");
+    printf("An export has one line of JSON for each key, and a last line with the number of keys.\n"
+           "A value without \"encoding\" is read as base64. A key may have a time to live:\n"
+           "\"ttl\" in seconds, or \"ttl_ms\".\n"
+           "  {\"key\":\"user/1\",\"value\":\"Ada\",\"encoding\":\"utf8\"}\n"
+           "  {\"count\":1}\n");
 }
 
 const struct command command_import = {

@@ -3,6 +3,7 @@
 #include <time.h>
 
 #include "base/buf.h"
+#include "base/minmax.h"
 #include "base/utf8.h"
 #include "client/item.h"
 #include "programs/cli/command.h"
@@ -17,11 +18,12 @@ struct listing {
     const struct cli *cli;
     struct buf line;
     bool needs_heading;
-    uint64_t left; /* lines that may still be printed */
-    /* for --dirs */
+
+    /* For --dirs. A folder is a key's beginning, up to the first slash after the prefix. */
+    uint64_t lines_left; /* of --limit */
     size_t prefix_size;
     struct key_bound folder; /* the last printed folder, with its slash */
-    uint64_t folder_keys;
+    uint64_t folder_keys;    /* keys of that folder that were skipped since */
 };
 
 static void format_time(uint64_t unix_s, char text[COLUMN_BYTES])
@@ -32,22 +34,29 @@ static void format_time(uint64_t unix_s, char text[COLUMN_BYTES])
         snprintf(text, COLUMN_BYTES, "%" PRIu64, unix_s);
 }
 
-/* A folder is an item whose revision is 0. */
+/* With --dirs, a folder is printed as an item that has only a key. */
+static bool is_folder(const struct varve_client_item *item)
+{
+    return item->revision == 0;
+}
+
+/* Prints the columns of --long that precede the key. A column without a value gets a dash. */
 static enum varve_status print_long(const struct varve_client_item *item)
 {
     char size[COLUMN_BYTES] = "-", revision[COLUMN_BYTES] = "-", modified[COLUMN_BYTES] = "-",
          expiry[COLUMN_BYTES] = "-";
-    if (item->revision != 0) {
+    if (!is_folder(item)) {
         snprintf(size, sizeof size, "%" PRIu64, item->value_size);
         snprintf(revision, sizeof revision, "%" PRIu64, item->revision);
     }
     if (item->attributes.modified_at_ms != 0)
         format_time(item->attributes.modified_at_ms / 1000, modified);
-    if (item->attributes.expires_at_ms != 0) /* rounded up, like "expires_at" */
+    if (item->attributes.expires_at_ms != 0) /* in seconds, rounded up as the server does */
         format_time((item->attributes.expires_at_ms - 1) / 1000 + 1, expiry);
     return output_format(LONG_FORMAT, size, revision, modified, expiry);
 }
 
+/* Prints the item as a line of JSON, with its value only if --values is given. */
 static enum varve_status print_json(struct listing *listing, const struct varve_client_item *item)
 {
     struct item_writer writer;
@@ -55,22 +64,22 @@ static enum varve_status print_json(struct listing *listing, const struct varve_
     writer_init(&writer, &listing->line);
     writer_object_begin(&writer);
     item_write_key(&writer, "key", item->key);
-    if (item->revision != 0 && GIVEN(listing->cli, values)) {
+    if (!is_folder(item) && GIVEN(listing->cli, values)) {
         const bool is_text = utf8_is_text(item->value);
         writer_name(&writer, "value");
-        (is_text ? writer_string : writer_base64)(&writer, item->value);
+        if (is_text)
+            writer_string(&writer, item->value);
+        else
+            writer_base64(&writer, item->value);
         writer_member_text(&writer, "encoding", is_text ? "utf8" : "base64");
     }
-    if (item->revision != 0) {
+    if (!is_folder(item)) {
         writer_member_uint(&writer, "size", item->value_size);
         writer_member_uint(&writer, "revision", item->revision);
     }
     writer_attributes(&writer, &item->attributes);
     writer_object_end(&writer);
-    enum varve_status status = writer_status(&writer);
-    if (status == VARVE_OK)
-        status = output_json(buf_slice(&listing->line));
-    return status == VARVE_OK ? output_text("\n") : status;
+    return output_written_line(&writer);
 }
 
 /* Prints a key or value, and then `end`, or NUL with -0. Lines with values are always escaped, so
@@ -82,81 +91,97 @@ static enum varve_status print_field(const struct cli *cli, struct varve_slice f
     else
         RETURN_UNLESS_OK(output_key(field));
     const char terminator = GIVEN(cli, null) ? '\0' : end;
-    return output_value(varve_slice_of(&terminator, 1), true);
+    return output_value(varve_slice_of(&terminator, 1), /* raw */ true);
 }
 
+/* Prints one line of `varve ls`, in the form that the options select. */
 static enum varve_status print_item(void *context, const struct varve_client_item *item)
 {
     struct listing *listing = context;
     const struct cli *cli = listing->cli;
     if (GIVEN(cli, json))
         return print_json(listing, item);
-    enum varve_status status = VARVE_OK;
-    if (listing->needs_heading)
-        status = output_format(LONG_FORMAT "KEY\n", "SIZE", "REVISION", "MODIFIED", "EXPIRES");
-    listing->needs_heading = false;
-    if (status == VARVE_OK && GIVEN(cli, long))
-        status = print_long(item);
-    if (status == VARVE_OK)
-        status = print_field(cli, item->key, GIVEN(cli, values) ? '\t' : '\n');
-    return status == VARVE_OK && GIVEN(cli, values) ? print_field(cli, item->value, '\n') : status;
+
+    if (listing->needs_heading) {
+        listing->needs_heading = false;
+        RETURN_UNLESS_OK(
+            output_format(LONG_FORMAT "KEY\n", "SIZE", "REVISION", "MODIFIED", "EXPIRES"));
+    }
+    if (GIVEN(cli, long))
+        RETURN_UNLESS_OK(print_long(item));
+    if (!GIVEN(cli, values))
+        return print_field(cli, item->key, '\n');
+    RETURN_UNLESS_OK(print_field(cli, item->key, '\t'));
+    return print_field(cli, item->value, '\n');
 }
 
 /* Returns the key up to the first slash after the prefix, or nothing if there is no such slash. */
 static struct varve_slice folder_of(struct varve_slice key, size_t prefix_size)
 {
-    const size_t from = prefix_size < key.size ? prefix_size : key.size;
+    const size_t from = min_u64(prefix_size, key.size);
     const uint8_t *slash = memchr(key.data + from, '/', key.size - from);
     return varve_slice_of(key.data, slash != NULL ? (size_t)(slash - key.data) + 1 : 0);
 }
 
-/* Prints each folder once, and a key without a folder whole. Returns VARVE_END to make list_folders
- * seek past the rest of the folder. */
-static enum varve_status print_folder(void *context, const struct varve_client_item *item)
+/* Takes the next key of `varve ls --dirs`. Prints its folder if that is new, or the key itself if
+ * it is in no folder. Two statuses end the scan without being failures. VARVE_END: the folder is
+ * large, so the caller should seek past it. VARVE_BUSY: --limit is reached. */
+static enum varve_status print_folder_or_key(void *context, const struct varve_client_item *item)
 {
     struct listing *listing = context;
-    struct key_bound *folder = &listing->folder;
-    struct varve_slice key = item->key;
-    if (folder->size > 0 && key.size >= folder->size &&
-        memcmp(key.data, folder->data, folder->size) == 0)
-        return ++listing->folder_keys < SKIP_KEYS ? VARVE_OK : VARVE_END;
-    key = folder_of(key, listing->prefix_size);
-    folder->size = key.size;
+    struct key_bound *last = &listing->folder;
+    if (last->size > 0 && slice_begins(item->key, key_bound_slice(last))) {
+        listing->folder_keys++;
+        return listing->folder_keys < SKIP_KEYS ? VARVE_OK : VARVE_END;
+    }
+
+    const struct varve_client_item folder = {.key = folder_of(item->key, listing->prefix_size)};
+    last->size = folder.key.size;
+    memcpy(last->data, folder.key.data, last->size);
     listing->folder_keys = 0;
-    memcpy(folder->data, key.data, folder->size);
-    if (listing->left == 0)
-        return VARVE_BUSY; /* the limit is reached */
-    listing->left--;
-    return print_item(listing, key.size > 0 ? &(struct varve_client_item){.key = key} : item);
+    if (listing->lines_left == 0)
+        return VARVE_BUSY;
+    listing->lines_left--;
+    return print_item(listing, folder.key.size > 0 ? &folder : item);
 }
 
+/* Prints the range for --dirs: each folder once, and the keys that are in no folder. To skip a
+ * large folder, it ends the scan and starts a new one after that folder. */
 static enum varve_status list_folders(struct cli *cli, struct listing *listing,
                                       struct varve_client_range range)
 {
-    struct key_bound start, end;
-    enum varve_status status = VARVE_END;
-    listing->prefix_size = range.prefix.size;
-    listing->left = range.limit != 0 ? range.limit : UINT64_MAX;
+    /* The limit counts printed lines, not scanned keys. */
+    listing->lines_left = range.limit != 0 ? range.limit : UINT64_MAX;
     range.limit = 0;
+
+    /* Turn a prefix into bounds, so that the start can move. */
+    struct key_bound start, end;
+    listing->prefix_size = range.prefix.size;
     if (range.prefix.size > 0) {
         key_bound_after_prefix(&end, range.prefix);
         range.start = range.prefix;
         range.end = key_bound_slice(&end);
         range.prefix = (struct varve_slice){0};
     }
-    while (status == VARVE_END) {
-        status = STORE_CALL(cli->store, range, &range, print_folder, listing, NULL);
+
+    for (;;) {
+        const enum varve_status status =
+            STORE_CALL(cli->store, range, &range, print_folder_or_key, listing, NULL);
+        if (status == VARVE_BUSY && listing->lines_left == 0) /* --limit is reached */
+            return VARVE_OK;
         if (status != VARVE_END)
-            break;
+            return status;
+
+        /* The scan has stopped in a large folder. Continue after it, if any range is left there. */
         key_bound_after_prefix(&start, key_bound_slice(&listing->folder));
         range.start = key_bound_slice(&start);
         if (start.size == 0 ||
             (range.end.size > 0 && varve_slice_compare(range.start, range.end) >= 0))
             return VARVE_OK;
     }
-    return status == VARVE_BUSY && listing->left == 0 ? VARVE_OK : status;
 }
 
+/* Runs `varve ls`: prints the keys of a range, or with --dirs its folders. */
 static enum cli_exit ls(struct cli *cli, int count, char **operands)
 {
     struct listing listing = {.cli = cli,
@@ -169,15 +194,19 @@ static enum cli_exit ls(struct cli *cli, int count, char **operands)
     };
     if (GIVEN(cli, dirs) && range.reverse)
         return cli_fail(CLI_USAGE, "--dirs cannot be combined with --reverse");
-    enum cli_exit result = cli_read_range(cli, count, operands, &range);
-    if (result != CLI_OK || (GIVEN(cli, limit) && range.limit == 0))
-        return result;
-    cli_warn_of_pattern(cli, range.prefix);
-    enum varve_status status =
-        GIVEN(cli, dirs) ? list_folders(cli, &listing, range)
-                         : STORE_CALL(cli->store, range, &range, print_item, &listing, NULL);
+    if (!cli_read_range(cli, count, operands, &range))
+        return CLI_USAGE;
+    if (GIVEN(cli, limit) && range.limit == 0) /* to the store, 0 would mean no limit */
+        return CLI_OK;
+
+    cli_warn_of_wildcard(cli, range.prefix);
+    enum varve_status status;
+    if (GIVEN(cli, dirs))
+        status = list_folders(cli, &listing, range);
+    else
+        status = STORE_CALL(cli->store, range, &range, print_item, &listing, NULL);
     buf_deinit(&listing.line);
-    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+    return cli_report(cli, status);
 }
 
 const struct command command_ls = {
@@ -195,14 +224,13 @@ static enum cli_exit count_keys(struct cli *cli, int count, char **operands)
 {
     struct varve_client_range range = {0};
     uint64_t keys = 0;
-    enum cli_exit result = cli_read_range(cli, count, operands, &range);
-    if (result != CLI_OK)
-        return result;
-    cli_warn_of_pattern(cli, range.prefix);
+    if (!cli_read_range(cli, count, operands, &range))
+        return CLI_USAGE;
+    cli_warn_of_wildcard(cli, range.prefix);
     enum varve_status status = STORE_CALL(cli->store, count, &range, &keys);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
-    return output_format("%" PRIu64 "\n", keys) == VARVE_OK ? CLI_OK : CLI_OTHER;
+    return output_exit_status(output_format("%" PRIu64 "\n", keys));
 }
 
 const struct command command_count = {
@@ -228,6 +256,7 @@ struct usage_listing {
     struct usage of_folder, outside_folders, total;
 };
 
+/* Prints a row of `varve du` as a line of JSON. */
 static enum varve_status print_usage_json(struct varve_slice prefix, struct usage usage,
                                           bool is_outside_folders)
 {
@@ -242,48 +271,48 @@ static enum varve_status print_usage_json(struct varve_slice prefix, struct usag
     writer_member_uint(&writer, "bytes", usage.bytes);
     writer_object_end(&writer);
 
-    enum varve_status status = writer_status(&writer);
-    if (status == VARVE_OK)
-        status = output_json(buf_slice(&line));
+    const enum varve_status status = output_written_line(&writer);
     buf_deinit(&line);
     return status;
 }
 
-/* Prints the row of all keys with the prefix, or of those among them that are in no folder. */
+/* Prints a row of `varve du`: the usage of all keys with the prefix, or with `is_outside_folders`
+ * of those among them that are in no folder. */
 static enum varve_status print_usage(const struct cli *cli, struct varve_slice prefix,
                                      struct usage usage, bool is_outside_folders)
 {
-    enum varve_status status = VARVE_OK;
-    if (GIVEN(cli, json)) {
-        status = print_usage_json(prefix, usage, is_outside_folders);
-    } else {
-        status = output_format("%15" PRIu64 " %11" PRIu64 "  ", usage.bytes, usage.keys);
-        if (status == VARVE_OK && is_outside_folders)
-            status = output_text("(in no folder)");
-        else if (status == VARVE_OK)
-            status = prefix.size > 0 ? output_key(prefix) : output_text("(all)");
-    }
-    return status == VARVE_OK ? output_text("\n") : status;
+    if (GIVEN(cli, json))
+        return print_usage_json(prefix, usage, is_outside_folders);
+
+    RETURN_UNLESS_OK(output_format("%15" PRIu64 " %11" PRIu64 "  ", usage.bytes, usage.keys));
+    if (is_outside_folders)
+        return output_text("(in no folder)\n");
+    if (prefix.size == 0)
+        return output_text("(all)\n");
+    RETURN_UNLESS_OK(output_key(prefix));
+    return output_text("\n");
 }
 
-/* Prints the folder so far, if there is one, and begins `next`. */
+/* Prints the row of the current folder, if there is one, and starts counting for `next`. */
 static enum varve_status change_folder(struct usage_listing *listing, struct varve_slice next)
 {
-    enum varve_status status = VARVE_OK;
     if (listing->folder.size > 0)
-        status = print_usage(listing->cli, buf_slice(&listing->folder), listing->of_folder,
-                             /* is_outside_folders */ false);
+        RETURN_UNLESS_OK(print_usage(listing->cli, buf_slice(&listing->folder), listing->of_folder,
+                                     /* is_outside_folders */ false));
     listing->of_folder = (struct usage){0};
-    return status == VARVE_OK ? buf_assign(&listing->folder, next) : status;
+    return buf_assign(&listing->folder, next);
 }
 
+/* Adds a key to its row and to the total. Keys arrive in order, so a folder is complete as soon as
+ * a key is outside it. */
 static enum varve_status add_usage(void *context, const struct varve_client_item *item)
 {
     struct usage_listing *listing = context;
     const struct varve_slice folder = folder_of(item->key, listing->prefix_size);
-    enum varve_status status = cli_interrupted ? VARVE_CANCELLED : VARVE_OK;
-    if (status == VARVE_OK && varve_slice_compare(folder, buf_slice(&listing->folder)) != 0)
-        status = change_folder(listing, folder);
+    if (cli_interrupted)
+        return VARVE_CANCELLED;
+    if (varve_slice_compare(folder, buf_slice(&listing->folder)) != 0)
+        RETURN_UNLESS_OK(change_folder(listing, folder));
 
     const uint64_t bytes = item->key.size + item->value_size;
     struct usage *row = folder.size > 0 ? &listing->of_folder : &listing->outside_folders;
@@ -291,35 +320,39 @@ static enum varve_status add_usage(void *context, const struct varve_client_item
     row->bytes += bytes;
     listing->total.keys++;
     listing->total.bytes += bytes;
-    return status;
+    return VARVE_OK;
 }
 
+/* Scans the range, and prints a row for each folder, one for the keys in no folder, and the total.
+ */
+static enum varve_status print_usage_table(struct usage_listing *listing,
+                                           const struct varve_client_range *range)
+{
+    const struct cli *cli = listing->cli;
+    if (output_is_terminal() && !GIVEN(cli, json))
+        RETURN_UNLESS_OK(output_format("%15s %11s  FOLDER\n", "BYTES", "KEYS"));
+    RETURN_UNLESS_OK(STORE_CALL(cli->store, range, range, add_usage, listing, NULL));
+    RETURN_UNLESS_OK(change_folder(listing, (struct varve_slice){0})); /* prints the last folder */
+    if (listing->outside_folders.keys > 0)
+        RETURN_UNLESS_OK(print_usage(cli, range->prefix, listing->outside_folders,
+                                     /* is_outside_folders */ true));
+    return print_usage(cli, range->prefix, listing->total, /* is_outside_folders */ false);
+}
+
+/* Runs `varve du`: prints how many keys and bytes each folder below the prefix has. */
 static enum cli_exit du(struct cli *cli, int count, char **operands)
 {
     struct varve_client_range range = {.keys_only = true, .paged = true};
-    enum cli_exit result = cli_read_range(cli, count, operands, &range);
-    if (result != CLI_OK)
-        return result;
-    cli_warn_of_pattern(cli, range.prefix);
+    if (!cli_read_range(cli, count, operands, &range))
+        return CLI_USAGE;
+    cli_warn_of_wildcard(cli, range.prefix);
 
     struct usage_listing listing = {.cli = cli, .prefix_size = range.prefix.size};
-    enum varve_status status = VARVE_OK;
-    if (output_is_terminal() && !GIVEN(cli, json))
-        status = output_format("%15s %11s  FOLDER\n", "BYTES", "KEYS");
-    if (status == VARVE_OK)
-        status = STORE_CALL(cli->store, range, &range, add_usage, &listing, NULL);
-    if (status == VARVE_OK)
-        status = change_folder(&listing, (struct varve_slice){0});
-    if (status == VARVE_OK && listing.outside_folders.keys > 0)
-        status =
-            print_usage(cli, range.prefix, listing.outside_folders, /* is_outside_folders */ true);
-    if (status == VARVE_OK)
-        status = print_usage(cli, range.prefix, listing.total, /* is_outside_folders */ false);
+    const enum varve_status status = print_usage_table(&listing, &range);
     buf_deinit(&listing.folder);
-
     if (cli_interrupted)
         return CLI_INTERRUPTED;
-    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+    return cli_report(cli, status);
 }
 
 const struct command command_du = {

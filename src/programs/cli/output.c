@@ -1,4 +1,4 @@
-/* Text is escaped in pieces, so that large values need no large buffer. */
+/* Prints messages and results, and remembers whether writing to standard output has failed. */
 #include "programs/cli/output.h"
 
 #include <errno.h>
@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "base/escape.h"
+#include "base/minmax.h"
 #include "programs/common/print_line.h"
 
 #define PIECE_BYTES 4096u
@@ -15,22 +16,41 @@
 volatile sig_atomic_t cli_interrupted;
 static int write_error; /* errno of the first failed write to standard output; 0: none */
 
-enum cli_exit cli_fail(enum cli_exit result, const char *format, ...)
+PRINTF_LIKE(1, 0)
+static void print_message(const char *format, va_list args)
 {
     char text[PRINT_LINE_BYTES];
+    vsnprintf(text, sizeof text, format, args);
+    print_line(stderr, "varve: %s", text);
+}
+
+void cli_note(const char *format, ...)
+{
     va_list args;
     va_start(args, format);
-    vsnprintf(text, sizeof text, format, args);
+    print_message(format, args);
     va_end(args);
-    print_line(stderr, "varve: %s", text);
+}
+
+enum cli_exit cli_fail(enum cli_exit result, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    print_message(format, args);
+    va_end(args);
     return result;
 }
 
-enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const char *text)
+void cli_note_key(struct varve_slice key, const char *text)
 {
     char name[ESCAPE_SHORT_BYTES];
     fprintf(stderr, "varve: %s: ", escape_short(key, name));
     print_line(stderr, "%s", text);
+}
+
+enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const char *text)
+{
+    cli_note_key(key, text);
     return result;
 }
 
@@ -47,7 +67,8 @@ bool output_has_failed(void)
     return write_error != 0 || cli_interrupted;
 }
 
-/* Notes the first failure. After Ctrl-C in the shell all output fails, which ends the command. */
+/* Converts the outcome of a write to a status, and saves the errno of the first failure. After
+ * Ctrl-C in the shell every write counts as failed, which ends the command. */
 static enum varve_status check_write(bool is_written)
 {
     if (!is_written && write_error == 0)
@@ -60,20 +81,19 @@ static enum varve_status write_bytes(struct varve_slice bytes)
     return check_write(bytes.size == 0 || fwrite(bytes.data, 1, bytes.size, stdout) == bytes.size);
 }
 
-/* Escapes and writes the text in pieces that end at UTF-8 character boundaries. */
+/* Escapes and writes the text in pieces, so that a large value needs no large buffer. */
 enum varve_status output_escaped(struct varve_slice text)
 {
-    char line[4 * PIECE_BYTES];
+    char line[4 * PIECE_BYTES]; /* a byte may become \xNN */
     while (text.size > 0) {
-        size_t size = text.size < PIECE_BYTES ? text.size : PIECE_BYTES;
+        /* Do not split a UTF-8 character: step back over up to four continuation bytes. */
+        size_t size = min_u64(text.size, PIECE_BYTES);
         while (size < text.size && size > PIECE_BYTES - 4 && (text.data[size] & 0xc0) == 0x80)
             size--;
         size_t written =
             escape_write(line, sizeof line, varve_slice_of(text.data, size), ESCAPE_TEXT);
-        enum varve_status status = write_bytes(varve_slice_of(line, written));
-        if (status != VARVE_OK)
-            return status;
-        text = varve_slice_of(text.data + size, text.size - size);
+        RETURN_UNLESS_OK(write_bytes(varve_slice_of(line, written)));
+        text = slice_skip(text, size);
     }
     return VARVE_OK;
 }
@@ -82,28 +102,43 @@ enum varve_status output_value(struct varve_slice value, bool raw)
 {
     if (raw || !output_is_terminal())
         return write_bytes(value);
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && value.size > 0) { /* line by line */
+
+    /* Escape each line by itself, so that line feeds stay. The last line always gets one, because a
+     * prompt may follow. */
+    while (value.size > 0) {
         const uint8_t *feed = memchr(value.data, '\n', value.size);
-        size_t size = feed != NULL ? (size_t)(feed - value.data) : value.size;
-        status = output_escaped(varve_slice_of(value.data, size));
-        if (status == VARVE_OK)
-            status = output_text("\n"); /* also after the last line, because a prompt may follow */
-        if (feed != NULL)
-            size++;
-        value = varve_slice_of(value.data + size, value.size - size);
+        const size_t size = feed != NULL ? (size_t)(feed - value.data) : value.size;
+        RETURN_UNLESS_OK(output_escaped(varve_slice_of(value.data, size)));
+        RETURN_UNLESS_OK(output_text("\n"));
+        value = slice_skip(value, min_u64(size + 1, value.size));
     }
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status output_key(struct varve_slice key)
 {
-    return output_is_terminal() ? output_escaped(key) : write_bytes(key);
+    if (output_is_terminal())
+        return output_escaped(key);
+    return write_bytes(key);
 }
 
 enum varve_status output_json(struct varve_slice json)
 {
-    return output_is_terminal() ? check_write(print_json_text(stdout, json)) : write_bytes(json);
+    if (output_is_terminal())
+        return check_write(print_json_text(stdout, json));
+    return write_bytes(json);
+}
+
+enum varve_status output_json_line(struct varve_slice json)
+{
+    RETURN_UNLESS_OK(output_json(json));
+    return output_text("\n");
+}
+
+enum varve_status output_written_line(const struct item_writer *writer)
+{
+    RETURN_UNLESS_OK(writer_status(writer));
+    return output_json_line(buf_slice(writer->out));
 }
 
 enum varve_status output_tree(json_t *tree)
@@ -111,9 +146,9 @@ enum varve_status output_tree(json_t *tree)
     struct buf text = {0};
     enum varve_status status = tree_write(tree, &text);
     if (status == VARVE_OK)
-        status = output_json(buf_slice(&text));
+        status = output_json_line(buf_slice(&text));
     buf_deinit(&text);
-    return status == VARVE_OK ? output_text("\n") : status;
+    return status;
 }
 
 enum varve_status output_text(const char *text)
@@ -130,10 +165,19 @@ enum varve_status output_format(const char *format, ...)
     va_end(args);
     if (size < 0)
         return status_raise(VARVE_NO_MEMORY);
-    bool has_feed = size > 0 && text[size - 1] == '\n';
+
+    /* A line feed at the end is written separately, because output_key would escape it. */
+    const bool has_feed = size > 0 && text[size - 1] == '\n';
     enum varve_status status = output_key(varve_slice_of(text, (size_t)size - has_feed));
     free(text);
-    return status == VARVE_OK && has_feed ? output_text("\n") : status;
+    if (status != VARVE_OK || !has_feed)
+        return status;
+    return output_text("\n");
+}
+
+enum cli_exit output_exit_status(enum varve_status status)
+{
+    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
 }
 
 enum cli_exit output_end(enum cli_exit result)
@@ -142,11 +186,14 @@ enum cli_exit output_end(enum cli_exit result)
         write_error = errno;
     if (write_error == 0)
         return result;
-    int error = write_error;
+
+    /* Forget the failure, because a shell continues after Ctrl-C. */
+    const int error = write_error;
     write_error = 0;
     clearerr(stdout);
-    if (error == EINTR && cli_interrupted)
+    if (error == EINTR && cli_interrupted) /* Ctrl-C has interrupted the write */
         return result;
-    return error == EPIPE ? CLI_PIPE_CLOSED
-                          : cli_fail(CLI_OTHER, "cannot write the output: %s", strerror(error));
+    if (error == EPIPE)
+        return CLI_PIPE_CLOSED;
+    return cli_fail(CLI_OTHER, "cannot write the output: %s", strerror(error));
 }

@@ -3,6 +3,7 @@
  * as in a shell. The upper-case commands PUT, SET, GET, DELETE, STATS, COMPACT and QUIT respond
  * like the small stores of textbooks: with OK, the value, or (nil).
  */
+#include <assert.h>
 #include <errno.h>
 #include <histedit.h>
 #include <langinfo.h>
@@ -24,46 +25,50 @@
 struct shell {
     struct cli *cli;
     Tokenizer *tokens;
-    enum cli_exit result; /* at a terminal that of the last command; else of the first failure */
+    enum cli_exit
+        result; /* on a terminal, of the last command; in a script, of the first failure */
     bool has_ended;
 };
 
 static const struct {
     const char *word, *command;
     bool says_ok;
-} capitals[] = {
+} upper_case_commands[] = {
     {"PUT", "put", true},         {"SET", "put", true},     {"GET", "get", false},
     {"DELETE", "del", true},      {"DEL", "del", true},     {"STATS", "stats", false},
     {"COMPACT", "compact", true}, {"FLUSH", "flush", true},
 };
 
-static bool is_end(const char *word)
+static bool is_quit(const char *word)
 {
     return strcasecmp(word, "quit") == 0 || strcasecmp(word, "exit") == 0;
 }
 
 /* Runs a command on the shell's store. Its options do not affect later commands. */
 static enum cli_exit run_command(struct shell *shell, const struct command *command, int count,
-                                 char **words, bool is_capital)
+                                 char **words, bool is_upper_case)
 {
     struct cli own = {.commands = shell->cli->commands,
                       .shell = shell->cli,
                       .in_shell = true,
-                      .says_nil = is_capital};
+                      .says_nil = is_upper_case};
     own.options[OPTION_json] = shell->cli->options[OPTION_json];
     own.options[OPTION_key64] = shell->cli->options[OPTION_key64];
     enum cli_exit result = cli_run(&own, command, count, words);
-    return is_capital && result == CLI_ABSENT ? CLI_OK : result; /* (nil) is no failure */
+    return is_upper_case && result == CLI_ABSENT ? CLI_OK : result; /* not a failure for these */
 }
 
-static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char **words)
+/* Runs upper_case_commands[i] as the ordinary command that it stands for. Prints OK after a command
+ * that has no output of its own. */
+static enum cli_exit run_upper_case(struct shell *shell, size_t i, int count, char **words)
 {
     char name[16];
-    snprintf(name, sizeof name, "%s", capitals[i].command);
+    snprintf(name, sizeof name, "%s", upper_case_commands[i].command);
     words[0] = name;
     const struct command *command = command_find(shell->cli, name);
+    assert(command != NULL);
 
-    /* In PUT KEY VALUE the value may be anything, even if it looks like an option. */
+    /* Turn PUT KEY VALUE into put KEY -- VALUE, because the value may look like an option. */
     char end_of_options[] = "--";
     char *with_value[] = {name, NULL, end_of_options, NULL, NULL};
     if (command->takes_value && count == 3) {
@@ -73,36 +78,39 @@ static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char 
         count++;
     }
 
-    enum cli_exit result = run_command(shell, command, count, words, true);
-    if (capitals[i].says_ok && result == CLI_OK)
+    enum cli_exit result = run_command(shell, command, count, words, /* is_upper_case */ true);
+    if (upper_case_commands[i].says_ok && result == CLI_OK)
         printf("OK\n");
     return result;
 }
 
+/* Runs the command that the first word names, or ends the shell if that is quit or exit. */
 static enum cli_exit run_words(struct shell *shell, int count, char **words)
 {
-    for (size_t i = 0; i < ARRAY_COUNT(capitals); i++)
-        if (strcmp(words[0], capitals[i].word) == 0)
-            return run_capital(shell, i, count, words);
-    const struct command *command = command_find(shell->cli, words[0]);
-    shell->has_ended = is_end(words[0]);
+    for (size_t i = 0; i < ARRAY_COUNT(upper_case_commands); i++)
+        if (strcmp(words[0], upper_case_commands[i].word) == 0)
+            return run_upper_case(shell, i, count, words);
+    shell->has_ended = is_quit(words[0]);
     if (shell->has_ended)
         return CLI_OK;
+
+    /* These three commands take over the process, so the shell does not offer them. */
+    const struct command *command = command_find(shell->cli, words[0]);
     if (command == NULL || command == &command_shell || command == &command_serve ||
         command == &command_lock)
-        return cli_fail_command(shell->cli, words[0]);
-    return run_command(shell, command, count, words, false);
+        return cli_fail_unknown_command(shell->cli, words[0]);
+    return run_command(shell, command, count, words, /* is_upper_case */ false);
 }
 
 /* Returns whether the line has an unquoted word like {"on":true}, from which the tokenizer would
  * remove the double quotes. */
 static bool has_unquoted_json(const char *line)
 {
-    char quote = '\0';
-    bool in_json = false;
+    char quote = '\0';    /* the quote that is open, if any */
+    bool in_json = false; /* the current word has had an unquoted { or [ */
     for (const char *at = line; *at != '\0'; at++) {
         if (*at == '\\' && quote != '\'' && at[1] != '\0')
-            at++;
+            at++; /* skip the escaped character */
         else if (*at == quote)
             quote = '\0';
         else if (quote != '\0')
@@ -111,12 +119,16 @@ static bool has_unquoted_json(const char *line)
             return true;
         else if (*at == '"' || *at == '\'')
             quote = *at;
-        else if (strchr("{[ \t", *at) != NULL)
-            in_json = *at == '{' || *at == '[';
+        else if (*at == '{' || *at == '[')
+            in_json = true;
+        else if (*at == ' ' || *at == '\t')
+            in_json = false;
     }
     return false;
 }
 
+/* Splits the line into words, runs it as a command, and flushes its output. If the output cannot be
+ * written, the shell ends. */
 static enum cli_exit run_line(struct shell *shell, const char *line)
 {
     int count = 0;
@@ -126,31 +138,39 @@ static enum cli_exit run_line(struct shell *shell, const char *line)
     tok_reset(shell->tokens);
     if (tok_str(shell->tokens, line, &count, &words) != 0)
         return cli_fail(CLI_USAGE, "a quote is not closed");
-    char **own = calloc((size_t)count + 1, sizeof *own); /* a copy: the parser reorders words */
+
+    /* Copy the array, because the parser of options reorders it. */
+    char **own = calloc((size_t)count + 1, sizeof *own);
     if (own == NULL)
         return cli_fail(CLI_OTHER, "out of memory");
     for (int i = 0; i < count; i++)
         own[i] = (char *)(uintptr_t)words[i]; /* valid until the next line */
-    enum cli_exit result = count > 0 ? run_words(shell, count, own) : CLI_OK;
+    enum cli_exit result = CLI_OK;
+    if (count > 0)
+        result = run_words(shell, count, own);
     free(own);
-    enum cli_exit written = output_end(CLI_OK);
-    shell->has_ended |= written != CLI_OK;
-    return written != CLI_OK ? written : result;
+
+    const enum cli_exit flushed = output_end(CLI_OK);
+    if (flushed == CLI_OK)
+        return result;
+    shell->has_ended = true;
+    return flushed;
 }
 
 static char *prompt(EditLine *editor)
 {
     static char text[] = "varve> ";
-    (void)editor;
     return text;
 }
 
 struct matches {
     struct buf common; /* common prefix of all matches */
-    struct buf list;
+    struct buf list;   /* one match per line */
     size_t count;
 };
 
+/* Adds the item's key to the list of matches, and shortens their common prefix to what the key
+ * shares with it. */
 static enum varve_status add_match(void *context, const struct varve_client_item *item)
 {
     struct matches *matches = context;
@@ -158,14 +178,13 @@ static enum varve_status add_match(void *context, const struct varve_client_item
     while (same < matches->common.size && same < item->key.size &&
            matches->common.data[same] == item->key.data[same])
         same++;
-    enum varve_status status = VARVE_OK;
-    if (matches->count++ == 0)
-        status = buf_assign(&matches->common, item->key);
-    else
-        matches->common.size = same;
-    if (status == VARVE_OK)
-        status = buf_append_slice(&matches->list, item->key);
-    return status == VARVE_OK ? buf_append_byte(&matches->list, '\n') : status;
+    matches->common.size = same;
+    matches->count++;
+    if (matches->count == 1)
+        RETURN_UNLESS_OK(buf_assign(&matches->common, item->key));
+
+    RETURN_UNLESS_OK(buf_append_slice(&matches->list, item->key));
+    return buf_append_byte(&matches->list, '\n');
 }
 
 static void match_commands(struct matches *matches, const struct command *const *commands,
@@ -178,14 +197,16 @@ static void match_commands(struct matches *matches, const struct command *const 
         }
 }
 
-/* Lists the first COMPLETE_KEYS keys that begin with `word`. Keys are sorted, so the first and the
- * last match determine the common prefix of all. After a failed read, nothing is completed. */
+/* Adds the first COMPLETE_KEYS keys that begin with `word` to the matches, and finds the common
+ * prefix of all such keys. After a failed read, nothing is completed. */
 static void match_keys(struct matches *matches, struct store *store, struct varve_slice word)
 {
     struct varve_client_range range = {
         .prefix = word, .limit = COMPLETE_KEYS, .keys_only = true, .paged = true};
     enum varve_status status = STORE_CALL(store, range, &range, add_match, matches, NULL);
     if (status == VARVE_OK && matches->count == COMPLETE_KEYS) {
+        /* There may be more. Keys are sorted, so the last one is enough to shorten the common
+         * prefix to that of all. It is not added to the list. */
         size_t listed = matches->list.size;
         range.reverse = true;
         range.limit = 1;
@@ -207,60 +228,65 @@ static size_t plain_word_size(struct varve_slice text)
     return size;
 }
 
-/* Completes the first word as a command and all others as keys. */
+/* Handles the Tab key: completes the word before the cursor, as a command if it is the first, and
+ * otherwise as a key. Inserts what all matches have in common, or if that is nothing new, lists
+ * them. The result tells libedit what to redraw. */
 static unsigned char complete(EditLine *editor, int key)
 {
     struct shell *shell = NULL;
     struct matches matches = {0};
     const LineInfo *line = el_line(editor);
     const char *word = line->cursor;
-    (void)key;
     el_get(editor, EL_CLIENTDATA, &shell);
     while (word > line->buffer && word[-1] != ' ')
         word--;
-    struct varve_slice begun = varve_slice_of(word, (size_t)(line->cursor - word));
+
+    const struct varve_slice typed = varve_slice_of(word, (size_t)(line->cursor - word));
     if (word == line->buffer)
-        match_commands(&matches, shell->cli->commands, begun);
+        match_commands(&matches, shell->cli->commands, typed);
     else if (shell->cli->store != NULL)
-        match_keys(&matches, shell->cli->store, begun);
-    matches.common.size = plain_word_size(buf_slice(&matches.common));
-    unsigned char result = CC_ERROR;
-    if (matches.common.size > begun.size && buf_append_byte(&matches.common, '\0') == VARVE_OK) {
-        el_insertstr(editor, (const char *)matches.common.data + begun.size);
+        match_keys(&matches, shell->cli->store, typed);
+    matches.common.size = plain_word_size(buf_slice(&matches.common)); /* what needs no quotes */
+
+    unsigned char result = CC_ERROR; /* beeps */
+    if (matches.common.size > typed.size && buf_append_byte(&matches.common, '\0') == VARVE_OK) {
+        el_insertstr(editor, (const char *)matches.common.data + typed.size);
         result = CC_REFRESH;
     } else if (matches.count > 1) {
         printf("\n");
-        result = output_value(buf_slice(&matches.list), false) == VARVE_OK && fflush(stdout) == 0
-                     ? CC_REDISPLAY
-                     : CC_ERROR;
+        if (output_value(buf_slice(&matches.list), /* raw */ false) == VARVE_OK &&
+            fflush(stdout) == 0)
+            result = CC_REDISPLAY;
     }
     buf_deinit(&matches.common);
     buf_deinit(&matches.list);
     return result;
 }
 
-static volatile sig_atomic_t command_runs;
+static volatile sig_atomic_t is_command_running;
 
-/* Ctrl-C drops the line, or asks the command to end. A second one ends the process, as the way out
- * of a command that waits for its server. */
+/* Handles Ctrl-C, which drops the typed line, or asks the running command to end. A second one
+ * during a command ends the process, because the command may be stuck waiting for its server. */
 static void on_interrupt(int number)
 {
-    if (command_runs && cli_interrupted && signal(number, SIG_DFL) != SIG_ERR)
+    if (is_command_running && cli_interrupted && signal(number, SIG_DFL) != SIG_ERR)
         (void)raise(number);
     cli_interrupted = true;
 }
 
+/* Reads lines at the prompt and runs them, until the shell ends. Saves the history to the file
+ * `path` after each line, unless `path` is empty. */
 static void run_typed_lines(struct shell *shell, EditLine *editor, History *lines, const char *path)
 {
-    const struct sigaction action = {.sa_handler = on_interrupt}; /* interrupts reads */
-    bool saves = path[0] != '\0';
+    const struct sigaction action = {.sa_handler = on_interrupt}; /* no SA_RESTART: ends a read */
+    bool saves_history = path[0] != '\0';
     sigaction(SIGINT, &action, NULL);
     while (!shell->has_ended) {
         HistEvent event;
         int size = 0;
         cli_interrupted = false;
         const char *line = el_gets(editor, &size);
-        if (line == NULL || size <= 0) {
+        if (line == NULL || size <= 0) { /* Ctrl-C only drops the line; Ctrl-D ends the shell */
             printf("\n");
             shell->has_ended = !cli_interrupted;
             continue;
@@ -268,25 +294,25 @@ static void run_typed_lines(struct shell *shell, EditLine *editor, History *line
         if (line[0] == '\n')
             continue;
 
-        /* Lines may contain secrets, so the file is private. */
+        /* Lines may contain secrets, so only the user may read the history file. */
         history(lines, &event, H_ENTER, line);
         const mode_t before = umask(077);
-        if (saves && history(lines, &event, H_SAVE, path) == -1) {
+        if (saves_history && history(lines, &event, H_SAVE, path) == -1) {
             (void)cli_fail(CLI_OTHER, "%s: cannot save the history", path);
-            saves = false; /* say it only once */
+            saves_history = false; /* say it only once */
         }
         umask(before);
 
         cli_interrupted = false;
-        command_runs = true;
+        is_command_running = true;
         shell->result = run_line(shell, line);
-        command_runs = false;
+        is_command_running = false;
         clearerr(stdin); /* the command may have read until Ctrl-C or Ctrl-D */
     }
 }
 
-/* The input is taken to be UTF-8, like the output. In any other locale libedit would silently drop
- * letters beyond ASCII, so that a command names another key or a shorter prefix. */
+/* Switches to a UTF-8 locale, and returns false if there is none. In any other locale libedit would
+ * silently drop non-ASCII letters, so that a command would name another key or a shorter prefix. */
 static bool select_utf8_locale(void)
 {
     if (setlocale(LC_CTYPE, "C.UTF-8") == NULL)
@@ -294,11 +320,12 @@ static bool select_utf8_locale(void)
     if (strcmp(nl_langinfo(CODESET), "UTF-8") == 0)
         return true;
 
-    (void)cli_fail(CLI_OK, "there is no UTF-8 locale, so no prompt or history; type a command");
+    cli_note("no UTF-8 locale is installed, so there is no prompt or history; type a command");
     return false;
 }
 
-static void read_terminal(struct shell *shell)
+/* Sets up libedit with a prompt, history and completion, and runs the lines that the user types. */
+static void run_interactively(struct shell *shell)
 {
     char path[4096] = "";
     const char *home = getenv("HOME");
@@ -309,12 +336,14 @@ static void read_terminal(struct shell *shell)
         shell->result = cli_fail(CLI_OTHER, "cannot use the terminal");
         return;
     }
+
     if (home != NULL && home[0] != '\0')
         snprintf(path, sizeof path, "%s/.varve_history", home);
     history(history_lines, &event, H_SETSIZE, HISTORY_LINES);
     history(history_lines, &event, H_SETUNIQUE, 1);
     if (path[0] != '\0')
         history(history_lines, &event, H_LOAD, path);
+
     el_set(editor, EL_EDITOR, "emacs");
     el_set(editor, EL_PROMPT, prompt);
     el_set(editor, EL_HIST, history, history_lines);
@@ -322,15 +351,16 @@ static void read_terminal(struct shell *shell)
     el_set(editor, EL_ADDFN, "complete", "Completes the word", complete);
     el_set(editor, EL_BIND, "^I", "complete", NULL);
     el_set(editor, EL_SIGNAL, 1);
-    el_source(editor, NULL);
+    el_source(editor, NULL); /* the user's ~/.editrc */
+
     run_typed_lines(shell, editor, history_lines, path);
     history_end(history_lines);
     el_end(editor);
 }
 
-/* A script continues after a failure. A write of unknown outcome matters more than other failures.
- */
-static void read_lines(struct shell *shell)
+/* Runs each line of standard input as a command, and continues after failures. The result is the
+ * first failure, except that a write with an unknown outcome (CLI_UNKNOWN) replaces any other. */
+static void run_script(struct shell *shell)
 {
     char *line = NULL;
     size_t capacity = 0;
@@ -338,11 +368,16 @@ static void read_lines(struct shell *shell)
         ssize_t size = getline(&line, &capacity, stdin);
         if (size <= 0)
             break;
-        if (size >= 2 && memcmp(line + size - 2, "\r\n", 2) == 0) /* as editors of Windows end it */
-            memcpy(line + --size - 1, "\n", 2);
-        enum cli_exit result = strlen(line) == (size_t)size
-                                   ? run_line(shell, line)
-                                   : cli_fail(CLI_USAGE, "a line contains a NUL");
+        if (size >= 2 && memcmp(line + size - 2, "\r\n", 2) == 0) { /* a Windows line ending */
+            memcpy(line + size - 2, "\n", sizeof "\n");
+            size--;
+        }
+
+        enum cli_exit result;
+        if (strlen(line) == (size_t)size)
+            result = run_line(shell, line);
+        else
+            result = cli_fail(CLI_USAGE, "a line contains a NUL");
         if (shell->result == CLI_OK || result == CLI_UNKNOWN)
             shell->result = result;
     }
@@ -358,9 +393,9 @@ static enum cli_exit run_shell(struct cli *cli, int count, char **operands)
         return cli_fail(CLI_OTHER, "out of memory");
     cli->in_shell = true;
     if (isatty(STDIN_FILENO) == 1 && output_is_terminal() && select_utf8_locale())
-        read_terminal(&shell);
+        run_interactively(&shell);
     else
-        read_lines(&shell);
+        run_script(&shell);
     tok_end(shell.tokens);
     return shell.result;
 }

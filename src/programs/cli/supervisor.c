@@ -26,14 +26,15 @@
 /* As in a shell. */
 #define EXIT_CANNOT_RUN 126
 #define EXIT_NOT_FOUND 127
+#define EXIT_SIGNAL_BASE 128 /* plus the number of the signal that has killed the command */
 
-static const int forwarded[] = {SIGHUP,  SIGINT,  SIGQUIT, SIGTERM,
-                                SIGUSR1, SIGUSR2, SIGTSTP, SIGWINCH};
+static const int forwarded_signals[] = {SIGHUP,  SIGINT,  SIGQUIT, SIGTERM,
+                                        SIGUSR1, SIGUSR2, SIGTSTP, SIGWINCH};
 static volatile sig_atomic_t request_pipe = -1; /* to the watchdog; signal handlers use it too */
 
-/* A failure needs no handling: supervisor_wait notices a watchdog that has exited, and one that
- * misses a new deadline keeps the earlier one. */
-static void tell_watchdog(struct watchdog_request request)
+/* Sends a request to the watchdog. A failure needs no handling: supervisor_wait notices a watchdog
+ * that has exited, and a watchdog that misses a new deadline keeps the earlier one. */
+static void send_to_watchdog(struct watchdog_request request)
 {
     const ssize_t written = write(request_pipe, &request, sizeof request);
     (void)written;
@@ -49,10 +50,10 @@ void signal_catch(int number, void (*handler)(int number))
         (void)sigaction(number, &action, NULL);
 }
 
-static void forward(int number)
+static void forward_signal(int number)
 {
     const int error = errno;
-    tell_watchdog((struct watchdog_request){.signal = number});
+    send_to_watchdog((struct watchdog_request){.signal = number});
     errno = error;
 }
 
@@ -63,32 +64,33 @@ static bool pass_terminal(const struct supervisor *supervisor, pid_t from, pid_t
            tcsetpgrp(supervisor->terminal, to) == 0;
 }
 
-/* The command has been stopped by the signal `number`. A shell sees only this process, so that has
- * to stop too. */
-static void follow_stop(struct supervisor *supervisor, int number)
+/* Does job control after the signal `number` has stopped the command. The user's shell sees only
+ * this process, so that stops too, and continues the command when it is continued itself. */
+static void stop_with_command(struct supervisor *supervisor, int number)
 {
     const pid_t own = getpgrp(), command = supervisor->command;
     if (number == SIGSTOP) /* whoever has sent it will continue the command */
         return;
 
     if (number == SIGTSTP) {
-        /* If the command had the terminal, Ctrl-Z has not reached the rest of this job. */
+        /* Ctrl-Z. If the command had the terminal, the signal has reached only its process group,
+         * so stop all of ours. kill returns when this process is continued. */
         const bool had_terminal = pass_terminal(supervisor, command, own);
         signal_catch(SIGTSTP, SIG_DFL);
         (void)kill(had_terminal ? 0 : getpid(), SIGTSTP);
-        signal_catch(SIGTSTP, forward);
+        signal_catch(SIGTSTP, forward_signal);
         if (had_terminal)
             (void)pass_terminal(supervisor, own, command);
     } else if (!pass_terminal(supervisor, own, command)) {
-        /* It needs the terminal, but this job is in the background. */
+        /* SIGTTIN or SIGTTOU: the command needs the terminal, but this job is in the background. */
         (void)raise(SIGSTOP);
     }
 
-    forward(SIGCONT);
+    forward_signal(SIGCONT);
 }
 
-/* From now on, Ctrl-C and Ctrl-Z have to reach this process, as the command's group may be empty.
- */
+/* Takes the terminal back after the command has exited. Ctrl-C and Ctrl-Z must reach this process
+ * from now on, because the command's process group may be empty. */
 static void take_terminal_back(struct supervisor *supervisor)
 {
     if (supervisor->command != 0)
@@ -99,15 +101,17 @@ static void take_terminal_back(struct supervisor *supervisor)
 
 /* The child processes */
 
-/* What the command takes over from this process. */
+/* What the command inherits from this process. */
 struct launch {
     char **arguments;
     sigset_t mask;
     pid_t job; /* this process's group */
 };
 
-static _Noreturn void run_command(const struct supervisor *supervisor, const struct launch *launch,
-                                  int reports)
+/* Executes the command in the newly forked child of the watchdog, in a process group of its own.
+ * `reports` is the pipe to the supervisor. */
+static _Noreturn void exec_command(const struct supervisor *supervisor, const struct launch *launch,
+                                   int reports)
 {
     /* Report before taking the terminal, so that the supervisor can always take it back. */
     const struct watchdog_report report = {.command = getpid(), .status = WATCHDOG_STARTED};
@@ -119,11 +123,12 @@ static _Noreturn void run_command(const struct supervisor *supervisor, const str
     if (isatty(STDIN_FILENO) && isatty(STDOUT_FILENO))
         (void)pass_terminal(supervisor, launch->job, getpid());
 
-    /* For the case that the watchdog is killed together with the supervisor. */
+    /* If the watchdog and the supervisor are both killed, the kernel still kills the command. */
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
 
-    for (size_t i = 0; i < ARRAY_COUNT(forwarded); i++)
-        signal_catch(forwarded[i], SIG_DFL);
+    /* Give the command the signal handling that varve was started with. */
+    for (size_t i = 0; i < ARRAY_COUNT(forwarded_signals); i++)
+        signal_catch(forwarded_signals[i], SIG_DFL);
     sigprocmask(SIG_SETMASK, &launch->mask, NULL);
     execvp(launch->arguments[0], launch->arguments);
 
@@ -132,7 +137,9 @@ static _Noreturn void run_command(const struct supervisor *supervisor, const str
     _exit(error == ENOENT ? EXIT_NOT_FOUND : EXIT_CANNOT_RUN);
 }
 
-/* Exits with 1 if the command was denied its time, and otherwise with 0. */
+/* Is the main function of the watchdog process: forks the command, and watches it until no
+ * descendant is left. Exits with 1 if the command had to be terminated or its deadline had already
+ * passed, and otherwise with 0. */
 static _Noreturn void run_watchdog(const struct supervisor *supervisor, const struct launch *launch,
                                    struct watchdog *watchdog)
 {
@@ -140,21 +147,24 @@ static _Noreturn void run_watchdog(const struct supervisor *supervisor, const st
     if (boottime_ms() >= watchdog->deadline_ms)
         _exit(1);
 
-    const pid_t command = error == 0 ? fork() : -1;
+    pid_t command = -1;
+    if (error == 0)
+        command = fork();
     if (command == 0)
-        run_command(supervisor, launch, watchdog->reports);
+        exec_command(supervisor, launch, watchdog->reports);
     if (command < 0) {
         print_line(stderr, "varve: the command cannot be started: %s",
                    strerror(error != 0 ? error : errno));
-        _exit(0); /* without a report, the status is EXIT_CANNOT_RUN */
+        _exit(0); /* the supervisor gets no report, and so returns EXIT_CANNOT_RUN */
     }
 
-    /* Both do this, so that the group exists whichever of them runs first. */
+    /* The command does this too, so that its group exists whichever process runs first. */
     (void)setpgid(command, command);
     _exit(watchdog_run(watchdog, command) ? 0 : 1);
 }
 
-/* All signals must be blocked, and stay so in the watchdog. Returns 0 or an errno. */
+/* Forks the watchdog, with a pipe in each direction. Returns 0 or an errno. The caller has blocked
+ * all signals, and they stay blocked in the watchdog. */
 static int start_watchdog(struct supervisor *supervisor, const struct launch *launch,
                           uint64_t grace_ms)
 {
@@ -195,6 +205,8 @@ int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64
         .exit_status = EXIT_CANNOT_RUN,
     };
     struct launch launch = {.arguments = arguments, .job = getpgrp()};
+
+    /* Block all signals until their handlers are installed. The watchdog inherits this mask. */
     sigset_t all;
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, &launch.mask);
@@ -203,10 +215,11 @@ int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64
     int error = descendants_adopt();
     if (error == 0)
         error = start_watchdog(ret_supervisor, &launch, grace_ms);
-    for (size_t i = 0; error == 0 && i < ARRAY_COUNT(forwarded); i++)
-        signal_catch(forwarded[i], forward);
+    for (size_t i = 0; error == 0 && i < ARRAY_COUNT(forwarded_signals); i++)
+        signal_catch(forwarded_signals[i], forward_signal);
 
-    /* These would come from the pipe, and from taking the terminal. */
+    /* Restore the mask, but keep two signals blocked: SIGPIPE would come from writing to a dead
+     * watchdog, and SIGTTOU from taking the terminal back. */
     sigaddset(&launch.mask, SIGPIPE);
     sigaddset(&launch.mask, SIGTTOU);
     sigprocmask(SIG_SETMASK, &launch.mask, NULL);
@@ -216,10 +229,11 @@ int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64
 void supervisor_extend(struct supervisor *supervisor, uint64_t deadline_ms)
 {
     supervisor->deadline_ms = deadline_ms;
-    tell_watchdog((struct watchdog_request){.deadline_ms = deadline_ms});
+    send_to_watchdog((struct watchdog_request){.deadline_ms = deadline_ms});
 }
 
-/* Handles the reports that have arrived. Returns false if the watchdog has exited. */
+/* Handles the watchdog's reports that the command has started, exited or stopped. Does not wait for
+ * more. Returns false if the watchdog has exited. */
 static bool read_reports(struct supervisor *supervisor)
 {
     struct watchdog_report report;
@@ -230,10 +244,11 @@ static bool read_reports(struct supervisor *supervisor)
             supervisor->command = report.command;
         } else if (!WIFSTOPPED(status)) {
             supervisor->exit_status =
-                WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
+                WIFSIGNALED(status) ? EXIT_SIGNAL_BASE + WTERMSIG(status) : WEXITSTATUS(status);
             take_terminal_back(supervisor);
-        } else if (request_pipe >= 0) { /* in supervisor_end, a stop is out of date */
-            follow_stop(supervisor, WSTOPSIG(status));
+        } else if (request_pipe >=
+                   0) { /* supervisor_end closes it; by then a stop is out of date */
+            stop_with_command(supervisor, WSTOPSIG(status));
         }
     }
     return size < 0 && errno == EAGAIN;
@@ -255,18 +270,20 @@ bool supervisor_wait(struct supervisor *supervisor, uint64_t until_ms)
 
 bool supervisor_end(struct supervisor *supervisor, int *ret_status)
 {
+    /* Closing the pipe tells the watchdog to terminate all descendants. Signal handlers must stop
+     * using it first. */
     const int requests = request_pipe;
     request_pipe = -1;
     close(requests);
 
-    /* If somebody has killed or stopped the watchdog, its work is left to this process. */
+    /* If somebody has killed or stopped the watchdog, this process kills the descendants itself. */
     int status = -1;
     (void)waitpid(supervisor->watchdog, &status, WUNTRACED);
     if (!WIFEXITED(status))
         descendants_kill(0);
 
-    (void)read_reports(supervisor);
+    (void)read_reports(supervisor); /* for the exit status of the command */
     take_terminal_back(supervisor);
     *ret_status = supervisor->exit_status;
-    return status == 0;
+    return status == 0; /* the watchdog exits with 1 if it had to terminate them */
 }

@@ -15,22 +15,21 @@
 #define LIST_PATH "/admin/token-list"
 #define CHANGE_MS 120000u /* a change may wait for a node that is down, in each group */
 
-/* A POST sends client->body. */
-static enum varve_status perform(struct varve_client *client, const char *method,
-                                 const char *target)
+/* Sends a request to one of the token routes, and leaves the response in the client. A POST sends
+ * client->body: JSON to TOKENS_PATH, and a token file to LIST_PATH. */
+static enum varve_status token_request(struct varve_client *client, const char *method,
+                                       const char *target)
 {
     const bool is_change = strcmp(method, "GET") != 0;
-    struct request request = {.method = method,
-                              .writes = is_change,
-                              .wait_ms = is_change ? client->timeout_ms + CHANGE_MS : 0,
-                              .has_body = strcmp(method, "POST") == 0,
-                              .headers = {strcmp(target, TOKENS_PATH) == 0
-                                              ? "Content-Type: application/json"
-                                              : "Content-Type: text/plain"}};
-    enum varve_status status = target_begin(client, target);
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
-    if (request_failed_with(client, "no_such_path"))
+    const bool is_json = strcmp(target, TOKENS_PATH) == 0;
+    struct request request = {
+        .method = method,
+        .writes = is_change,
+        .wait_ms = is_change ? client->timeout_ms + CHANGE_MS : 0,
+        .has_body = strcmp(method, "POST") == 0,
+        .headers = {is_json ? "Content-Type: application/json" : "Content-Type: text/plain"}};
+    const enum varve_status status = api_request(client, target, &request);
+    if (request_failed_with(client, "no_such_path")) /* these routes are newer than 0.1.0 */
         return request_fail(client, status,
                             "%s runs 0.1.0, which knows only token_file; upgrade it",
                             nodes_url(client->nodes));
@@ -39,7 +38,8 @@ static enum varve_status perform(struct varve_client *client, const char *method
 
 /* The subcommands. Each sends its request, and leaves the response in the client. */
 
-static enum varve_status create(struct cli *cli, struct varve_client *client, const char *name)
+/* Asks the server for a new token with this name, the scopes in --scopes, and perhaps --prefix. */
+static enum varve_status send_create(struct cli *cli, struct varve_client *client, const char *name)
 {
     json_t *scopes = json_array();
     struct varve_slice rest = varve_slice_str(TEXT_OF(cli, scopes)), scope = {0};
@@ -47,40 +47,47 @@ static enum varve_status create(struct cli *cli, struct varve_client *client, co
         tree_append(&scopes, tree_bytes(scope));
 
     json_t *body = json_pack("{s:o, s:o}", "name", tree_text(name), "scopes", scopes);
-    if (GIVEN(cli, prefix))
-        tree_set(&body, "prefix64",
-                 GIVEN(cli, key64) ? tree_text(TEXT_OF(cli, prefix))
-                                   : tree_base64url(varve_slice_str(TEXT_OF(cli, prefix))));
+    if (GIVEN(cli, prefix) && GIVEN(cli, key64)) /* it is in base64url already */
+        tree_set(&body, "prefix64", tree_text(TEXT_OF(cli, prefix)));
+    else if (GIVEN(cli, prefix))
+        tree_set(&body, "prefix64", tree_base64url(varve_slice_str(TEXT_OF(cli, prefix))));
+
     buf_clear(&client->body);
-    return tree_write(body, &client->body) == VARVE_OK ? perform(client, "POST", TOKENS_PATH)
-                                                       : request_no_memory(client);
+    if (tree_write(body, &client->body) != VARVE_OK)
+        return request_no_memory(client);
+    return token_request(client, "POST", TOKENS_PATH);
 }
 
-static enum varve_status list(struct cli *cli, struct varve_client *client, const char *operand)
+static enum varve_status send_list(struct cli *cli, struct varve_client *client,
+                                   const char *operand)
 {
-    return perform(client, "GET",
-                   GIVEN(cli, stale) ? TOKENS_PATH "?consistency=stale" : TOKENS_PATH);
+    return token_request(client, "GET",
+                         GIVEN(cli, stale) ? TOKENS_PATH "?consistency=stale" : TOKENS_PATH);
 }
 
-static enum varve_status revoke_one(struct cli *cli, struct varve_client *client, const char *text)
+static enum varve_status send_revoke(struct cli *cli, struct varve_client *client, const char *text)
 {
     char name[TOKEN_NAME_BYTES], path[sizeof TOKENS_PATH + sizeof name];
-    const char *wrong = token_parse_name(varve_slice_str(text), name);
-    if (wrong != NULL)
-        return request_fail(client, VARVE_INVALID, "%s; varve token ls shows the names", wrong);
+    const char *problem = token_parse_name(varve_slice_str(text), name);
+    if (problem != NULL)
+        return request_fail(client, VARVE_INVALID, "%s; varve token ls shows the names", problem);
     snprintf(path, sizeof path, TOKENS_PATH "/%s", name);
-    return perform(client, "DELETE", path);
+    return token_request(client, "DELETE", path);
 }
 
-static enum varve_status export_list(struct cli *cli, struct varve_client *client,
+static enum varve_status send_export(struct cli *cli, struct varve_client *client,
                                      const char *operand)
 {
-    return perform(client, "GET", GIVEN(cli, stale) ? LIST_PATH "?consistency=stale" : LIST_PATH);
+    return token_request(client, "GET",
+                         GIVEN(cli, stale) ? LIST_PATH "?consistency=stale" : LIST_PATH);
 }
 
-static enum varve_status import_list(struct cli *cli, struct varve_client *client, const char *path)
+/* Sends the token file `path` to the server, which adds its tokens. NULL or "-" stands for standard
+ * input. */
+static enum varve_status send_import(struct cli *cli, struct varve_client *client, const char *path)
 {
-    /* One byte more than the server takes, so that it refuses a longer list as a whole. */
+    /* Read one byte more than the server accepts, so that it refuses a list that is too long,
+     * instead of importing its beginning. */
     const size_t bytes_max = LIMIT_TOKEN_FILE_BYTES + 1;
     buf_clear(&client->body);
     if (buf_reserve(&client->body, bytes_max) != VARVE_OK)
@@ -95,52 +102,60 @@ static enum varve_status import_list(struct cli *cli, struct varve_client *clien
         (void)fclose(file); /* it was only read */
     if (error != 0)
         return request_fail(client, VARVE_IO, "cannot read the list: %s", strerror(error));
-    return perform(client, "POST", GIVEN(cli, dry_run) ? LIST_PATH "?dry_run=true" : LIST_PATH);
+    return token_request(client, "POST",
+                         GIVEN(cli, dry_run) ? LIST_PATH "?dry_run=true" : LIST_PATH);
 }
 
 /* Printing */
 
-static enum varve_status print_table(json_t *tokens)
+/* Prints a row of `varve token ls`. */
+static enum varve_status print_token(json_t *token)
 {
-    enum varve_status status = VARVE_OK;
-    printf("%-24s %-24s %-11s PREFIX\n", "NAME", "SCOPES", "SOURCE");
-    for (size_t i = 0; status == VARVE_OK && i < json_array_size(tokens); i++) {
-        json_t *token = json_array_get(tokens, i);
-        char scopes[JOINED_BYTES], line[2 * JOINED_BYTES];
-        snprintf(line, sizeof line, "%-24.64s %-24s %-11.16s ", member_text(token, "name"),
-                 member_joined(token, "scopes", ",", scopes), member_text(token, "source"));
+    char scopes[JOINED_BYTES], line[2 * JOINED_BYTES];
+    snprintf(line, sizeof line, "%-24.64s %-24s %-11.16s ", member_text(token, "name"),
+             member_joined(token, "scopes", ",", scopes), member_text(token, "source"));
 
-        struct buf prefix = {0};
-        status = base64url_decode(varve_slice_str(member_text(token, "prefix64")), &prefix);
-        if (status == VARVE_OK)
-            status = output_escaped(varve_slice_str(line));
-        if (status == VARVE_OK)
-            status = output_escaped(prefix.size > 0 ? buf_slice(&prefix)
-                                                    : varve_slice_str("(all keys)"));
+    struct buf prefix = {0};
+    enum varve_status status =
+        base64url_decode(varve_slice_str(member_text(token, "prefix64")), &prefix);
+    if (status == VARVE_OK)
+        status = output_escaped(varve_slice_str(line));
+    if (status == VARVE_OK)
+        status =
+            output_escaped(prefix.size > 0 ? buf_slice(&prefix) : varve_slice_str("(all keys)"));
+    buf_deinit(&prefix);
 
-        char groups[JOINED_BYTES];
-        if (json_is_true(json_object_get(token, "shadowed")))
-            printf("  [shadowed by token_file]");
-        if (member_joined(token, "groups", ", ", groups)[0] != '\0')
-            print_line(stdout, "  [only in %s]", groups);
-        else
-            putchar('\n');
-        buf_deinit(&prefix);
-    }
+    char groups[JOINED_BYTES]; /* named only if other groups of a sharded store lack the token */
+    if (json_is_true(json_object_get(token, "shadowed")))
+        printf("  [shadowed by token_file]");
+    if (member_joined(token, "groups", ", ", groups)[0] != '\0')
+        print_line(stdout, "  [only in %s]", groups);
+    else
+        putchar('\n');
     return status;
 }
 
-/* Prints whichever members the response has. A new token stands alone on standard output. */
+static enum varve_status print_table(json_t *tokens)
+{
+    printf("%-24s %-24s %-11s PREFIX\n", "NAME", "SCOPES", "SOURCE");
+    for (size_t i = 0; i < json_array_size(tokens); i++)
+        RETURN_UNLESS_OK(print_token(json_array_get(tokens, i)));
+    return VARVE_OK;
+}
+
+/* Prints the JSON response of any subcommand. A new token is alone on standard output, so that a
+ * script can capture it. */
 static enum varve_status print_response(struct cli *cli, json_t *response)
 {
     char names[JOINED_BYTES];
     if (member_joined(response, "unconfirmed", ", ", names)[0] != '\0')
-        (void)cli_fail(CLI_OK,
-                       "these nodes do not respond, and get the change before their next write: %s",
-                       names);
+        cli_note(
+            "these nodes did not respond; they will apply the change before their next write: %s",
+            names);
     if (GIVEN(cli, json))
         return output_tree(json_incref(response));
 
+    /* import responds with "added", create with "token", and ls with "tokens". */
     const json_t *added = json_object_get(response, "added");
     for (size_t i = 0; json_is_string(json_array_get(added, i)); i++)
         print_line(stdout, "%s %s", GIVEN(cli, dry_run) ? "would add" : "added",
@@ -149,7 +164,9 @@ static enum varve_status print_response(struct cli *cli, json_t *response)
         print_line(stdout, "%s", member_text(response, "token"));
 
     json_t *tokens = json_object_get(response, "tokens");
-    return tokens != NULL ? print_table(tokens) : VARVE_OK;
+    if (tokens == NULL)
+        return VARVE_OK;
+    return print_table(tokens);
 }
 
 /* The command */
@@ -162,61 +179,68 @@ static const struct subcommand {
     uint64_t options;
     enum varve_status (*send)(struct cli *cli, struct varve_client *client, const char *operand);
 } subcommands[] = {
-    {"create", "NAME --scopes read,write [--prefix PREFIX]", "print a new token, only this once", 1,
-     1, WITH(scopes) | WITH(prefix), create},
-    {"ls", "[--stale]", "list the names, scopes and prefixes", 0, 0, WITH(stale), list},
-    {"revoke", "NAME", "make a token invalid on all nodes", 1, 1, 0, revoke_one},
-    {"export", "[--stale]", "print the managed tokens' digests, as a token file", 0, 0, WITH(stale),
-     export_list},
-    {"import", "[FILE] [--dry-run]", "add the lines of an export or a token file", 0, 1,
-     WITH(dry_run), import_list},
+    {"create", "NAME --scopes read,write [--prefix PREFIX]",
+     "create a token and print it; it cannot be shown again", 1, 1, WITH(scopes) | WITH(prefix),
+     send_create},
+    {"ls", "[--stale]", "list the tokens, with their scopes and prefixes", 0, 0, WITH(stale),
+     send_list},
+    {"revoke", "NAME", "make a token invalid on all nodes", 1, 1, 0, send_revoke},
+    {"export", "[--stale]", "print the digests of the managed tokens, as a token file", 0, 0,
+     WITH(stale), send_export},
+    {"import", "[FILE] [--dry-run]", "add the tokens of an export or a token file", 0, 1,
+     WITH(dry_run), send_import},
     {NULL},
 };
 
-static bool is_used_rightly(const struct cli *cli, const struct subcommand *one, int operand_count)
+static bool has_valid_arguments(const struct cli *cli, const struct subcommand *subcommand,
+                                int operand_count)
 {
-    for (size_t i = 0; i < OPTION_COUNT; i++) {
-        if (cli->options[i].given && ((OPTIONS & ~one->options) >> i & 1) != 0)
-            return false;
-    }
-    return operand_count >= one->operands_min && operand_count <= one->operands_max &&
-           (one->send != create || GIVEN(cli, scopes));
+    /* cli_run has accepted the options of all subcommands. */
+    if ((cli_given_options(cli) & OPTIONS & ~subcommand->options) != 0)
+        return false;
+    return operand_count >= subcommand->operands_min && operand_count <= subcommand->operands_max &&
+           (subcommand->send != send_create || GIVEN(cli, scopes));
 }
 
+/* Runs `varve token`: finds the subcommand, checks its arguments, sends its request, and prints the
+ * response. */
 static enum cli_exit run_token(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
     if (GIVEN(cli, prefix) && TEXT_OF(cli, prefix)[0] == '\0')
         return cli_fail(CLI_USAGE, "--prefix: it is empty");
 
-    const struct subcommand *one = subcommands;
-    while (one->name != NULL && strcmp(one->name, count > 0 ? operands[0] : "") != 0)
-        one++;
-    if (one->name == NULL)
+    const struct subcommand *subcommand = subcommands;
+    while (subcommand->name != NULL && strcmp(subcommand->name, count > 0 ? operands[0] : "") != 0)
+        subcommand++;
+    if (subcommand->name == NULL)
         return cli_fail(CLI_USAGE, "the subcommands of token are: " TOKEN_WORDS);
-    if (!is_used_rightly(cli, one, count - 1))
-        return cli_fail(CLI_USAGE, "usage: varve token %s %s", one->name, one->usage);
+    if (!has_valid_arguments(cli, subcommand, count - 1))
+        return cli_fail(CLI_USAGE, "usage: varve token %s %s", subcommand->name, subcommand->usage);
     if (client == NULL)
         return cli_fail(CLI_USAGE, "this command needs the URL of a server, not a directory");
 
-    enum varve_status status = one->send(cli, client, count > 1 ? operands[1] : NULL);
+    enum varve_status status = subcommand->send(cli, client, count > 1 ? operands[1] : NULL);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
-    if (one->send == export_list)
-        return output_value(buf_slice(&client->response), false) == VARVE_OK ? CLI_OK : CLI_OTHER;
+    if (subcommand->send == send_export) /* its response is a token file, not JSON */
+        return output_exit_status(output_value(buf_slice(&client->response), /* raw */ false));
 
     json_t *response = api_parse(buf_slice(&client->response));
-    status = response != NULL ? print_response(cli, response) : VARVE_CORRUPT;
+    status = VARVE_CORRUPT;
+    if (response != NULL)
+        status = print_response(cli, response);
     json_decref(response);
-    return status == VARVE_OK
-               ? CLI_OK
-               : cli_fail(CLI_OTHER, "cannot print the response: %s", varve_status_text(status));
+    if (status != VARVE_OK)
+        return cli_fail(CLI_OTHER, "cannot print the response: %s", varve_status_text(status));
+    return CLI_OK;
 }
 
 static void print_subcommands(void)
 {
-    for (const struct subcommand *one = subcommands; one->name != NULL; one++)
-        printf("  varve token %s %s\n        %s\n", one->name, one->usage, one->summary);
+    for (const struct subcommand *subcommand = subcommands; subcommand->name != NULL; subcommand++)
+        printf("  varve token %s %s\n        %s\n", subcommand->name, subcommand->usage,
+               subcommand->summary);
 }
 
 const struct command command_token = {
@@ -232,33 +256,37 @@ const struct command command_token = {
 
 /* Groups */
 
-/* Leaves the text in client->response. */
-static enum varve_status read_list(struct varve_client *client, struct group *group,
-                                   struct token_list **ret_list)
+/* Reads the managed tokens of a group. Leaves their text in client->response, and the client
+ * pointed at that group's nodes. */
+static enum varve_status read_group_tokens(struct varve_client *client, struct group *group,
+                                           struct token_list **ret_list)
 {
     client->nodes = &group->nodes;
-    enum varve_status status = perform(client, "GET", LIST_PATH);
+    enum varve_status status = token_request(client, "GET", LIST_PATH);
 
-    /* A group of 0.1.0, or one without authentication, has no managed tokens. */
+    /* A group has no managed tokens if it runs 0.1.0, which lacks the route, or if it has no
+     * authentication, which it reports as VARVE_EXISTS (409). */
     if (request_failed_with(client, "no_such_path") || status == VARVE_EXISTS)
         buf_clear(&client->response);
     else if (status != VARVE_OK)
         return status;
 
     status = token_list_parse(buf_slice(&client->response), ret_list, NULL);
-    return status == VARVE_OK ? status
-                              : request_fail(client, status, "cannot read the tokens of group %s",
-                                             group->listed.name);
+    if (status != VARVE_OK)
+        return request_fail(client, status, "cannot read the tokens of group %s",
+                            group->listed.name);
+    return VARVE_OK;
 }
 
 enum varve_status token_share(struct varve_client *client, struct group *from, struct group *to)
 {
     struct token_list *wanted = NULL, *present = NULL;
-    enum varve_status status = read_list(client, to, &present);
+    enum varve_status status = read_group_tokens(client, to, &present);
     if (status == VARVE_OK)
-        status = read_list(client, from, &wanted);
+        status = read_group_tokens(client, from, &wanted);
 
-    /* Such a token may have been revoked while the group was no part of the store. */
+    /* Refuse a token that only `to` has: it may have been revoked while `to` was outside the store.
+     */
     for (size_t i = 0; status == VARVE_OK && i < token_list_count(present); i++) {
         if (!token_list_has(wanted, token_list_at(present, i)))
             status =
@@ -268,11 +296,13 @@ enum varve_status token_share(struct varve_client *client, struct group *from, s
                              to->listed.name, token_list_at(present, i)->name, from->listed.name);
     }
 
+    /* If `to` lacks some, import the list of `from` there. Its text is still the last response. */
     if (status == VARVE_OK && token_list_count(present) < token_list_count(wanted)) {
         client->nodes = &to->nodes;
-        status = buf_assign(&client->body, buf_slice(&client->response)) == VARVE_OK
-                     ? perform(client, "POST", LIST_PATH "?local=true")
-                     : request_no_memory(client);
+        if (buf_assign(&client->body, buf_slice(&client->response)) == VARVE_OK)
+            status = token_request(client, "POST", LIST_PATH "?local=true");
+        else
+            status = request_no_memory(client);
     }
     client->nodes = &client->named;
     token_list_free(wanted);

@@ -9,9 +9,9 @@
 
 #define TOKEN_WORDS "create ls revoke export import"
 
-/* Gives the managed tokens of a store's group to one that joins it. VARVE_INVALID: that one has
- * others. Call it before the maps list the group, and again afterwards: a change of the tokens in
- * between has passed the group by. */
+/* Copies the managed tokens of the group `from` to the group `to`, which joins its store.
+ * VARVE_INVALID: `to` has a token that `from` lacks. Call it before the maps list `to`, and again
+ * afterwards, because `to` misses any change of the tokens in between. */
 MUST_CHECK enum varve_status token_share(struct varve_client *client, struct group *from,
                                          struct group *to);
 

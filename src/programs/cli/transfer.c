@@ -36,25 +36,32 @@ static enum varve_status export_item(void *context, const struct varve_client_it
     return status;
 }
 
-/* A server ends a stream whose reader pauses, because the snapshot keeps old data on its disk. So a
- * stream that brought keys is continued by another. If the cause was another, that one fails. */
+/* Prints all items of the range, and sets `ret_revision` to that of the last snapshot it has read.
+ * A server cuts off a stream whose reader pauses, because its snapshot holds disk space. Then this
+ * continues after the last key with a new stream, and sets export->is_mixed if the store has
+ * changed in between. */
 static enum varve_status export_range(struct store *store, struct varve_client_range range,
                                       struct export *export, uint64_t *ret_revision)
 {
     struct key_bound start, end;
-    for (uint64_t before = 0, first_revision = 0;; before = export->count) {
-        enum varve_status status =
+    uint64_t first_revision = 0;
+    for (;;) {
+        const uint64_t count_before = export->count; /* 0 for the first stream */
+        const enum varve_status status =
             STORE_CALL(store, range, &range, export_item, export, ret_revision);
         if (status == VARVE_OK)
-            export->is_mixed = before > 0 && *ret_revision != first_revision;
-        /* The amount of skipped damage stands only in a stream's last line. */
-        if (status != VARVE_UNREACHABLE || export->count == before || export->next.size == 0 ||
-            range.ret_damaged != NULL || store_failure(store)->revision == 0)
+            export->is_mixed = count_before > 0 && *ret_revision != first_revision;
+
+        /* Continue only a stream that has brought keys, so that a server that is down ends the
+         * loop. With --skip-damaged, the count of damage was lost with the stream's last line. */
+        const bool is_cut_off = status == VARVE_UNREACHABLE && store_failure(store)->revision != 0;
+        const bool has_advanced = export->count > count_before && export->next.size > 0;
+        if (!is_cut_off || !has_advanced || range.ret_damaged != NULL)
             return status;
 
-        if (before == 0)
+        if (count_before == 0)
             first_revision = store_failure(store)->revision;
-        if (range.prefix.size > 0) {
+        if (range.prefix.size > 0) { /* turn it into bounds, so that the start can move */
             key_bound_after_prefix(&end, range.prefix);
             range = (struct varve_client_range){.end = key_bound_slice(&end), .stale = range.stale};
         }
@@ -74,54 +81,53 @@ static bool looks_like_a_file(const char *name)
     return false;
 }
 
-static enum varve_status print_end(struct buf *line, const struct item_end *end)
+static enum varve_status print_last_line(struct buf *line, const struct item_end *end)
 {
     struct item_writer writer;
     buf_clear(line);
     writer_init(&writer, line);
     item_write_end(&writer, end);
-    enum varve_status status = writer_status(&writer);
-    if (status == VARVE_OK)
-        status = output_json(buf_slice(line));
-    return status == VARVE_OK ? output_text("\n") : status;
+    return output_written_line(&writer);
 }
 
+/* Runs `varve export`: prints each key of the range with its value, and then a last line with their
+ * number. */
 static enum cli_exit run_export(struct cli *cli, int count, char **operands)
 {
     struct export export = {0};
     struct varve_client_range range = {.stale = GIVEN(cli, stale)};
     struct item_end end = {0};
-    enum cli_exit result = cli_read_range(cli, count, operands, &range);
-    if (result != CLI_OK)
-        return result;
+    if (!cli_read_range(cli, count, operands, &range))
+        return CLI_USAGE;
 
-    /* The total serves only the progress bar. Counting would fail at damage. */
+    /* Count the keys for the progress line, except with --skip-damaged: damage fails a count. */
     uint64_t total = 0;
     enum varve_status status = VARVE_OK;
     if (GIVEN(cli, skip_damaged))
         range.ret_damaged = &end.damaged;
-    else if (progress_is_wanted(true))
+    else if (progress_is_wanted(/* has_output */ true))
         status = STORE_CALL(cli->store, count, &range, &total);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
 
     setvbuf(stdout, NULL, _IOFBF, OUTPUT_BYTES);
-    progress_begin(&export.progress, "keys", true, total);
+    progress_begin(&export.progress, "keys", /* has_output */ true, total);
     status = export_range(cli->store, range, &export, &end.revision);
     progress_end(&export.progress);
 
-    /* `varve export keys.json` must not look like a backup that has worked. */
+    /* The operand is a prefix. If nothing matches, the user may have meant it as the output file,
+     * and must not believe that `varve export keys.json` has saved anything. */
     if (status == VARVE_OK && count > 0 && export.count + end.damaged == 0) {
         if (!GIVEN(cli, key64) && looks_like_a_file(operands[0]))
             return cli_fail(CLI_USAGE, "no key begins with %s; for a file, use: varve export > %s",
                             operands[0], operands[0]);
-        (void)cli_fail(CLI_OK, "the export is empty: no key begins with this prefix");
+        cli_note("the export is empty: no key begins with this prefix");
     }
 
     /* Only a complete export gets the last line, by which an import knows that it is whole. */
     end.count = export.count;
     if (status == VARVE_OK)
-        status = print_end(&export.line, &end);
+        status = print_last_line(&export.line, &end);
     buf_deinit(&export.line);
 
     if (status == VARVE_OK && export.is_mixed)
@@ -129,14 +135,14 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
                         "the export is complete, but not a consistent snapshot: its reader paused "
                         "or was too slow, and the store changed meanwhile; export to a file first");
     if (status == VARVE_OK && end.damaged > 0)
-        (void)cli_fail(CLI_OK, "damaged keys, blocks and files left out: %" PRIu64, end.damaged);
-    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+        cli_note("damaged keys, blocks and files left out: %" PRIu64, end.damaged);
+    return cli_report(cli, status);
 }
 
 const struct command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
-    .summary = "print keys and values in the format for import",
+    .summary = "print keys and values as lines of JSON, which import reads",
     .options =
         WITH(prefix) | WITH(start) | WITH(end) | WITH(skip_damaged) | WITH(stale) | WITH(group),
     .operands_max = 1,
@@ -146,7 +152,7 @@ const struct command command_export = {
 
 /* varve batch: reads operations in the format of POST /kv/batch, one per line. */
 
-/* Reads the file, or standard input if `path` is NULL. */
+/* Reads the whole file, or standard input if `path` is NULL. `name` stands for it in messages. */
 static enum cli_exit read_input(const char *path, const char *name, struct buf *text)
 {
     FILE *file = path != NULL ? fopen(path, "re") : stdin;
@@ -155,16 +161,18 @@ static enum cli_exit read_input(const char *path, const char *name, struct buf *
 
     while (feof(file) == 0 && ferror(file) == 0 && buf_reserve(text, READ_BYTES) == VARVE_OK)
         text->size += fread(text->data + text->size, 1, READ_BYTES, file);
-    enum cli_exit result =
-        feof(file) != 0 ? CLI_OK : cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
+    enum cli_exit result = CLI_OK;
+    if (feof(file) == 0)
+        result = cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
 
     if (path != NULL)
         (void)fclose(file); /* the file was only read */
     return result;
 }
 
-/* Prints what the server would say, with line numbers in place of JSON pointers. */
-static enum cli_exit fail_input(const char *name, const struct body_refusal *refusal)
+/* Prints why the parser has refused the input `name`, with line numbers for the operations that are
+ * wrong. */
+static enum cli_exit report_syntax_errors(const char *name, const struct body_refusal *refusal)
 {
     if (refusal->fault != BODY_FAULT_CONTENT || refusal->error_count == 0)
         return cli_fail(refusal->fault == BODY_FAULT_NO_MEMORY ? CLI_OTHER : CLI_USAGE, "%s: %s",
@@ -172,18 +180,21 @@ static enum cli_exit fail_input(const char *name, const struct body_refusal *ref
 
     for (size_t i = 0; i < refusal->error_count; i++) {
         const struct validation_error *error = &refusal->errors[i];
+        /* The JSON pointer begins with /ops/N, and operation N stands on line N + 1. */
         const unsigned long index = strtoul(error->pointer + strlen("/ops/"), NULL, 10);
-        (void)cli_fail(CLI_USAGE, "%s: line %lu: %s", name, index + 1, error->detail);
+        cli_note("%s: line %lu: %s", name, index + 1, error->detail);
     }
     return CLI_USAGE;
 }
 
+/* Writes the result of one operation, as the response to POST /kv/batch has it. */
 static void write_result(struct item_writer *writer, const struct varve_client_op *op)
 {
     const struct operation_type *type = operation_type_of(op->kind);
     writer_object_begin(writer);
     writer_member_text(writer, "op", type->name);
 
+    /* A get. Its revision is 0 if the key is absent. */
     if (type->result == RESULT_ITEM)
         writer_member_bool(writer, "found", op->revision != 0);
     if (type->result == RESULT_ITEM && op->revision != 0) {
@@ -194,6 +205,7 @@ static void write_result(struct item_writer *writer, const struct varve_client_o
         writer_attributes(writer, &op->attributes);
     }
 
+    /* An add, whose value is the sum. */
     if (type->result == RESULT_TEXT) {
         writer_member_bytes_lossy(writer, "value", op->value);
         writer_member_text(writer, "encoding", "utf8");
@@ -202,6 +214,7 @@ static void write_result(struct item_writer *writer, const struct varve_client_o
     writer_object_end(writer);
 }
 
+/* Prints the revision of the batch and the results of its operations, as one line of JSON. */
 static enum varve_status print_results(const struct batch_ops *batch, uint64_t revision)
 {
     struct item_writer writer;
@@ -215,36 +228,39 @@ static enum varve_status print_results(const struct batch_ops *batch, uint64_t r
         write_result(&writer, &batch->ops[i]);
     writer_array_end(&writer);
     writer_object_end(&writer);
-    enum varve_status status = writer_status(&writer);
-    if (status == VARVE_OK)
-        status = output_json(buf_slice(&text));
+    const enum varve_status status = output_written_line(&writer);
     buf_deinit(&text);
-    return status == VARVE_OK ? output_text("\n") : status;
+    return status;
 }
 
-/* `expected` has the revisions of the operations before the failure replaced them. */
-static enum cli_exit fail_checks(const struct batch_ops *batch, const uint64_t *expected)
+/* Prints a message for each operation whose condition has failed. `expected` has the revisions that
+ * the checks asked for. */
+static enum cli_exit report_failed_checks(const struct batch_ops *batch, const uint64_t *expected)
 {
     for (size_t i = 0; i < batch->count; i++) {
         const struct varve_client_op *op = &batch->ops[i];
         char text[160];
         if (!op->failed)
             continue;
+
+        /* op->revision is now the key's current revision, or 0 if the key is absent. */
         if (op->kind == VARVE_CLIENT_CHECK_VALUE && op->revision != 0)
             snprintf(text, sizeof text, "operation %zu finds another value", i + 1);
-        else if (op->kind != VARVE_CLIENT_CHECK)
+        else if (op->kind != VARVE_CLIENT_CHECK) /* a touch, or a check of a value */
             snprintf(text, sizeof text, "operation %zu finds no such key", i + 1);
         else
             snprintf(text, sizeof text,
                      "operation %zu expects revision %" PRIu64 ", but it is %" PRIu64 "%s", i + 1,
                      expected[i], op->revision, op->revision == 0 ? " (no such key)" : "");
-        (void)cli_fail_key(CLI_CONDITION, op->key, text);
+        cli_note_key(op->key, text);
     }
     return cli_fail(CLI_CONDITION, "a check failed: nothing was written");
 }
 
+/* Sends the batch to the store, and prints its results or why it has failed. */
 static enum cli_exit write_batch(struct cli *cli, struct batch_ops *batch)
 {
+    /* A failed check overwrites its revision, so save the expected ones for the message. */
     uint64_t *expected = calloc(batch->count, sizeof *expected);
     if (expected == NULL)
         return cli_fail(CLI_OTHER, "out of memory");
@@ -256,16 +272,17 @@ static enum cli_exit write_batch(struct cli *cli, struct batch_ops *batch)
     enum varve_status status =
         STORE_CALL(cli->store, batch, batch->ops, batch->count, cli_sync(cli), &revision);
     if (status == VARVE_CONFLICT)
-        result = fail_checks(batch, expected);
+        result = report_failed_checks(batch, expected);
     else if (status != VARVE_OK)
         result = cli_fail_store(cli, status, NULL);
-    else if (print_results(batch, revision) != VARVE_OK)
-        result = CLI_OTHER;
+    else
+        result = output_exit_status(print_results(batch, revision));
 
     free(expected);
     return result;
 }
 
+/* Runs `varve batch`: reads operations from a file or standard input, and applies all or none. */
 static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
 {
     const char *path = count > 0 ? operands[0] : NULL;
@@ -274,12 +291,12 @@ static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
     struct batch_ops batch = {0};
     struct body_refusal refusal = {0};
 
-    /* The store has its own limit for values, which may be lower. */
     enum cli_exit result = read_input(path, name, &text);
+    /* The parser accepts values of any legal size. The store applies its own limit later. */
     if (result == CLI_OK && text.size > 0 &&
         batch_parse(buf_slice(&text), BATCH_LINES, VARVE_VALUE_BYTES_MAX, &batch, &refusal) !=
             VARVE_OK)
-        result = fail_input(name, &refusal);
+        result = report_syntax_errors(name, &refusal);
     body_refusal_deinit(&refusal);
     buf_deinit(&text);
 
@@ -301,28 +318,28 @@ const struct command command_batch = {
     .run = run_batch,
 };
 
-/* varve incr: a batch of one add. */
-
+/* Runs `varve incr`: adds --by to a counter, as a batch of one operation, and prints the sum. */
 static enum cli_exit incr(struct cli *cli, int count, char **operands)
 {
     struct varve_client_op op = {.kind = VARVE_CLIENT_ADD, .ttl_ms = NUMBER_OF(cli, ttl), .by = 1};
     uint64_t revision = 0;
     if (GIVEN(cli, by) && !digits_read_signed(varve_slice_str(TEXT_OF(cli, by)), &op.by))
         return cli_fail(CLI_USAGE, "--by needs an integer, such as 5 or -1");
-    enum cli_exit result = cli_read_key(cli, operands[0], &op.key);
-    if (result != CLI_OK)
-        return result;
+    if (!cli_read_key(cli, operands[0], &op.key))
+        return CLI_USAGE;
     enum varve_status status = STORE_CALL(cli->store, batch, &op, 1, cli_sync(cli), &revision);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, &op.key);
-    int64_t sum = 0;
+
+    int64_t sum = 0; /* the store has returned it in op.value */
     if (!digits_read_signed(op.value, &sum))
         return cli_fail(CLI_OTHER, "the server's sum is not a number");
-    status = GIVEN(cli, json)
-                 ? output_tree(json_pack("{s:o, s:o}", "value", json_sprintf("%" PRId64, sum),
-                                         "revision", tree_uint(revision)))
-                 : output_format("%" PRId64 "\n", sum);
-    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+    if (GIVEN(cli, json))
+        status = output_tree(json_pack("{s:o, s:o}", "value", json_sprintf("%" PRId64, sum),
+                                       "revision", tree_uint(revision)));
+    else
+        status = output_format("%" PRId64 "\n", sum);
+    return output_exit_status(status);
 }
 
 const struct command command_incr = {
@@ -336,31 +353,29 @@ const struct command command_incr = {
     .run = incr,
 };
 
-/* varve touch: a batch of one touch. */
-
+/* Runs `varve touch`: replaces a key's time to live, as a batch of one operation. */
 static enum cli_exit touch(struct cli *cli, int count, char **operands)
 {
     struct varve_client_op op = {.kind = VARVE_CLIENT_TOUCH, .ttl_ms = NUMBER_OF(cli, ttl)};
-    enum cli_exit result = cli_read_key(cli, operands[0], &op.key);
-    if (result != CLI_OK)
-        return result;
+    if (!cli_read_key(cli, operands[0], &op.key))
+        return CLI_USAGE;
 
     uint64_t revision = 0;
     enum varve_status status = STORE_CALL(cli->store, batch, &op, 1, cli_sync(cli), &revision);
-    if (status == VARVE_CONFLICT)
+    if (status == VARVE_CONFLICT) /* the only condition of a touch is that the key exists */
         return cli_fail_key(CLI_CONDITION, op.key, "nothing was written: there is no such key");
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, &op.key);
 
     if (GIVEN(cli, json))
         status = output_tree(json_pack("{s:o}", "revision", tree_uint(revision)));
-    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+    return output_exit_status(status);
 }
 
 const struct command command_touch = {
     .name = "touch",
     .operands = "KEY",
-    .summary = "give a key a new --ttl, or none, and keep its value",
+    .summary = "set a key's expiry with --ttl, or remove it; the value stays",
     .options = WITH(ttl) | WITH(no_sync),
     .operands_min = 1,
     .operands_max = 1,

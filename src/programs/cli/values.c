@@ -1,4 +1,5 @@
 /* The commands for keys: get, put and del. */
+#include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -15,12 +16,13 @@
 #define READ_BYTES ((size_t)1 << 16)
 #define SHOWN_KEYS 5u
 
-static enum varve_status take_first(void *context, const struct varve_client_item *item)
+static enum varve_status format_item(void *context, const struct varve_client_item *item)
 {
     return item_text_write(context, item);
 }
 
-/* Prints the item as a line of an export, for --json. */
+/* Runs `varve get --json`: prints the key as a line of an export. It reads a range that holds only
+ * this key, because a get does not return the attributes. */
 static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
 {
     struct key_bound end;
@@ -28,33 +30,38 @@ static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
     key_bound_after(&end, key);
     const struct varve_client_range range = {
         .start = key, .end = key_bound_slice(&end), .limit = 1, .paged = true};
-    enum varve_status status = STORE_CALL(cli->store, range, &range, take_first, &line, NULL);
+    enum varve_status status = STORE_CALL(cli->store, range, &range, format_item, &line, NULL);
     enum cli_exit result = CLI_OK;
     if (status != VARVE_OK)
         result = cli_fail_store(cli, status, &key);
     else if (line.size == 0)
         result = cli_fail_key(CLI_ABSENT, key, "there is no such key");
-    else if (output_json(buf_slice(&line)) != VARVE_OK)
-        result = CLI_OTHER;
+    else
+        result = output_exit_status(output_json(buf_slice(&line)));
     buf_deinit(&line);
     return result;
 }
 
+/* Runs `varve get`: prints the value of one key. */
 static enum cli_exit get(struct cli *cli, int count, char **operands)
 {
     struct varve_slice key = {0}, value = {0};
-    enum cli_exit result = cli_read_key(cli, operands[0], &key);
-    if (result != CLI_OK || GIVEN(cli, json))
-        return result != CLI_OK ? result : get_json(cli, key);
+    if (!cli_read_key(cli, operands[0], &key))
+        return CLI_USAGE;
+    if (GIVEN(cli, json))
+        return get_json(cli, key);
+
     enum varve_status status = STORE_CALL(cli->store, get, key, &value, NULL);
-    if (status == VARVE_NOT_FOUND && cli->says_nil)
-        return output_text("(nil)\n") == VARVE_OK ? CLI_ABSENT : CLI_OTHER;
+    if (status == VARVE_NOT_FOUND && cli->says_nil) /* for the shell's GET, that is no failure */
+        return output_exit_status(output_text("(nil)\n"));
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, &key);
+
+    /* In the shell each value ends with a line feed. On a terminal, output_value has added it. */
     status = output_value(value, GIVEN(cli, raw));
     if (status == VARVE_OK && cli->in_shell && !output_is_terminal())
         status = output_text("\n");
-    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+    return output_exit_status(status);
 }
 
 const struct command command_get = {
@@ -68,7 +75,8 @@ const struct command command_get = {
     .run = get,
 };
 
-/* Reads to the end of the file, unless no store would take so much. */
+/* Appends the rest of the file to `value`. Fails as soon as that is larger than any store accepts.
+ * `name` stands for the file in messages. */
 static enum cli_exit read_to_end(int fd, const char *name, struct buf *value)
 {
     while (value->size <= VARVE_VALUE_BYTES_MAX) {
@@ -80,7 +88,7 @@ static enum cli_exit read_to_end(int fd, const char *name, struct buf *value)
             return CLI_OK;
         if (size > 0)
             value->size += (size_t)size;
-        else if (errno != EINTR || cli_interrupted)
+        else if (errno != EINTR || cli_interrupted) /* retry after a signal, except Ctrl-C */
             return cli_fail(CLI_USAGE, "%s: %s", name, strerror(errno));
     }
     return cli_fail(CLI_REFUSED, "the value is too large: no store takes more than %u MiB",
@@ -104,41 +112,46 @@ static enum cli_exit read_value(const char *path, struct buf *value)
     return result;
 }
 
-static enum cli_exit put(struct cli *cli, int count, char **operands)
+/* Puts the value with the time to live and the conditions that the options give. */
+static enum cli_exit write_value(struct cli *cli, struct varve_slice key, struct varve_slice value)
 {
-    struct varve_client_write how = {
+    /* Revision 0 stands for an absent key. */
+    const bool expects_absent = GIVEN(cli, if_revision) && NUMBER_OF(cli, if_revision) == 0;
+    const struct varve_client_write how = {
         .ttl_ms = NUMBER_OF(cli, ttl),
-        .if_absent = GIVEN(cli, if_absent),
+        .if_absent = GIVEN(cli, if_absent) || expects_absent,
         .if_revision = NUMBER_OF(cli, if_revision),
         .sync = cli_sync(cli),
     };
-    struct varve_slice key = {0};
-    struct buf bytes = {0};
     uint64_t revision = 0;
+    const enum varve_status status = STORE_CALL(cli->store, put, key, value, &how, &revision);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &key);
+    if (!GIVEN(cli, json))
+        return CLI_OK;
+    return output_exit_status(output_tree(json_pack("{s:o}", "revision", tree_uint(revision))));
+}
+
+/* Runs `varve put`. The value is the second operand, or comes from --file or standard input. */
+static enum cli_exit put(struct cli *cli, int count, char **operands)
+{
     if (count == 2 && GIVEN(cli, file))
         return cli_fail(CLI_USAGE, "use a value on the command line or --file, but not both");
+    /* Standard input carries the shell's script, so it cannot supply the value. */
     if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
-        /* Standard input carries the shell's commands, so it cannot supply the value. */
         return cli_fail(CLI_USAGE, "the value is missing");
 
-    /* Revision 0 stands for an absent key. */
-    if (GIVEN(cli, if_revision) && how.if_revision == 0)
-        how.if_absent = true;
+    struct varve_slice key = {0};
+    if (!cli_read_key(cli, operands[0], &key))
+        return CLI_USAGE;
+    if (count == 2)
+        return write_value(cli, key, varve_slice_str(operands[1]));
 
-    enum cli_exit result = cli_read_key(cli, operands[0], &key);
-    if (result == CLI_OK && count == 1)
-        result = read_value(TEXT_OF(cli, file), &bytes);
-    if (result == CLI_OK) {
-        struct varve_slice value = count == 2 ? varve_slice_str(operands[1]) : buf_slice(&bytes);
-        enum varve_status status = STORE_CALL(cli->store, put, key, value, &how, &revision);
-        if (status != VARVE_OK)
-            result = cli_fail_store(cli, status, &key);
-        else if (GIVEN(cli, json))
-            result = output_tree(json_pack("{s:o}", "revision", tree_uint(revision))) == VARVE_OK
-                         ? CLI_OK
-                         : CLI_OTHER;
-    }
-    buf_deinit(&bytes);
+    struct buf value = {0};
+    enum cli_exit result = read_value(TEXT_OF(cli, file), &value);
+    if (result == CLI_OK)
+        result = write_value(cli, key, buf_slice(&value));
+    buf_deinit(&value);
     return result;
 }
 
@@ -154,46 +167,49 @@ const struct command command_put = {
     .run = put,
 };
 
-static enum varve_status show_key(void *context, const struct varve_client_item *item)
+static enum varve_status print_example_key(void *context, const struct varve_client_item *item)
 {
     char text[ESCAPE_SHORT_BYTES];
-    (void)context;
     fprintf(stderr, "  %s\n", escape_short(item->key, text));
     return VARVE_OK;
 }
 
-/* Shows the first keys, and asks for confirmation. */
-static enum cli_exit ask(struct cli *cli, struct varve_slice prefix, uint64_t count)
+/* Shows the first of the `count` keys that have the prefix, and asks whether to delete them all.
+ * Returns CLI_OK only if the user agrees. */
+static enum cli_exit confirm_deletion(struct cli *cli, struct varve_slice prefix, uint64_t count)
 {
     const struct varve_client_range first = {
         .prefix = prefix, .keys_only = true, .paged = true, .limit = SHOWN_KEYS};
     char text[ESCAPE_SHORT_BYTES];
     fprintf(stderr, "%" PRIu64 " keys begin with \"%s\":\n", count, escape_short(prefix, text));
-    enum varve_status status = STORE_CALL(cli->store, range, &first, show_key, NULL, NULL);
+    enum varve_status status = STORE_CALL(cli->store, range, &first, print_example_key, NULL, NULL);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
     if (count > SHOWN_KEYS)
         fprintf(stderr, "  ...\n");
-    if (isatty(STDIN_FILENO) != 1)
+
+    if (isatty(STDIN_FILENO) != 1) /* nobody can be asked */
         return cli_fail(CLI_USAGE, "nothing was deleted: add --yes to delete them");
     if (cli_confirm("Delete them?"))
         return CLI_OK;
     return cli_fail(CLI_USAGE, "nothing was deleted");
 }
 
-/* Unlike a batch, this reaches all groups of a sharded store. */
+/* Performs the deletion of a prefix or a range that `op` describes. A server gets it as a request
+ * of its own, because a batch could not reach all groups of a sharded store. */
 static enum varve_status delete_range(struct cli *cli, struct varve_client_op op)
 {
-    struct varve_client *client = cli->store->client;
-    const struct varve_client_range range =
-        op.kind == VARVE_CLIENT_DELETE_PREFIX
-            ? (struct varve_client_range){.prefix = op.key}
-            : (struct varve_client_range){.start = op.key, .end = op.end};
-    return client != NULL ? varve_client_delete_range(client, &range, cli_sync(cli), NULL)
-                          : STORE_CALL(cli->store, batch, &op, 1, cli_sync(cli), NULL);
+    if (cli->store->client == NULL)
+        return directory_batch(cli->store->directory, &op, 1, cli_sync(cli), NULL);
+
+    struct varve_client_range range = {.start = op.key, .end = op.end};
+    if (op.kind == VARVE_CLIENT_DELETE_PREFIX)
+        range = (struct varve_client_range){.prefix = op.key};
+    return varve_client_delete_range(cli->store->client, &range, cli_sync(cli), NULL);
 }
 
-/* No bound may be open, so all keys are those from the least to the greatest, and the greatest. */
+/* Deletes all keys. A range deletion needs both bounds and excludes its end. So this deletes from
+ * the least possible key, a single NUL, up to the greatest, and then the greatest itself. */
 static enum varve_status delete_all(struct cli *cli)
 {
     uint8_t bytes[VARVE_KEY_BYTES_MAX];
@@ -206,51 +222,57 @@ static enum varve_status delete_all(struct cli *cli)
     enum varve_status status =
         STORE_CALL(cli->store, batch, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
 
-    /* A sharded store takes no batch that spans its groups. */
+    /* A sharded store refuses a batch that spans its groups, so it gets the two one at a time. */
     const char *code = store_failure(cli->store)->code;
-    if (status == VARVE_OK || (strcmp(code, "needs_group") != 0 && strcmp(code, "cross_slot") != 0))
+    const bool is_sharded = strcmp(code, "needs_group") == 0 || strcmp(code, "cross_slot") == 0;
+    if (status == VARVE_OK || !is_sharded)
         return status;
-    status = delete_range(cli, ops[0]);
-    return status == VARVE_OK ? STORE_CALL(cli->store, batch, &ops[1], 1, cli_sync(cli), NULL)
-                              : status;
+    RETURN_UNLESS_OK(delete_range(cli, ops[0]));
+    return STORE_CALL(cli->store, batch, &ops[1], 1, cli_sync(cli), NULL);
 }
 
+/* Deletes the keys with the prefix in --prefix, or with --all every key. Asks first, unless --yes
+ * is given. */
 static enum cli_exit delete_prefix(struct cli *cli)
 {
     struct varve_client_op op = {.kind = VARVE_CLIENT_DELETE_PREFIX};
-    enum varve_status status = VARVE_OK;
-    enum cli_exit result =
-        GIVEN(cli, all) ? CLI_OK : cli_read_key(cli, TEXT_OF(cli, prefix), &op.key);
+    if (!GIVEN(cli, all) && !cli_read_key(cli, TEXT_OF(cli, prefix), &op.key))
+        return CLI_USAGE;
     if (op.key.size > VARVE_KEY_BYTES_MAX)
         return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
-    if (result == CLI_OK)
-        cli_warn_of_pattern(cli, op.key);
+    cli_warn_of_wildcard(cli, op.key);
 
-    if (result == CLI_OK && !GIVEN(cli, yes)) {
+    if (!GIVEN(cli, yes)) {
+        const struct varve_client_range range = {.prefix = op.key};
         uint64_t count = 0;
-        status =
-            STORE_CALL(cli->store, count, &(struct varve_client_range){.prefix = op.key}, &count);
+        const enum varve_status status = STORE_CALL(cli->store, count, &range, &count);
         if (status != VARVE_OK)
             return cli_fail_store(cli, status, NULL);
-        if (count == 0)
-            return cli_fail(CLI_OK, "there are no such keys");
-        result = ask(cli, op.key, count);
+        if (count == 0) {
+            cli_note("there are no such keys");
+            return CLI_OK;
+        }
+        const enum cli_exit result = confirm_deletion(cli, op.key, count);
+        if (result != CLI_OK)
+            return result;
     }
-    if (result != CLI_OK)
-        return result;
-    status = GIVEN(cli, all) ? delete_all(cli) : delete_range(cli, op);
-    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+    if (GIVEN(cli, all))
+        return cli_report(cli, delete_all(cli));
+    return cli_report(cli, delete_range(cli, op));
 }
 
-/* Deleting an absent key succeeds, but who names a folder or a pattern expects more. */
-static void warn_of_folder(struct cli *cli, struct varve_slice key)
+/* Warns if `key` does not exist, and seems meant as a folder or a pattern. Deleting an absent key
+ * succeeds, so the user would think that many keys are gone. */
+static void warn_of_folder_or_wildcard(struct cli *cli, struct varve_slice key)
 {
-    cli_warn_of_pattern(cli, key);
+    assert(key.size > 0); /* cli_run and cli_read_key refuse an empty one */
+    cli_warn_of_wildcard(cli, key);
     if (key.data[key.size - 1] == '/' && cli_first_key_size(cli, key) > (long)key.size)
-        (void)cli_fail_key(
-            CLI_OK, key, "there is no such key; del --prefix deletes the keys that begin with it");
+        cli_note_key(key, "there is no such key; del --prefix deletes the keys that begin with it");
 }
 
+/* Runs `varve del`: deletes the keys in the operands one by one, and stops at the first failure.
+ * Without operands it deletes a prefix or all keys. */
 static enum cli_exit del(struct cli *cli, int count, char **operands)
 {
     const struct varve_client_write how = {.if_revision = NUMBER_OF(cli, if_revision),
@@ -258,7 +280,7 @@ static enum cli_exit del(struct cli *cli, int count, char **operands)
     const bool has_prefix = GIVEN(cli, prefix) && TEXT_OF(cli, prefix)[0] != '\0';
     if (GIVEN(cli, prefix) && !has_prefix && !GIVEN(cli, all))
         return cli_fail(CLI_USAGE, "--prefix: it is empty; deleting all keys needs --all");
-    if ((count > 0) + has_prefix + GIVEN(cli, all) != 1)
+    if ((count > 0) + has_prefix + GIVEN(cli, all) != 1) /* exactly one of the three */
         return cli_fail(CLI_USAGE, "expected keys, or --prefix, or --all");
     if (GIVEN(cli, if_revision) && (count != 1 || how.if_revision == 0))
         return cli_fail(CLI_USAGE,
@@ -266,18 +288,16 @@ static enum cli_exit del(struct cli *cli, int count, char **operands)
 
     if (count == 0)
         return delete_prefix(cli);
-    enum cli_exit result = CLI_OK;
-    for (int i = 0; result == CLI_OK && i < count; i++) {
+    for (int i = 0; i < count; i++) {
         struct varve_slice key = {0};
-        result = cli_read_key(cli, operands[i], &key);
-        if (result != CLI_OK)
-            break;
-        warn_of_folder(cli, key);
-        enum varve_status status = STORE_CALL(cli->store, delete, key, &how, NULL);
+        if (!cli_read_key(cli, operands[i], &key))
+            return CLI_USAGE;
+        warn_of_folder_or_wildcard(cli, key);
+        const enum varve_status status = STORE_CALL(cli->store, delete, key, &how, NULL);
         if (status != VARVE_OK)
-            result = cli_fail_store(cli, status, &key);
+            return cli_fail_store(cli, status, &key);
     }
-    return result;
+    return CLI_OK;
 }
 
 const struct command command_del = {

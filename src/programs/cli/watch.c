@@ -13,16 +13,18 @@
 
 #define POSITION_BYTES 64u
 
+/* A function in this file that fails prints the reason, sets `result`, and returns VARVE_END to end
+ * the feed. */
 struct watch {
     struct cli *cli;
-    /* The lines for the next run of --exec, or NULL. In a file, so the command need not read them.
-     */
+    /* The lines for the next run of --exec, or NULL. A file instead of a pipe, so that nothing
+     * blocks if the command does not read them. */
     FILE *input;
-    char done[POSITION_BYTES]; /* all up to this position has been handled; empty: nothing */
-    bool is_retrying;
+    char done[POSITION_BYTES]; /* the last position that was handled; empty: none yet */
+    bool is_retrying;          /* the connection is lost, and the user has been told */
     struct expirations expirations;
     struct store *probe_store; /* the second connection of --expirations, or NULL */
-    enum cli_exit result;      /* of a failure that has been reported */
+    enum cli_exit result;      /* CLI_OK, or the exit status of a failure that has been printed */
 };
 
 static enum varve_status fail_errno(struct watch *watch, const char *what, int error)
@@ -31,21 +33,23 @@ static enum varve_status fail_errno(struct watch *watch, const char *what, int e
     return VARVE_END;
 }
 
-static void drop_input(FILE **input)
+static void close_input(FILE **input)
 {
     if (*input != NULL)
         (void)fclose(*input); /* its content is not needed any more */
     *input = NULL;
 }
 
-/* Runs the command of --exec with `*input` as its standard input, and closes that file. */
+/* Runs the command of --exec with `*input` as its standard input and `position` as its $1, waits
+ * for it, and closes that file. If it fails, prints that and returns VARVE_END, which ends the
+ * watch. */
 static enum varve_status run_command(struct watch *watch, FILE **input, const char *position)
 {
     const char *arguments[] = {"sh",    "-c",     "--", TEXT_OF(watch->cli, exec),
                                "varve", position, NULL};
     posix_spawn_file_actions_t actions;
     pid_t pid = 0;
-    int ending = 0;
+    int wait_status = 0;
     if (fflush(*input) != 0 || lseek(fileno(*input), 0, SEEK_SET) != 0)
         return fail_errno(watch, "temporary file", errno);
 
@@ -58,24 +62,30 @@ static enum varve_status run_command(struct watch *watch, FILE **input, const ch
             posix_spawn(&pid, "/bin/sh", &actions, NULL, (char **)(uintptr_t)arguments, environ);
     posix_spawn_file_actions_destroy(&actions);
 
-    while (error == 0 && waitpid(pid, &ending, 0) < 0)
-        error = errno == EINTR ? 0 : errno;
-    drop_input(input);
+    while (error == 0 && waitpid(pid, &wait_status, 0) < 0) {
+        if (errno != EINTR)
+            error = errno;
+    }
+    close_input(input);
     if (error != 0)
         return fail_errno(watch, "--exec", error);
-    if (ending == 0)
+    if (wait_status == 0)
         return VARVE_OK;
+
+    /* Tell the user how to get this commit again. Without a position, it was the initial keys. */
     watch->result = cli_fail(CLI_OTHER, "the command of --exec has failed; to try again, use %s%s",
                              watch->done[0] != '\0' ? "--since " : "--initial", watch->done);
     return VARVE_END;
 }
 
-/* Adds the line to `*input`, which it creates if needed. Runs the command after the last line. */
-static enum varve_status collect(struct watch *watch, FILE **input,
-                                 const struct varve_client_change *change)
+/* Appends the change to the temporary file `*input`, which it creates if needed. After the last
+ * change of a commit, runs the command of --exec on that file. */
+static enum varve_status feed_command(struct watch *watch, FILE **input,
+                                      const struct varve_client_change *change)
 {
+    /* The feed begins, or begins again: lines that were collected before will come again. */
     if (change->kind == VARVE_CLIENT_CHANGE_START) {
-        drop_input(input);
+        close_input(input);
         return VARVE_OK;
     }
 
@@ -84,24 +94,29 @@ static enum varve_status collect(struct watch *watch, FILE **input,
     if (*input == NULL || fwrite(change->json.data, change->json.size, 1, *input) != 1 ||
         fputc('\n', *input) == EOF)
         return fail_errno(watch, "temporary file", errno);
-    return change->more ? VARVE_OK : run_command(watch, input, change->position);
+    if (change->more) /* the commit has further changes */
+        return VARVE_OK;
+    return run_command(watch, input, change->position);
 }
 
-static enum varve_status print(struct watch *watch, const struct varve_client_change *change)
+/* Hands the change to the user: to the command of --exec, through `input`, or else to standard
+ * output. VARVE_END: a failure has been printed, and is in watch->result. */
+static enum varve_status deliver_change(struct watch *watch, FILE **input,
+                                        const struct varve_client_change *change)
 {
-    enum varve_status status = output_json(change->json);
-    if (status == VARVE_OK)
-        status = output_text("\n");
-    if (status != VARVE_OK || change->more)
-        return status;
+    if (GIVEN(watch->cli, exec))
+        return feed_command(watch, input, change);
+    RETURN_UNLESS_OK(output_json_line(change->json));
+    if (change->more)
+        return VARVE_OK;
 
-    /* A reader of a pipe gets each commit at once. */
+    /* Flush after each commit, so that the reader of a pipe gets it at once. */
     watch->result = output_end(CLI_OK);
     return watch->result == CLI_OK ? VARVE_OK : VARVE_END;
 }
 
-/* Prints the line of an expired key, or runs the command for it. The line has no "revision",
- * because that would make it a position. */
+/* Reports a key that has expired, like a change of the feed. Its line has no "revision", because
+ * readers would take that for a position to resume from. */
 static enum varve_status report_expiry(void *context, struct varve_slice key,
                                        uint64_t expires_at_ms)
 {
@@ -115,7 +130,7 @@ static enum varve_status report_expiry(void *context, struct varve_slice key,
     writer_expiry(&writer, expires_at_ms);
     writer_object_end(&writer);
 
-    /* It has a file of its own, because that of the watch may hold the first lines of a commit. */
+    /* Use a separate file for --exec: watch->input may hold the first lines of a commit. */
     FILE *input = NULL;
     const struct varve_client_change change = {
         .kind = VARVE_CLIENT_CHANGE_DELETE, .position = watch->done, .json = buf_slice(&line)};
@@ -123,16 +138,18 @@ static enum varve_status report_expiry(void *context, struct varve_slice key,
     if (status != VARVE_OK)
         status = fail_errno(watch, "--expirations", ENOMEM);
     else
-        status = GIVEN(watch->cli, exec) ? collect(watch, &input, &change) : print(watch, &change);
+        status = deliver_change(watch, &input, &change);
     if (status != VARVE_OK && GIVEN(watch->cli, exec))
-        (void)cli_fail_key(CLI_OTHER, key, "has expired, which a new watch may not report again");
-    drop_input(&input);
+        cli_note_key(key, "this key has expired, and a new watch may not report that again");
+    close_input(&input);
     buf_deinit(&line);
     return status;
 }
 
-/* Takes the status of a function of expirations.h, and reports a failure of its requests. */
-static enum varve_status check_tracker(struct watch *watch, enum varve_status status)
+/* Takes the status of a call to the tracker of expirations. If one of its requests has failed,
+ * prints that and returns VARVE_END. Failures of its callback are reported elsewhere, and pass
+ * through. */
+static enum varve_status report_tracker_failure(struct watch *watch, enum varve_status status)
 {
     if (status == VARVE_OK || watch->result != CLI_OK || output_has_failed())
         return status;
@@ -142,46 +159,50 @@ static enum varve_status check_tracker(struct watch *watch, enum varve_status st
     return VARVE_END;
 }
 
-static enum varve_status take_change(void *context, const struct varve_client_change *change)
+/* Handles the next event of the change feed: delivers it, and reports the keys that have expired
+ * meanwhile. Any status but VARVE_OK ends the watch. */
+static enum varve_status handle_change(void *context, const struct varve_client_change *change)
 {
     struct watch *watch = context;
-    struct store *store = watch->cli->store;
-    const bool is_retrying = change->kind == VARVE_CLIENT_CHANGE_RETRY;
-    enum varve_status status = VARVE_OK;
     if (cli_interrupted) {
         watch->result = CLI_INTERRUPTED;
         return VARVE_END;
     }
 
+    /* The client reconnects by itself. Say so once for each outage. */
+    const bool is_retrying = change->kind == VARVE_CLIENT_CHANGE_RETRY;
     if (is_retrying && !watch->is_retrying)
-        (void)cli_fail(CLI_OK, "%s; trying again", store_failure(store)->text);
+        cli_note("%s; trying again", store_failure(watch->cli->store)->text);
     watch->is_retrying = is_retrying;
     if (is_retrying)
         return VARVE_OK;
 
-    /* A key that expired before this change is reported before it. */
-    if (GIVEN(watch->cli, expirations))
-        status = check_tracker(watch, expirations_take(&watch->expirations, change));
-    if (status == VARVE_OK && change->kind != VARVE_CLIENT_CHANGE_PROGRESS)
-        status =
-            GIVEN(watch->cli, exec) ? collect(watch, &watch->input, change) : print(watch, change);
+    /* If the change replaces a key that had expired, the expiry is reported first. */
+    const bool tracks_expiry = GIVEN(watch->cli, expirations);
+    if (tracks_expiry)
+        RETURN_UNLESS_OK(
+            report_tracker_failure(watch, expirations_take(&watch->expirations, change)));
+    if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) /* that is only a heartbeat */
+        RETURN_UNLESS_OK(deliver_change(watch, &watch->input, change));
     snprintf(watch->done, sizeof watch->done, "%s", change->position);
 
-    if (status == VARVE_OK && GIVEN(watch->cli, expirations) && !change->more)
-        status =
-            check_tracker(watch, expirations_check(&watch->expirations, change->item.revision));
-    return status;
+    /* Between commits, ask the server for other keys that have expired. */
+    if (!tracks_expiry || change->more)
+        return VARVE_OK;
+    return report_tracker_failure(watch,
+                                  expirations_check(&watch->expirations, change->item.revision));
 }
 
+/* Runs `varve watch`: follows the changes of a range. It returns only after a failure or an
+ * interruption. */
 static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
 {
     struct varve_client_range range = {0};
     struct watch watch = {.cli = cli};
     if (GIVEN(cli, since) && GIVEN(cli, initial))
         return cli_fail(CLI_USAGE, "use --since or --initial, but not both");
-    enum cli_exit result = cli_read_range(cli, count, operands, &range);
-    if (result != CLI_OK)
-        return result;
+    if (!cli_read_range(cli, count, operands, &range))
+        return CLI_USAGE;
     const struct varve_client_follow follow = {
         .prefix = range.prefix,
         .start = range.start,
@@ -189,9 +210,11 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
         .group = range.group,
         .since = TEXT_OF(cli, since),
         .initial = GIVEN(cli, initial),
-        /* The shell's Ctrl-C and expired keys are both noticed at the next line. */
+        /* Ctrl-C in the shell and expired keys are noticed only when a line arrives. */
         .heartbeat_s = cli->in_shell || GIVEN(cli, expirations) ? 1 : 0,
     };
+
+    /* The tracker of expirations needs a second connection, because the feed occupies the first. */
     if (GIVEN(cli, expirations)) {
         if (store_share(cli->store, &watch.probe_store) != VARVE_OK)
             return cli_fail(CLI_OTHER, "out of memory");
@@ -201,17 +224,20 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
                                                  .context = &watch};
     }
 
-    enum varve_status status = STORE_CALL(cli->store, follow, &follow, take_change, &watch);
-    drop_input(&watch.input);
+    enum varve_status status = STORE_CALL(cli->store, follow, &follow, handle_change, &watch);
+    close_input(&watch.input);
     expirations_deinit(&watch.expirations);
     if (watch.probe_store != NULL)
         (void)store_close(watch.probe_store); /* it has written nothing */
+
     if (status != VARVE_OK && strcmp(store_failure(cli->store)->code, "needs_group") == 0)
         return cli_fail(CLI_REFUSED, "each group has changes of its own; choose one with --group, "
                                      "or give a prefix with a whole tag, such as {user1}/");
-    result = watch.result != CLI_OK ? watch.result : cli_fail_store(cli, status, NULL);
+    enum cli_exit result = watch.result;
+    if (result == CLI_OK) /* the feed itself has failed, so nothing has been printed yet */
+        result = cli_fail_store(cli, status, NULL);
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
-        (void)cli_fail(result, "changes were missed; --initial starts over with the current keys");
+        cli_note("changes were missed; --initial starts over with the current keys");
     return result;
 }
 

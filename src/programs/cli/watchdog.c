@@ -17,10 +17,12 @@
 
 int watchdog_init(struct watchdog *watchdog)
 {
-    /* With its own group and name, it is spared by signals to the job, and by `killall varve`. */
+    /* With a process group and a name of its own, the watchdog survives signals to the whole job,
+     * and `killall varve`. */
     if (setpgid(0, 0) != 0 || prctl(PR_SET_NAME, "lock-watchdog") != 0)
         return errno;
 
+    /* A signalfd lets poll wait for children. */
     sigset_t child;
     sigemptyset(&child);
     sigaddset(&child, SIGCHLD);
@@ -30,10 +32,13 @@ int watchdog_init(struct watchdog *watchdog)
 
     /* Unlike the timeout of poll, this timer continues while the machine is suspended. */
     watchdog->timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC);
-    return watchdog->timer < 0 ? errno : descendants_adopt();
+    if (watchdog->timer < 0)
+        return errno;
+    return descendants_adopt();
 }
 
-/* Failures are ignored, since printing could block. descendants_kill reports those that matter. */
+/* Sends the signal to all descendants. Failures are ignored, because printing them could block.
+ * descendants_kill reports those that matter. */
 static void signal_all(const struct watchdog *watchdog, int number)
 {
     (void)descendants_signal(watchdog->command, number);
@@ -43,7 +48,9 @@ static void signal_all(const struct watchdog *watchdog, int number)
         (void)descendants_signal(watchdog->command, SIGCONT);
 }
 
-static void terminate(struct watchdog *watchdog)
+/* Sends SIGTERM, once, and moves the deadline for SIGKILL to the end of the grace period at the
+ * latest. */
+static void begin_termination(struct watchdog *watchdog)
 {
     if (watchdog->is_terminating)
         return;
@@ -52,25 +59,27 @@ static void terminate(struct watchdog *watchdog)
     signal_all(watchdog, SIGTERM);
 }
 
-/* Reaps children, and reports on the command. Returns whether any descendant is left. */
-static bool reap(struct watchdog *watchdog)
+/* Reaps the children that have exited, and tells the supervisor if the command has exited or
+ * stopped. Returns whether any descendant is left. */
+static bool reap_and_report(struct watchdog *watchdog)
 {
     for (;;) {
         int status;
         const pid_t child = waitpid(-1, &status, WNOHANG | WUNTRACED);
         if (child <= 0)
-            return child == 0;
-        if (child != watchdog->command)
+            return child == 0;          /* 0: the others still run; -1: there is none */
+        if (child != watchdog->command) /* an orphan that this process has adopted */
             continue;
 
         if (!WIFSTOPPED(status))
             watchdog->command = 0;
         const struct watchdog_report report = {.command = child, .status = status};
         if (write(watchdog->reports, &report, sizeof report) != sizeof report)
-            terminate(watchdog); /* the supervisor has died, or reads no more */
+            begin_termination(watchdog); /* the supervisor has died, or reads no more */
     }
 }
 
+/* Performs the supervisor's next request, if one has arrived. */
 static void serve_request(struct watchdog *watchdog)
 {
     struct watchdog_request request;
@@ -78,8 +87,8 @@ static void serve_request(struct watchdog *watchdog)
     if (size < 0 && errno == EAGAIN)
         return;
 
-    if (size != sizeof request)
-        terminate(watchdog);
+    if (size != sizeof request) /* the supervisor has closed the pipe, or died */
+        begin_termination(watchdog);
     else if (request.signal != 0)
         signal_all(watchdog, (int)request.signal);
     else
@@ -92,13 +101,15 @@ static uint64_t signal_due_ms(const struct watchdog *watchdog)
     return watchdog->deadline_ms - (watchdog->is_terminating ? 0 : watchdog->grace_ms);
 }
 
-/* Waits for a child, a request, or the time of the next signal. Returns false if it cannot. */
+/* Waits until a child changes its state, a request arrives, or the next signal is due. Returns
+ * false if a system call fails. */
 static bool wait_for_event(const struct watchdog *watchdog)
 {
     const uint64_t due_ms = signal_due_ms(watchdog);
     const struct itimerspec due = {
         .it_value = {.tv_sec = (time_t)(due_ms / 1000), .tv_nsec = (long)(due_ms % 1000) * 1000000},
     };
+    /* After SIGTERM requests no longer count. poll skips a descriptor of -1. */
     struct pollfd events[] = {
         {.fd = watchdog->child_events, .events = POLLIN},
         {.fd = watchdog->timer, .events = POLLIN},
@@ -108,6 +119,7 @@ static bool wait_for_event(const struct watchdog *watchdog)
         poll(events, ARRAY_COUNT(events), -1) < 0)
         return false;
 
+    /* Consume a pending SIGCHLD, or the next poll would return at once. */
     struct signalfd_siginfo unused;
     return events[0].revents == 0 || read(watchdog->child_events, &unused, sizeof unused) > 0;
 }
@@ -116,14 +128,15 @@ bool watchdog_run(struct watchdog *watchdog, pid_t command)
 {
     watchdog->command = command;
     while (wait_for_event(watchdog) && boottime_ms() < watchdog->deadline_ms) {
-        if (!reap(watchdog))
+        if (!reap_and_report(watchdog)) /* no descendant is left */
             return !watchdog->is_terminating;
         if (!watchdog->is_terminating)
             serve_request(watchdog);
         if (boottime_ms() >= signal_due_ms(watchdog))
-            terminate(watchdog);
+            begin_termination(watchdog);
     }
 
+    /* The deadline has come, or waiting has failed. */
     descendants_kill(watchdog->command);
     return false;
 }

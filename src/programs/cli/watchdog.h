@@ -10,15 +10,15 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-/* From the supervisor. One member is not 0. Closing the pipe terminates the descendants. Once that
- * has begun, requests are ignored. */
+/* A request from the supervisor, in which exactly one member is not 0. By closing the pipe, it asks
+ * to terminate the descendants. Once that has begun, requests are ignored. */
 struct watchdog_request {
     uint64_t deadline_ms; /* a later deadline */
     int64_t signal;       /* for all descendants */
 };
 
-/* To the supervisor: the command has stopped or exited. Before that, the command itself sends one
- * with WATCHDOG_STARTED. */
+/* A report to the supervisor that the command has stopped or exited. The first report comes from
+ * the command itself, and has the status WATCHDOG_STARTED. */
 #define WATCHDOG_STARTED (-1)
 struct watchdog_report {
     pid_t command;
@@ -29,7 +29,7 @@ struct watchdog_report {
 struct watchdog {
     int requests, reports; /* the pipes; they do not block */
     uint64_t deadline_ms;  /* the time of SIGKILL */
-    uint64_t grace_ms;     /* SIGTERM comes so much earlier */
+    uint64_t grace_ms;     /* SIGTERM comes this long before the deadline */
 
     int timer, child_events;
     pid_t command;       /* also its process group; 0 once it is reaped */
@@ -39,7 +39,8 @@ struct watchdog {
 /* Makes this process the watchdog. All signals must be blocked. Returns 0 or an errno. */
 int watchdog_init(struct watchdog *watchdog);
 
-/* Returns when no descendant is left: true if they have all exited by themselves. */
+/* Serves the supervisor's requests, and reaps descendants until none is left. Sends them SIGTERM
+ * shortly before the deadline, and SIGKILL at it. Returns true if all have exited by themselves. */
 bool watchdog_run(struct watchdog *watchdog, pid_t command);
 
 #endif

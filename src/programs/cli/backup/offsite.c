@@ -28,13 +28,15 @@ static void log_line(void *context, enum varve_log_level level, const char *text
     print_line(stderr, "varve: %s%s", level <= VARVE_LOG_WARNING ? "warning: " : "", text);
 }
 
+static const struct log stderr_log = {.write = log_line};
+
 enum cli_exit cli_backup_key(void)
 {
     char key[CIPHER_KEY_TEXT_BYTES];
     const enum varve_status status = cipher_key_generate(key);
     if (status != VARVE_OK)
         return cli_fail(CLI_OTHER, "cannot make a key: %s", status_reason(status));
-    return output_format("%s\n", key) == VARVE_OK ? CLI_OK : CLI_OTHER;
+    return output_exit_status(output_format("%s\n", key));
 }
 
 enum cli_exit cli_backup_to(struct cli *cli, const char *address)
@@ -44,31 +46,34 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
                                         .interval_ms = NUMBER_OF(cli, interval),
                                         .every_ms = NUMBER_OF(cli, every),
                                         .keep_ms = NUMBER_OF(cli, keep),
-                                        .log = {.write = log_line},
+                                        .log = stderr_log,
                                         .stop_requested = &stop_requested};
     struct varve_error error = {0};
     if (cli->store->client == NULL || cli->in_shell)
         return cli_fail(CLI_USAGE, "varve backup to needs a server, and does not run in the shell");
 
-    /* The first signal lets the last commits be sent, and a second one ends the process. */
+    /* After the first signal, the last commits are still sent. A second one ends the process. */
     const struct sigaction action = {.sa_handler = on_signal,
                                      .sa_flags = SA_RESTART | (int)SA_RESETHAND};
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
 
-    const enum varve_status status = sender_run(cli->store->client, &options, &error);
-    return status == VARVE_OK ? CLI_OK : cli_fail_error(&error);
+    if (sender_run(cli->store->client, &options, &error) != VARVE_OK)
+        return cli_fail_error(&error);
+    return CLI_OK;
 }
 
 static enum varve_status print_spans(const struct spans *spans)
 {
     char line[SPAN_TEXT_BYTES];
-    enum varve_status status = output_is_terminal() ? output_text(SPAN_HEADER "\n") : VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < spans->count; i++)
-        status = output_format("%s\n", span_format(&spans->at[i], line));
-    return status;
+    if (output_is_terminal())
+        RETURN_UNLESS_OK(output_text(SPAN_HEADER "\n"));
+    for (size_t i = 0; i < spans->count; i++)
+        RETURN_UNLESS_OK(output_format("%s\n", span_format(&spans->at[i], line)));
+    return VARVE_OK;
 }
 
+/* Prints the periods that the bucket can restore, as one line of JSON. */
 static enum varve_status print_spans_json(const struct spans *spans)
 {
     json_t *list = json_array();
@@ -85,6 +90,32 @@ static enum varve_status print_spans_json(const struct spans *spans)
     return output_tree(json_pack("{s:o}", "spans", list));
 }
 
+/* Prints the periods that the bucket can restore. Returns a failure if there is none, if a full
+ * backup in it is damaged, or if a restore would be ambiguous. */
+static enum cli_exit report_spans(const struct cli *cli, const struct bucket *bucket,
+                                  const struct catalog *catalog, const struct spans *spans)
+{
+    enum varve_status printed;
+    if (GIVEN(cli, json))
+        printed = print_spans_json(spans);
+    else
+        printed = print_spans(spans);
+
+    enum cli_exit result = CLI_OK;
+    if (printed != VARVE_OK || spans->damaged_bases > 0) /* spans_find has named those */
+        result = CLI_OTHER;
+    else if (spans->count == 0)
+        result = cli_fail(CLI_ABSENT, "%s has nothing that can be restored", bucket->address);
+
+    /* If a server and its clone have both written to a history, a restore has to be told which of
+     * the two to follow. The spans do not show that. */
+    struct varve_error error = {0};
+    for (size_t i = 0; i < catalog->history_count; i++)
+        if (lines_check(catalog, &catalog->histories[i], &stderr_log, &error) != VARVE_OK)
+            result = cli_fail(CLI_OTHER, "%s: %s", error.path, error.text);
+    return result;
+}
+
 enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
 {
     struct bucket bucket;
@@ -96,22 +127,13 @@ enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
     if (status == VARVE_OK)
         status = catalog_read(&catalog, &bucket, &error);
     if (status == VARVE_OK)
-        status = spans_find(&catalog, &(struct log){.write = log_line}, &spans, &error);
+        status = spans_find(&catalog, &stderr_log, &spans, &error);
 
-    enum cli_exit result = CLI_OK;
-    if (status != VARVE_OK)
+    enum cli_exit result;
+    if (status == VARVE_OK)
+        result = report_spans(cli, &bucket, &catalog, &spans);
+    else
         result = cli_fail_error(&error);
-    else if ((GIVEN(cli, json) ? print_spans_json : print_spans)(&spans) != VARVE_OK ||
-             spans.damaged_bases > 0)
-        result = CLI_OTHER;
-    else if (spans.count == 0)
-        result = cli_fail(CLI_ABSENT, "%s has nothing that can be restored", bucket.address);
-
-    /* The spans do not show that a restore would have to be told a line. */
-    for (size_t i = 0; status == VARVE_OK && i < catalog.history_count; i++)
-        if (lines_check(&catalog, &catalog.histories[i], &(struct log){.write = log_line},
-                        &error) != VARVE_OK)
-            result = cli_fail(CLI_OTHER, "%s: %s", error.path, error.text);
 
     free(spans.at);
     catalog_deinit(&catalog);

@@ -24,9 +24,10 @@
 #define BATCH_BYTES ((size_t)1 << 20)
 #define EXPIRY_SLACK_MS 1000u /* each store converts an expiry with its own clock offset */
 
+/* How a key in the server differs from the backup. */
 enum difference { MISSING, CHANGED, NEW, DIFFERENCE_COUNT };
 
-/* A record of the plan. The key follows it. */
+/* The plan is a file with one such record for each key to write back. The key follows it. */
 struct planned {
     uint64_t revision; /* that the server must still have; 0: the key must be absent */
     uint64_t key_size;
@@ -57,14 +58,16 @@ static enum cli_exit fail_scratch(enum varve_status status)
 
 /* Comparing */
 
-static void difference_note(struct undo *undo, enum difference kind, struct varve_slice key,
-                            uint64_t revision)
+/* Counts a key that differs, keeps the first ones as examples, and adds it to the plan if it is to
+ * be written back. `revision` is the key's revision in the server, or 0 if it is missing there. */
+static void record_difference(struct undo *undo, enum difference kind, struct varve_slice key,
+                              uint64_t revision)
 {
     if (undo->found[kind].count < EXAMPLES)
         (void)escape_short(key, undo->found[kind].examples[undo->found[kind].count]);
     undo->found[kind].count++;
 
-    /* `compare` checks the file for errors. */
+    /* compare_and_plan checks the file for write errors at the end. */
     if (kind == MISSING || (kind == CHANGED && GIVEN(undo->cli, overwrite))) {
         fwrite(&(struct planned){revision, key.size}, sizeof(struct planned), 1, undo->plan);
         fwrite(key.data, key.size, 1, undo->plan);
@@ -72,16 +75,17 @@ static void difference_note(struct undo *undo, enum difference kind, struct varv
     }
 }
 
-/* Notes the old keys before `key`, or with NULL all the rest, as missing. Returns whether the
- * iterator is then at `key`. */
-static bool old_advance(struct undo *undo, const struct varve_slice *key)
+/* Advances the iterator over the backup up to `key`, or with NULL to its end. The keys that it
+ * passes are missing in the server, and are recorded as that. Returns whether the backup has
+ * `key`. */
+static bool skip_missing_keys(struct undo *undo, const struct varve_slice *key)
 {
     while (undo->old_status == VARVE_OK && !cli_interrupted) {
-        const int order =
-            key != NULL ? varve_slice_compare(varve_iterator_key(undo->old), *key) : -1;
+        const struct varve_slice old_key = varve_iterator_key(undo->old);
+        const int order = key != NULL ? varve_slice_compare(old_key, *key) : -1;
         if (order >= 0)
             return order == 0;
-        difference_note(undo, MISSING, varve_iterator_key(undo->old), 0);
+        record_difference(undo, MISSING, old_key, 0);
         progress_set(&undo->progress, undo->progress.done + 1);
         undo->old_status = varve_iterator_next(undo->old);
     }
@@ -96,50 +100,55 @@ static bool has_changed(const struct varve_iterator *old, const struct varve_cli
            max_u64(old_ms, new_ms) - min_u64(old_ms, new_ms) > EXPIRY_SLACK_MS;
 }
 
-static enum varve_status item_compare(void *context, const struct varve_client_item *item)
+/* Compares the server's next key with the backup. VARVE_CANCELLED: a signal has arrived, or the
+ * backup cannot be read. */
+static enum varve_status compare_item(void *context, const struct varve_client_item *item)
 {
     struct undo *undo = context;
-    if (old_advance(undo, &item->key)) {
+    if (skip_missing_keys(undo, &item->key)) {
         if (has_changed(undo->old, item))
-            difference_note(undo, CHANGED, item->key, item->revision);
+            record_difference(undo, CHANGED, item->key, item->revision);
         undo->old_status = varve_iterator_next(undo->old);
     } else {
-        difference_note(undo, NEW, item->key, item->revision);
+        record_difference(undo, NEW, item->key, item->revision);
     }
     progress_set(&undo->progress, undo->progress.done + 1);
     return cli_interrupted || status_failed(undo->old_status) ? VARVE_CANCELLED : VARVE_OK;
 }
 
-/* Walks over the old keys and the server's side by side, and writes the plan. */
-static enum cli_exit compare(struct undo *undo)
+/* Walks over the keys of the backup and of the server side by side. Writes those that are to be
+ * restored into the plan file, and rewinds that. */
+static enum cli_exit compare_and_plan(struct undo *undo)
 {
     undo->old_status = varve_iterator_seek_first(undo->old);
-    progress_begin(&undo->progress, "keys compared", false, 0);
+    progress_begin(&undo->progress, "keys compared", /* has_output */ false, 0);
     const enum varve_status status =
-        varve_client_range(undo->cli->store->client, &undo->range, item_compare, undo, NULL);
+        varve_client_range(undo->cli->store->client, &undo->range, compare_item, undo, NULL);
     if (status == VARVE_OK)
-        (void)old_advance(undo, NULL);
+        (void)skip_missing_keys(undo, NULL); /* those after the server's last key */
     progress_end(&undo->progress);
 
     if (cli_interrupted)
         return CLI_INTERRUPTED;
-    if (status_failed(undo->old_status))
+    if (status_failed(undo->old_status)) /* this has also cancelled the scan of the server */
         return fail_scratch(undo->old_status);
     if (status != VARVE_OK)
         return cli_fail_store(undo->cli, status, NULL);
+    /* Rewinding also flushes the plan, so this finds any error of writing it. */
     if (fseek(undo->plan, 0, SEEK_SET) != 0 || ferror(undo->plan))
         return fail_scratch(status_of_errno(errno));
     return CLI_OK;
 }
 
-/* Shows the differences, and asks whether to continue. */
-static enum cli_exit confirm(const struct undo *undo)
+/* Shows how many keys differ, with examples, and asks whether to restore them. Returns CLI_OK if
+ * the command may continue. */
+static enum cli_exit confirm_plan(const struct undo *undo)
 {
-    const char *const labels[] = {[MISSING] = "missing, to be restored",
-                                  [CHANGED] = GIVEN(undo->cli, overwrite)
-                                                  ? "changed, to be overwritten"
-                                                  : "changed, left alone without --overwrite",
-                                  [NEW] = "new, left alone"};
+    const char *labels[] = {[MISSING] = "missing, to be restored",
+                            [CHANGED] = "changed, left alone without --overwrite",
+                            [NEW] = "new, left alone"};
+    if (GIVEN(undo->cli, overwrite))
+        labels[CHANGED] = "changed, to be overwritten";
     for (size_t kind = 0; kind < DIFFERENCE_COUNT; kind++) {
         fprintf(stderr, "%" PRIu64 " %s\n", undo->found[kind].count, labels[kind]);
         for (size_t i = 0; i < undo->found[kind].count && i <= EXAMPLES; i++)
@@ -148,9 +157,11 @@ static enum cli_exit confirm(const struct undo *undo)
 
     if (undo->planned_count == 0 || GIVEN(undo->cli, yes))
         return CLI_OK;
-    if (isatty(STDIN_FILENO) != 1)
+    if (isatty(STDIN_FILENO) != 1) /* nobody can be asked */
         return cli_fail(CLI_USAGE, "nothing was written: add --yes to restore them");
-    return cli_confirm("Restore them?") ? CLI_OK : cli_fail(CLI_USAGE, "nothing was written");
+    if (cli_confirm("Restore them?"))
+        return CLI_OK;
+    return cli_fail(CLI_USAGE, "nothing was written");
 }
 
 /* Writing */
@@ -161,8 +172,14 @@ struct batch {
     size_t count, bytes;
 };
 
-/* Adds the next key of the plan, unless it has expired since the comparison. */
-static enum varve_status batch_add(struct undo *undo, struct batch *batch)
+static bool has_room(const struct batch *batch)
+{
+    return batch->count < BATCH_KEYS && batch->bytes < BATCH_BYTES;
+}
+
+/* Reads the next key of the plan, and adds a check and a put of its old value to the batch. Skips a
+ * key that has expired since the comparison. */
+static enum varve_status add_planned_key(struct undo *undo, struct batch *batch)
 {
     uint8_t bytes[VARVE_KEY_BYTES_MAX];
     struct planned planned;
@@ -170,6 +187,7 @@ static enum varve_status batch_add(struct undo *undo, struct batch *batch)
         fread(bytes, planned.key_size, 1, undo->plan) != 1)
         return status_of_errno(errno);
 
+    /* The comparison has seen the key in the temporary store. If it is gone, it has expired. */
     struct varve_slice key = varve_slice_of(bytes, planned.key_size);
     enum varve_status status = varve_iterator_seek(undo->old, key);
     if (status_failed(status))
@@ -182,6 +200,7 @@ static enum varve_status batch_add(struct undo *undo, struct batch *batch)
         return VARVE_OK;
     }
 
+    /* The check skips the key if somebody has written it since the comparison. */
     struct varve_client_op *ops = &batch->ops[2 * batch->count];
     struct buf *copy = &batch->copies[batch->count++];
     if (buf_assign(copy, key) != VARVE_OK ||
@@ -195,20 +214,21 @@ static enum varve_status batch_add(struct undo *undo, struct batch *batch)
     return VARVE_OK;
 }
 
-static enum cli_exit plan_apply(struct undo *undo)
+/* Writes all keys of the plan to the server, one batch at a time, and shows the progress. */
+static enum cli_exit apply_plan(struct undo *undo)
 {
     enum cli_exit result = CLI_OK;
-    progress_begin(&undo->progress, "keys written", false, undo->planned_count);
+    progress_begin(&undo->progress, "keys written", /* has_output */ false, undo->planned_count);
     for (uint64_t done = 0; result == CLI_OK && done < undo->planned_count;) {
         struct batch batch = {0};
         enum varve_status status = VARVE_OK;
-        for (; status == VARVE_OK && done < undo->planned_count && batch.count < BATCH_KEYS &&
-               batch.bytes < BATCH_BYTES;
-             done++)
-            status = batch_add(undo, &batch);
+        for (; status == VARVE_OK && done < undo->planned_count && has_room(&batch); done++)
+            status = add_planned_key(undo, &batch);
 
-        result = status == VARVE_OK ? cli_write_bulk(&undo->bulk, batch.ops, 2 * batch.count)
-                                    : fail_scratch(status);
+        if (status == VARVE_OK)
+            result = cli_write_bulk(&undo->bulk, batch.ops, 2 * batch.count);
+        else
+            result = fail_scratch(status);
         for (size_t i = 0; i < batch.count; i++)
             buf_deinit(&batch.copies[i]);
         progress_set(&undo->progress, done);
@@ -217,7 +237,8 @@ static enum cli_exit plan_apply(struct undo *undo)
     return result;
 }
 
-static enum varve_status summary_print(const struct undo *undo, bool is_complete)
+/* Prints how many keys were restored and how many were skipped. */
+static enum varve_status print_summary(const struct undo *undo, bool is_complete)
 {
     if (!GIVEN(undo->cli, json))
         return output_format("%s%" PRIu64 " restored; skipped: %" PRIu64
@@ -235,8 +256,9 @@ static enum varve_status summary_print(const struct undo *undo, bool is_complete
     return output_tree(tree);
 }
 
-/* Creates a file without a name, beside the temporary store. NULL: errno says why. */
-static FILE *plan_open(const char *store_path)
+/* Creates a file in the temporary store, and removes its name. Returns NULL and sets errno if that
+ * fails. */
+static FILE *create_plan_file(const char *store_path)
 {
     char path[FILENAME_BYTES_MAX + sizeof "/plan"];
     snprintf(path, sizeof path, "%s/plan", store_path);
@@ -248,7 +270,22 @@ static FILE *plan_open(const char *store_path)
     return file;
 }
 
-/* Does all the work that needs the temporary store. */
+/* Compares the backup with the server, asks the user, writes the keys back, and prints a summary.
+ */
+static enum cli_exit compare_and_restore(struct undo *undo)
+{
+    enum cli_exit result = compare_and_plan(undo);
+    if (result == CLI_OK)
+        result = confirm_plan(undo);
+    if (result != CLI_OK)
+        return result;
+
+    result = apply_plan(undo);
+    const enum varve_status printed = print_summary(undo, /* is_complete */ result == CLI_OK);
+    return result != CLI_OK ? result : output_exit_status(printed);
+}
+
+/* Opens the temporary store at `path`, which holds the backup, and restores the prefix from it. */
 static enum cli_exit undo_from(struct undo *undo, const char *path)
 {
     struct varve_db *db = NULL;
@@ -256,27 +293,27 @@ static enum cli_exit undo_from(struct undo *undo, const char *path)
     if (varve_open(path, NULL, &db, &error) != VARVE_OK)
         return cli_fail_error(&error);
 
-    /* The metadata of a store is its map of slots. */
+    /* Only a group of a sharded store has metadata, which is its map of slots. */
     if (varve_metadata_revision(db) != 0)
-        (void)cli_fail(CLI_OK, "warning: this backup holds only one group of a sharded store; run "
-                               "undo for the backup of each group, with --group");
+        cli_note("warning: this backup holds only one group of a sharded store; run "
+                 "undo for the backup of each group, with --group");
 
     uint8_t end[VARVE_KEY_BYTES_MAX];
     const struct varve_iterator_options options = {.start = undo->range.prefix,
                                                    .end = slice_prefix_end(undo->range.prefix, end),
                                                    .fill_cache = true};
-    undo->plan = plan_open(path);
-    const enum varve_status status =
-        undo->plan != NULL ? varve_iterator_new(db, &options, &undo->old) : status_of_errno(errno);
+    undo->plan = create_plan_file(path);
+    enum varve_status status;
+    if (undo->plan != NULL)
+        status = varve_iterator_new(db, &options, &undo->old);
+    else
+        status = status_of_errno(errno);
 
-    enum cli_exit result = status == VARVE_OK ? compare(undo) : fail_scratch(status);
-    if (result == CLI_OK)
-        result = confirm(undo);
-    if (result == CLI_OK) {
-        result = plan_apply(undo);
-        if (summary_print(undo, result == CLI_OK) != VARVE_OK && result == CLI_OK)
-            result = CLI_OTHER;
-    }
+    enum cli_exit result;
+    if (status == VARVE_OK)
+        result = compare_and_restore(undo);
+    else
+        result = fail_scratch(status);
 
     /* Both are about to be removed, so a failure to close them loses nothing. */
     if (undo->plan != NULL)
@@ -292,9 +329,8 @@ enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix
     if (cli->store->client == NULL || cli->in_shell)
         return cli_fail(CLI_USAGE,
                         "varve backup undo needs a server, and does not run in the shell");
-    enum cli_exit result = cli_read_range(cli, 1, &prefix, &undo.range);
-    if (result != CLI_OK)
-        return result;
+    if (!cli_read_range(cli, 1, &prefix, &undo.range))
+        return CLI_USAGE;
     if (undo.range.prefix.size > VARVE_KEY_BYTES_MAX)
         return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
 
@@ -302,15 +338,22 @@ enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix
                                        .address = address,
                                        .prefix = undo.range.prefix,
                                        .stop_requested = cli_defer_stop()};
+
+    /* Restore the backup into a temporary store, and take the keys from there. */
     struct scratch scratch;
     struct varve_error error = {0};
     if (scratch_create(&scratch, "undo", &error) != VARVE_OK)
         return cli_fail_error(&error);
-    result = undo_source_restore(&undo.source, scratch.path);
+    enum cli_exit result = undo_source_restore(&undo.source, scratch.path);
     if (result == CLI_OK)
         result = undo_from(&undo, scratch.path);
 
     if (scratch_remove(&scratch, &error) != VARVE_OK)
         result = cli_fail(result == CLI_OK ? CLI_OTHER : result, "%s: %s", error.path, error.text);
-    return cli_interrupted && result != CLI_OK && result != CLI_UNKNOWN ? CLI_INTERRUPTED : result;
+
+    /* After a signal, a failure is probably its effect. But a write with an unknown outcome must
+     * still be reported as that. */
+    if (cli_interrupted && result != CLI_OK && result != CLI_UNKNOWN)
+        return CLI_INTERRUPTED;
+    return result;
 }

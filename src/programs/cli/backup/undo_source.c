@@ -1,4 +1,5 @@
-/* Undo writes into a live store, so it refuses where a restore would only warn. */
+/* Fetches the old state for an undo. An undo writes into a live store, so it refuses in some cases
+ * in which a restore would only warn. */
 #include "programs/cli/backup/undo_source.h"
 
 #include <errno.h>
@@ -13,14 +14,14 @@
 
 #define BACKUPS_ROUTE "/admin/backups"
 
-static enum varve_status server_position_read(const struct undo_source *source,
+static enum varve_status read_server_position(const struct undo_source *source,
                                               struct server_position *ret_position)
 {
     return server_ask_about(source->cli->store->client, source->prefix, TEXT_OF(source->cli, group),
                             ret_position);
 }
 
-static void state_print(uint64_t revision, uint64_t time_ms)
+static void print_backup_state(uint64_t revision, uint64_t time_ms)
 {
     char time[UTC_TEXT_BYTES];
     fprintf(stderr, "Keys compared with revision %" PRIu64 " of %s:\n", revision,
@@ -33,35 +34,44 @@ static void state_print(uint64_t revision, uint64_t time_ms)
 struct unsent_search {
     uint64_t until_ms;      /* later commits do not matter */
     uint64_t last_revision; /* the server's; the search ends there */
-    bool has_none;          /* the result */
+    bool is_unchanged;      /* the result: there is no such commit */
 };
 
-static enum varve_status unsent_take(void *context, const struct varve_client_change *change)
+/* Takes an event of the server's change feed, which begins where the bucket ends. Sets
+ * search->is_unchanged if the event proves that no commit was made up to search->until_ms. Returns
+ * VARVE_END to end the search. */
+static enum varve_status check_first_commit(void *context, const struct varve_client_change *change)
 {
     struct unsent_search *search = context;
     if (change->kind == VARVE_CLIENT_CHANGE_RETRY || cli_interrupted)
-        return VARVE_END;
+        return VARVE_END; /* nothing is confirmed */
 
-    /* Like a restore, stop at the first commit that is later than the moment. */
+    /* Only commits have a time. The first decides, because a restore also stops at the first commit
+     * that is later than its limit. */
     if (change->time_ms != 0) {
-        search->has_none = change->time_ms > search->until_ms;
+        search->is_unchanged = change->time_ms > search->until_ms;
         return VARVE_END;
     }
-    search->has_none = change->item.revision >= search->last_revision;
-    return search->has_none ? VARVE_END : VARVE_OK;
+
+    /* Other events tell how far the feed has got without a commit. */
+    search->is_unchanged = change->item.revision >= search->last_revision;
+    return search->is_unchanged ? VARVE_END : VARVE_OK;
 }
 
-/* Whether the server confirms that nothing in the prefix has changed from the end of `history`
- * until the time `until_ms`. It cannot if it has another store, or no longer has those changes. */
+/* Asks the server whether the prefix has stayed unchanged from the end of the bucket's `history`
+ * until the time `until_ms`. Also returns false if the server cannot tell, because it has another
+ * store or no longer has those changes. */
 static bool is_unchanged_since_end(const struct undo_source *source, const struct history *history,
                                    uint64_t until_ms)
 {
-    /* Ask again: the moment may be later than the first question, as with --until 0s. */
+    /* source->server may be from before the moment, as with --until 0s, so read it again. */
     struct server_position server = {0};
-    if (server_position_read(source, &server) != VARVE_OK ||
+    if (read_server_position(source, &server) != VARVE_OK ||
         !lines_share_store(history->id, server.history))
         return false;
 
+    /* Follow the feed from the last revision that the bucket has. VARVE_END: the search has ended.
+     */
     char since[64];
     snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, server.history, history->highest);
     const struct varve_client_follow what = {.prefix = source->prefix,
@@ -70,26 +80,28 @@ static bool is_unchanged_since_end(const struct undo_source *source, const struc
                                              .heartbeat_s = 1,
                                              .group = TEXT_OF(source->cli, group)};
     struct unsent_search search = {.until_ms = until_ms, .last_revision = server.revision};
-    return varve_client_follow(source->cli->store->client, &what, unsent_take, &search) ==
-               VARVE_END &&
-           search.has_none;
+    const enum varve_status status =
+        varve_client_follow(source->cli->store->client, &what, check_first_commit, &search);
+    return status == VARVE_END && search.is_unchanged;
 }
 
-/* Restores the open bucket, and checks that it reaches the moment. */
-static enum cli_exit moment_restore(struct undo_source *source, struct bucket_restore *restore,
-                                    const char *path)
+/* Restores the open bucket into `path`, as of the moment in --until. Fails if the bucket may lack
+ * writes from before that moment. Sets source->until, and prints which state was restored. */
+static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket_restore *restore,
+                                       const char *path)
 {
     char time[UTC_TEXT_BYTES];
     struct varve_error error = {0};
     const struct restore_request *request = &restore->request;
     const enum varve_status status = bucket_restore_run(restore, path, &error);
     if (status == VARVE_NOT_FOUND && restore->catalog.history_count > 1)
-        (void)cli_fail(CLI_OK, "for a moment before a restore or a rollback, name the earlier "
-                               "history with --history; varve backup ls BUCKET lists them");
+        cli_note("for a moment before a restore or a rollback, name the earlier "
+                 "history with --history; varve backup ls BUCKET lists them");
     if (status != VARVE_OK)
         return cli_fail_error(&error);
 
-    /* A bucket that ends before the moment may be lagging, or the store was just quiet. */
+    /* If the bucket ends before the moment, either it lags behind, or nothing was written since.
+     * Only the server can tell which. */
     if (restore->result.is_at_end &&
         !is_unchanged_since_end(source, request->history, request->until_ms))
         return cli_fail(CLI_OTHER,
@@ -98,16 +110,18 @@ static enum cli_exit moment_restore(struct undo_source *source, struct bucket_re
                         "state with --until %" PRIu64,
                         utc_format(restore->result.time_ms, time), restore->result.revision);
 
+    /* A time such as 1h means another moment in each run, so print the absolute one. */
     if (request->until_ms != RESTORE_NO_LIMIT)
         (void)utc_format(request->until_ms, source->until);
     else
         snprintf(source->until, sizeof source->until, "%" PRIu64, request->until_revision);
     fprintf(stderr, "For the same moment in a second run, use --until %s\n", source->until);
-    state_print(restore->result.revision, restore->result.time_ms);
+    print_backup_state(restore->result.revision, restore->result.time_ms);
     return CLI_OK;
 }
 
-static enum cli_exit from_bucket(struct undo_source *source, const char *path)
+/* Opens the bucket at source->address, and restores it into `path` as of the moment in --until. */
+static enum cli_exit restore_bucket(struct undo_source *source, const char *path)
 {
     struct varve_error error = {0};
     struct bucket_restore restore = {.program = "varve",
@@ -121,8 +135,8 @@ static enum cli_exit from_bucket(struct undo_source *source, const char *path)
     const enum varve_status status = bucket_restore_open(&restore, &error);
     enum cli_exit result = CLI_USAGE;
     if (status == VARVE_OK)
-        result = moment_restore(source, &restore, path);
-    else if (status != VARVE_END) /* with that status, the user has been told */
+        result = restore_to_moment(source, &restore, path);
+    else if (status != VARVE_END) /* VARVE_END: an option is wrong, and that has been printed */
         result = cli_fail_error(&error);
     bucket_restore_close(&restore);
     return result;
@@ -130,8 +144,9 @@ static enum cli_exit from_bucket(struct undo_source *source, const char *path)
 
 /* From a single backup */
 
-/* Refuses the backup in `dir` unless it is of this server's store, or of the one in --history. */
-static enum cli_exit backup_check(struct undo_source *source, const char *dir)
+/* Fails unless the backup in `dir` is of this server's store, or of the one whose id is in
+ * --history. Otherwise sets source->until, and prints which state the backup has. */
+static enum cli_exit check_backup_history(struct undo_source *source, const char *dir)
 {
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
@@ -151,21 +166,21 @@ static enum cli_exit backup_check(struct undo_source *source, const char *dir)
                         source->address, source->server.history, history);
 
     snprintf(source->until, sizeof source->until, "%" PRIu64, info.revision);
-    state_print(info.revision, info.store_time_ms);
+    print_backup_state(info.revision, info.store_time_ms);
     return CLI_OK;
 }
 
-static enum cli_exit from_directory(struct undo_source *source, const char *path)
+static enum cli_exit restore_directory(struct undo_source *source, const char *path)
 {
     struct varve_error error = {0};
-    const enum cli_exit result = backup_check(source, source->address);
+    const enum cli_exit result = check_backup_history(source, source->address);
     if (result == CLI_OK && varve_backup_restore(source->address, path, NULL, &error) != VARVE_OK)
         return cli_fail_error(&error);
     return result;
 }
 
 /* Downloads all files of the server's backup into `dir`, and verifies their checksums. */
-static enum varve_status backup_download(const struct undo_source *source, const char *dir)
+static enum varve_status download_backup(const struct undo_source *source, const char *dir)
 {
     char route[sizeof BACKUPS_ROUTE + DOWNLOAD_NAME_BYTES];
     struct download_list list = {0};
@@ -186,14 +201,17 @@ static enum varve_status backup_download(const struct undo_source *source, const
     return status;
 }
 
-static enum cli_exit from_server(struct undo_source *source, const char *path)
+/* Downloads the backup that source->address names from the server, and makes it a store in
+ * `path`. */
+static enum cli_exit restore_server_backup(struct undo_source *source, const char *path)
 {
-    const enum varve_status status = backup_download(source, path);
+    const enum varve_status status = download_backup(source, path);
     if (status != VARVE_OK)
         return cli_fail_store(source->cli, status, NULL);
-    const enum cli_exit result = backup_check(source, path);
+    const enum cli_exit result = check_backup_history(source, path);
 
-    /* A backup without its list of files opens as a store, which saves a second copy. */
+    /* Without its list of files, the backup opens as a store. That saves restoring it into a copy.
+     */
     char list[FILENAME_BYTES_MAX + sizeof BACKUP_LIST_NAME];
     snprintf(list, sizeof list, "%s/" BACKUP_LIST_NAME, path);
     if (result == CLI_OK && unlink(list) != 0)
@@ -208,27 +226,27 @@ enum cli_exit undo_source_restore(struct undo_source *source, const char *path)
     if (is_bucket && !GIVEN(cli, until))
         return cli_fail(CLI_USAGE, "give a moment before the mistake, such as --until 1h");
 
-    /* Only a bucket has these options. If the path is wrong, that is the more useful thing to say.
-     */
+    /* These options need a bucket. If there is nothing at the address, say that first. */
     const bool needs_bucket = GIVEN(cli, until) || GIVEN(cli, key_file);
     if (!is_bucket && needs_bucket && access(source->address, F_OK) != 0)
         return cli_fail(CLI_USAGE, "%s: %s; a backup on the server takes no --until or --key-file",
                         source->address, strerror(errno));
     if (!is_bucket && needs_bucket)
         return cli_fail(CLI_USAGE,
-                        "%s is not a bucket; a single backup has one moment and no key. If this "
+                        "%s is not a bucket, so --until and --key-file do not apply. If this "
                         "used to be a bucket, somebody has replaced it, so do not trust it",
                         source->address);
 
-    /* This also finds a wrong URL or token before the long download. */
-    const enum varve_status status = server_position_read(source, &source->server);
+    /* Read the server's history id. This also finds a wrong URL or token before a long download. */
+    const enum varve_status status = read_server_position(source, &source->server);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
-    cli_warn_of_pattern(cli, source->prefix);
+    cli_warn_of_wildcard(cli, source->prefix);
 
     if (is_bucket)
-        return from_bucket(source, path);
+        return restore_bucket(source, path);
+    /* A name stands for a backup on the server, unless a local directory has that name. */
     if (download_name_is_plain(source->address) && access(source->address, F_OK) != 0)
-        return from_server(source, path);
-    return from_directory(source, path);
+        return restore_server_backup(source, path);
+    return restore_directory(source, path);
 }

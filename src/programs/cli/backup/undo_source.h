@@ -23,7 +23,8 @@ struct undo_source {
     char until[UTC_TEXT_BYTES];    /* the moment, as an absolute time or a revision */
 };
 
-/* Creates the store in the empty directory `path`. Prints which state that is, or why it fails. */
+/* Restores the bucket or backup at source->address into the empty directory `path`, as a store.
+ * Prints which state that is, or why it fails. */
 enum cli_exit undo_source_restore(struct undo_source *source, const char *path);
 
 #endif

@@ -1,7 +1,7 @@
 /*
  * varve backup versions: lists the values that one key has had, from the bases and changes in a
- * bucket. It walks over the changes as a restore does. A base is large, so it is downloaded only if
- * the changes do not tell the key's value: at the beginning, and after a gap.
+ * bucket. It walks over the changes as a restore does. A base is a full backup, and large. So it is
+ * downloaded only if the changes do not tell the key's value: at the beginning, and after a gap.
  */
 #include <string.h>
 
@@ -19,12 +19,12 @@
 #define NUMBER_BYTES 24u
 
 enum row_kind {
-    ROW_UNKNOWN,
+    ROW_UNKNOWN, /* neither a change nor a base has told the value yet */
     ROW_PUT,
     ROW_DELETE,
     ROW_DELETE_RANGE,
     ROW_ABSENT, /* the key does not exist, and no change says why */
-    ROW_GAP,
+    ROW_GAP,    /* the bucket lacks the changes of a period */
 };
 
 static const char *const kind_names[] = {[ROW_PUT] = "put",
@@ -49,18 +49,19 @@ struct lister {
     struct varve_error error;
     bool has_damage;
 
-    uint64_t first_listed; /* commits from this revision on come after the moment */
+    uint64_t first_listed; /* commits from this revision on are later than --since, and get rows */
     uint64_t revision;     /* of the last commit that was read */
     size_t base;           /* index of the base that tells the value, while that is unknown */
-    struct row current;
-    bool is_printed;            /* `current` has its row */
+    struct row current;    /* the key's state after that commit */
+    bool is_printed;       /* `current` has been printed, or needs no row */
     enum row_kind printed_kind; /* of the last row that is no gap */
     uint64_t printed_revision;  /* of that row */
 };
 
 /* Printing */
 
-static enum varve_status row_print_json(const struct lister *lister, const struct row *row)
+/* Prints the row as a line of JSON, with the whole value. */
+static enum varve_status print_row_json(const struct lister *lister, const struct row *row)
 {
     struct buf line = {0};
     struct item_writer writer;
@@ -81,67 +82,72 @@ static enum varve_status row_print_json(const struct lister *lister, const struc
     }
     writer_object_end(&writer);
 
-    enum varve_status status = writer_status(&writer);
-    if (status == VARVE_OK)
-        status = output_json(buf_slice(&line));
+    const enum varve_status status = output_written_line(&writer);
     buf_deinit(&line);
     return status;
 }
 
-static enum varve_status row_print_text(const struct row *row)
+/* Prints the row as a line of the table. Its last column has the beginning of the value, or the end
+ * of a gap. */
+static enum varve_status print_row_text(const struct row *row)
 {
     char time[UTC_TEXT_BYTES], revision[NUMBER_BYTES], value[ESCAPE_SHORT_BYTES];
     snprintf(revision, sizeof revision, "%" PRIu64, row->revision);
     RETURN_UNLESS_OK(
         output_format(ROW_FORMAT, utc_format(row->time_ms, time), revision, kind_names[row->kind]));
     if (row->kind == ROW_GAP)
-        return output_format("changes are missing up to revision %" PRIu64 " (%s)",
+        return output_format("changes are missing up to revision %" PRIu64 " (%s)\n",
                              row->end_revision, utc_format(row->end_ms, time));
     if (row->kind != ROW_PUT)
-        return output_text("-");
+        return output_text("-\n");
 
     RETURN_UNLESS_OK(output_text(escape_short(buf_slice(&row->value), value)));
     if (row->attributes.expires_at_ms == 0)
-        return VARVE_OK;
-    return output_format("  (expires %s)", utc_format(row->attributes.expires_at_ms, time));
+        return output_text("\n");
+    return output_format("  (expires %s)\n", utc_format(row->attributes.expires_at_ms, time));
 }
 
-static enum varve_status row_print(struct lister *lister, const struct row *row)
+static enum varve_status print_row(struct lister *lister, const struct row *row)
 {
-    enum varve_status status =
-        GIVEN(lister->cli, json) ? row_print_json(lister, row) : row_print_text(row);
-    if (status == VARVE_OK)
-        status = output_text("\n");
+    enum varve_status status;
+    if (GIVEN(lister->cli, json))
+        status = print_row_json(lister, row);
+    else
+        status = print_row_text(row);
     if (status == VARVE_NO_MEMORY)
         return error_no_memory(&lister->error);
     return status; /* output_end reports any other failure */
 }
 
-/* Prints the key's present value, unless that is unknown or no news. */
-static enum varve_status current_print(struct lister *lister)
+/* Prints a row for the key's current state, unless that is unknown or has been printed already. */
+static enum varve_status print_current(struct lister *lister)
 {
     struct row *current = &lister->current;
     if (lister->is_printed || current->kind == ROW_UNKNOWN)
         return VARVE_OK;
     lister->is_printed = true;
 
-    /* Expiry is no commit, so the last change before the moment may be a put that was over. */
-    const uint64_t moment_ms = lister->source.request.until_ms;
+    /* No change records an expiry. So if the last put before --since had expired by that time, show
+     * the key as absent. */
+    const uint64_t since_ms = lister->source.request.until_ms;
     const uint64_t expiry_ms = current->attributes.expires_at_ms;
-    if (current->kind == ROW_PUT && current->revision < lister->first_listed &&
-        moment_ms != RESTORE_NO_LIMIT && expiry_ms != 0 && expiry_ms <= moment_ms) {
+    const bool had_expired =
+        since_ms != RESTORE_NO_LIMIT && expiry_ms != 0 && expiry_ms <= since_ms;
+    if (current->kind == ROW_PUT && current->revision < lister->first_listed && had_expired) {
         current->kind = ROW_ABSENT;
         current->time_ms = expiry_ms;
     }
 
-    /* A range deletion may find the key gone already, and a gap may have left it as it was. */
-    const bool was_put = lister->printed_kind == ROW_PUT;
-    const bool is_same = current->kind == ROW_PUT
-                             ? was_put && current->revision == lister->printed_revision
-                             : !was_put && lister->printed_kind != ROW_UNKNOWN;
+    /* Leave out a row that repeats the last: the same put after a gap, or the deletion of a key
+     * that was gone already. */
+    const bool is_put = current->kind == ROW_PUT, was_put = lister->printed_kind == ROW_PUT;
+    const bool is_same_put = is_put && was_put && current->revision == lister->printed_revision;
+    const bool is_still_gone = !is_put && !was_put && lister->printed_kind != ROW_UNKNOWN;
     lister->printed_kind = current->kind;
     lister->printed_revision = current->revision;
-    return is_same ? VARVE_OK : row_print(lister, current);
+    if (is_same_put || is_still_gone)
+        return VARVE_OK;
+    return print_row(lister, current);
 }
 
 /* Reading a base */
@@ -165,12 +171,13 @@ static void stopped_clock_init(struct stopped_clock *clock, uint64_t time_ms)
     clock->ops.hold_dir = NULL; /* a held directory would have the real clock */
 }
 
-/* Sets `current` from the store in `path`, which is a restore of `base`. */
-static enum varve_status store_read(struct lister *lister, const struct object *base,
-                                    const char *path, struct env *env)
+/* Opens the store in `path`, into which the full backup `base` was restored, and sets
+ * lister->current to the key's state there. */
+static enum varve_status read_key_from_store(struct lister *lister, const struct object *base,
+                                             const char *path, struct env *env)
 {
     struct varve_db *db = NULL;
-    RETURN_UNLESS_OK(db_open(path, NULL, env, false, &db, &lister->error));
+    RETURN_UNLESS_OK(db_open(path, NULL, env, /* stepped */ false, &db, &lister->error));
 
     struct row *current = &lister->current;
     struct varve_value value = {0};
@@ -179,6 +186,7 @@ static enum varve_status store_read(struct lister *lister, const struct object *
     if (exists || status == VARVE_NOT_FOUND)
         status = buf_assign(&current->value, value.data);
     if (status == VARVE_OK) {
+        /* The row of an absent key has the revision and the time of the base. */
         current->kind = exists ? ROW_PUT : ROW_ABSENT;
         current->revision = exists ? value.revision : base->last;
         current->time_ms = exists ? value.attributes.modified_at_ms : base->time_ms;
@@ -193,17 +201,19 @@ static enum varve_status store_read(struct lister *lister, const struct object *
     return VARVE_OK;
 }
 
-/* Sets `current` from `base`. The clock stands at the base's time, so that a key which has expired
- * since is still there. */
-static enum varve_status base_read(struct lister *lister, const struct object *base)
+/* Restores the full backup `base` into a temporary store, and sets lister->current to the key's
+ * state there. That store's clock stands at the time of the base, so that it still has a key which
+ * has expired since. */
+static enum varve_status read_key_from_base(struct lister *lister, const struct object *base)
 {
     struct stopped_clock clock;
     stopped_clock_init(&clock, base->time_ms);
 
-    /* Offer no other base: with changes on top of an older one, keys would get new revisions. */
+    /* Restore a history that consists of only this base. Otherwise the restore might apply changes
+     * to an older base, which gives keys new revisions. */
     const struct history only = {
         .id = base->history, .bases = base, .base_count = 1, .highest = base->last};
-    const struct restore_request whole = lister->source.request;
+    const struct restore_request saved = lister->source.request;
     lister->source.request.history = &only;
     lister->source.request.until_revision = lister->source.request.until_ms = RESTORE_NO_LIMIT;
     lister->source.request.env = &clock.env;
@@ -213,33 +223,36 @@ static enum varve_status base_read(struct lister *lister, const struct object *b
     if (status == VARVE_OK) {
         status = bucket_restore_run(&lister->source, scratch.path, &lister->error);
         if (status == VARVE_OK)
-            status = store_read(lister, base, scratch.path, &clock.env);
+            status = read_key_from_store(lister, base, scratch.path, &clock.env);
         if (scratch_remove(&scratch, &lister->error) != VARVE_OK)
             status = VARVE_IO;
     }
-    lister->source.request = whole;
+    lister->source.request = saved;
     return status;
 }
 
-/* Prints the value that the key has at `revision`, if the list does not have it yet. */
-static enum varve_status value_print_at(struct lister *lister, uint64_t revision)
+/* Prints the value that the key has at `revision`, unless that has been printed. If no change has
+ * told the value, reads it from a base (a full backup) that is not later than `revision`. */
+static enum varve_status print_value_at(struct lister *lister, uint64_t revision)
 {
     const struct history *history = lister->source.request.history;
     while (lister->current.kind == ROW_UNKNOWN && lister->base < history->base_count &&
            history->bases[lister->base].last <= revision) {
-        /* The restore has named a damaged base. The key has not changed up to the next one. */
-        const enum varve_status status = base_read(lister, &history->bases[lister->base++]);
+        /* If a base is damaged, the restore has printed that. The next base will do, because no
+         * change has touched the key up to `revision`. */
+        const enum varve_status status =
+            read_key_from_base(lister, &history->bases[lister->base++]);
         if (status == VARVE_CORRUPT)
             lister->has_damage = true;
         else if (status != VARVE_OK)
             return status;
     }
-    return current_print(lister);
+    return print_current(lister);
 }
 
 /* Reading changes */
 
-static bool change_has_key(const struct varve_client_change *change, struct varve_slice key)
+static bool change_affects_key(const struct varve_client_change *change, struct varve_slice key)
 {
     const int order = varve_slice_compare(change->item.key, key);
     if (change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE)
@@ -247,17 +260,19 @@ static bool change_has_key(const struct varve_client_change *change, struct varv
     return order <= 0 && (change->end.size == 0 || varve_slice_compare(key, change->end) < 0);
 }
 
-/* Makes `change` the key's present value. */
-static enum varve_status current_set(struct lister *lister,
-                                     const struct varve_client_change *change)
+/* Applies a change that affects the key to lister->current. Its row is printed later, when the next
+ * change or the end of the list shows that it is final. */
+static enum varve_status apply_change(struct lister *lister,
+                                      const struct varve_client_change *change)
 {
     struct row *current = &lister->current;
     const uint64_t revision = change->item.revision;
 
-    /* Only the last change of a commit is ever visible, so a row waits for the next commit. */
+    /* Print the previous value before it is replaced. Skip it if it is older than --since, or from
+     * the same commit: only the last change of a commit is ever visible. */
     const bool is_same_commit = current->kind != ROW_UNKNOWN && current->revision == revision;
     if (revision >= lister->first_listed && !is_same_commit)
-        RETURN_UNLESS_OK(value_print_at(lister, revision - 1));
+        RETURN_UNLESS_OK(print_value_at(lister, revision - 1));
 
     if (buf_assign(&current->value, change->item.value) != VARVE_OK)
         return error_no_memory(&lister->error);
@@ -274,45 +289,51 @@ static enum varve_status current_set(struct lister *lister,
     return VARVE_OK;
 }
 
-/* VARVE_END: listing has failed, and lister->error says why. */
-static enum varve_status change_take(void *context, const struct varve_client_change *change)
+/* Takes the next change from the bucket, and applies it if it affects the key. VARVE_END: that has
+ * failed, and lister->error says why. */
+static enum varve_status handle_change(void *context, const struct varve_client_change *change)
 {
     struct lister *lister = context;
 
     /* The base, or an object that overlaps this one, had the commit already. */
     if (change->item.revision <= lister->revision)
         return VARVE_OK;
-    if (change_has_key(change, lister->key) && current_set(lister, change) != VARVE_OK)
+    if (change_affects_key(change, lister->key) && apply_change(lister, change) != VARVE_OK)
         return VARVE_END;
     if (!change->more)
         lister->revision = change->item.revision;
     return VARVE_OK;
 }
 
-/* Prints a gap between two places of a chain. The key's value is unknown after it. */
-static enum varve_status gap_print(struct lister *lister, const struct chain *from,
+/* Prints the key's last known value, and then a row for the changes that are missing between the
+ * positions `from` and `to`. Makes the list continue at `to`. */
+static enum varve_status print_gap(struct lister *lister, const struct chain *from,
                                    const struct chain *to)
 {
     const struct history *history = from->history;
-    RETURN_UNLESS_OK(value_print_at(lister, from->revision));
+    RETURN_UNLESS_OK(print_value_at(lister, from->revision));
 
+    /* The key may have changed in the gap, so only a later change or base can tell its value. */
     lister->current.kind = ROW_UNKNOWN;
     lister->is_printed = false;
-    lister->first_listed = 0; /* the moment is in this gap at the latest */
+    lister->first_listed = 0; /* all commits after the gap are later than --since */
     lister->revision = to->revision;
     while (lister->base < history->base_count && history->bases[lister->base].last < to->revision)
         lister->base++;
 
+    /* If the store is known to have been idle after its last commit, the gap begins that much
+     * later. */
     const uint64_t idle_ms = history_idle_until(history, from->revision);
-    return row_print(lister, &(struct row){.kind = ROW_GAP,
+    return print_row(lister, &(struct row){.kind = ROW_GAP,
                                            .revision = from->revision,
                                            .time_ms = idle_ms != 0 ? idle_ms : from->time_ms,
                                            .end_revision = to->revision,
                                            .end_ms = to->time_ms});
 }
 
-/* Walks over the changes from the chosen base to the end of the history. */
-static enum varve_status changes_list(struct lister *lister)
+/* Reads the changes from the chosen base to the end of the history, one object of the bucket at a
+ * time. Prints a row for each value of the key, and for each gap. */
+static enum varve_status list_changes(struct lister *lister)
 {
     const struct history *history = lister->source.request.history;
     struct chain chain = chain_begin(history, &history->bases[lister->base]);
@@ -320,28 +341,26 @@ static enum varve_status changes_list(struct lister *lister)
     for (;;) {
         const struct chain before = chain;
         const struct object *changes = chain_next(&chain);
-        if (changes == NULL && !chain_skip_gap(&chain))
-            return value_print_at(lister, chain.revision);
-
-        enum varve_status status = VARVE_OK;
-        if (changes != NULL)
-            status = catalog_get_changes(&lister->source.catalog, changes, change_take, lister,
-                                         &lister->error);
-        if (status == VARVE_CORRUPT) {
+        if (changes != NULL) {
+            const enum varve_status status = catalog_get_changes(
+                &lister->source.catalog, changes, handle_change, lister, &lister->error);
+            if (status == VARVE_OK)
+                continue;
+            if (status != VARVE_CORRUPT)
+                return status;
+            /* Changes that cannot be read are a gap, like those that are missing. */
             (void)cli_fail_error(&lister->error);
             lister->has_damage = true;
-        } else if (status != VARVE_OK) {
-            return status;
+        } else if (!chain_skip_gap(&chain)) { /* the history ends here */
+            return print_value_at(lister, chain.revision);
         }
-
-        /* Changes that cannot be read are a gap like those that are missing. */
-        if (changes == NULL || status == VARVE_CORRUPT)
-            RETURN_UNLESS_OK(gap_print(lister, &before, &chain));
+        RETURN_UNLESS_OK(print_gap(lister, &before, &chain));
     }
 }
 
-/* Chooses the base to begin with, and the first commit that gets a row of its own. */
-static enum varve_status start_choose(struct lister *lister)
+/* Sets lister->base to the last base (full backup) before --since, and lister->first_listed to the
+ * first commit after it. */
+static enum varve_status choose_start(struct lister *lister)
 {
     const struct restore_request *request = &lister->source.request;
     const struct history *history = request->history;
@@ -349,41 +368,48 @@ static enum varve_status start_choose(struct lister *lister)
         return bucket_fail(&lister->source.bucket, NULL, VARVE_NOT_FOUND, &lister->error,
                            "has no base of the history " HISTORY_FORMAT, history->id);
     if (!GIVEN(lister->cli, since))
-        return VARVE_OK;
+        return VARVE_OK; /* begin with the oldest base, and list every commit */
 
+    /* --since is a time or a revision. Count the bases that are not later than that. */
     struct until until = {.time_ms = request->until_ms};
     RETURN_UNLESS_OK(until_find(request->catalog, history, &until, &lister->error));
     const size_t count = until_count_bases(&until, history, request->until_revision);
     if (count == 0) {
         char time[UTC_TEXT_BYTES];
-        (void)cli_fail(CLI_OK, "the list begins with the oldest state in the bucket, of %s",
-                       utc_format(history->bases[0].time_ms, time));
+        cli_note("the list begins with the oldest state in the bucket, of %s",
+                 utc_format(history->bases[0].time_ms, time));
         return VARVE_OK;
     }
+
+    /* until.late is the first commit after the time. */
     lister->base = count - 1;
     lister->first_listed =
         request->until_revision != RESTORE_NO_LIMIT ? request->until_revision + 1 : until.late;
     return VARVE_OK;
 }
 
-static enum cli_exit list(struct lister *lister)
+/* Opens the bucket, prints the versions of the key, and says where the bucket ends. Returns the
+ * exit status. */
+static enum cli_exit list_versions(struct lister *lister)
 {
     enum varve_status status = bucket_restore_open(&lister->source, &lister->error);
-    if (status == VARVE_END) /* the user has been told */
+    if (status == VARVE_END) /* an option is wrong, and that has been printed */
         return CLI_USAGE;
     if (status == VARVE_OK)
-        status = start_choose(lister);
+        status = choose_start(lister);
     if (status == VARVE_OK && output_is_terminal() && !GIVEN(lister->cli, json))
         status = output_format(ROW_FORMAT "VALUE\n", "TIME", "REVISION", "CHANGE");
     if (status == VARVE_OK)
-        status = changes_list(lister);
+        status = list_changes(lister);
 
-    if (output_has_failed())
+    if (output_has_failed()) /* output_end reports why */
         return CLI_OTHER;
+    if (status != VARVE_OK && cli_interrupted)
+        return CLI_INTERRUPTED;
     if (status != VARVE_OK)
-        return cli_interrupted ? CLI_INTERRUPTED : cli_fail_error(&lister->error);
+        return cli_fail_error(&lister->error);
 
-    /* The server may have later changes, so say how far the list goes. */
+    /* The server may have later changes, so say how far the list goes, also after a success. */
     char time[UTC_TEXT_BYTES];
     const struct history *history = lister->source.request.history;
     const enum cli_exit result = output_end(lister->has_damage ? CLI_OTHER : CLI_OK);
@@ -406,12 +432,12 @@ enum cli_exit cli_backup_versions(struct cli *cli, const char *address, char *ke
                                        .until_option = "--since",
                                        .history = TEXT_OF(cli, history),
                                        .stop_requested = cli_defer_stop()}};
-    enum cli_exit result = cli_read_key(cli, key, &lister.key);
-    if (result == CLI_OK && (lister.key.size == 0 || lister.key.size > VARVE_KEY_BYTES_MAX))
-        result = cli_fail(CLI_USAGE, "a key has 1 to %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
-    if (result == CLI_OK)
-        result = list(&lister);
+    if (!cli_read_key(cli, key, &lister.key))
+        return CLI_USAGE;
+    if (lister.key.size == 0 || lister.key.size > VARVE_KEY_BYTES_MAX)
+        return cli_fail(CLI_USAGE, "a key has 1 to %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
 
+    const enum cli_exit result = list_versions(&lister);
     bucket_restore_close(&lister.source);
     buf_deinit(&lister.current.value);
     return result;

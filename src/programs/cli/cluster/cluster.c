@@ -7,6 +7,7 @@
 #include "programs/cli/command.h"
 #include "programs/common/print_line.h"
 
+/* Prints the group's slots, and the progress of the move that it takes part in, if any. */
 static enum varve_status print_slots(const struct group *group, const struct slot_set *slots)
 {
     const struct slot_move *move = &group->map->move;
@@ -28,90 +29,112 @@ static enum varve_status print_slots(const struct group *group, const struct slo
     return status;
 }
 
-/* Adds "slots", and "move" if there is one. */
+/* Adds the group's ranges of slots to its JSON view, and the move that it takes part in, if any. */
 static enum varve_status add_slots(json_t *view, const struct group *group,
                                    const struct slot_set *slots)
 {
-    const struct slot_move *move = &group->map->move;
     json_t *ranges = json_array();
-    int failed = json_object_set_new(view, "slots", ranges);
-    for (unsigned first, last, from = 0; !failed && slot_set_next(slots, from, &first, &last);
-         from = last + 1)
-        failed = json_array_append_new(ranges, json_pack("[i, i]", first, last));
-    if (!failed && move->phase != SLOT_NO_MOVE)
-        failed = json_object_set_new(
-            view, "move",
-            json_pack("{s:[i, i], s:s, s:s, s:s, s:I, s:I, s:o*}", "slots", move->first, move->last,
-                      "from", group->map->groups[move->from].name, "to",
-                      group->map->groups[move->to].name, "phase", slot_phase_name(move->phase),
-                      "keys", (json_int_t)move->keys, "bytes", (json_int_t)move->bytes, "problem",
-                      move->problem[0] != '\0' ? json_string(move->problem) : NULL));
-    return failed ? VARVE_NO_MEMORY : VARVE_OK;
+    for (unsigned first, last, from = 0; slot_set_next(slots, from, &first, &last); from = last + 1)
+        tree_append(&ranges, json_pack("[i, i]", first, last));
+    if (json_object_set_new(view, "slots", ranges) != 0)
+        return VARVE_NO_MEMORY;
+
+    const struct slot_move *move = &group->map->move;
+    if (move->phase == SLOT_NO_MOVE)
+        return VARVE_OK;
+    json_t *problem = move->problem[0] != '\0' ? json_string(move->problem) : NULL; /* optional */
+    json_t *described =
+        json_pack("{s:[i, i], s:s, s:s, s:s, s:I, s:I, s:o*}", "slots", move->first, move->last,
+                  "from", group->map->groups[move->from].name, "to",
+                  group->map->groups[move->to].name, "phase", slot_phase_name(move->phase), "keys",
+                  (json_int_t)move->keys, "bytes", (json_int_t)move->bytes, "problem", problem);
+    return json_object_set_new(view, "move", described) == 0 ? VARVE_OK : VARVE_NO_MEMORY;
 }
 
-/* Says which slots of the group another one claims too, and whether some are not confirmed. */
-static bool report_dispute(const struct groups *groups, const struct group *group)
+/* If both `group` and another group claim the slot, returns the other one. Otherwise NULL. */
+static const struct group *find_second_owner(const struct groups *groups, const struct group *group,
+                                             unsigned slot)
 {
+    const struct group *other = groups_find_contender(groups, group, slot);
+    if (other == NULL || !group_claims_slot(group, slot) || !group_claims_slot(other, slot))
+        return NULL;
+
+    /* During a move two claims prove nothing: the maps were read one after the other, and the slot
+     * may have changed its owner in between. */
+    if (group->map->move.phase != SLOT_NO_MOVE || other->map->move.phase != SLOT_NO_MOVE)
+        return NULL;
+    return other;
+}
+
+/* Warns of each range of the group's slots that another group claims too, and of slots that it does
+ * not serve because they are unconfirmed. Returns whether there was anything to warn of. */
+static bool report_disputed_slots(const struct groups *groups, const struct group *group)
+{
+    bool has_second_owner = false;
+    for (unsigned first = 0, end = 0; first < SLOT_COUNT; first = end) {
+        const struct group *other = find_second_owner(groups, group, first);
+        while (end < SLOT_COUNT && find_second_owner(groups, group, end) == other)
+            end++;
+        if (other != NULL) {
+            cli_note("the slots %u-%u have two owners, %s and %s", first, end - 1,
+                     group->listed.name, other->listed.name);
+            has_second_owner = true;
+        }
+    }
+
     const unsigned unconfirmed = slot_set_count(&group->map->unconfirmed);
-    const struct group *before = NULL; /* the contender for the slots from `first` on */
-    bool has_contender = false;
-    for (unsigned slot = 0, first = 0; slot <= SLOT_COUNT; slot++) {
-        const bool is_own = slot < SLOT_COUNT && group_claims_slot(group, slot);
-        const struct group *contender = is_own ? groups_find_contender(groups, group, slot) : NULL;
-
-        /* The maps were read one after the other, and a move may have ended between them. */
-        const bool is_contender = contender != NULL && group_claims_slot(contender, slot) &&
-                                  group->map->move.phase == SLOT_NO_MOVE &&
-                                  contender->map->move.phase == SLOT_NO_MOVE;
-        if (!is_contender)
-            contender = NULL;
-        if (contender == before)
-            continue;
-        if (before != NULL)
-            (void)cli_fail(CLI_OK, "the slots %u-%u have two owners, %s and %s", first, slot - 1,
-                           group->listed.name, before->listed.name);
-        before = contender;
-        has_contender = true;
-        first = slot;
-    }
-
     if (unconfirmed > 0)
-        (void)cli_fail(CLI_OK,
-                       "group %s does not serve %u slots that are not confirmed; "
-                       "see varve cluster confirm",
-                       group->listed.name, unconfirmed);
-    return has_contender || unconfirmed > 0;
+        cli_note("group %s does not serve %u slots that are not confirmed; "
+                 "see varve cluster confirm",
+                 group->listed.name, unconfirmed);
+    return has_second_owner || unconfirmed > 0;
 }
 
-/* Prints the group, or with --json adds it to `views`. Only a group itself knows its slots. */
-static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *views)
+/* Prints the nodes and the slots of a group. With --json it adds the slots to the group's view
+ * instead. Returns the exit status for this group, as view_exit_status describes it, or CLI_OTHER
+ * if memory runs out. */
+static enum cli_exit show_group(struct cli *cli, const struct group *group, json_t *view)
 {
-    struct varve_client *client = cli->store->client;
-    struct slot_set slots;
-    json_t *view = NULL;
-    if (view_read(client, &group->nodes, &view) != VARVE_OK) {
-        json_decref(view);
-        (void)cli_fail(CLI_OK, "group %s: %s", group->listed.name, client->failure.text);
-        return json_object_set_new(views, group->listed.name, json_null()) == 0 ? CLI_REFUSED
-                                                                                : CLI_OTHER;
-    }
-    enum cli_exit result = group->is_read ? view_exit_status(view) : CLI_REFUSED;
     if (!GIVEN(cli, json))
         view_print(view, "group");
-    if (group->is_read) {
-        slot_map_slots_of(group->map, group->self, &slots);
-        if (result == CLI_OK && group->map->move.problem[0] != '\0')
-            result = CLI_CONDITION;
-        if (report_dispute(client->groups, group))
-            result = CLI_REFUSED;
-        if ((GIVEN(cli, json) ? add_slots(view, group, &slots) : print_slots(group, &slots)) !=
-            VARVE_OK)
-            result = CLI_OTHER;
+    if (!group->is_read) /* its map could not be read, and only that tells its slots */
+        return CLI_REFUSED;
+
+    struct slot_set slots;
+    slot_map_slots_of(group->map, group->self, &slots);
+    enum cli_exit result = view_exit_status(view);
+    if (result == CLI_OK && group->map->move.problem[0] != '\0') /* a move is stuck */
+        result = CLI_CONDITION;
+    if (report_disputed_slots(cli->store->client->groups, group))
+        result = CLI_REFUSED;
+
+    enum varve_status status;
+    if (GIVEN(cli, json))
+        status = add_slots(view, group, &slots);
+    else
+        status = print_slots(group, &slots);
+    return status == VARVE_OK ? result : CLI_OTHER;
+}
+
+/* Reads the group's view, shows it, and stores it in `views` under the group's name. A group that
+ * does not respond gets null there. Returns like show_group. */
+static enum cli_exit read_and_show_group(struct cli *cli, struct group *group, json_t *views)
+{
+    struct varve_client *client = cli->store->client;
+    enum cli_exit result = CLI_REFUSED;
+    json_t *view = NULL;
+    if (view_read(client, &group->nodes, &view) == VARVE_OK) {
+        result = show_group(cli, group, view);
+    } else {
+        cli_note("group %s: %s", group->listed.name, client->failure.text);
+        json_decref(view);
+        view = json_null();
     }
     return json_object_set_new(views, group->listed.name, view) == 0 ? result : CLI_OTHER;
 }
 
-/* Compares nodes of two groups. A setting that one of them does not report counts as agreeing. */
+/* Warns of each setting that differs between the two nodes that have sent these views. A setting
+ * that one of them does not report counts as equal. */
 static void print_group_differences(json_t *view, json_t *other)
 {
     const char *name = NULL;
@@ -126,25 +149,32 @@ static void print_group_differences(json_t *view, json_t *other)
     }
 }
 
-static enum cli_exit show_groups(struct cli *cli, struct groups *groups, json_t *document)
+/* Shows each group of a sharded store, and adds their views to `own_view` as "groups". That is the
+ * view of the node in --url. Returns the worst exit status of any group. */
+static enum cli_exit show_groups(struct cli *cli, struct groups *groups, json_t *own_view)
 {
     json_t *views = json_object();
-    enum cli_exit worst = json_object_set_new(document, "groups", views) == 0 ? CLI_OK : CLI_OTHER;
-    for (unsigned i = 0; worst != CLI_OTHER && i < groups->count; i++) {
-        const enum cli_exit result = show_group(cli, &groups->at[i], views);
+    if (json_object_set_new(own_view, "groups", views) != 0)
+        return cli_fail(CLI_OTHER, "out of memory");
+
+    enum cli_exit worst = CLI_OK;
+    for (unsigned i = 0; i < groups->count; i++) {
+        const enum cli_exit result = read_and_show_group(cli, &groups->at[i], views);
         if (!GIVEN(cli, json))
-            print_group_differences(document, json_object_get(views, groups->at[i].listed.name));
-        if (result != CLI_OK && (result != CLI_CONDITION || worst == CLI_OK))
+            print_group_differences(own_view, json_object_get(views, groups->at[i].listed.name));
+        if (result == CLI_OTHER)
+            return cli_fail(CLI_OTHER, "out of memory");
+        if (result == CLI_REFUSED || worst == CLI_OK) /* CLI_CONDITION lies between the two */
             worst = result;
     }
-    return worst == CLI_OTHER ? cli_fail(worst, "out of memory") : worst;
+    return worst;
 }
 
-/* Only a slot that a group is about to take may be without an owner. */
-static bool has_lost_slots(const struct groups *groups)
+/* Whether some slot is claimed by no group, and no move is about to give it to one. */
+static bool has_ownerless_slots(const struct groups *groups)
 {
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
-        bool has_owner = false;
+        bool has_owner = false; /* a group whose map is unknown may own any slot */
         for (unsigned i = 0; i < groups->count; i++)
             has_owner |= !groups->at[i].is_read || group_claims_slot(&groups->at[i], slot);
         if (!has_owner && groups_find_importer(groups, slot) == NULL)
@@ -153,41 +183,59 @@ static bool has_lost_slots(const struct groups *groups)
     return false;
 }
 
+/* Reads the view of a node in --url. If the store is sharded, also reads the maps of its groups
+ * into client->groups. The caller releases `*ret_view`, also after a failure. */
+static enum varve_status read_status(struct varve_client *client, json_t **ret_view)
+{
+    RETURN_UNLESS_OK(view_read(client, &client->named, ret_view));
+    if (!view_is_ready(*ret_view))
+        return VARVE_OK;
+
+    /* 404 means that the store is not sharded. If groups are known, each shows its own failure. */
+    const enum varve_status status = groups_refresh(client, /* asks_all */ true);
+    if (client->groups != NULL || client->failure.http_status == 404)
+        return VARVE_OK;
+    return status;
+}
+
+/* Prints what read_status has read: one cluster, or all groups. Returns the exit status. */
+static enum cli_exit show_status(struct cli *cli, struct varve_client *client, json_t *view)
+{
+    enum cli_exit result;
+    if (client->groups == NULL) {
+        result = view_exit_status(view);
+        if (!GIVEN(cli, json))
+            view_print(view, "cluster");
+    } else {
+        /* If slots have no owner, the failure of the refresh names them. Save it, because
+         * show_groups sends more requests. */
+        const struct varve_client_failure refresh = client->failure;
+        result = show_groups(cli, client->groups, view);
+        if (has_ownerless_slots(client->groups))
+            result = cli_fail(CLI_REFUSED, "%s", refresh.text);
+    }
+
+    if (GIVEN(cli, json) && output_tree(json_incref(view)) != VARVE_OK)
+        return CLI_OTHER;
+    return result;
+}
+
+/* Runs `varve cluster status`. It does not retry requests, so that the status of a cluster that is
+ * down comes at once. */
 static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
 {
-    /* The status of a cluster that is down must come at once. */
     const bool retry = client->retry;
-    json_t *view = NULL;
     client->retry = false;
-
-    /* A 404 says that the store is not sharded. Once there are groups, each shows its own failure.
-     */
-    enum varve_status status = view_read(client, &client->named, &view);
-    if (status == VARVE_OK && view_is_ready(view) && groups_refresh(client, true) != VARVE_OK &&
-        client->groups == NULL && client->failure.http_status != 404)
-        status = client->failure.status;
-    const struct varve_client_failure refresh = client->failure;
-
-    enum cli_exit result = CLI_OK;
-    if (status != VARVE_OK)
-        result = cli_fail_store(cli, status, NULL);
-    else if (client->groups != NULL)
-        result = show_groups(cli, client->groups, view);
-    else
-        result = view_exit_status(view);
-    if (status == VARVE_OK && client->groups != NULL && has_lost_slots(client->groups))
-        result = cli_fail(CLI_REFUSED, "%s", refresh.text);
-
-    if (status == VARVE_OK && GIVEN(cli, json))
-        result = output_tree(json_incref(view)) == VARVE_OK ? result : CLI_OTHER;
-    else if (status == VARVE_OK && client->groups == NULL)
-        view_print(view, "cluster");
-
+    json_t *view = NULL;
+    enum cli_exit result = cli_report(cli, read_status(client, &view));
+    if (result == CLI_OK)
+        result = show_status(cli, client, view);
     client->retry = retry;
     json_decref(view);
     return result;
 }
 
+/* Parses one slot, or one range such as 100-199. Returns false for anything else. */
 static bool read_slot_range(const char *text, unsigned *ret_first, unsigned *ret_last)
 {
     struct slot_set slots;
@@ -218,9 +266,10 @@ static const struct {
     const char *summary;
 } subcommands[] = {
     [STATUS] = {"status", " [--json]", 0, 0, WITH(json),
-                "show the nodes, and how many machines may fail"},
-    [INIT] = {"init", "", 0, 0, 0,
-              "create a cluster in containers; with systemd, use varve-tool cluster init"},
+                "show the nodes, and how many machines the cluster can lose"},
+    [INIT] =
+        {"init", "", 0, 0, 0,
+         "create a cluster that runs in containers; with systemd, use varve-tool cluster init"},
     [REMOVE_NODE] = {"remove-node", " NAME", 1, 1, 0,
                      "remove a node, whether it is lost or running"},
     [RAISE_FORMAT] = {"raise-format", "", 0, 0, 0,
@@ -241,6 +290,7 @@ static const struct {
                 "give slots that have no owner to a group"},
 };
 
+/* Prints the usage of the subcommand `which`, or of all if find_subcommand has found none. */
 static enum cli_exit fail_usage(size_t which)
 {
     for (size_t i = 0; i < ARRAY_COUNT(subcommands); i++)
@@ -264,25 +314,24 @@ static bool takes_slots(size_t which)
     return which == MOVE || which == ASSIGN;
 }
 
-static bool is_used_rightly(const struct cli *cli, size_t which, int operand_count)
+static bool has_valid_arguments(const struct cli *cli, size_t which, int operand_count)
 {
     /* cli_run has accepted the options of all subcommands. */
     const uint64_t foreign = (OPTIONS | WITH(json)) & ~subcommands[which].options;
-    for (size_t i = 0; i < OPTION_COUNT; i++) {
-        if (cli->options[i].given && (foreign >> i & 1) != 0)
-            return false;
-    }
+    if ((cli_given_options(cli) & foreign) != 0)
+        return false;
     return operand_count >= subcommands[which].operands_min &&
            operand_count <= subcommands[which].operands_max &&
            (!takes_slots(which) || GIVEN(cli, to));
 }
 
+/* Runs `varve cluster`: finds the subcommand, checks its arguments, and runs it. */
 static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
     unsigned first = 0, last = 0;
     const size_t which = find_subcommand(count > 0 ? operands[0] : "");
-    if (which == ARRAY_COUNT(subcommands) || !is_used_rightly(cli, which, count - 1))
+    if (which == ARRAY_COUNT(subcommands) || !has_valid_arguments(cli, which, count - 1))
         return fail_usage(which);
     if (takes_slots(which) && !read_slot_range(operands[1], &first, &last))
         return cli_fail(CLI_USAGE, "%s: expected one range of slots within 0-%u", operands[1],
@@ -290,46 +339,35 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     if (client == NULL)
         return cli_fail(CLI_USAGE, "this command needs the URL of a node, not a directory");
 
-    /* In a shell, the client may still list groups that have been removed. */
+    /* Forget the groups that an earlier command of the shell has seen: some may be gone. */
     groups_free(client->groups);
     client->groups = NULL;
 
-    enum varve_status status = VARVE_OK;
     switch ((enum subcommand)which) {
     case STATUS:
-        return run_status(cli, client);
+        break;
     case INIT:
-        status = cli_cluster_init(client);
-        break;
+        return cli_report(cli, cli_cluster_init(client));
     case REMOVE_NODE:
-        status = cli_cluster_remove_node(client, operands[1]);
-        break;
+        return cli_report(cli, cli_cluster_remove_node(client, operands[1]));
     case RAISE_FORMAT:
-        status = cli_cluster_raise_format(client);
-        break;
+        return cli_report(cli, cli_cluster_raise_format(client));
     case SHARD:
-        status = cli_cluster_shard(client, count - 1, operands + 1);
-        break;
+        return cli_report(cli, cli_cluster_shard(client, count - 1, operands + 1));
     case ADD:
-        status = cli_cluster_add(client, operands[1]);
-        break;
+        return cli_report(cli, cli_cluster_add(client, operands[1]));
     case REMOVE:
-        status = cli_cluster_remove(client, operands[1]);
-        break;
+        return cli_report(cli, cli_cluster_remove(client, operands[1]));
     case CONFIRM:
-        status = cli_cluster_confirm(client, operands[1], GIVEN(cli, drop));
-        break;
+        return cli_report(cli, cli_cluster_confirm(client, operands[1], GIVEN(cli, drop)));
     case ASSIGN:
-        status = cli_cluster_assign(client, first, last, TEXT_OF(cli, to));
-        break;
+        return cli_report(cli, cli_cluster_assign(client, first, last, TEXT_OF(cli, to)));
     case MOVE:
-        status = cli_cluster_move(cli, first, last);
-        break;
+        return cli_report(cli, cli_cluster_move(cli, first, last));
     case REBALANCE:
-        status = cli_cluster_rebalance(cli);
-        break;
+        return cli_report(cli, cli_cluster_rebalance(cli));
     }
-    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+    return run_status(cli, client);
 }
 
 static void print_subcommands(void)

@@ -4,6 +4,7 @@
  */
 #include "programs/cli/cluster/groups.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -12,43 +13,55 @@
 
 enum varve_status cli_cluster_read_maps(struct varve_client *client, const char *may_be_down)
 {
-    enum varve_status status = groups_refresh(client, true);
-    for (unsigned i = 0; status == VARVE_OK && i < client->groups->count; i++) {
+    RETURN_UNLESS_OK(groups_refresh(client, /* asks_all */ true));
+
+    /* The refresh ignores a silent group that owns no slots. Ask it again, to get its failure. */
+    for (unsigned i = 0; i < client->groups->count; i++) {
         struct group *group = &client->groups->at[i];
         if (!group->is_read && strcmp(group->listed.name, may_be_down) != 0)
-            status = group_read(client, group); /* says why */
+            RETURN_UNLESS_OK(group_read(client, group));
     }
-    return status;
+    return VARVE_OK;
 }
 
-static bool copy_text(char *to, size_t size, json_t *object, const char *name)
+/* Copies a string member of `object` into `to`. Returns false if it does not fit. */
+static bool copy_member(char *to, size_t size, json_t *object, const char *name)
 {
     return (size_t)snprintf(to, size, "%s", member_text(object, name)) < size;
 }
 
-/* Asks the nodes at `urls` for the name and the addresses of their group. */
-static enum varve_status introduce(struct varve_client *client, const char *urls,
-                                   struct slot_group *ret_listed)
+/* Copies the cluster's name and its nodes' addresses from the view. Returns false if they do not
+ * fit. */
+static bool copy_listing(json_t *view, struct slot_group *ret_listed)
+{
+    json_t *nodes = json_object_get(view, "nodes");
+    *ret_listed = (struct slot_group){.node_count = (unsigned)json_array_size(nodes)};
+    bool fits = json_array_size(nodes) <= SLOT_NODES_MAX &&
+                copy_member(ret_listed->name, SLOT_NAME_BYTES, view, "cluster");
+    for (unsigned i = 0; fits && i < ret_listed->node_count; i++) {
+        struct slot_node *node = &ret_listed->nodes[i];
+        fits = copy_member(node->url, sizeof node->url, json_array_get(nodes, i), "url") &&
+               copy_member(node->resp, sizeof node->resp, json_array_get(nodes, i), "resp");
+    }
+    return fits;
+}
+
+/* Asks the cluster at `urls` for its name and its nodes' addresses, as a map lists them for a
+ * group. Fails unless the cluster is ready. */
+static enum varve_status read_listing(struct varve_client *client, const char *urls,
+                                      struct slot_group *ret_listed)
 {
     struct varve_error error = {0};
     struct nodes nodes = {0};
     json_t *view = NULL;
     enum varve_status status = nodes_add(&nodes, client, urls, &error);
-    status = status == VARVE_OK ? view_read(client, &nodes, &view)
-                                : request_fail(client, status, "%s", error.text);
+    if (status == VARVE_OK)
+        status = view_read(client, &nodes, &view);
+    else
+        status = request_fail(client, status, "%s", error.text);
 
-    json_t *list = json_object_get(view, "nodes");
-    *ret_listed = (struct slot_group){.node_count = (unsigned)json_array_size(list)};
-    bool fits = json_array_size(list) <= SLOT_NODES_MAX &&
-                copy_text(ret_listed->name, SLOT_NAME_BYTES, view, "cluster");
-    for (unsigned i = 0; fits && i < ret_listed->node_count; i++) {
-        struct slot_node *node = &ret_listed->nodes[i];
-        fits = copy_text(node->url, sizeof node->url, json_array_get(list, i), "url") &&
-               copy_text(node->resp, sizeof node->resp, json_array_get(list, i), "resp");
-    }
-
-    if (status == VARVE_OK &&
-        (strcmp(member_text(view, "state"), "ready") != 0 || ret_listed->node_count == 0))
+    const bool fits = copy_listing(view, ret_listed);
+    if (status == VARVE_OK && (!view_is_ready(view) || ret_listed->node_count == 0))
         status = request_fail(client, VARVE_BUSY, "%s is not ready", urls);
     else if (status == VARVE_OK && !fits)
         status = request_fail(client, VARVE_TOO_LARGE,
@@ -59,30 +72,33 @@ static enum varve_status introduce(struct varve_client *client, const char *urls
     return status;
 }
 
-static enum varve_status note_key(void *context, const struct varve_client_item *item)
+static enum varve_status set_has_keys(void *context, const struct varve_client_item *item)
 {
     *(bool *)context = true;
     return VARVE_OK;
 }
 
-/* Reads the group's map. If it has none, looks for a key instead. */
-static enum varve_status inspect(struct varve_client *client, struct group *group,
-                                 bool *ret_has_keys)
+/* Reads the group's map. If it has none, because it is not sharded yet, finds out whether it has
+ * any keys instead. `ret_has_keys` is false for a group with a map. */
+static enum varve_status read_map_or_find_key(struct varve_client *client, struct group *group,
+                                              bool *ret_has_keys)
 {
     const struct varve_client_range first = {.limit = 1, .keys_only = true, .paged = true};
     *ret_has_keys = false;
     enum varve_status status = group_read(client, group);
     if (status == VARVE_OK || client->failure.http_status != 404)
         return status;
-    group->map_revision = 0;
+
+    group->map_revision = 0; /* so that group_write creates the map */
     client->nodes = &group->nodes;
-    status = varve_client_range(client, &first, note_key, ret_has_keys, NULL);
+    status = varve_client_range(client, &first, set_has_keys, ret_has_keys, NULL);
     client->nodes = &client->named;
     return status;
 }
 
-static enum varve_status give_map(struct varve_client *client, struct group *group,
-                                  const struct slot_map *map)
+/* Makes a copy of `map` the group's own map. Slots that are unconfirmed in its old map stay so. */
+static enum varve_status write_map(struct varve_client *client, struct group *group,
+                                   const struct slot_map *map)
 {
     if (group->map == NULL)
         group->map = malloc(sizeof *map);
@@ -96,14 +112,17 @@ static enum varve_status give_map(struct varve_client *client, struct group *gro
 
 /* varve cluster shard */
 
-static void deal_slots(struct slot_map *map, bool is_even)
+/* Gives each group an equal range of the slots, or unless `is_even`, all slots to the first
+ * group. */
+static void divide_slots(struct slot_map *map, bool is_even)
 {
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
         map->owners[slot] = (uint8_t)(is_even ? slot * map->group_count / SLOT_COUNT : 0);
 }
 
-/* Whether the group's map may be from an earlier attempt that wanted `map`. */
-static bool is_first_map(const struct slot_map *map, const struct slot_map *found)
+/* Whether `found` has the same groups and owners as `map`, so that an interrupted run of the same
+ * command may have written it. */
+static bool is_from_earlier_attempt(const struct slot_map *map, const struct slot_map *found)
 {
     bool is_same = found->group_count == map->group_count && found->move.phase == SLOT_NO_MOVE &&
                    memcmp(found->owners, map->owners, SLOT_COUNT) == 0;
@@ -112,23 +131,28 @@ static bool is_first_map(const struct slot_map *map, const struct slot_map *foun
     return is_same;
 }
 
-/* The first group gets its map first, and so decides how the slots are divided: evenly, or all to
- * itself if it has keys. */
+/* Sets the owners of the slots in `map`, and checks that its groups can form a new sharded store:
+ * only the first may have keys, and none may belong to another store. */
 static enum varve_status plan_slots(struct varve_client *client, struct slot_map *map)
 {
     for (unsigned i = 0; i < map->group_count; i++) {
         struct group *group = groups_find(client, map->groups[i].name);
         bool has_keys = false;
-        enum varve_status status = inspect(client, group, &has_keys);
-        if (status != VARVE_OK)
-            return status;
-        if (i == 0)
-            deal_slots(map, group->is_read ? group->map->owners[SLOT_COUNT - 1] != 0 : !has_keys);
-        if (i > 0 && has_keys)
+        RETURN_UNLESS_OK(read_map_or_find_key(client, group, &has_keys));
+
+        /* If the first group has keys, it keeps all slots. If it has a map already, repeat the
+         * choice of the earlier attempt: that was even unless the last slot is the first group's.
+         */
+        if (i == 0) {
+            const bool is_even =
+                group->is_read ? group->map->owners[SLOT_COUNT - 1] != 0 : !has_keys;
+            divide_slots(map, is_even);
+        } else if (has_keys) {
             return request_fail(client, VARVE_INVALID,
                                 "group %s has keys; all groups but the first must be empty",
                                 group->listed.name);
-        if (group->is_read && !is_first_map(map, group->map))
+        }
+        if (group->is_read && !is_from_earlier_attempt(map, group->map))
             return request_fail(client, VARVE_EXISTS,
                                 "group %s is sharded already; varve cluster add adds a group",
                                 group->listed.name);
@@ -136,14 +160,48 @@ static enum varve_status plan_slots(struct varve_client *client, struct slot_map
     return VARVE_OK;
 }
 
-/* Gives the first group's tokens to the others. */
+/* Copies the first group's tokens to the others. */
 static enum varve_status share_tokens(struct varve_client *client, const struct slot_map *map)
 {
-    enum varve_status status = VARVE_OK;
-    for (unsigned i = 1; status == VARVE_OK && i < map->group_count; i++)
-        status = token_share(client, groups_find(client, map->groups[0].name),
-                             groups_find(client, map->groups[i].name));
-    return status;
+    for (unsigned i = 1; i < map->group_count; i++)
+        RETURN_UNLESS_OK(token_share(client, groups_find(client, map->groups[0].name),
+                                     groups_find(client, map->groups[i].name)));
+    return VARVE_OK;
+}
+
+/* Adds the cluster at `urls` to the groups of `map`, and to those that the client knows. */
+static enum varve_status list_group(struct varve_client *client, const char *urls,
+                                    struct slot_map *map)
+{
+    struct slot_group listed;
+    struct group *group = NULL;
+    RETURN_UNLESS_OK(read_listing(client, urls, &listed));
+    if (slot_map_find(map, varve_slice_str(listed.name)) >= 0)
+        return request_fail(client, VARVE_INVALID, "two of the URLs belong to a group named %s",
+                            listed.name);
+    RETURN_UNLESS_OK(groups_set(client, &listed, &group));
+    assert(map->group_count < SLOT_GROUPS_MAX); /* groups_set limits their number */
+    map->groups[map->group_count++] = listed;
+    return VARVE_OK;
+}
+
+/* Fills the empty `map` with the clusters at `urls` and their slots, and writes it to each of them.
+ */
+static enum varve_status create_first_map(struct varve_client *client, int count, char **urls,
+                                          struct slot_map *map)
+{
+    for (int i = 0; i < count; i++)
+        RETURN_UNLESS_OK(list_group(client, urls[i], map));
+    RETURN_UNLESS_OK(plan_slots(client, map));
+
+    /* Copy the tokens before and after the maps: a change in between reaches only one group. */
+    RETURN_UNLESS_OK(share_tokens(client, map));
+    for (unsigned i = 0; i < map->group_count; i++) {
+        struct group *group = groups_find(client, map->groups[i].name);
+        if (!group->is_read) /* otherwise it has this map from an earlier attempt */
+            RETURN_UNLESS_OK(write_map(client, group, map));
+    }
+    return share_tokens(client, map);
 }
 
 enum varve_status cli_cluster_shard(struct varve_client *client, int count, char **urls)
@@ -152,33 +210,7 @@ enum varve_status cli_cluster_shard(struct varve_client *client, int count, char
     if (map == NULL)
         return request_no_memory(client);
 
-    enum varve_status status = VARVE_OK;
-    for (int i = 0; status == VARVE_OK && i < count; i++) {
-        struct slot_group listed;
-        struct group *group = NULL;
-        status = introduce(client, urls[i], &listed);
-        if (status == VARVE_OK && slot_map_find(map, varve_slice_str(listed.name)) >= 0)
-            status = request_fail(client, VARVE_INVALID,
-                                  "two of the URLs belong to a group named %s", listed.name);
-        if (status == VARVE_OK)
-            status = groups_set(client, &listed, &group);
-        if (status == VARVE_OK)
-            map->groups[map->group_count++] = listed; /* groups_set limits their number */
-    }
-
-    /* A group that has its map got it from an earlier attempt, as plan_slots checks. */
-    if (status == VARVE_OK)
-        status = plan_slots(client, map);
-    if (status == VARVE_OK)
-        status = share_tokens(client, map);
-    for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
-        struct group *group = groups_find(client, map->groups[i].name);
-        if (!group->is_read)
-            status = give_map(client, group, map);
-    }
-    if (status == VARVE_OK)
-        status = share_tokens(client, map);
-
+    const enum varve_status status = create_first_map(client, count, urls, map);
     for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
         struct slot_set slots;
         slot_map_slots_of(map, i, &slots);
@@ -190,42 +222,50 @@ enum varve_status cli_cluster_shard(struct varve_client *client, int count, char
 
 /* varve cluster add and remove */
 
-/* Adds the group and the slots that it claims. So the result leaves each group its own slots. */
+/* Appends the group to `map`, as the owner of the slots that it claims in its own map. A new group
+ * has no map yet, and gets no slots. Fails during a move, and if a slot has an owner already. */
 static enum varve_status add_claims(struct varve_client *client, const struct group *group,
                                     struct slot_map *map)
 {
     if (group->is_read && group->map->move.phase != SLOT_NO_MOVE)
         return request_fail(client, VARVE_BUSY, "group %s takes part in a move; finish or abort it",
                             group->listed.name);
-    for (unsigned slot = 0; group->is_read && slot < SLOT_COUNT; slot++) {
-        if (group->map->owners[slot] != group->self)
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        if (!group_claims_slot(group, slot))
             continue;
         if (map->owners[slot] != GROUP_UNKNOWN)
             return request_fail(client, VARVE_INVALID, "groups %s and %s both claim slot %u",
                                 map->groups[map->owners[slot]].name, group->listed.name, slot);
         map->owners[slot] = (uint8_t)map->group_count;
     }
+    assert(map->group_count < SLOT_GROUPS_MAX); /* the client knows no more groups */
     map->groups[map->group_count++] = group->listed;
     return VARVE_OK;
 }
 
-/* Gives all groups the same map, which lists all but `removed`. */
-static enum varve_status publish(struct varve_client *client, const struct group *removed)
+/* Builds a map of all groups that the client knows, and writes it to each of them. Every group
+ * keeps its slots. The group `removed`, which may be NULL, is left out of both. */
+static enum varve_status publish_merged_map(struct varve_client *client,
+                                            const struct group *removed)
 {
     struct group *const first = client->groups->at, *const end = first + client->groups->count;
     struct slot_map *map = calloc(1, sizeof *map);
     if (map == NULL)
         return request_no_memory(client);
     memset(map->owners, GROUP_UNKNOWN, SLOT_COUNT);
+
     enum varve_status status = VARVE_OK;
     for (struct group *group = first; status == VARVE_OK && group < end; group++)
         if (group != removed)
             status = add_claims(client, group, map);
+
+    /* Each slot had an owner when the caller read the maps, so one without has just moved. */
     if (status == VARVE_OK && memchr(map->owners, GROUP_UNKNOWN, SLOT_COUNT) != NULL)
         status = request_fail(client, VARVE_BUSY, "slots have moved meanwhile; try again");
+
     for (struct group *group = first; status == VARVE_OK && group < end; group++)
         if (group != removed)
-            status = give_map(client, group, map);
+            status = write_map(client, group, map);
     free(map);
     return status;
 }
@@ -233,44 +273,40 @@ static enum varve_status publish(struct varve_client *client, const struct group
 enum varve_status cli_cluster_add(struct varve_client *client, const char *urls)
 {
     struct slot_group listed;
-    struct group *group = NULL, *asked = NULL;
-    bool has_keys = false;
-    enum varve_status status = introduce(client, urls, &listed);
-    if (status == VARVE_OK)
-        status = groups_read(client, &client->named, &asked);
-    if (status == VARVE_OK)
-        status = groups_set(client, &listed, &group);
-    if (status != VARVE_OK)
-        return status;
+    struct group *group = NULL, *group_at_url = NULL; /* the one at `urls`, and the one at --url */
+    RETURN_UNLESS_OK(read_listing(client, urls, &listed));
+    RETURN_UNLESS_OK(groups_read(client, &client->named, &group_at_url));
+    RETURN_UNLESS_OK(groups_set(client, &listed, &group));
+    group->is_pinned = true; /* the old addresses in the maps must not replace the new ones */
+    RETURN_UNLESS_OK(cli_cluster_read_maps(client, listed.name));
 
-    group->is_pinned = true;
-    status = cli_cluster_read_maps(client, listed.name);
-    /* The refresh may have read it at the client's URL, and `urls` may be those of a namesake. */
-    if (status == VARVE_OK)
-        status = group->is_read ? group_read(client, group) : inspect(client, group, &has_keys);
-    if (status == VARVE_OK && has_keys)
+    /* If its map was read, that may have been at --url. Read it again at the new addresses, which
+     * fails if they belong to an unsharded cluster with the same name. */
+    bool has_keys = false;
+    if (group->is_read)
+        RETURN_UNLESS_OK(group_read(client, group));
+    else
+        RETURN_UNLESS_OK(read_map_or_find_key(client, group, &has_keys));
+    if (has_keys)
         return request_fail(client, VARVE_INVALID, "group %s has keys; only an empty one can join",
                             listed.name);
 
-    /* A group that has slots only gets new addresses. It may have a revocation that others lack. */
+    /* Only a new group gets the store's tokens, before and after the maps list it. A group with
+     * slots may have revoked a token that the others still have. */
     const bool is_new = slot_set_count(&group->slots) == 0;
-    if (status == VARVE_OK && is_new)
-        status = token_share(client, asked, group);
-    if (status == VARVE_OK)
-        status = publish(client, NULL);
-    if (status == VARVE_OK && is_new)
-        status = token_share(client, asked, group);
-    if (status == VARVE_OK)
-        printf("group %s has %u slots\n", listed.name, slot_set_count(&group->slots));
-    return status;
+    if (is_new)
+        RETURN_UNLESS_OK(token_share(client, group_at_url, group));
+    RETURN_UNLESS_OK(publish_merged_map(client, NULL));
+    if (is_new)
+        RETURN_UNLESS_OK(token_share(client, group_at_url, group));
+    printf("group %s has %u slots\n", listed.name, slot_set_count(&group->slots));
+    return VARVE_OK;
 }
 
 enum varve_status cli_cluster_remove(struct varve_client *client, const char *name)
 {
-    enum varve_status status = cli_cluster_read_maps(client, name);
+    RETURN_UNLESS_OK(cli_cluster_read_maps(client, name));
     const struct group *group = groups_find(client, name);
-    if (status != VARVE_OK)
-        return status;
     if (group == NULL)
         return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
     if (slot_set_count(&group->slots) > 0 ||
@@ -278,28 +314,30 @@ enum varve_status cli_cluster_remove(struct varve_client *client, const char *na
         return request_fail(client, VARVE_INVALID,
                             "group %s is in use; run varve cluster rebalance --empty %s", name,
                             name);
-    return publish(client, group);
+    return publish_merged_map(client, group);
 }
 
 /* varve cluster confirm */
 
-/* The contender may have been added after the backup was made. Returns false if the map is full. */
-static bool give_up(struct slot_map *map, unsigned slot, const struct group *contender)
+/* Makes `owner` the owner of the slot in `map`. A map from a backup may not list that group yet, so
+ * this adds it. Returns false if the map has no room for it. */
+static bool give_slot_to(struct slot_map *map, unsigned slot, const struct group *owner)
 {
-    if (slot_map_find(map, varve_slice_str(contender->listed.name)) < 0) {
+    if (slot_map_find(map, varve_slice_str(owner->listed.name)) < 0) {
         if (map->group_count == SLOT_GROUPS_MAX)
             return false;
-        map->groups[map->group_count++] = contender->listed;
+        map->groups[map->group_count++] = owner->listed;
     }
-    map->owners[slot] = (uint8_t)slot_map_find(map, varve_slice_str(contender->listed.name));
+    map->owners[slot] = (uint8_t)slot_map_find(map, varve_slice_str(owner->listed.name));
     return true;
 }
 
-/* Reads all maps as far as their groups respond, and last that of the group with this name. */
+/* Reads the maps of all groups that respond. Then finds the group with this name, and reads its map
+ * once more. Only that group has to respond, and slots may be without an owner. */
 static enum varve_status refresh_and_find(struct varve_client *client, const char *name,
                                           struct group **ret_group)
 {
-    const enum varve_status status = groups_refresh(client, true);
+    const enum varve_status status = groups_refresh(client, /* asks_all */ true);
     if (client->groups == NULL)
         return status;
     *ret_group = groups_find(client, name);
@@ -308,47 +346,51 @@ static enum varve_status refresh_and_find(struct varve_client *client, const cha
     return group_read(client, *ret_group);
 }
 
+/* Whether `source` has given the slot to the group `name` in a move, and only has to delete its
+ * keys yet. */
+static bool has_given_slot(const struct group *source, unsigned slot, const char *name)
+{
+    const struct slot_map *map = source->map;
+    return map->move.phase == SLOT_GIVEN && strcmp(map->groups[map->owners[slot]].name, name) == 0;
+}
+
 enum varve_status cli_cluster_confirm(struct varve_client *client, const char *name, bool drop)
 {
     struct group *group = NULL;
-    enum varve_status status = refresh_and_find(client, name, &group);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(refresh_and_find(client, name, &group));
 
-    /* Confirm each slot that no other group has. With --drop, give up those that another claims. */
-    struct slot_set left = {0};
+    struct slot_set left = {0}; /* the slots that stay unconfirmed */
     unsigned confirmed = 0, dropped = 0;
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         if (!slot_set_has(&group->map->unconfirmed, slot))
             continue;
-        const struct group *contender = groups_find_contender(client->groups, group, slot);
-        const bool is_claimed = contender != NULL && group_claims_slot(contender, slot);
 
-        /* A group that has given the slot to this one only waits to delete its keys. */
-        if (contender == NULL ||
-            (!is_claimed &&
-             strcmp(contender->map->groups[contender->map->owners[slot]].name, name) == 0 &&
-             contender->map->move.phase == SLOT_GIVEN))
+        /* Look for another group that claims the slot, or is moving it. */
+        const struct group *other = groups_find_contender(client->groups, group, slot);
+        const bool is_claimed = other != NULL && group_claims_slot(other, slot);
+        if (other == NULL || (!is_claimed && has_given_slot(other, slot, name)))
             confirmed++;
-        else if (drop && is_claimed && give_up(group->map, slot, contender))
+        else if (drop && is_claimed && give_slot_to(group->map, slot, other))
             dropped++;
         else
             slot_set_add(&left, slot, slot);
     }
 
     group->map->unconfirmed = left;
-    status = confirmed + dropped > 0 ? group_write(client, group) : VARVE_OK;
-    if (status == VARVE_OK)
-        printf("group %s has confirmed %u slots, and given up %u\n", name, confirmed, dropped);
-    if (status == VARVE_OK && slot_set_count(&left) > 0)
+    if (confirmed + dropped > 0)
+        RETURN_UNLESS_OK(group_write(client, group));
+    printf("group %s has confirmed %u slots, and given up %u\n", name, confirmed, dropped);
+    if (slot_set_count(&left) > 0)
         return request_fail(client, VARVE_BUSY,
                             "other groups claim or move %u more; --drop gives up what they claim",
                             slot_set_count(&left));
-    return status;
+    return VARVE_OK;
 }
 
 /* varve cluster assign */
 
+/* Fails if any group other than `group` claims the slot or is moving it. The message says what to
+ * do instead. */
 static enum varve_status check_unowned(struct varve_client *client, const struct group *group,
                                        unsigned slot)
 {
@@ -358,7 +400,7 @@ static enum varve_status check_unowned(struct varve_client *client, const struct
     if (group_claims_slot(other, slot))
         return request_fail(client, VARVE_INVALID, "group %s has slot %u; use varve cluster move",
                             other->listed.name, slot);
-    if (other->map->move.phase == SLOT_GIVEN)
+    if (other->map->move.phase == SLOT_GIVEN) /* it is the source of a move that has not ended */
         return request_fail(client, VARVE_INVALID,
                             "group %s still has the keys of slot %u; assign it to that group",
                             other->listed.name, slot);
@@ -366,19 +408,19 @@ static enum varve_status check_unowned(struct varve_client *client, const struct
                         other->listed.name);
 }
 
-/* The checks here only spare the operator a dispute. What makes it safe is that the slots are
- * unconfirmed: the group's nodes serve them once they know that no other group has them. */
 enum varve_status cli_cluster_assign(struct varve_client *client, unsigned first, unsigned last,
                                      const char *name)
 {
     struct group *group = NULL;
-    enum varve_status status = refresh_and_find(client, name, &group);
-    for (unsigned slot = first; status == VARVE_OK && slot <= last; slot++)
-        status = check_unowned(client, group, slot);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(refresh_and_find(client, name, &group));
 
-    /* A group takes back what it has given to one that has lost the move. */
+    /* This check may race with other commands. That is safe, since the slots begin as unconfirmed.
+     */
+    for (unsigned slot = first; slot <= last; slot++)
+        RETURN_UNLESS_OK(check_unowned(client, group, slot));
+
+    /* If the group has given exactly these slots to a target that has lost the move, cancel the
+     * move, so that the group takes them back. */
     struct slot_map *map = group->map;
     if (map->move.phase == SLOT_GIVEN && map->move.first == first && map->move.last == last)
         map->move = (struct slot_move){0};
@@ -391,10 +433,9 @@ enum varve_status cli_cluster_assign(struct varve_client *client, unsigned first
             slot_set_add(&map->unconfirmed, slot, slot);
         map->owners[slot] = (uint8_t)group->self;
     }
-    status = group_write(client, group);
-    if (status == VARVE_OK)
-        printf("group %s serves the slots %u-%u as soon as all other groups have told it that they "
-               "do not have them\n",
-               name, first, last);
-    return status;
+    RETURN_UNLESS_OK(group_write(client, group));
+    printf("group %s will serve the slots %u-%u as soon as all other groups have confirmed that "
+           "they do not own them\n",
+           name, first, last);
+    return VARVE_OK;
 }

@@ -9,7 +9,7 @@
 #define SILENT_MS 10000 /* a node renews its record each second */
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyz0123456789-"
 
-static json_t *members_of(json_t *view)
+static json_t *etcd_members(json_t *view)
 {
     return json_object_get(json_object_get(view, "etcd"), "members");
 }
@@ -24,50 +24,48 @@ enum varve_status view_read(struct varve_client *client, struct nodes *nodes, js
     enum varve_status status = VARVE_OK;
     *ret_view = NULL;
     client->nodes = nodes;
-
-    /* Prefer the view of a node that is ready. If none is, the last one counts. */
-    for (size_t i = 0; status == VARVE_OK && i < nodes->count &&
-                       strcmp(member_text(*ret_view, "state"), "ready") != 0;
-         i++) {
+    for (size_t i = 0; i < nodes->count && !view_is_ready(*ret_view); i++) {
         struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
         if (i > 0)
             nodes_advance(nodes);
-        status = target_begin(client, "/cluster");
-        if (status == VARVE_OK)
-            status = request_perform(client, &request);
-        if (status == VARVE_OK) {
-            json_decref(*ret_view);
-            *ret_view = api_parse(buf_slice(&client->response));
-        }
+        status = api_request(client, "/cluster", &request);
+        if (status != VARVE_OK)
+            break;
+        json_decref(*ret_view);
+        *ret_view = api_parse(buf_slice(&client->response));
     }
     client->nodes = &client->named;
 
+    /* The view of an earlier node is good enough, even if the last request has failed. */
     if (json_is_array(json_object_get(*ret_view, "nodes")))
         return VARVE_OK;
-    return status != VARVE_OK
-               ? status
-               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    if (status != VARVE_OK)
+        return status;
+    return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
 }
 
 /* The status */
 
-/* The record of a node that has died still says that it is ready. And a node that is not ready
- * itself may not hear from the others. */
-static const char *state_of(json_t *view, json_t *node)
+/* Returns the state to show for a node of the view. */
+static const char *node_state(json_t *view, json_t *node)
 {
     if (strcmp(member_text(node, "name"), member_text(view, "node")) == 0)
-        return member_text(view, "state");
+        return member_text(view, "state"); /* this node has sent the view */
     if (member_uint(node, "seen_ms") <= SILENT_MS)
         return member_text(node, "state");
+
+    /* The record is old, and that of a dead node still says "ready". But if the sender of the view
+     * is not ready itself, it may just not hear from the others. */
     return view_is_ready(view) ? "silent" : "unknown";
 }
 
-/* A node that has not heard from its member yet does not know its id. */
-static bool belongs_to(json_t *member, json_t *node)
+/* Whether the etcd member is the one of this node. They are matched by id, or by name if the node
+ * has not learned that id yet. */
+static bool is_member_of_node(json_t *member, json_t *node)
 {
-    const bool has_id = member_text(node, "member_id")[0] != '\0';
-    return strcmp(member_text(member, has_id ? "id" : "name"),
-                  member_text(node, has_id ? "member_id" : "name")) == 0;
+    if (member_text(node, "member_id")[0] != '\0')
+        return strcmp(member_text(member, "id"), member_text(node, "member_id")) == 0;
+    return strcmp(member_text(member, "name"), member_text(node, "name")) == 0;
 }
 
 static bool has_node(json_t *view, json_t *member)
@@ -76,7 +74,7 @@ static bool has_node(json_t *view, json_t *member)
     size_t i = 0;
     json_array_foreach(json_object_get(view, "nodes"), i, node)
     {
-        if (belongs_to(member, node))
+        if (is_member_of_node(member, node))
             return true;
     }
     return false;
@@ -84,31 +82,33 @@ static bool has_node(json_t *view, json_t *member)
 
 enum cli_exit view_exit_status(json_t *view)
 {
-    json_t *one = NULL;
+    json_t *entry = NULL;
     size_t i = 0;
     if (!view_is_ready(view) ||
         json_object_get(json_object_get(view, "etcd"), "foreign_url") != NULL)
         return CLI_REFUSED;
 
-    json_array_foreach(json_object_get(view, "nodes"), i, one)
+    json_array_foreach(json_object_get(view, "nodes"), i, entry)
     {
-        if (strcmp(state_of(view, one), "ready") != 0)
+        if (strcmp(node_state(view, entry), "ready") != 0)
             return CLI_CONDITION;
     }
 
-    /* Only an etcd that the operator runs may have members on machines without a node. */
+    /* If each node runs its own etcd as a child process, a member without a node means that a node
+     * is missing. An etcd that the operator runs may have members anywhere. */
     const bool is_child = json_is_true(json_object_get(json_object_get(view, "etcd"), "is_child"));
-    json_array_foreach(members_of(view), i, one)
+    json_array_foreach(etcd_members(view), i, entry)
     {
-        const char *state = member_text(one, "state");
+        const char *state = member_text(entry, "state");
         if (strcmp(state, "down") == 0 || strcmp(state, "no_leader") == 0 ||
-            (is_child && !has_node(view, one)))
+            (is_child && !has_node(view, entry)))
             return CLI_CONDITION;
     }
     return CLI_OK;
 }
 
-/* `member` may be NULL. */
+/* Writes the state and the release of an etcd member, or a dash if `member` is NULL. Returns
+ * `ret_text`. */
 static const char *describe_member(json_t *member, char ret_text[64])
 {
     snprintf(ret_text, 64, "%.16s %.24s", member != NULL ? member_text(member, "state") : "-",
@@ -116,36 +116,40 @@ static const char *describe_member(json_t *member, char ret_text[64])
     return ret_text;
 }
 
+/* Prints a row of the table for each node. Its column BEHIND counts the entries of the replicated
+ * log by which the node trails the most advanced one. */
 static void print_nodes(json_t *view, int width)
 {
     json_t *nodes = json_object_get(view, "nodes"), *node = NULL, *member = NULL;
     uint64_t newest = 0;
     size_t i = 0, j = 0;
-    json_array_foreach(nodes, i, node) newest = max_u64(newest, member_uint(node, "version"));
+    for (i = 0; i < json_array_size(nodes); i++)
+        newest = max_u64(newest, member_uint(json_array_get(nodes, i), "version"));
 
     json_array_foreach(nodes, i, node)
     {
-        json_t *own = NULL;
+        json_t *own = NULL; /* its member of etcd */
         char text[64];
-        json_array_foreach(members_of(view), j, member)
+        json_array_foreach(etcd_members(view), j, member)
         {
-            if (belongs_to(member, node))
+            if (is_member_of_node(member, node))
                 own = member;
         }
         print_line(stdout, "  %-*s  %-11s %8" PRIu64 " %8.1f s  %-7s  %-16s  %s", width,
-                   member_text(node, "name"), state_of(view, node),
+                   member_text(node, "name"), node_state(view, node),
                    newest - member_uint(node, "version"),
                    (double)member_uint(node, "seen_ms") / 1000, member_text(node, "release"),
                    describe_member(own, text), member_text(node, "url"));
     }
 }
 
-/* Such as one that is joining, or any if this node has had no quorum since its start. */
+/* Prints a row for each member of etcd that has no node in the view. Such a node may be joining, or
+ * the sender of the view has had no quorum since its start. */
 static void print_members_without_node(json_t *view, int width)
 {
     json_t *member = NULL;
     size_t i = 0;
-    json_array_foreach(members_of(view), i, member)
+    json_array_foreach(etcd_members(view), i, member)
     {
         char text[64];
         if (!has_node(view, member))
@@ -155,6 +159,7 @@ static void print_members_without_node(json_t *view, int width)
     }
 }
 
+/* Warns of nodes whose settings or tokens differ from those of the node that has sent the view. */
 static void print_differences(json_t *view)
 {
     json_t *nodes = json_object_get(view, "nodes");
@@ -170,16 +175,19 @@ static void print_differences(json_t *view)
     }
 }
 
-static void print_conclusions(json_t *view)
+/* Prints the lines below the table: how many machines may fail, any problems, and whether an
+ * upgrade waits to be finished. */
+static void print_diagnosis(json_t *view)
 {
     json_t *etcd = json_object_get(view, "etcd"), *nodes = json_object_get(view, "nodes");
     const uint64_t can_lose = member_uint(view, "can_lose");
     if (view_is_ready(view))
         printf("  It can lose %" PRIu64 " machine%s.\n", can_lose, can_lose == 1 ? "" : "s");
-    else if (json_array_size(members_of(view)) > 0 &&
+    else if (json_array_size(etcd_members(view)) > 0 &&
              json_is_false(json_object_get(etcd, "has_quorum")))
         printf("  It has no quorum, as far as this node can see.\n");
 
+    /* The problem of its etcd is the more precise one, unless the node itself has failed. */
     if (member_text(etcd, "problem")[0] != '\0' &&
         strcmp(member_text(view, "state"), "failed") != 0)
         print_line(stdout, "  Problem: %s", member_text(etcd, "problem"));
@@ -191,18 +199,20 @@ static void print_conclusions(json_t *view)
         print_line(stdout, "  %s belongs to another cluster of the same name; see cluster.md.",
                    member_text(etcd, "foreign_url"));
 
+    /* After a rolling upgrade, all nodes can read a newer format than the cluster writes. */
     uint64_t format = json_array_size(nodes) > 0 ? UINT64_MAX : 0;
     for (size_t i = 0; i < json_array_size(nodes); i++)
         format = min_u64(format, member_uint(json_array_get(nodes, i), "newest_format"));
     if (view_is_ready(view) && format > member_uint(view, "format"))
-        printf("  It writes the format %" PRIu64 ", and all nodes read %" PRIu64
+        printf("  It writes format %" PRIu64 ", but all nodes can read format %" PRIu64
                "; see varve cluster raise-format.\n",
                member_uint(view, "format"), format);
 }
 
 void view_print(json_t *view, const char *kind)
 {
-    json_t *lists[] = {json_object_get(view, "nodes"), members_of(view)};
+    /* The first column is as wide as the longest name of a node or a member of etcd. */
+    json_t *lists[] = {json_object_get(view, "nodes"), etcd_members(view)};
     size_t width = strlen("NODE");
     for (size_t list = 0; list < ARRAY_COUNT(lists); list++) {
         for (size_t i = 0; i < json_array_size(lists[list]); i++)
@@ -216,60 +226,55 @@ void view_print(json_t *view, const char *kind)
            "SEEN", "VARVE", "ETCD");
     print_nodes(view, (int)width);
     print_members_without_node(view, (int)width);
-    print_conclusions(view);
+    print_diagnosis(view);
     print_differences(view);
 }
 
-/* The changes. Each can be repeated, so the client may send it again. */
+/* Changes of the cluster */
 
-/* `ret_response` may be NULL. Otherwise the caller releases it. */
+/* Sends a request that changes the cluster. Each such change is idempotent, so the request is not
+ * marked as a write, and the client may send it again. */
 static enum varve_status send_change(struct varve_client *client, const char *method,
-                                     const char *path, json_t **ret_response)
+                                     const char *path)
 {
     struct request request = {.method = method, .headers = {"Accept: application/json"}};
-    enum varve_status status = target_begin(client, path);
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
-    if (status == VARVE_OK && ret_response != NULL)
-        *ret_response = api_parse(buf_slice(&client->response));
-    return status;
+    return api_request(client, path, &request);
 }
 
 enum varve_status cli_cluster_init(struct varve_client *client)
 {
-    json_t *response = NULL;
-    const enum varve_status status = send_change(client, "POST", "/admin/cluster/init", &response);
-    if (status == VARVE_OK)
-        puts(json_is_true(json_object_get(response, "created"))
-                 ? "created the cluster; its other hosts now join it"
-                 : "this node is in a cluster already");
+    RETURN_UNLESS_OK(send_change(client, "POST", "/admin/cluster/init"));
+    json_t *response = api_parse(buf_slice(&client->response));
+    if (json_is_true(json_object_get(response, "created")))
+        puts("created the cluster; its other hosts now join it");
+    else
+        puts("this node is in a cluster already");
     json_decref(response);
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status cli_cluster_raise_format(struct varve_client *client)
 {
-    json_t *response = NULL;
-    const enum varve_status status =
-        send_change(client, "POST", "/admin/cluster/format", &response);
-    if (status == VARVE_OK)
-        printf("the cluster writes the format %" PRIu64 "\n", member_uint(response, "format"));
+    RETURN_UNLESS_OK(send_change(client, "POST", "/admin/cluster/format"));
+    json_t *response = api_parse(buf_slice(&client->response));
+    printf("the cluster writes the format %" PRIu64 "\n", member_uint(response, "format"));
     json_decref(response);
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status cli_cluster_remove_node(struct varve_client *client, const char *name)
 {
+    /* The name becomes a part of the URL, so check it here. */
     char path[128];
-    if (name[strspn(name, NAME_CHARACTERS)] != '\0' ||
-        (size_t)snprintf(path, sizeof path, "/admin/cluster/nodes/%s", name) >= sizeof path)
+    const size_t size = (size_t)snprintf(path, sizeof path, "/admin/cluster/nodes/%s", name);
+    if (name[strspn(name, NAME_CHARACTERS)] != '\0' || size >= sizeof path)
         return request_fail(client, VARVE_INVALID, "a node's name consists of a-z, 0-9 and -");
 
-    /* A node does not remove itself, so the next URL is tried after that refusal. */
-    enum varve_status status = send_change(client, "DELETE", path, NULL);
-    if (client->failure.http_status == 409 && status != VARVE_OK && client->named.count > 1) {
+    /* A node refuses to remove itself, with 409. Then ask the next node in --url. */
+    enum varve_status status = send_change(client, "DELETE", path);
+    if (status != VARVE_OK && client->failure.http_status == 409 && client->named.count > 1) {
         nodes_advance(&client->named);
-        status = send_change(client, "DELETE", path, NULL);
+        status = send_change(client, "DELETE", path);
     }
     if (status == VARVE_OK)
         print_line(stdout, "removed the node %s", name);
