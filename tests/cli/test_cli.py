@@ -449,8 +449,9 @@ class Outcomes(harness.Case):
 
     def with_answers(self, answers, *args, given=b""):
         """Runs a command on a server that sends these responses; None closes the connection.
-        Returns the exit code, the error output and the number of requests."""
-        requests = []
+        Returns the exit code, the error output and the number of requests. Leaves the requests in
+        self.requests."""
+        requests = self.requests = []
 
         def serve(listener):
             while len(requests) < len(answers):
@@ -464,6 +465,9 @@ class Outcomes(harness.Case):
                         if (answer := answers[len(requests) - 1]) is None:
                             break
                         for piece in answer if isinstance(answer, list) else [answer]:
+                            if piece is None:
+                                peer.shutdown(socket.SHUT_WR)
+                                break
                             peer.sendall(piece)
                             time.sleep(0.2 if isinstance(answer, list) else 0)
         with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -473,6 +477,14 @@ class Outcomes(harness.Case):
             listener.shutdown(socket.SHUT_RDWR)
             thread.join()
         return done.returncode, done.stderr.decode(), len(requests)
+
+    def test_a_continued_export_stays_in_its_group(self):
+        head = b"HTTP/1.1 200 OK\r\nX-Varve-Revision: 1\r\nContent-Length: %d\r\n\r\n"
+        item, end = b'{"key":"k/1","value":""}\n', b'{"count":0,"revision":1}\n'
+        answers = [[head % 1000 + item, None], head % len(end) + end]
+        code, said, count = self.with_answers(answers, "export", "k/", "--group", "a")
+        self.assertEqual((code, count), (0, 2), said)
+        self.assertIn(b"group=a", self.requests[1])
 
     def test_retries(self):
         """A write is only repeated if the server reports that it did not take effect. libcurl

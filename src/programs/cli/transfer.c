@@ -63,7 +63,8 @@ static enum varve_status export_range(struct store *store, struct varve_client_r
             first_revision = store_failure(store)->revision;
         if (range.prefix.size > 0) { /* turn it into bounds, so that the start can move */
             key_bound_after_prefix(&end, range.prefix);
-            range = (struct varve_client_range){.end = key_bound_slice(&end), .stale = range.stale};
+            range.end = key_bound_slice(&end);
+            range.prefix = (struct varve_slice){0};
         }
         start = export->next;
         range.start = key_bound_slice(&start);
