@@ -31,7 +31,7 @@ static void note(struct buf *trace, const struct command_input *input, enum inpu
                  struct varve_slice bytes)
 {
     const struct input_span *spans = (const void *)input->spans.data;
-    size_t count = result == INPUT_COMMAND ? command_input_count(input) : 0;
+    size_t count = result == INPUT_COMPLETE ? command_input_count(input) : 0;
     must(input->at <= bytes.size);
     must_ok(buf_append_format(trace, "%d %zu:", (int)result, count));
     for (size_t i = 0; i < count; i++) {
@@ -49,7 +49,7 @@ static void read_all(struct varve_slice bytes, size_t piece, struct buf *trace)
     size_t at = 0;
     for (size_t end = 0; end < bytes.size;) {
         end = bytes.size - end < piece ? bytes.size : end + piece;
-        enum input_result result = INPUT_COMMAND;
+        enum input_result result = INPUT_COMPLETE;
         while (result != INPUT_PARTIAL) {
             at += command_input_drop(&input, varve_slice_of(bytes.data + at, end - at));
             struct varve_slice rest = varve_slice_of(bytes.data + at, end - at);

@@ -38,7 +38,7 @@ enum varve_status client_reset(struct call *call)
     return VARVE_OK;
 }
 
-/* Any other database than 0 has been refused before. */
+/* SELECT 0. Any other database has been refused before the handler is called. */
 enum varve_status client_select(struct call *call)
 {
     call->session->wants_other_database = false;
@@ -75,29 +75,37 @@ enum varve_status client_time(struct call *call)
 
 /* Authentication. */
 
-static bool identify(struct call *call, struct varve_slice user, struct varve_slice text)
+/* Checks the user and the token (`text`) of AUTH or HELLO, and gives the session that token's
+ * rights. The user must be "default" or the token's name. Returns false if it has replied with an
+ * error. */
+static bool authenticate(struct call *call, struct varve_slice user, struct varve_slice text)
 {
     struct session *session = call->session;
     const struct token_list *tokens = session->loop->settings->tokens;
     const struct token *token = tokens != NULL ? token_list_find(tokens, text) : NULL;
     /* Without tokens, any password lets the default user in, as in Redis. */
-    const bool is_right = slice_is(user, "default") ? tokens == NULL || token != NULL
-                                                    : token != NULL && slice_is(user, token->name);
-    if (!is_right) {
+    const bool is_accepted = slice_is(user, "default")
+                                 ? tokens == NULL || token != NULL
+                                 : token != NULL && slice_is(user, token->name);
+    if (!is_accepted) {
         if (!session->peer.is_unauthenticated) /* otherwise each command costs a try anyway */
             session->peer.tries++;
-        session_audit(session, METER_DENIAL_INVALID_TOKEN, false, "auth", "");
+        session_audit(session, METER_DENIAL_INVALID_TOKEN, /* is_admin */ false, "auth", "");
 
-        /* After WRONGPASS no client tries again, although the token may be valid. */
+        /* A node that is not ready may not know a new token yet. It says LOADING then, because no
+         * client tries again after WRONGPASS. */
         const bool may_be_valid =
             tokens != NULL && token == NULL &&
             service_may_lack_tokens(session->loop->service, session->loop->settings);
-        (void)call_refuse(call, may_be_valid
-                                    ? "LOADING this node is not ready, and does not know the token"
-                                    : "WRONGPASS the token is unknown");
+        if (may_be_valid)
+            reply_error(call->reply, "LOADING this node is not ready, and does not know the token");
+        else
+            reply_error(call->reply, "WRONGPASS the token is unknown");
         return false;
     }
-    if (!event_loop_identify(session->loop, &session->peer, token, false)) {
+
+    /* The token may already have all the connections that it can have. */
+    if (!event_loop_identify(session->loop, &session->peer, token, /* is_exempt */ false)) {
         session->close_after_reply = true;
         (void)call_refuse(call, "ERR max number of clients reached");
         return false;
@@ -106,6 +114,7 @@ static bool identify(struct call *call, struct varve_slice user, struct varve_sl
     return true;
 }
 
+/* AUTH [user] token: authenticates the connection. */
 enum varve_status client_auth(struct call *call)
 {
     if (call->count > 3)
@@ -116,12 +125,12 @@ enum varve_status client_auth(struct call *call)
                                  "the default user: varved has no token_file");
     struct varve_slice user =
         call->count == 3 ? call_argument(call, 1) : varve_slice_str("default");
-    if (identify(call, user, call_argument(call, call->count - 1)))
+    if (authenticate(call, user, call_argument(call, call->count - 1)))
         reply_ok(call->reply);
     return VARVE_OK;
 }
 
-/* Returns false if it has replied with an error. */
+/* Checks a client's name. Returns false if it has replied with an error. */
 static bool check_name(struct call *call, struct varve_slice name)
 {
     bool is_valid = name.size <= NAME_BYTES_MAX;
@@ -133,7 +142,7 @@ static bool check_name(struct call *call, struct varve_slice name)
     return is_valid;
 }
 
-/* Returns false if it has replied with an error. */
+/* Checks and sets the client's name. Returns false if it has replied with an error. */
 static bool set_name(struct call *call, struct varve_slice name)
 {
     if (!check_name(call, name))
@@ -144,26 +153,24 @@ static bool set_name(struct call *call, struct varve_slice name)
     return status == VARVE_OK;
 }
 
+/* Writes the reply to HELLO: a map that describes the server and the connection, as in Redis. */
 static void reply_hello(struct call *call)
 {
     struct reply *reply = call->reply;
     reply_map(reply, 7);
-    reply_text(reply, "server");
-    reply_text(reply, "varve");
-    reply_text(reply, "version");
-    reply_text(reply, RESP_FOLLOWED_VERSION);
-    reply_text(reply, "proto");
-    reply_integer(reply, reply->form == REPLY_RESP3 ? 3 : 2);
-    reply_text(reply, "id");
-    reply_integer(reply, (int64_t)call->session->id);
-    reply_text(reply, "mode");
-    reply_text(reply, slots_are_enabled(call) ? "cluster" : "standalone");
-    reply_text(reply, "role");
-    reply_text(reply, "master");
+    reply_text_pair(reply, "server", "varve");
+    reply_text_pair(reply, "version", RESP_FOLLOWED_VERSION);
+    reply_integer_pair(reply, "proto", reply->form == REPLY_RESP3 ? 3 : 2);
+    reply_integer_pair(reply, "id", (int64_t)call->session->id);
+    reply_text_pair(reply, "mode", slots_are_enabled(call) ? "cluster" : "standalone");
+    reply_text_pair(reply, "role", "master");
     reply_text(reply, "modules");
     reply_array(reply, 0);
 }
 
+/* HELLO [version [AUTH user token] [SETNAME name]]: chooses RESP 2 or 3, may authenticate and name
+ * the client, and describes the server. A refusal is an error reply, so the status is always
+ * VARVE_OK. */
 enum varve_status client_hello(struct call *call)
 {
     int64_t version = call->reply->form == REPLY_RESP3 ? 3 : 2;
@@ -171,7 +178,6 @@ enum varve_status client_hello(struct call *call)
     bool has_name = false;
     size_t auth_at = 0;
 
-    /* HELLO [version [AUTH user token] [SETNAME name]] */
     if (call->count > 1 && !call_integer(call, 1, &version))
         return call_refuse_integer(call);
     if (version < 2 || version > 3)
@@ -192,20 +198,22 @@ enum varve_status client_hello(struct call *call)
     if (has_name && !check_name(call, name))
         return VARVE_OK;
     if (auth_at > 0 &&
-        !identify(call, call_argument(call, auth_at + 1), call_argument(call, auth_at + 2)))
+        !authenticate(call, call_argument(call, auth_at + 1), call_argument(call, auth_at + 2)))
         return VARVE_OK;
     if (call->session->peer.is_unauthenticated)
         return call_refuse(call, "NOAUTH HELLO must be called with the client already "
                                  "authenticated, or with AUTH <user> <token>");
 
-    /* The reply has the new form already. */
     if (has_name && !set_name(call, name))
         return VARVE_OK;
+
+    /* The reply to HELLO already uses the new version of the protocol. */
     call->reply->form = version == 3 ? REPLY_RESP3 : REPLY_RESP2;
     reply_hello(call);
     return VARVE_OK;
 }
 
+/* Replies to CLIENT INFO, with one line of Redis's fields for this connection. */
 static enum varve_status reply_client_info(struct call *call)
 {
     const struct session *session = call->session;
@@ -232,6 +240,7 @@ static bool changes_nothing(const struct call *call)
                                 (call_is(call, 1, "tracking") && call_is(call, 2, "off")));
 }
 
+/* CLIENT: serves the subcommands that client libraries send about their own connection. */
 enum varve_status client_client(struct call *call)
 {
     struct session *session = call->session;

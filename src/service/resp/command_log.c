@@ -1,12 +1,14 @@
 /* Only a command's name in the table and its keys are logged, so never a value or a password. */
 #include "service/resp/command_log.h"
 
+#include <assert.h>
 #include <string.h>
 
 #include "base/minmax.h"
 #include "service/config/limits.h"
 
-/* Appends the keys among the current command's arguments to `served_keys`. */
+/* Appends the current command's keys to `served_keys`, for its log line: the first key, or all of
+ * them if `logs_keys` is set. */
 static void note_keys(struct session *session, struct served_command *served)
 {
     const struct command *command = served->command;
@@ -38,7 +40,7 @@ void command_log_note(struct session *session)
 }
 
 /* Returns the status that HTTP has for such a result, so that one filter fits both ports. */
-static unsigned status_of(const struct served_command *served)
+static unsigned http_status_of(const struct served_command *served)
 {
     static const struct {
         const char *error_code;
@@ -55,6 +57,8 @@ static unsigned status_of(const struct served_command *served)
     return 503;
 }
 
+/* Describes a served command in the terms of HTTP's request log, and passes it to the event loop,
+ * which decides whether to write the line. `revision` is that of the pipeline's commit. */
 static void log_command(struct session *session, const struct served_command *served,
                         uint64_t revision, uint64_t duration_us)
 {
@@ -71,7 +75,7 @@ static void log_command(struct session *session, const struct served_command *se
     if (served->key_count > 0)
         line.keys = (struct logger_keys){keys + served->first_key, served->key_count, sizeof *keys};
 
-    line.access.status = status_of(served);
+    line.access.status = http_status_of(served);
     line.access.outcome = served->is_queued ? "queued" : "ok";
     if (served->error_code[0] != '\0')
         line.access.outcome = served->error_code;
@@ -88,6 +92,7 @@ void command_log_flush(struct session *session, uint64_t revision)
     struct event_loop *loop = session->loop;
     const struct served_command *served = (const void *)session->served_commands.data;
     const size_t count = session->served_commands.size / sizeof *served;
+    assert(!session->in_pipeline); /* a failed commit could still take its commands back */
     if (count == 0)
         return;
 

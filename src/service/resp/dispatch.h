@@ -13,7 +13,8 @@
 /* Above this size, further commands wait for the next transaction. */
 #define COMMANDS_TRANSACTION_BYTES (1u << 20)
 
-/* A range deletion fills it too, because a batch can have only a few. */
+/* Returns whether further commands must wait for the next transaction. One range deletion is enough
+ * for that, because a batch can have only a few. */
 static inline bool transaction_is_full(const struct transaction *transaction)
 {
     return transaction->bytes + transaction->copied_bytes > COMMANDS_TRANSACTION_BYTES ||
@@ -21,14 +22,14 @@ static inline bool transaction_is_full(const struct transaction *transaction)
 }
 
 enum commands_outcome {
-    COMMANDS_SERVED,    /* one command was served, and there may be more */
-    COMMANDS_NONE_LEFT, /* the next command is not complete */
-    COMMANDS_ENOUGH,    /* other clients should have their time slice */
-    COMMANDS_FULL,      /* too many replies are unsent: wait for the client to read */
-    COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
-    COMMANDS_SUSPEND,   /* the scheduler's action on the next command is SCHEDULER_WAIT */
-    COMMANDS_OFFLOAD,   /* it is SCHEDULER_OFFLOAD */
-    COMMANDS_BROWSER,   /* the client is a web page: close the connection */
+    COMMANDS_SERVED,       /* one command was served, and there may be more */
+    COMMANDS_NEED_INPUT,   /* the next command is not complete */
+    COMMANDS_YIELD,        /* other clients should have their time slice */
+    COMMANDS_OUTPUT_FULL,  /* too many replies are unsent: wait for the client to read */
+    COMMANDS_AWAIT_COMMIT, /* the next command must wait for a commit to finish */
+    COMMANDS_SUSPEND,      /* the scheduler's action on the next command is SCHEDULER_WAIT */
+    COMMANDS_OFFLOAD,      /* it is SCHEDULER_OFFLOAD */
+    COMMANDS_BROWSER,      /* the client is a web page: close the connection */
 };
 
 extern const struct command_table all_commands;
@@ -41,17 +42,19 @@ extern const struct command_table all_commands;
 enum commands_outcome commands_serve(struct session *session, struct transaction *transaction);
 
 /* Runs a step of the offloaded command, on a worker or scanner and in the session's own
- * transaction. VARVE_OK: it has replied, perhaps with an error. VARVE_PAUSED, VARVE_MOVED. */
+ * transaction. VARVE_OK: it has replied, perhaps with an error. VARVE_PAUSED or VARVE_MOVED: it has
+ * to run again. */
 MUST_CHECK enum varve_status commands_run_step(struct session *session);
 
-/* Replies with the error for a command that has waited in a queue in vain. */
+/* Replies with the error for a command whose wait for a shared resource has timed out. */
 void commands_reply_busy(struct session *session);
 
 /* Continues a command that has come back to the loop without a reply. `status` is that of
  * scheduler_take_back. */
 enum commands_outcome commands_resume(struct session *session, enum varve_status status);
 
-/* Ends the command of a session that `awaits_sum`, when its write has been delivered. */
+/* Replies to an INCR or the like that was committed as a sum (`awaits_sum`). Call it when the
+ * result of that commit has arrived. */
 void commands_end_sum(struct session *session);
 
 #endif

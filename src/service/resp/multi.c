@@ -5,6 +5,7 @@
  */
 #include "service/resp/handlers.h"
 
+#include <assert.h>
 #include <string.h>
 
 static enum varve_status append_size(struct buf *out, size_t size)
@@ -14,13 +15,12 @@ static enum varve_status append_size(struct buf *out, size_t size)
 
 static enum varve_status queue_arguments(struct session_queue *queue, const struct call *call)
 {
-    enum varve_status status = append_size(&queue->bytes, call->count);
-    for (size_t i = 0; status == VARVE_OK && i < call->count; i++) {
-        status = append_size(&queue->bytes, call->arguments[i].size);
-        if (status == VARVE_OK)
-            status = buf_append_slice(&queue->bytes, call->arguments[i]);
+    RETURN_UNLESS_OK(append_size(&queue->bytes, call->count));
+    for (size_t i = 0; i < call->count; i++) {
+        RETURN_UNLESS_OK(append_size(&queue->bytes, call->arguments[i].size));
+        RETURN_UNLESS_OK(buf_append_slice(&queue->bytes, call->arguments[i]));
     }
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status multi_queue(struct call *call, const struct command *command)
@@ -33,8 +33,8 @@ enum varve_status multi_queue(struct call *call, const struct command *command)
         return VARVE_OK;
     }
 
-    enum varve_status status =
-        session_queue_reserve(call->session, call->session->input.at + call->count * 8);
+    enum varve_status status = session_queue_reserve(
+        call->session, call->session->input.at + call->count * sizeof(size_t));
     if (status == VARVE_PAUSED)
         return status;
     if (status == VARVE_OK)
@@ -98,22 +98,21 @@ static enum varve_status read_revision(struct call *call, struct varve_slice key
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
+/* Records the key at argument `at` and its present revision, which is 0 if it is absent. */
 static enum varve_status watch_key(struct call *call, size_t at)
 {
     struct session_queue *queue = &call->session->queue;
     struct varve_slice key = call_argument(call, at);
     struct session_watch watch = {.at = queue->watched_keys.size, .size = key.size};
-    enum varve_status status = read_revision(call, key, &watch.revision);
-    if (status == VARVE_OK)
-        status = buf_append_slice(&queue->watched_keys, key);
-    if (status == VARVE_OK)
-        status = buf_append(&queue->watched, &watch, sizeof watch);
-    if (status == VARVE_OK)
-        call->session->progress.count++;
-    return status;
+    RETURN_UNLESS_OK(read_revision(call, key, &watch.revision));
+    RETURN_UNLESS_OK(buf_append_slice(&queue->watched_keys, key));
+    RETURN_UNLESS_OK(buf_append(&queue->watched, &watch, sizeof watch));
+    call->session->progress.count++;
+    return VARVE_OK;
 }
 
-/* Removes the watches that the command has added if it fails, or has to begin again on a worker. */
+/* WATCH key...: records the revisions of the keys, so that EXEC runs nothing if one of them
+ * changes. */
 enum varve_status multi_watch(struct call *call)
 {
     struct session *session = call->session;
@@ -122,6 +121,7 @@ enum varve_status multi_watch(struct call *call)
     if (queue->is_open)
         return call_refuse(call, "ERR WATCH inside MULTI is not allowed");
 
+    /* The command always begins on the loop, so a worker finds its memory reserved. */
     enum varve_status status = VARVE_OK;
     if (session->work.place == WORK_ON_LOOP)
         status = session_queue_reserve(session, session->input.at + call->count * watch_bytes);
@@ -133,6 +133,8 @@ enum varve_status multi_watch(struct call *call)
     if (status == VARVE_OK) {
         reply_ok(call->reply);
     } else if (session->progress.count > 0 && !work_has_next_step(&session->work, status)) {
+        /* The command has failed, or will begin again. Remove the `count` watches that it has
+         * added. */
         queue->watched.size -= session->progress.count * watch_bytes;
         const struct session_watch *first =
             (const void *)(queue->watched.data + queue->watched.size);
@@ -141,7 +143,8 @@ enum varve_status multi_watch(struct call *call)
     return status;
 }
 
-/* VARVE_CONFLICT: another client has changed a watched key. */
+/* Checks that all watched keys still have their revisions. VARVE_CONFLICT: one has changed. After
+ * VARVE_PAUSED, the next step continues with the same key. */
 static enum varve_status check_watched(struct call *call)
 {
     const struct session_queue *queue = &call->session->queue;
@@ -151,11 +154,10 @@ static enum varve_status check_watched(struct call *call)
         const struct session_watch *watch = &watches[*done];
         struct varve_slice key = varve_slice_of(queue->watched_keys.data + watch->at, watch->size);
         uint64_t revision = 0;
-        enum varve_status status = work_check(&call->session->work);
-        if (status == VARVE_OK)
-            status = read_revision(call, key, &revision);
-        if (status != VARVE_OK || revision != watch->revision)
-            return status != VARVE_OK ? status : VARVE_CONFLICT;
+        RETURN_UNLESS_OK(work_check(&call->session->work));
+        RETURN_UNLESS_OK(read_revision(call, key, &revision));
+        if (revision != watch->revision)
+            return VARVE_CONFLICT;
     }
     return VARVE_OK;
 }
@@ -168,8 +170,9 @@ static size_t take_size(const uint8_t **at)
     return size;
 }
 
-/* Makes the next command of the queue the current one. */
-static enum varve_status take_queued(struct call *call)
+/* Decodes the next command of the queue into `progress->exec`, and notes where its reply and its
+ * writes will begin, so that they can be undone. */
+static enum varve_status load_next_queued(struct call *call)
 {
     struct session *session = call->session;
     struct session_progress *progress = &session->progress;
@@ -189,44 +192,55 @@ static enum varve_status take_queued(struct call *call)
     return status;
 }
 
-/* Runs the current command of the queue. A storage error or a lack of memory aborts the whole EXEC.
- * An error reply to this command does not. */
-static enum varve_status run_queued(struct call *call, const struct command_table *table)
+/* Runs the queued command in `progress->exec`. Any status but VARVE_OK stops the whole EXEC, such
+ * as a storage error or a lack of memory. An error reply to this one command does not. */
+static enum varve_status run_current(struct call *call, const struct command_table *table)
 {
     struct session_progress *progress = &call->session->progress;
     struct call queued = *call;
     queued.arguments = (const void *)progress->exec.arguments.data;
     queued.count = progress->exec.arguments.size / sizeof *queued.arguments;
-    enum varve_status status = command_find(table, queued.arguments[0], false)->run(&queued);
+    const struct command *command = command_find(table, queued.arguments[0], /* is_line */ false);
+    assert(command != NULL); /* an unknown command is never queued */
+    const enum varve_status status = command->run(&queued);
     if (status == VARVE_PAUSED)
-        return status;
+        return status; /* it stays the current command, for the next step */
+
     buf_clear(&progress->exec.arguments);
     work_charge(&call->session->work,
                 command_work(queued.count) + call->reply->out.size - progress->exec.reply_at);
     if (status != VARVE_TOO_LARGE)
         return status;
+
+    /* A value that is too large fails only this command: undo it, and reply with the error. */
     call->reply->out.size = progress->exec.reply_at;
     transaction_go_back(call->transaction, progress->exec.mark);
     reply_status(call->reply, status);
     return VARVE_OK;
 }
 
-static enum varve_status run_queue(struct call *call, const struct command_table *table)
+/* Runs the queued commands in order, and replies with an array of their replies. On a worker this
+ * may take several steps, each of which ends with VARVE_PAUSED. */
+static enum varve_status run_all_queued(struct call *call, const struct command_table *table)
 {
     struct session *session = call->session;
     struct session_progress *progress = &session->progress;
     if (!progress->exec.has_begun)
         reply_array(call->reply, session->queue.count);
     progress->exec.has_begun = true;
-    enum varve_status status =
-        progress->exec.arguments.size > 0 ? run_queued(call, table) : VARVE_OK;
+
+    enum varve_status status = VARVE_OK;
+    if (progress->exec.arguments.size > 0) /* the last step has paused in this command */
+        status = run_current(call, table);
     while (status == VARVE_OK && progress->exec.queue_at < session->queue.bytes.size) {
         status = work_check(&session->work);
         if (status == VARVE_OK)
-            status = take_queued(call);
+            status = load_next_queued(call);
         if (status == VARVE_OK)
-            status = run_queued(call, table);
+            status = run_current(call, table);
     }
+
+    /* EXEC has failed or will begin again, so undo a CLIENT SETNAME among its commands. */
     if (status != VARVE_OK && !work_has_next_step(&session->work, status))
         session_restore_name(session);
     return status;
@@ -242,23 +256,24 @@ enum varve_status multi_exec(struct call *call, const struct command_table *tabl
         return call_refuse(call, "EXECABORT Transaction discarded because of previous errors.");
     }
 
-    /* If the queue writes, its reads become conditions, and so do those of the watched keys. */
+    /* A queue that only reads uses one snapshot. If it writes, its reads become conditions of the
+     * commit instead, and so do those of the watched keys. */
     enum varve_status status = VARVE_OK;
     if (!queue->writes)
         status = transaction_snapshot(call->transaction);
     if (status == VARVE_OK)
         status = check_watched(call);
     if (status == VARVE_OK)
-        status = run_queue(call, table);
-    else if (status == VARVE_CONFLICT)
+        status = run_all_queued(call, table);
+    else if (status == VARVE_CONFLICT) /* a watched key has changed */
         reply_null_array(call->reply);
 
     /* If EXEC is going to run again, it still needs its queue. */
     if (status == VARVE_PAUSED || status == VARVE_MOVED)
         return status;
     if (queue->writes)
-        call->session->ends_queue = true; /* keep the queue until the commit, for a retry */
+        call->session->pipeline_is_exec = true; /* keep the queue until the commit, for a retry */
     else
         session_queue_clear(call->session);
-    return status == VARVE_CONFLICT ? VARVE_OK : status;
+    return status == VARVE_CONFLICT ? VARVE_OK : status; /* the null reply is no failure */
 }

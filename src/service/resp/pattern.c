@@ -8,8 +8,9 @@
 
 #define COMPARISON_BYTES 4u /* the work of comparing one byte of a pattern */
 
-/* Like match_one, for a pattern that begins with a class such as [a-z] or [^ab]. A class without
- * its closing bracket ends with the pattern, and a range may have its bounds in either order. */
+/* Returns whether `c` is in the class at the beginning of the pattern, such as [a-z] or [^ab]. Sets
+ * `ret_size` to the length of the class. A class without its closing bracket ends with the pattern,
+ * and a range may have its bounds in either order. */
 static bool match_class(struct varve_slice pattern, uint8_t c, size_t *ret_size)
 {
     const uint8_t *p = pattern.data;
@@ -62,7 +63,7 @@ enum varve_status pattern_match(struct pattern_match *match, struct varve_slice 
         size_t size = 1;
         if (rest.size > 0 && rest.data[0] == '*') {
             if (rest.size == 1)
-                break;
+                break; /* a final * matches the rest of the text */
             m.after_star = ++m.at;
             m.star_end = m.text_at;
         } else if (m.text_at == text.size) {
@@ -70,7 +71,7 @@ enum varve_status pattern_match(struct pattern_match *match, struct varve_slice 
         } else if (rest.size > 0 && match_one(rest, text.data[m.text_at], &size)) {
             m.at += size;
             m.text_at++;
-        } else if (m.after_star > 0) {
+        } else if (m.after_star > 0) { /* a mismatch: backtrack to the last * */
             m.at = m.after_star;
             m.text_at = ++m.star_end;
         } else {

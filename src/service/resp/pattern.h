@@ -18,8 +18,9 @@ struct pattern_match {
     size_t star_end;   /* in the text: the end of what that * stands for */
 };
 
-/* VARVE_OK if all of `text` matches, else VARVE_NOT_FOUND; both zero `match`. VARVE_PAUSED:
- * the budget of `work` is spent, and a call with the same arguments continues. */
+/* Matches `text` against the glob `pattern`. Returns VARVE_OK if all of it matches, or else
+ * VARVE_NOT_FOUND; both zero `match`. VARVE_PAUSED: the budget of `work` is spent, and a call with
+ * the same arguments continues. */
 MUST_CHECK enum varve_status pattern_match(struct pattern_match *match, struct varve_slice pattern,
                                            struct varve_slice text, struct work *work);
 

@@ -11,6 +11,7 @@
  */
 #include "service/resp/pipelines.h"
 
+#include <assert.h>
 #include <stddef.h>
 
 #include "base/minmax.h"
@@ -41,7 +42,7 @@ void pipelines_deinit(struct pipelines *pipelines)
         varve_batch_free(pipelines->parts[i].scheduler.write.batch);
 }
 
-struct transaction *pipelines_open(struct pipelines *pipelines)
+struct transaction *pipelines_transaction(struct pipelines *pipelines)
 {
     struct transaction *transaction = &pipelines->transaction;
     if (pipelines->pending > 0 || transaction_is_full(transaction) ||
@@ -68,15 +69,20 @@ static bool can_split(const struct pipelines *pipelines, const struct command_pa
 
 void pipelines_add(struct pipelines *pipelines, struct session *session)
 {
+    assert(session->in_pipeline && pipelines->pending == 0);
+    assert(pipelines->part_count < COMMAND_PARTS_MAX); /* can_split keeps the last one free */
     session_list_add_waiting(&pipelines->members, session);
+
+    /* The pipeline begins as a new part: all that the transaction has gained since the last one. */
     struct command_part *part = &pipelines->parts[pipelines->part_count++];
     part->begin = part > pipelines->parts ? part[-1].end : (struct transaction_mark){0};
     part->end = transaction_mark(&pipelines->transaction);
     part->member_count = 1;
     part->conflicts = session->scheduler.conflicts;
-
-    /* Generations only grow, so a part that takes in later ones already has the oldest. */
     part->scheduler.token_generation = session->scheduler.token_generation;
+
+    /* Merge it into the part before for as long as the two cannot be committed separately. A part
+     * needs the oldest token generation of its members, which the earlier part has already. */
     for (; part > pipelines->parts && !can_split(pipelines, part - 1, part);
          part--, pipelines->part_count--) {
         part[-1].end = part->end;
@@ -91,7 +97,9 @@ void pipelines_wait(struct pipelines *pipelines, struct session *session)
     session_list_add_waiting(&pipelines->waiting, session);
 }
 
-static void clear(struct pipelines *pipelines)
+/* Empties the shared transaction after its commit, and wakes the sessions that have waited for
+ * that. Batches are kept for the next commit unless they have grown large. */
+static void reset_transaction(struct pipelines *pipelines)
 {
     transaction_clear(&pipelines->transaction, 2 * COMMANDS_TRANSACTION_BYTES);
     for (size_t i = 0; i < pipelines->part_count; i++) {
@@ -104,6 +112,7 @@ static void clear(struct pipelines *pipelines)
         }
     }
     pipelines->part_count = 0;
+
     for (struct session *s = session_list_take(&pipelines->waiting), *next = NULL; s != NULL;
          s = next) {
         next = s->next_waiting;
@@ -112,7 +121,8 @@ static void clear(struct pipelines *pipelines)
     }
 }
 
-/* Ends one client's pipeline after its commit. `is_shared`: the batch had other pipelines too. */
+/* Ends one client's pipeline after its commit. After a failure, rewinds it so that its commands run
+ * again or report the failure. `is_shared`: the batch had other pipelines too. */
 static void end_pipeline(struct pipelines *pipelines, struct session *session,
                          const struct varve_write_request *commit, bool is_shared)
 {
@@ -127,25 +137,28 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
     }
 
     /* Either way its commands are served once more: to run again, or to report the failure. */
-    session->outcome = COMMANDS_ENOUGH;
+    session->outcome = COMMANDS_YIELD;
     if (scheduler_decide_commit(scheduler, &status, is_shared) == SCHEDULER_FINISH) {
         session_refuse_pipeline(session, status);
         return;
     }
-    session_go_back(session);
+    session_rewind_pipeline(session);
 
-    /* In a batch of its own, no other client can make it fail. */
+    /* If other clients may be the cause, limit an upcoming transaction to one session. In a batch
+     * of its own, no other client can make it fail. */
     const bool keeps_losing =
         scheduler->reason == RETRY_CONFLICT && scheduler->conflicts % CONFLICTS_MAX == 0;
     if (is_shared && (scheduler->reason == RETRY_SHARED_FAILURE || keeps_losing))
         pipelines->alone++;
 }
 
-/* Called when all parts have their results. */
-static void finish(struct pipelines *pipelines)
+/* Ends the pipeline of each member with the result of its part, and makes the sessions ready. Call
+ * it when all parts have their results. The members are listed in the order of the parts. */
+static void end_all_pipelines(struct pipelines *pipelines)
 {
+    assert(pipelines->pending == 0);
     struct session *session = session_list_take(&pipelines->members);
-    if (pipelines->alone > 0)
+    if (pipelines->alone > 0) /* this was one of the transactions with a single session */
         pipelines->alone--;
 
     for (size_t i = 0; i < pipelines->part_count; i++) {
@@ -158,14 +171,14 @@ static void finish(struct pipelines *pipelines)
             session = session->next_waiting;
         }
     }
-    clear(pipelines);
+    reset_transaction(pipelines);
 }
 
 /*
  * Queues the part's batch for submission. If that fails or there is nothing to write, sets the
  * part's final status instead.
  */
-static void gather(struct pipelines *pipelines, struct command_part *part)
+static void submit_part(struct pipelines *pipelines, struct command_part *part)
 {
     struct varve_write_request *write = &part->scheduler.write;
     if (transaction_write_count(&pipelines->transaction) == 0) {
@@ -177,6 +190,8 @@ static void gather(struct pipelines *pipelines, struct command_part *part)
     if (write->status != VARVE_OK)
         return;
 
+    /* A cluster uses `tries` to let a batch win that keeps losing conflicts. Only a batch with
+     * conditions can lose one. */
     write->tries = part->end.conditions > part->begin.conditions ? part->conflicts + 1 : 0;
     pipelines->pending++;
     scheduler_plan(&part->scheduler, SCHEDULER_TO_STORE);
@@ -189,21 +204,26 @@ size_t pipelines_commit(struct pipelines *pipelines)
     if (pipelines->pending > 0 || pipelines->members.first == NULL)
         return 0;
     for (size_t i = 0; i < pipelines->part_count; i++) {
-        gather(pipelines, &pipelines->parts[i]);
+        submit_part(pipelines, &pipelines->parts[i]);
         sessions += pipelines->parts[i].member_count;
     }
     if (pipelines->pending > 0)
         return sessions;
-    finish(pipelines);
+
+    /* Nothing was submitted, so all parts have their results already. */
+    end_all_pipelines(pipelines);
     return 0;
 }
 
 bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_request *write)
 {
-    if ((uintptr_t)write - (uintptr_t)pipelines->parts >= sizeof pipelines->parts)
+    const bool is_in_parts =
+        (uintptr_t)write - (uintptr_t)pipelines->parts < sizeof pipelines->parts;
+    if (!is_in_parts)
         return false;
 
-    /* A worker may have to submit the batch again. Any other failure concerns each member. */
+    /* VARVE_WOULD_BLOCK: checking the conditions needs the disk, so a worker submits the batch
+     * again. Any other failure is handled for each member, in end_pipeline. */
     struct scheduler *scheduler = container_of(write, struct scheduler, write);
     enum varve_status status = scheduler_take_back(scheduler);
     if (status == VARVE_WOULD_BLOCK && scheduler_decide(scheduler, &status) == SCHEDULER_OFFLOAD) {
@@ -213,12 +233,14 @@ bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_requ
 
     pipelines->pending--;
     if (pipelines->pending == 0)
-        finish(pipelines);
+        end_all_pipelines(pipelines);
     return true;
 }
 
 /* Commands on other threads */
 
+/* Runs a step of an offloaded command, on a worker or scanner. After the last step, plans the
+ * commit of its writes, if it has any. */
 enum varve_status pipelines_run_step(struct scheduler *scheduler)
 {
     struct session *session = container_of(scheduler, struct session, scheduler);
@@ -228,12 +250,12 @@ enum varve_status pipelines_run_step(struct scheduler *scheduler)
         return status;
 
     /* Without writes there is nothing to validate, because all reads saw one snapshot. */
-    const bool writes = transaction_write_count(transaction) > 0;
-    if (writes)
+    if (transaction_write_count(transaction) > 0) {
         status = transaction_seal(transaction);
-    if (writes && status == VARVE_OK) {
-        scheduler_plan_commit(scheduler, transaction, VARVE_SYNC_DEFAULT);
-        transaction->batch = NULL; /* pipelines_take_back frees it */
+        if (status == VARVE_OK) {
+            scheduler_plan_commit(scheduler, transaction, VARVE_SYNC_DEFAULT);
+            transaction->batch = NULL; /* pipelines_take_back frees it */
+        }
     }
     transaction_deinit(transaction);
     return status;
@@ -245,9 +267,9 @@ enum varve_status pipelines_take_back(struct pipelines *pipelines, struct sessio
     const enum varve_status status = scheduler_take_back(scheduler);
     varve_batch_free(scheduler->write.batch);
     scheduler->write.batch = NULL;
-    if (!session->is_joined)
+    if (!session->in_pipeline)
         return status;
 
-    end_pipeline(pipelines, session, &scheduler->write, false);
+    end_pipeline(pipelines, session, &scheduler->write, /* is_shared */ false);
     return VARVE_OK;
 }

@@ -42,8 +42,9 @@ void pipelines_init(struct pipelines *pipelines, struct event_loop *loop,
 void pipelines_deinit(struct pipelines *pipelines);
 
 /* Returns the transaction that a session can join now, or NULL if it has to wait. */
-struct transaction *pipelines_open(struct pipelines *pipelines);
-/* Adds a session that has begun a pipeline in the transaction. */
+struct transaction *pipelines_transaction(struct pipelines *pipelines);
+/* Adds a session that has begun a pipeline in the transaction, so that the next pipelines_commit
+ * includes it. */
 void pipelines_add(struct pipelines *pipelines, struct session *session);
 /* Puts the session on the wait list until it can join a transaction. */
 void pipelines_wait(struct pipelines *pipelines, struct session *session);
@@ -54,11 +55,12 @@ void pipelines_wait(struct pipelines *pipelines, struct session *session);
  * commit it has started.
  */
 size_t pipelines_commit(struct pipelines *pipelines);
-/* Call it for each request that arrives in the mailbox. Returns false unless it is a part's. */
+/* Handles the result of a part's commit, and ends all pipelines once every part has its result.
+ * Returns false, and does nothing, if `write` belongs to no part. */
 bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_request *write);
 
-/* The step of a session's scheduler. If the command writes, it is a pipeline of its own, and the
- * step plans its commit. */
+/* Runs a step of an offloaded command, on a worker or scanner. If the command writes, it is a
+ * pipeline of its own, and its last step plans the commit. */
 scheduler_step_fn pipelines_run_step;
 /* Takes back a session that has been handed over, and ends its pipeline if it has one. Returns
  * VARVE_OK, or the status for commands_resume. */

@@ -11,6 +11,7 @@
 
 #include <varve/iterator.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "os/sync.h"
 #include "service/config/limits.h"
@@ -44,7 +45,7 @@ enum varve_status scan_cursors_new(uint64_t random, struct scan_cursors **ret_cu
     if (cursors == NULL)
         return status_raise(VARVE_NO_MEMORY);
     mutex_init(&cursors->mu.lock);
-    cursors->mu.next = (random >> 12) + 1;
+    cursors->mu.next = (random >> 12) + 1; /* 52 bits, so numbers stay below 2^53 */
     *ret_cursors = cursors;
     return VARVE_OK;
 }
@@ -67,6 +68,9 @@ enum varve_status scan_cursors_add(struct scan_cursors *cursors, struct varve_sl
     mutex_lock(&cursors->mu.lock);
     uint64_t number = cursors->mu.next;
     struct scan_cursor *cursor = &cursors->mu.latest[number % CURSORS];
+
+    /* The new cursor replaces the oldest. If no client has used that one yet, move it to the second
+     * ring, so that a fast scan does not evict the cursor of a slow one. */
     if (cursor->is_unused) {
         struct scan_cursor *kept = &cursors->mu.unused[cursors->mu.next_unused++ % UNUSED_CURSORS];
         buf_deinit(&kept->key);
@@ -75,7 +79,9 @@ enum varve_status scan_cursors_add(struct scan_cursors *cursors, struct varve_sl
     }
     enum varve_status status = buf_assign(&cursor->key, key);
     cursor->is_unused = status == VARVE_OK;
-    cursor->number = status == VARVE_OK ? cursors->mu.next++ : 0;
+    cursor->number = 0;
+    if (status == VARVE_OK)
+        cursor->number = cursors->mu.next++;
     mutex_unlock(&cursors->mu.lock);
     *ret_number = number;
     return status;
@@ -87,6 +93,8 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
     enum varve_status status = VARVE_NOT_FOUND;
     mutex_lock(&cursors->mu.lock);
     struct scan_cursor *cursor = &cursors->mu.latest[number % CURSORS];
+
+    /* If a newer cursor has taken its place, it may be among the older, unused ones. */
     for (size_t i = 0; cursor->number != number && i < UNUSED_CURSORS; i++)
         cursor = &cursors->mu.unused[i];
     if (number != 0 && cursor->number == number) {
@@ -102,9 +110,9 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
 #define SCAN_KEYS_DEFAULT 10
 #define SCAN_KEYS_MAX 10000
 
-/* Opens the command's iterator at the first key from `start` on, or resumes it. A token for a
- * prefix sees a store that has only its keys. */
-static enum varve_status walk_begin(struct call *call, struct varve_slice start)
+/* Opens the command's iterator at the first key from `start` on, or resumes it in a later step.
+ * Returns the iterator's status. A token with a prefix sees only the keys that begin with it. */
+static enum varve_status open_or_resume_walk(struct call *call, struct varve_slice start)
 {
     struct session_walk *walk = &call->session->progress.walk;
     if (work_is_cancelled(call->transaction->work))
@@ -119,13 +127,14 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
         .end = slice_prefix_end(prefix, end),
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
     };
-    enum varve_status status = transaction_iterate(call->transaction, &options, &walk->iterator);
-    return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
+    RETURN_UNLESS_OK(transaction_iterate(call->transaction, &options, &walk->iterator));
+    return varve_iterator_seek_first(walk->iterator);
 }
 
-/* Returns `status`, or VARVE_PAUSED if that asks for another step. Unpins the iterator's
- * memory until then, because other threads may need it. */
-static enum varve_status walk_rest(struct call *call, enum varve_status status)
+/* Returns `status`, unless it only means that this step is over: its budget is spent
+ * (VARVE_PAUSED), or the iterator has stopped among many deleted keys (VARVE_BUSY). Then it unpins
+ * the iterator's memory, which other threads may need, and returns VARVE_PAUSED. */
+static enum varve_status pause_walk_if_unfinished(struct call *call, enum varve_status status)
 {
     const bool starts_over = call->transaction->work->reason == RETRY_BARRIER;
     if (starts_over || (status != VARVE_PAUSED && status != VARVE_BUSY))
@@ -143,19 +152,22 @@ static enum varve_status walk(struct call *call, struct varve_slice start,
                               const void *context)
 {
     struct work *work = call->transaction->work;
-    enum varve_status status = walk_begin(call, start);
+    enum varve_status status = open_or_resume_walk(call, start);
     struct varve_iterator *iterator = call->session->progress.walk.iterator;
-    status = transaction_finish_move(call->db, work, iterator, false, status);
+
+    /* In a sharded store, transaction_finish_move skips the keys of other groups after each
+     * move. */
+    status = transaction_finish_move(call->db, work, iterator, /* reverse */ false, status);
     while (status == VARVE_OK) {
         status = visit(call, varve_iterator_key(iterator), context);
         work_charge_entry(work, iterator);
         if (status == VARVE_OK)
-            status = transaction_finish_move(call->db, work, iterator, false,
+            status = transaction_finish_move(call->db, work, iterator, /* reverse */ false,
                                              varve_iterator_next(iterator));
         if (status == VARVE_OK)
             status = work_check(work);
     }
-    return walk_rest(call, status);
+    return pause_walk_if_unfinished(call, status);
 }
 
 /* SCAN and KEYS */
@@ -166,8 +178,9 @@ struct scan_request {
     bool is_other_type; /* TYPE names a type that no key has */
 };
 
-/* Returns false if it has replied with an error. */
-static bool read_scan(struct call *call, struct scan_request *request)
+/* Parses the options of SCAN: MATCH, TYPE and COUNT, each with a value. Returns false if it has
+ * replied with an error. */
+static bool read_scan_options(struct call *call, struct scan_request *request)
 {
     int64_t count = SCAN_KEYS_DEFAULT;
     for (size_t at = 2; at < call->count; at += 2) {
@@ -185,34 +198,17 @@ static bool read_scan(struct call *call, struct scan_request *request)
         }
     }
     request->prefix = pattern_prefix(request->pattern);
-    request->keys_max = (uint64_t)(count < SCAN_KEYS_MAX ? count : SCAN_KEYS_MAX);
+    request->keys_max = min_u64((uint64_t)count, SCAN_KEYS_MAX);
     return true;
 }
 
-/*
- * Looks up the key at which the client's cursor continues. Returns false after replying with an
- * error, or if the lookup fails with the error in `ret_status`.
- */
-static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_status *ret_status)
+/* Copies the key at which the cursor `number` continues to `ret_start`. VARVE_NOT_FOUND: there is
+ * no such cursor, or its key is outside the token's prefix, and must not be revealed. */
+static enum varve_status find_cursor(struct call *call, uint64_t number, struct buf *ret_start)
 {
-    int64_t number = 0;
-    *ret_status = VARVE_OK;
-    if (!call_integer(call, 1, &number) || number < 0) {
-        (void)call_refuse(call, "ERR invalid cursor");
-        return false;
-    }
-    if (number > 0)
-        *ret_status = scan_cursors_find(call->session->loop->service->scan_cursors,
-                                        (uint64_t)number, ret_start);
-    if (number > 0 && *ret_status == VARVE_OK &&
-        !access_covers(&call->session->access, buf_slice(ret_start), NULL))
-        *ret_status = VARVE_NOT_FOUND; /* it would tell where another client's key is */
-    if (*ret_status != VARVE_NOT_FOUND)
-        return *ret_status == VARVE_OK;
-    *ret_status = VARVE_OK;
-    (void)call_refuse(call,
-                      "ERR the cursor is too old or from another process: start again with 0");
-    return false;
+    struct session *session = call->session;
+    RETURN_UNLESS_OK(scan_cursors_find(session->loop->service->scan_cursors, number, ret_start));
+    return access_covers(&session->access, buf_slice(ret_start), NULL) ? VARVE_OK : VARVE_NOT_FOUND;
 }
 
 /* Appends the key's size and the key to the walk's results. VARVE_NO_MEMORY. VARVE_PAUSED: the
@@ -221,11 +217,12 @@ static enum varve_status add_found(struct call *call, struct varve_slice key)
 {
     struct session_walk *walk = &call->session->progress.walk;
     uint32_t size = (uint32_t)key.size;
-    enum varve_status status =
-        session_reserve_reply(call->session, 2 * (walk->found.size + sizeof size + key.size));
-    if (status == VARVE_OK)
-        status = buf_append(&walk->found, &size, sizeof size);
-    return status == VARVE_OK ? buf_append_slice(&walk->found, key) : status;
+
+    /* The keys take memory twice: here, and later in the reply. */
+    RETURN_UNLESS_OK(
+        session_reserve_reply(call->session, 2 * (walk->found.size + sizeof size + key.size)));
+    RETURN_UNLESS_OK(buf_append(&walk->found, &size, sizeof size));
+    return buf_append_slice(&walk->found, key);
 }
 
 static const uint8_t *next_found(const uint8_t *at, struct varve_slice *ret_key)
@@ -236,6 +233,7 @@ static const uint8_t *next_found(const uint8_t *at, struct varve_slice *ret_key)
     return at + sizeof size + size;
 }
 
+/* Replies with an array of the keys that add_found has collected. */
 static void reply_found(struct call *call)
 {
     const struct buf *found = &call->session->progress.walk.found;
@@ -256,11 +254,9 @@ static enum varve_status reply_scan(struct call *call, const struct varve_slice 
 {
     uint64_t number = 0;
     char text[24];
-    enum varve_status status = VARVE_OK;
     if (next != NULL)
-        status = scan_cursors_add(call->session->loop->service->scan_cursors, *next, &number);
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(
+            scan_cursors_add(call->session->loop->service->scan_cursors, *next, &number));
     reply_array(call->reply, 2);
     snprintf(text, sizeof text, "%" PRIu64, number);
     reply_text(call->reply, text);
@@ -270,7 +266,7 @@ static enum varve_status reply_scan(struct call *call, const struct varve_slice 
 
 /* Adds `key` to the results if it matches. VARVE_END: no further key can match. VARVE_TOO_LARGE:
  * the page is full without this key. */
-static enum varve_status collect(struct call *call, struct varve_slice key, const void *context)
+static enum varve_status collect_key(struct call *call, struct varve_slice key, const void *context)
 {
     const struct scan_request *request = context;
     struct session_progress *progress = &call->session->progress;
@@ -282,35 +278,56 @@ static enum varve_status collect(struct call *call, struct varve_slice key, cons
         pattern_match(&progress->walk.match, request->pattern, key, call->transaction->work);
     if (status == VARVE_PAUSED)
         return status;
-    progress->count++;
-    return status == VARVE_OK && !request->is_other_type ? add_found(call, key) : VARVE_OK;
+
+    progress->count++; /* as in Redis, COUNT limits the keys that are examined */
+    if (status != VARVE_OK || request->is_other_type)
+        return VARVE_OK; /* it does not match */
+    return add_found(call, key);
 }
 
+/* SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]: replies with the next cursor and a page of
+ * keys. It is called once for each step, until it no longer returns VARVE_PAUSED. */
 enum varve_status walk_scan(struct call *call)
 {
     struct session_walk *state = &call->session->progress.walk;
     struct scan_request request = {.pattern = varve_slice_str("*")};
-    enum varve_status status = VARVE_OK;
-    if (!read_scan(call, &request))
+    int64_t cursor = 0;
+    if (!read_scan_options(call, &request))
         return VARVE_OK;
-    if (state->iterator == NULL && !read_cursor(call, &state->bound, &status))
+    if (!call_integer(call, 1, &cursor) || cursor < 0)
+        return call_refuse(call, "ERR invalid cursor");
+
+    /* Only the first step looks the cursor up. The cursor 0 begins a new scan. */
+    enum varve_status status = VARVE_OK;
+    if (state->iterator == NULL && cursor > 0)
+        status = find_cursor(call, (uint64_t)cursor, &state->bound);
+    if (status == VARVE_NOT_FOUND)
+        return call_refuse(call,
+                           "ERR the cursor is too old or from another process: start again with 0");
+    if (status != VARVE_OK)
         return status;
+
     struct varve_slice start = buf_slice(&state->bound);
     if (varve_slice_compare(start, request.prefix) < 0)
         start = request.prefix;
-    status = walk(call, start, collect, &request);
+    status = walk(call, start, collect_key, &request);
+    if (status == VARVE_END) /* the scan is complete */
+        return reply_scan(call, NULL);
     if (status != VARVE_TOO_LARGE)
-        return status == VARVE_END ? reply_scan(call, NULL) : status;
-    struct varve_slice next = varve_iterator_key(state->iterator);
+        return status;
+
+    /* The page is full. The next one begins at the iterator's key. */
+    const struct varve_slice next = varve_iterator_key(state->iterator);
     return reply_scan(call, &next);
 }
 
+/* KEYS pattern: replies with all keys that match. */
 enum varve_status walk_keys(struct call *call)
 {
     struct scan_request request = {.pattern = call_argument(call, 1), .keys_max = UINT64_MAX};
     request.prefix = pattern_prefix(request.pattern);
-    enum varve_status status = walk(call, request.prefix, collect, &request);
-    if (status == VARVE_TOO_LARGE)
+    enum varve_status status = walk(call, request.prefix, collect_key, &request);
+    if (status == VARVE_TOO_LARGE) /* the reply is full */
         return call_refuse(call, "ERR too many keys match: use SCAN");
     if (status != VARVE_END)
         return status;
@@ -339,31 +356,34 @@ enum varve_status walk_dbsize(struct call *call)
  * Builds the key that RANDOMKEY seeks to, roughly between `first` and `last`: their common prefix,
  * followed by random bytes.
  */
-static enum varve_status choose_place(const struct buf *first, const struct buf *last,
-                                      struct buf *ret_place)
+static enum varve_status choose_random_key(const struct buf *first, const struct buf *last,
+                                           struct buf *ret_key)
 {
     size_t shared = 0;
     uint64_t random = 0;
     while (shared < first->size && shared < last->size && first->data[shared] == last->data[shared])
         shared++;
-    if (getentropy(&random, sizeof random) != 0)
-        random = (uint64_t)(uintptr_t)ret_place;
+    if (getentropy(&random, sizeof random) != 0) /* any number will do */
+        random = (uint64_t)(uintptr_t)ret_key;
+
+    /* The first byte after the common prefix lies between those of the two keys. */
     unsigned low = shared < first->size ? first->data[shared] : 0;
     unsigned high = shared < last->size ? last->data[shared] : low;
     uint8_t byte = (uint8_t)(low + (high > low ? (random & 0xffff) % (high - low + 1) : 0));
-    enum varve_status status = buf_assign(ret_place, varve_slice_of(first->data, shared));
-    if (status == VARVE_OK)
-        status = buf_append_byte(ret_place, byte);
-    return status == VARVE_OK ? buf_append(ret_place, (uint8_t *)&random + 2, 6) : status;
+
+    RETURN_UNLESS_OK(buf_assign(ret_key, varve_slice_of(first->data, shared)));
+    RETURN_UNLESS_OK(buf_append_byte(ret_key, byte));
+    return buf_append(ret_key, (uint8_t *)&random + 2, 6); /* its other six bytes */
 }
 
-/* Seeks the first key, then the last, then a place between them. Any of the seeks may take several
- * steps, because there may be any number of deleted keys on the way. */
+/* RANDOMKEY: replies with some key, or null if there is none. It seeks the first key, then the
+ * last, then a random target between them. Any of the seeks may take several steps, because there
+ * may be any number of deleted keys on the way. */
 enum varve_status walk_randomkey(struct call *call)
 {
     struct session_progress *progress = &call->session->progress;
-    struct buf *first = &progress->walk.bound, *last = &progress->walk.found, place = {0};
-    enum varve_status status = walk_begin(call, (struct varve_slice){0});
+    struct buf *first = &progress->walk.bound, *last = &progress->walk.found, target = {0};
+    enum varve_status status = open_or_resume_walk(call, (struct varve_slice){0});
     struct varve_iterator *iterator = progress->walk.iterator;
     struct work *work = call->transaction->work;
 
@@ -371,29 +391,31 @@ enum varve_status walk_randomkey(struct call *call)
     status = transaction_finish_move(call->db, work, iterator, first->size > 0 && last->size == 0,
                                      status);
 
-    if (status == VARVE_OK && first->size == 0) {
+    if (status == VARVE_OK && first->size == 0) { /* the iterator is on the first key */
         status = buf_assign(first, varve_iterator_key(iterator));
         if (status == VARVE_OK)
-            status = transaction_finish_move(call->db, work, iterator, true,
+            status = transaction_finish_move(call->db, work, iterator, /* reverse */ true,
                                              varve_iterator_seek_last(iterator));
     }
 
-    if (status == VARVE_OK && last->size == 0) {
+    if (status == VARVE_OK && last->size == 0) { /* the iterator is on the last key */
         status = buf_assign(last, varve_iterator_key(iterator));
         if (status == VARVE_OK)
-            status = choose_place(first, last, &place);
+            status = choose_random_key(first, last, &target);
         if (status == VARVE_OK)
-            status = transaction_finish_move(call->db, work, iterator, false,
-                                             varve_iterator_seek(iterator, buf_slice(&place)));
-        buf_deinit(&place);
+            status = transaction_finish_move(call->db, work, iterator, /* reverse */ false,
+                                             varve_iterator_seek(iterator, buf_slice(&target)));
+        buf_deinit(&target);
     }
 
-    /* The random place may lie after the last key. */
+    /* The random target may lie after the last key, which is then the reply. */
     if (status == VARVE_OK)
         reply_bulk(call->reply, varve_iterator_key(iterator));
     else if (status == VARVE_END && last->size > 0)
         reply_bulk(call->reply, buf_slice(last));
-    else if (status == VARVE_END)
+    else if (status == VARVE_END) /* there are no keys */
         reply_null(call->reply);
-    return status == VARVE_END ? VARVE_OK : walk_rest(call, status);
+    else
+        return pause_walk_if_unfinished(call, status);
+    return VARVE_OK;
 }

@@ -107,7 +107,7 @@ struct session {
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */
     bool has_hung_up;     /* the client has half-closed, but input may remain to be read */
-    bool has_ended;       /* the end of the input has been read */
+    bool is_at_eof;       /* the end of the input has been read */
 
     /* output; unsent replies begin at out_at */
     struct reply reply;
@@ -125,8 +125,8 @@ struct session {
     uint64_t started_us;    /* when the commands that are being served have arrived */
 
     /* the current pipeline */
-    bool is_joined;  /* a pipeline is open; its writes are in a transaction */
-    bool ends_queue; /* the pipeline is an EXEC */
+    bool in_pipeline;      /* a pipeline is open; its writes are in a transaction */
+    bool pipeline_is_exec; /* the pipeline is an EXEC */
     /* The number of its range deletions, and the name of the command that has made them. */
     size_t deleted_ranges;
     const char *deleting_command;
@@ -134,9 +134,9 @@ struct session {
     size_t pipeline_in, pipeline_out;
     size_t pipeline_served, pipeline_errors;
     size_t pipeline_log; /* the size of `served_commands` then */
-    /* If this is not VARVE_OK, write commands before input offset refused_in fail with it. */
+    /* If this is not VARVE_OK, write commands before input offset refused_until fail with it. */
     enum varve_status refusal;
-    size_t refused_in;
+    size_t refused_until;
 
     struct work work; /* of this time slice, or of the command that another thread executes */
     struct session_queue queue;
@@ -144,9 +144,9 @@ struct session {
     struct transaction transaction; /* for a command that is not in the loop's transaction */
 
     struct scheduler scheduler;
-    bool input_is_enqueued; /* it was handed over to wait for the memory of its input */
-    bool awaits_sum;        /* the scheduler's write is the sum of the current command */
-    bool is_offloaded;      /* the scheduler has handed the session over, and it is not back yet */
+    bool awaits_input_memory; /* it was handed over to wait in a queue for that */
+    bool awaits_sum;          /* the scheduler's write is the sum of the current command */
+    bool is_offloaded; /* the scheduler has handed the session over, and it is not back yet */
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
@@ -162,8 +162,9 @@ struct session_list {
     struct session *first, **end;
 };
 void session_list_init(struct session_list *list);
-/* Does nothing if the session is already in the list. */
+/* Appends the session, unless it is in a ready list already. */
 void session_list_add_ready(struct session_list *list, struct session *session);
+/* Appends a session that is in no waiting list. */
 void session_list_add_waiting(struct session_list *list, struct session *session);
 /* Empties the list and returns its first session. */
 struct session *session_list_take(struct session_list *list);
@@ -173,8 +174,8 @@ static inline struct session *session_of_connection(struct connection *connectio
     return (struct session *)(void *)connection;
 }
 
-/* `step` is for its scheduler. Returns NULL if there is no memory. Caller frees with session_free,
- * which does not close `fd`. */
+/* Creates the session of a new connection. `step` runs its commands on other threads. Returns NULL
+ * if there is no memory. Caller frees with session_free, which does not close `fd`. */
 struct session *session_new(struct event_loop *loop, int fd, uint64_t id, scheduler_step_fn *step);
 void session_free(struct session *session);
 
@@ -197,12 +198,13 @@ static inline struct varve_slice session_unread(const struct session *session)
     return varve_slice_of(session->in.data + session->in_at, session->in.size - session->in_at);
 }
 
-/* Reads from the socket, up to a limit. VARVE_END: the client has closed its sending side, or the
- * connection is broken (is_gone). VARVE_PAUSED: as for work_reserve.
- * VARVE_NO_MEMORY. */
+/* Reads once from the socket into the input. VARVE_OK also if there was nothing to read. VARVE_END:
+ * the client has closed its sending side, or the connection is broken (is_gone). VARVE_PAUSED: the
+ * session has to wait for memory. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status session_receive(struct session *session);
-/* Gives up the memory of the commands that have been served. No pipeline may be open. */
-void session_pack_input(struct session *session);
+/* Drops the input of the commands that have been served, and gives up its memory. No pipeline may
+ * be open. */
+void session_compact_input(struct session *session);
 /* Buffers input while commands cannot be served, up to about max_body_bytes, because many clients
  * send a whole pipeline before they read a reply. Returns true if it should be called again. Must
  * not be called while a pipeline is open. */
@@ -217,31 +219,31 @@ MUST_CHECK enum varve_status session_reserve_reply(struct session *session, size
  * them from the response budget. */
 bool session_has_reply_room(struct session *session);
 
-/* session_join begins a pipeline, unless one is open. session_go_back abandons the pipeline: it
- * drops the replies and rewinds the input, so that the commands are executed again.
- * session_finish_pipeline ends the pipeline after its writes were committed. */
-void session_join(struct session *session);
-void session_go_back(struct session *session);
+/* Begins a pipeline at the current command, unless one is open. */
+void session_begin_pipeline(struct session *session);
+/* Abandons the pipeline: drops its replies and rewinds the input, so that its commands run
+ * again. */
+void session_rewind_pipeline(struct session *session);
+/* Ends the pipeline after its writes were committed. */
 void session_finish_pipeline(struct session *session);
-/* Like session_go_back, but the pipeline's write commands fail with `status` when executed again.
- */
+/* Like session_rewind_pipeline, but the pipeline's write commands then fail with `status`. */
 void session_refuse_pipeline(struct session *session, enum varve_status status);
 
-/* The commands after MULTI: session_queue_reserve reserves memory for `size` more bytes, and
- * session_queue_clear forgets the commands and the watched keys. Reserving fails like work_reserve,
- * and with VARVE_TOO_LARGE beyond max_body_bytes. */
+/* Reserves memory for `size` more bytes of queued commands or watched keys. Fails like
+ * work_reserve, and with VARVE_TOO_LARGE beyond max_body_bytes. */
 MUST_CHECK enum varve_status session_queue_reserve(struct session *session, size_t size);
+/* Forgets the commands after MULTI and the watched keys. */
 void session_queue_clear(struct session *session);
 void session_restore_name(struct session *session); /* to the one that it had at MULTI */
 
 /* Reserves the memory that a command holds between two steps, and fails like work_reserve. */
-MUST_CHECK enum varve_status session_pause_command(struct session *session);
+MUST_CHECK enum varve_status session_reserve_paused(struct session *session);
 /* Gives back the memory for bodies that the input and the queue do not need. */
 void session_reduce_input(struct session *session);
 /* Clears `progress`. May wait for the disk if the command has an iterator. */
 void session_end_command(struct session *session);
 
-/* Frees memory that an idle session does not need. */
+/* Frees the buffers that an idle session does not need, and its reference to the slot map. */
 void session_trim(struct session *session);
 
 #endif

@@ -29,6 +29,7 @@ bool slots_are_enabled(const struct call *call)
            varve_metadata_revision(call->db) != 0;
 }
 
+/* Makes a node's id in the form of Redis Cluster, 40 hexadecimal digits, from its group and URL. */
 static void make_id(const char *group, const char *url, char ret_id[2 * ID_BYTES + 1])
 {
     char name[2 * CONFIG_TEXT_BYTES];
@@ -39,6 +40,7 @@ static void make_id(const char *group, const char *url, char ret_id[2 * ID_BYTES
         snprintf(ret_id + 2 * i, 3, "%02x", digest[i]);
 }
 
+/* Splits HOST:PORT or [HOST]:PORT into the host and the port of `member`. */
 static void read_address(const char *resp, struct member *member)
 {
     const char *colon = strrchr(resp, ':');
@@ -48,6 +50,7 @@ static void read_address(const char *resp, struct member *member)
     member->port = (int)strtol(colon + 1, NULL, 10);
 }
 
+/* Lists the nodes of the group `index` as Redis clients are to see them. */
 static void list_members(const struct call *call, const struct shards_overview *overview,
                          unsigned index, struct members *ret_members)
 {
@@ -56,18 +59,20 @@ static void list_members(const struct call *call, const struct shards_overview *
     ret_members->count = 0;
     for (unsigned i = 0; i < group->node_count; i++) {
         const struct slot_node *node = &group->nodes[i];
-        if (node->resp[0] == '\0')
+        if (node->resp[0] == '\0') /* it has no Redis port */
             continue;
         struct member *member = &ret_members->at[ret_members->count++];
         make_id(group->name, node->url, member->id);
         read_address(node->resp, member);
-        member->is_healthy = i < overview->healthy_counts[index];
+        member->is_healthy = i < overview->healthy_counts[index]; /* healthy ones come first */
         member->is_self =
             strcmp(group->name, config->cluster) == 0 && strcmp(node->url, config->peer_url) == 0;
         work_charge(&call->session->work, WORK_ENTRY_BYTES);
     }
 }
 
+/* Redirects the client to the group that owns `slot`: replies with MOVED and the first of its nodes
+ * that has a Redis port, or with CLUSTERDOWN if none has. */
 static void reply_moved(struct call *call, unsigned slot)
 {
     struct shards *shards = call->session->loop->service->shards;
@@ -114,7 +119,8 @@ struct report {
     struct buf text;
 };
 
-/* Replicas that are down are left out, as in Redis. */
+/* Returns how many members CLUSTER SLOTS shows: the master, and the replicas that are up, as in
+ * Redis. */
 static unsigned count_shown(const struct members *members)
 {
     unsigned count = members->count > 0;
@@ -123,6 +129,8 @@ static unsigned count_shown(const struct members *members)
     return count;
 }
 
+/* CLUSTER SLOTS: replies with an entry for each range of slots: its first and last slot, and then
+ * the host, port and id of each node. Ranges of groups without a Redis port are left out. */
 static enum varve_status report_slots(struct report *report)
 {
     const struct slot_map *map = &report->overview.map;
@@ -145,31 +153,29 @@ static enum varve_status report_slots(struct report *report)
             reply_text(reply, members->at[i].host);
             reply_integer(reply, members->at[i].port);
             reply_text(reply, members->at[i].id);
-            reply_map(reply, 0);
+            reply_map(reply, 0); /* no further addresses */
         }
     }
     return call_charge_reply(report->call);
 }
 
+/* Writes the map that describes one node in the reply to CLUSTER SHARDS. */
 static void reply_member(struct call *call, const struct member *member, bool is_master)
 {
+    struct reply *reply = call->reply;
     const bool has_tls = call->session->transport.tls != NULL;
-    const char *const texts[][2] = {{"id", member->id},
-                                    {"ip", member->host},
-                                    {"endpoint", member->host},
-                                    {"role", is_master ? "master" : "replica"},
-                                    {"health", member->is_healthy ? "online" : "fail"}};
-    reply_map(call->reply, ARRAY_COUNT(texts) + 2);
-    for (size_t i = 0; i < ARRAY_COUNT(texts); i++) {
-        reply_text(call->reply, texts[i][0]);
-        reply_text(call->reply, texts[i][1]);
-    }
-    reply_text(call->reply, has_tls ? "tls-port" : "port");
-    reply_integer(call->reply, member->port);
-    reply_text(call->reply, "replication-offset");
-    reply_integer(call->reply, 0);
+    reply_map(reply, 7);
+    reply_text_pair(reply, "id", member->id);
+    reply_text_pair(reply, "ip", member->host);
+    reply_text_pair(reply, "endpoint", member->host);
+    reply_text_pair(reply, "role", is_master ? "master" : "replica");
+    reply_text_pair(reply, "health", member->is_healthy ? "online" : "fail");
+    reply_integer_pair(reply, has_tls ? "tls-port" : "port", member->port);
+    reply_integer_pair(reply, "replication-offset", 0);
 }
 
+/* CLUSTER SHARDS: replies with a map for each group, of its ranges of slots and its nodes. The
+ * ranges are counted first, because an array begins with its length. */
 static enum varve_status report_shards(struct report *report)
 {
     const struct slot_map *map = &report->overview.map;
@@ -193,40 +199,46 @@ static enum varve_status report_shards(struct report *report)
         reply_text(reply, "nodes");
         reply_array(reply, report->groups[group].count);
         for (unsigned i = 0; i < report->groups[group].count; i++)
-            reply_member(report->call, &report->groups[group].at[i], i == 0);
+            reply_member(report->call, &report->groups[group].at[i], /* is_master */ i == 0);
     }
     return call_charge_reply(report->call);
 }
 
+/* Appends the line of CLUSTER NODES for a group's member `index`; the member 0 is the master. The
+ * fields are: id, address, flags, the master's id, ping, pong, epoch, link state and slots. */
 static enum varve_status add_node_line(struct report *report, unsigned group, unsigned index)
 {
     const struct member *master = report->groups[group].at, *member = master + index;
     struct slot_set slots = {0};
-    enum varve_status status = buf_append_format(
+    RETURN_UNLESS_OK(buf_append_format(
         &report->text, "%s %s:%d@0 %s%s%s %s 0 0 %u %sconnected", member->id, member->host,
         member->port, member->is_self ? "myself," : "", index == 0 ? "master" : "slave",
         member->is_healthy ? "" : ",fail", index == 0 ? "-" : master->id, group + 1,
-        member->is_healthy ? "" : "dis");
+        member->is_healthy ? "" : "dis"));
+
+    /* Only the master's line lists the slots: as ranges, or as single numbers. */
     if (index == 0)
         slot_map_slots_of(&report->overview.map, group, &slots);
-    for (unsigned first, last, from = 0;
-         status == VARVE_OK && slot_set_next(&slots, from, &first, &last); from = last + 1)
-        status = first == last ? buf_append_format(&report->text, " %u", first)
-                               : buf_append_format(&report->text, " %u-%u", first, last);
-    return status == VARVE_OK ? buf_append_byte(&report->text, '\n') : status;
+    for (unsigned first, last, from = 0; slot_set_next(&slots, from, &first, &last);
+         from = last + 1) {
+        RETURN_UNLESS_OK(buf_append_format(&report->text, " %u", first));
+        if (last != first)
+            RETURN_UNLESS_OK(buf_append_format(&report->text, "-%u", last));
+    }
+    return buf_append_byte(&report->text, '\n');
 }
 
 static enum varve_status report_nodes(struct report *report)
 {
-    enum varve_status status = VARVE_OK;
     for (unsigned group = 0; group < report->overview.map.group_count; group++) {
-        for (unsigned i = 0; status == VARVE_OK && i < report->groups[group].count; i++)
-            status = add_node_line(report, group, i);
+        for (unsigned i = 0; i < report->groups[group].count; i++)
+            RETURN_UNLESS_OK(add_node_line(report, group, i));
     }
-    return status == VARVE_OK ? call_reply_value(report->call, buf_slice(&report->text)) : status;
+    return call_reply_value(report->call, buf_slice(&report->text));
 }
 
-/* The state is always ok: the slots of a group that is down do not keep the others from serving. */
+/* CLUSTER INFO: replies with the numbers of slots, nodes and groups. The state is always ok,
+ * because a group that is down does not keep the others from serving. */
 static enum varve_status report_info(struct report *report)
 {
     const struct shards_overview *overview = &report->overview;
@@ -234,21 +246,23 @@ static enum varve_status report_info(struct report *report)
     for (unsigned group = 0; group < overview->map.group_count; group++) {
         struct slot_set slots;
         slot_map_slots_of(&overview->map, group, &slots);
-        failed += overview->healthy_counts[group] == 0 ? slot_set_count(&slots) : 0;
+        if (overview->healthy_counts[group] == 0)
+            failed += slot_set_count(&slots);
         if (slot_set_count(&slots) > 0)
             owners++;
         nodes += report->groups[group].count;
     }
-    const enum varve_status status = buf_append_format(
+    RETURN_UNLESS_OK(buf_append_format(
         &report->text,
         "cluster_state:ok\r\ncluster_slots_assigned:%u\r\ncluster_slots_ok:%u\r\n"
         "cluster_slots_pfail:0\r\ncluster_slots_fail:%u\r\ncluster_known_nodes:%u\r\n"
         "cluster_size:%u\r\ncluster_current_epoch:%" PRIu64 "\r\ncluster_my_epoch:%" PRIu64 "\r\n",
         SLOT_COUNT, SLOT_COUNT - failed, failed, nodes, owners, overview->revision,
-        overview->revision);
-    return status == VARVE_OK ? call_reply_value(report->call, buf_slice(&report->text)) : status;
+        overview->revision));
+    return call_reply_value(report->call, buf_slice(&report->text));
 }
 
+/* Reads the slot map and the nodes of all groups, and lets `run` write the reply from them. */
 static enum varve_status run_report(struct call *call, enum varve_status (*run)(struct report *))
 {
     struct report *report = malloc(sizeof *report);
@@ -260,7 +274,7 @@ static enum varve_status run_report(struct call *call, enum varve_status (*run)(
         shards_read_overview(call->session->loop->service->shards, &report->overview);
     for (unsigned i = 0; status == VARVE_OK && i < report->overview.map.group_count; i++) {
         list_members(call, &report->overview, i, &report->groups[i]);
-        work_charge(&call->session->work, SLOT_COUNT);
+        work_charge(&call->session->work, SLOT_COUNT); /* for a pass over the slot map */
     }
     if (status == VARVE_OK)
         status = run(report);
@@ -269,6 +283,7 @@ static enum varve_status run_report(struct call *call, enum varve_status (*run)(
     return status;
 }
 
+/* CLUSTER: serves the subcommands by which clients of Redis Cluster find the node for a key. */
 enum varve_status slots_cluster(struct call *call)
 {
     static const struct {

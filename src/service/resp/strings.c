@@ -8,10 +8,12 @@
 #include <string.h>
 
 #include "base/minmax.h"
+#include "base/slice.h"
 
 static const struct command_expiry never = {0};
 
-static enum varve_status reply_key(struct call *call, size_t at)
+/* Replies with the value of the key at argument `at`, or with null if it is absent. */
+static enum varve_status reply_value_of(struct call *call, size_t at)
 {
     struct varve_value value = {0};
     enum varve_status status = transaction_read(call->transaction, call_argument(call, at), &value);
@@ -27,7 +29,7 @@ static enum varve_status reply_key(struct call *call, size_t at)
 
 enum varve_status string_get(struct call *call)
 {
-    return reply_key(call, 1);
+    return reply_value_of(call, 1);
 }
 
 /* SET */
@@ -52,7 +54,8 @@ static bool find_unit(const struct call *call, size_t at, enum command_time *ret
     return false;
 }
 
-/* Returns false if it has replied with an error. */
+/* Parses argument `at` as a positive time in `unit`. `name` is the command, for the message.
+ * Returns false if it has replied with an error. */
 static bool read_expiry(struct call *call, size_t at, enum command_time unit, const char *name,
                         struct command_expiry *ret_expiry)
 {
@@ -67,7 +70,8 @@ static bool read_expiry(struct call *call, size_t at, enum command_time unit, co
     return false;
 }
 
-/* Returns false if it has replied with an error. */
+/* Parses the options of SET: NX or XX, GET, and KEEPTTL or an expiry. Returns false if it has
+ * replied with an error. */
 static bool read_set_options(struct call *call, struct set_options *options)
 {
     for (size_t at = 3; at < call->count; at++) {
@@ -82,7 +86,8 @@ static bool read_set_options(struct call *call, struct set_options *options)
             options->keeps_ttl = true;
         else if (!options->has_expiry && at + 1 < call->count && find_unit(call, at, &unit)) {
             options->has_expiry = true;
-            if (!read_expiry(call, ++at, unit, "set", &options->expiry))
+            at++;
+            if (!read_expiry(call, at, unit, "set", &options->expiry))
                 return false;
         } else {
             (void)call_refuse_syntax(call);
@@ -97,13 +102,17 @@ static bool read_set_options(struct call *call, struct set_options *options)
     return true;
 }
 
-static enum varve_status set_if(struct call *call, struct set_options *options)
+/* Serves a SET that depends on the key's present state, because of NX, XX, GET or KEEPTTL. Replies
+ * with null if NX or XX prevents the write. */
+static enum varve_status set_after_read(struct call *call, struct set_options *options)
 {
     struct varve_slice key = call_argument(call, 1);
     struct varve_value old = {0};
-    enum varve_status status = options->return_old_value
-                                   ? transaction_read(call->transaction, key, &old)
-                                   : transaction_read_metadata(call->transaction, key, &old);
+    enum varve_status status;
+    if (options->return_old_value)
+        status = transaction_read(call->transaction, key, &old);
+    else
+        status = transaction_read_metadata(call->transaction, key, &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     bool is_present = status == VARVE_OK;
@@ -132,7 +141,7 @@ enum varve_status string_set(struct call *call)
     if (call->count > 3 && !read_set_options(call, &options))
         return VARVE_OK;
     if (options.if_absent || options.if_present || options.return_old_value || options.keeps_ttl)
-        return set_if(call, &options);
+        return set_after_read(call, &options);
     reply_ok(call->reply);
     return call_put(call, call_argument(call, 1), call_argument(call, 2), &options.expiry);
 }
@@ -145,8 +154,9 @@ enum varve_status string_setnx(struct call *call)
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     reply_integer(call->reply, status == VARVE_NOT_FOUND);
-    return status == VARVE_NOT_FOUND ? call_put(call, key, call_argument(call, 2), &never)
-                                     : VARVE_OK;
+    if (status == VARVE_OK) /* the key exists */
+        return VARVE_OK;
+    return call_put(call, key, call_argument(call, 2), &never);
 }
 
 static enum varve_status set_expiring(struct call *call, enum command_time unit, const char *name)
@@ -171,32 +181,36 @@ enum varve_status string_psetex(struct call *call)
 enum varve_status string_getset(struct call *call)
 {
     struct set_options options = {.return_old_value = true};
-    return set_if(call, &options);
+    return set_after_read(call, &options);
 }
 
+/* GETDEL key: replies with its value, or null, and deletes it. */
 enum varve_status string_getdel(struct call *call)
 {
     struct varve_value old = {0};
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
-    if (status == VARVE_OK) {
-        status = call_reply_value(call, old.data);
-        varve_value_release(&old);
-        return status == VARVE_OK ? transaction_delete(call->transaction, call_argument(call, 1))
-                                  : status;
+    if (status == VARVE_NOT_FOUND) {
+        reply_null(call->reply);
+        return VARVE_OK;
     }
-    if (status != VARVE_NOT_FOUND)
+    if (status != VARVE_OK)
         return status;
-    reply_null(call->reply);
-    return VARVE_OK;
+
+    status = call_reply_value(call, old.data);
+    varve_value_release(&old);
+    if (status != VARVE_OK)
+        return status;
+    return transaction_delete(call->transaction, call_argument(call, 1));
 }
 
+/* GETEX key [PERSIST | EX seconds | PX milliseconds | EXAT time | PXAT time]: replies with its
+ * value, or null, and changes its expiry if an option says so. */
 enum varve_status string_getex(struct call *call)
 {
     struct command_expiry expiry = {0};
     enum command_time unit = COMMAND_SECONDS;
     struct varve_value value = {0};
 
-    /* GETEX key [PERSIST | EX seconds | PX milliseconds | EXAT time | PXAT time] */
     bool persists = call->count == 3 && call_is(call, 2, "persist");
     if (call->count > 4 || (call->count == 3 && !persists) ||
         (call->count == 4 && !find_unit(call, 2, &unit)))
@@ -227,7 +241,7 @@ static enum varve_status reply_element(struct call *call, size_t at)
 {
     if (at == 1)
         reply_array(call->reply, call->count - 1);
-    return reply_key(call, at);
+    return reply_value_of(call, at);
 }
 
 enum varve_status string_mget(struct call *call)
@@ -250,12 +264,12 @@ enum varve_status string_mset(struct call *call)
 {
     if (call->count % 2 == 0)
         return refuse_odd(call, "mset");
-    enum varve_status status = call_each_key(call, 2, put_pair);
-    if (status == VARVE_OK)
-        reply_ok(call->reply);
-    return status;
+    RETURN_UNLESS_OK(call_each_key(call, 2, put_pair));
+    reply_ok(call->reply);
+    return VARVE_OK;
 }
 
+/* Counts the key at argument `at` if it is absent. Otherwise returns VARVE_EXISTS. */
 static enum varve_status expect_absent(struct call *call, size_t at)
 {
     struct varve_value old = {0};
@@ -267,12 +281,17 @@ static enum varve_status expect_absent(struct call *call, size_t at)
     return VARVE_OK;
 }
 
+/* MSETNX key value...: sets all keys and replies with 1, or sets none and replies with 0 if one of
+ * them exists. */
 enum varve_status string_msetnx(struct call *call)
 {
     if (call->count % 2 == 0)
         return refuse_odd(call, "msetnx");
-    bool are_absent = call->session->progress.count == call->count / 2;
-    enum varve_status status = are_absent ? VARVE_OK : call_each_key(call, 2, expect_absent);
+
+    /* `progress.count` is the number of keys found absent. An earlier step may have checked all. */
+    enum varve_status status = VARVE_OK;
+    if (call->session->progress.count != call->count / 2)
+        status = call_each_key(call, 2, expect_absent);
     if (status == VARVE_OK)
         status = call_each_key(call, 2, put_pair);
     if (status != VARVE_OK && status != VARVE_EXISTS)
@@ -282,6 +301,13 @@ enum varve_status string_msetnx(struct call *call)
 }
 
 /* Commands that depend on the old value. */
+
+/* Reads the command's key. If it is absent, `*value` stays zeroed, which is an empty value. */
+static enum varve_status read_or_empty(struct call *call, struct varve_value *value)
+{
+    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), value);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
 
 enum varve_status string_strlen(struct call *call)
 {
@@ -296,34 +322,37 @@ enum varve_status string_strlen(struct call *call)
 
 /* Converts a position in a value of `size` bytes to an offset. Negative positions count from the
  * end. */
-static size_t find_place(int64_t place, size_t size)
+static size_t offset_of_position(int64_t position, size_t size)
 {
-    if (place < 0)
-        place = place < -(int64_t)size ? 0 : place + (int64_t)size;
-    return (size_t)place < size ? (size_t)place : size;
+    if (position < 0)
+        position = position < -(int64_t)size ? 0 : position + (int64_t)size;
+    return min_u64((uint64_t)position, size);
 }
 
+/* GETRANGE key first last: replies with that part of the value. Negative positions count from the
+ * end, and an absent key counts as empty. */
 enum varve_status string_getrange(struct call *call)
 {
     int64_t first = 0, last = 0;
     struct varve_value value = {0};
     if (!call_integer(call, 2, &first) || !call_integer(call, 3, &last))
         return call_refuse_integer(call);
-    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
-    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        return status;
-    size_t size = value.data.size, begin = find_place(first, size);
+    RETURN_UNLESS_OK(read_or_empty(call, &value));
+
+    const size_t size = value.data.size, begin = offset_of_position(first, size);
     /* The byte at `last` is included. If it lies before the value, the part is empty. */
-    size_t end = last < -(int64_t)size ? 0 : min_u64(find_place(last, size) + 1, size);
+    size_t end = last < -(int64_t)size ? 0 : min_u64(offset_of_position(last, size) + 1, size);
 
     struct varve_slice part = {0};
     if (begin < end)
         part = varve_slice_of(value.data.data + begin, end - begin);
-    status = call_reply_value(call, part);
+    const enum varve_status status = call_reply_value(call, part);
     varve_value_release(&value);
     return status;
 }
 
+/* SETRANGE key offset part: overwrites the value from that offset on, and replies with its new
+ * length. An absent key counts as empty. The key keeps its expiry. */
 enum varve_status string_setrange(struct call *call)
 {
     struct varve_slice part = call_argument(call, 3);
@@ -336,47 +365,44 @@ enum varve_status string_setrange(struct call *call)
     if (part.size > 0 && (uint64_t)at + part.size > call->transaction->max_value_bytes)
         return call_refuse(call, "ERR string exceeds maximum allowed size (max_value_bytes)");
 
-    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
-    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        return status;
+    RETURN_UNLESS_OK(read_or_empty(call, &old));
 
-    /* A gap before the offset is filled with zeros. An empty part changes nothing, as in Redis. */
-    struct command_expiry expiry = {.at = old.same_expiry};
-    size_t end = (size_t)at + part.size, size = old.data.size > end ? old.data.size : end;
-    uint8_t *text = NULL;
-    if (part.size > 0) {
-        text = transaction_allocate(call->transaction, size);
-        if (text != NULL) {
-            memset(text, 0, size);
-            if (old.data.size > 0)
-                memcpy(text, old.data.data, old.data.size);
-            memcpy(text + at, part.data, part.size);
-        }
+    if (part.size == 0) { /* as in Redis, this changes nothing and creates no key */
+        reply_integer(call->reply, (int64_t)old.data.size);
+        varve_value_release(&old);
+        return VARVE_OK;
     }
 
-    reply_integer(call->reply, (int64_t)(part.size > 0 ? size : old.data.size));
+    /* A gap between the old value and the offset is filled with zeros. */
+    const struct command_expiry expiry = {.at = old.same_expiry};
+    const size_t size = max_u64(old.data.size, (size_t)at + part.size);
+    uint8_t *text = transaction_allocate(call->transaction, size);
+    if (text != NULL) {
+        memset(text, 0, size);
+        slice_copy(text, old.data);
+        slice_copy(text + at, part);
+    }
+    reply_integer(call->reply, (int64_t)size);
     varve_value_release(&old);
-    if (part.size == 0)
-        return VARVE_OK;
-    return text != NULL
-               ? call_put(call, call_argument(call, 1), varve_slice_of(text, size), &expiry)
-               : VARVE_NO_MEMORY;
+    if (text == NULL)
+        return VARVE_NO_MEMORY;
+    return call_put(call, call_argument(call, 1), varve_slice_of(text, size), &expiry);
 }
 
+/* APPEND key text: appends to the value, and replies with its new length. An absent key counts as
+ * empty. The key keeps its expiry. */
 enum varve_status string_append(struct call *call)
 {
     struct varve_slice more = call_argument(call, 2);
     struct varve_value old = {0};
-    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
-    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-        return status;
+    RETURN_UNLESS_OK(read_or_empty(call, &old));
     size_t size = old.data.size;
     struct command_expiry expiry = {.at = old.same_expiry};
     uint8_t *text = transaction_allocate(call->transaction, size + more.size);
-    if (text != NULL && size > 0)
-        memcpy(text, old.data.data, size);
-    if (text != NULL && more.size > 0)
-        memcpy(text + size, more.data, more.size);
+    if (text != NULL) {
+        slice_copy(text, old.data);
+        slice_copy(text + size, more);
+    }
     varve_value_release(&old);
     if (text == NULL)
         return VARVE_NO_MEMORY;
@@ -394,7 +420,9 @@ void string_reply_sum(struct call *call, enum varve_sum_outcome outcome, int64_t
         reply_integer(call->reply, number);
 }
 
-static enum varve_status add(struct call *call, int64_t amount)
+/* Serves INCR and its variants: adds `amount` to the key, and replies with the sum. With
+ * `seals_sum` it only prepares the write, and commands_end_sum replies. */
+static enum varve_status add_to_counter(struct call *call, int64_t amount)
 {
     const struct varve_slice key = call_argument(call, 1);
     if (call->seals_sum)
@@ -402,7 +430,7 @@ static enum varve_status add(struct call *call, int64_t amount)
 
     struct transaction_sum sum;
     const enum varve_status status = transaction_add(call->transaction, key, amount, 0, &sum);
-    if (status != VARVE_OK && sum.outcome == VARVE_SUM_WRITTEN)
+    if (status != VARVE_OK && sum.outcome == VARVE_SUM_WRITTEN) /* not the number's fault */
         return status;
     string_reply_sum(call, sum.outcome, sum.number);
     return VARVE_OK;
@@ -410,18 +438,20 @@ static enum varve_status add(struct call *call, int64_t amount)
 
 enum varve_status string_incr(struct call *call)
 {
-    return add(call, 1);
+    return add_to_counter(call, 1);
 }
 
 enum varve_status string_decr(struct call *call)
 {
-    return add(call, -1);
+    return add_to_counter(call, -1);
 }
 
 enum varve_status string_incrby(struct call *call)
 {
     int64_t amount = 0;
-    return call_integer(call, 2, &amount) ? add(call, amount) : call_refuse_integer(call);
+    if (!call_integer(call, 2, &amount))
+        return call_refuse_integer(call);
+    return add_to_counter(call, amount);
 }
 
 enum varve_status string_decrby(struct call *call)
@@ -431,5 +461,5 @@ enum varve_status string_decrby(struct call *call)
         return call_refuse_integer(call);
     if (amount == INT64_MIN)
         return call_refuse(call, "ERR decrement would overflow");
-    return add(call, -amount);
+    return add_to_counter(call, -amount);
 }

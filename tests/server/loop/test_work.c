@@ -398,7 +398,7 @@ static void try_many_keys(const struct command *command)
 
 static void try_command(const struct command *command)
 {
-    if ((command->flags & COMMAND_HIDDEN) != 0) { /* of the line protocol */
+    if ((command->flags & COMMAND_LINE_ONLY) != 0) { /* of the line protocol */
         for (unsigned i = 0; i < LARGE_COUNT; i++)
             text_format(&request, "GET %s\nPUT %s 1\nxDELETE x\n", key_of(i), key_of(i));
         add_line("PUT ends");
