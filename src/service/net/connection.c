@@ -10,6 +10,7 @@
  */
 #include "service/net/connection.h"
 
+#include <assert.h>
 #include <linux/tcp.h>
 #include <netdb.h>
 #include <poll.h>
@@ -23,15 +24,23 @@ void connection_list_add(struct connection_list *list, struct connection *connec
 {
     connection->prev = list->newest;
     connection->next = NULL;
-    *(list->newest != NULL ? &list->newest->next : &list->oldest) = connection;
+    if (list->newest != NULL)
+        list->newest->next = connection;
+    else
+        list->oldest = connection;
     list->newest = connection;
     list->count++;
 }
 
 void connection_list_remove(struct connection_list *list, struct connection *connection)
 {
-    *(connection->prev != NULL ? &connection->prev->next : &list->oldest) = connection->next;
-    *(connection->next != NULL ? &connection->next->prev : &list->newest) = connection->prev;
+    struct connection **from_older =
+        connection->prev != NULL ? &connection->prev->next : &list->oldest;
+    struct connection **from_newer =
+        connection->next != NULL ? &connection->next->prev : &list->newest;
+    assert(*from_older == connection && *from_newer == connection); /* it is in this list */
+    *from_older = connection->next;
+    *from_newer = connection->prev;
     list->count--;
 }
 
@@ -50,7 +59,7 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->taken_bytes = 0;
     connection->starved = false;
     connection->lag_ms = 0;
-    connection->busy_lag_ms = 0;
+    connection->shortage_lag_ms = 0;
 }
 
 /*
@@ -65,7 +74,7 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
     for (struct connection *c = list->oldest; c != NULL; c = c->next) {
         c->token_due_ms += pause_ms;
         if (c->phase <= CONNECTION_BODY && c->phase != CONNECTION_IDLE)
-            c->since_ms = c->since_ms + pause_ms < now_ms ? c->since_ms + pause_ms : now_ms;
+            c->since_ms = min_u64(c->since_ms + pause_ms, now_ms);
     }
 }
 
@@ -86,11 +95,11 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
  */
 #define SHORTAGE_GRACE_MS 2000u
 
-/* Less than the kernel buffers for a socket, and more than a slow client sends between two checks.
- */
+/* With this much unread input, the server counts as behind. It is less than a socket's buffer, and
+ * more than a slow client sends between two checks. */
 #define BACKLOG_BYTES (32u << 10)
 
-struct tcp_view {
+struct tcp_state {
     bool is_tcp;
     bool peer_ended;
     uint64_t quiet_ms; /* time since data was last received */
@@ -100,13 +109,13 @@ struct tcp_view {
 
 /* Reads the socket's TCP_INFO. Non-TCP sockets have none, so they are reported as having received
  * nothing for `age_ms`. */
-static struct tcp_view read_tcp_state(const struct connection *connection, uint64_t age_ms)
+static struct tcp_state read_tcp_state(const struct connection *connection, uint64_t age_ms)
 {
     struct tcp_info info = {0};
     socklen_t size = sizeof info;
     if (getsockopt(connection->fd, IPPROTO_TCP, TCP_INFO, &info, &size) != 0)
-        return (struct tcp_view){.quiet_ms = age_ms};
-    return (struct tcp_view){
+        return (struct tcp_state){.quiet_ms = age_ms};
+    return (struct tcp_state){
         .is_tcp = true,
         .peer_ended = info.tcpi_state == TCP_STATE_CLOSE_WAIT,
         .quiet_ms = info.tcpi_last_data_recv,
@@ -183,36 +192,44 @@ static bool extend_once(struct connection *connection)
     return is_first;
 }
 
-/* If data is waiting to be read, the delay may be the server's fault, for example because the
- * process was paused. So the deadline is extended to the next check. This happens only once,
+/* Like overdue_if, for a request that is being received. If data is waiting to be read, the delay
+ * may be the server's fault, so the deadline is extended to the next check. This happens only once,
  * because a client could keep sending data to avoid the timeout. */
 static enum connection_action request_overdue_if(struct connection *connection, bool overdue)
 {
-    return overdue_if(overdue && !(connection_has_unread(connection) && extend_once(connection)));
+    if (!overdue)
+        return CONNECTION_STAYS;
+    return overdue_if(!connection_has_unread(connection) || !extend_once(connection));
 }
 
+/* Checks a connection that waits for a request or for the rest of its header, against idle_timeout
+ * or header_timeout. `age_ms` is the age of its phase. */
 static enum connection_action check_header(struct connection *connection,
                                            const struct service_config *config, uint64_t now_ms,
                                            uint64_t age_ms)
 {
-    struct tcp_view view = read_tcp_state(connection, age_ms);
-    if (view.peer_ended && !connection_has_unread(connection))
+    struct tcp_state tcp = read_tcp_state(connection, age_ms);
+    if (tcp.peer_ended && !connection_has_unread(connection))
         return CONNECTION_GONE;
     if (connection->phase != CONNECTION_IDLE)
         return request_overdue_if(connection, age_ms > config->header_timeout_ms);
-    if (view.quiet_ms + KERNEL_CLOCK_SLACK_MS >= age_ms)
+
+    /* No data has arrived since the connection became idle, so it still is. */
+    if (tcp.quiet_ms + KERNEL_CLOCK_SLACK_MS >= age_ms)
         return request_overdue_if(connection, age_ms > config->idle_timeout_ms);
+
+    /* A request has begun. libmicrohttpd does not report that until its first line is complete. */
     connection_enter(connection, CONNECTION_HEADER, now_ms);
     return CONNECTION_STAYS;
 }
 
 /* Returns for how long the client has received nothing although there was data to send. */
-static uint64_t response_idle_ms(struct connection *connection, const struct tcp_view *view,
+static uint64_t response_idle_ms(struct connection *connection, const struct tcp_state *tcp,
                                  uint64_t now_ms)
 {
     if (connection->acked_ms == 0 || connection->starved ||
-        view->acked_bytes != connection->acked_bytes) {
-        connection->acked_bytes = view->acked_bytes;
+        tcp->acked_bytes != connection->acked_bytes) {
+        connection->acked_bytes = tcp->acked_bytes;
         connection->acked_ms = now_ms;
     }
     return now_ms - connection->acked_ms;
@@ -225,6 +242,9 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
     return bytes_per_s > 0 && age_ms > grace_ms + bytes * 1000 / bytes_per_s;
 }
 
+/* Checks a connection that receives a body, against request_timeout and the minimum rate. A higher
+ * rate applies if another request waits for the body's memory (`is_awaited`). `age_ms` is the age
+ * of its phase. */
 static enum connection_action check_body(struct connection *connection,
                                          const struct service_config *config, uint64_t age_ms,
                                          bool is_awaited)
@@ -245,39 +265,33 @@ static enum connection_action check_body(struct connection *connection,
         is_too_slow(taken_ms, config->header_timeout_ms, bytes, config->body_min_rate) ||
         (is_awaited && is_too_slow(taken_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate));
     if (age_ms > config->request_timeout_ms || is_slow)
-        return request_overdue_if(connection, true);
+        return request_overdue_if(connection, /* overdue */ true);
     if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
         return CONNECTION_STAYS;
     /*
      * The client has stopped sending. Wait for one more check, because libmicrohttpd may have read
      * the rest of the body without having parsed it yet.
      */
-    return extend_once(connection) ? CONNECTION_STAYS : CONNECTION_GONE;
+    const bool is_first_time = extend_once(connection);
+    return is_first_time ? CONNECTION_STAYS : CONNECTION_GONE;
 }
 
-/*
- * A response that is charged to the memory budget may hold up other responses, so the client must
- * keep receiving it at the minimum rate. For a small response only the total time is limited.
- */
+/* Returns whether the client receives its response too slowly, or not at all. A response that is
+ * charged to the memory budget must keep the minimum rate, and a higher one if another request
+ * waits for that memory (`is_awaited`). For a small response only the total time is limited. */
 static bool response_is_overdue(struct connection *connection, const struct service_config *config,
                                 uint64_t now_ms, uint64_t age_ms, bool is_awaited)
 {
-    struct tcp_view view = read_tcp_state(connection, age_ms);
+    struct tcp_state tcp = read_tcp_state(connection, age_ms);
     uint64_t bytes = connection->response_bytes;
-    if (response_idle_ms(connection, &view, now_ms) > config->idle_timeout_ms)
+    if (response_idle_ms(connection, &tcp, now_ms) > config->idle_timeout_ms)
         return true;
-    if (connection->is_charged && view.is_tcp) {
-        uint64_t before = connection->acked_before;
-        bytes = view.acked_bytes > before ? view.acked_bytes - before : 0;
+    if (connection->is_charged && tcp.is_tcp) {
+        bytes = left_of(tcp.acked_bytes, connection->acked_before);
         if (is_awaited && is_too_slow(age_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate))
             return true;
     }
     return is_too_slow(age_ms, config->idle_timeout_ms, bytes, config->body_min_rate);
-}
-
-static uint64_t phase_age_ms(const struct connection *connection, uint64_t now_ms)
-{
-    return now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
 }
 
 static bool token_is_overdue(const struct connection *connection, uint64_t now_ms,
@@ -291,9 +305,11 @@ enum connection_action connection_check(struct connection *connection,
                                         const struct service_config *config, uint64_t now_ms,
                                         const struct shortage *shortage)
 {
-    const uint64_t age_ms = phase_age_ms(connection, now_ms);
+    const uint64_t age_ms = left_of(now_ms, connection->since_ms);
     if (connection->is_unauthenticated && token_is_overdue(connection, now_ms, shortage))
         return CONNECTION_OVERDUE;
+
+    /* An idle Redis connection stays open, unless connections are short. */
     if (connection->may_idle && connection->phase <= CONNECTION_IDLE)
         return overdue_if(shortage->of_connections && age_ms > config->idle_timeout_ms &&
                           !connection_has_unread(connection));
@@ -308,7 +324,7 @@ enum connection_action connection_check(struct connection *connection,
     case CONNECTION_STREAM:
     case CONNECTION_FOLLOW:
     case CONNECTION_HALF_CLOSED:
-        return CONNECTION_STAYS;
+        return CONNECTION_STAYS; /* connection_check_work and the loop check these */
     case CONNECTION_RESPONSE:
         return overdue_if(
             response_is_overdue(connection, config, now_ms, age_ms, shortage->of_responses));
@@ -316,12 +332,14 @@ enum connection_action connection_check(struct connection *connection,
     return CONNECTION_STAYS;
 }
 
-/* Polls the socket, because nobody reads from it while a request waits. */
+/* Returns whether the client has disconnected while its request waits. Nobody reads from the socket
+ * then, so this polls it. A client that has only closed its sending side counts as gone after
+ * HALF_CLOSED_WORK_MS, or at once during a scan. */
 static bool peer_has_gone(const struct connection *connection, uint64_t age_ms)
 {
-    const bool is_late = connection->phase == CONNECTION_WORK &&
-                         (connection->is_scan || age_ms > HALF_CLOSED_WORK_MS);
-    struct pollfd polled = {.fd = connection->fd, .events = is_late ? POLLRDHUP : 0};
+    const bool heeds_half_close = connection->phase == CONNECTION_WORK &&
+                                  (connection->is_scan || age_ms > HALF_CLOSED_WORK_MS);
+    struct pollfd polled = {.fd = connection->fd, .events = heeds_half_close ? POLLRDHUP : 0};
     return poll(&polled, 1, 0) > 0;
 }
 
@@ -331,59 +349,64 @@ static bool peer_has_gone(const struct connection *connection, uint64_t age_ms)
  * at most `max_ms` ahead. Only the result is limited, not what the bytes earn: after a late check,
  * they have to make up for any time that has passed.
  */
-static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes,
+static void update_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes,
                        uint64_t bytes_per_s, uint64_t max_ms)
 {
     if (bytes_per_s == 0)
         return;
-    int64_t most = (int64_t)max_ms;
+    int64_t limit_ms = (int64_t)max_ms;
     uint64_t earned_ms =
         taken_bytes / bytes_per_s * 1000 + taken_bytes % bytes_per_s * 1000 / bytes_per_s;
     int64_t lag = *lag_ms + (int64_t)passed_ms - (int64_t)earned_ms;
-    if (lag > 2 * most)
-        lag = 2 * most;
-    *lag_ms = lag < -most ? -most : lag;
+    if (lag > 2 * limit_ms) /* well beyond the lag at which a stream is cancelled */
+        lag = 2 * limit_ms;
+    *lag_ms = lag < -limit_ms ? -limit_ms : lag;
 }
 
-/* A stream pins its snapshot and holds a permit that others may need. So it has a minimum rate,
- * and a higher one while a request waits for that. */
+/* Returns why a stream has to be cancelled: its client reads nothing, or too slowly. A stream pins
+ * a snapshot and holds a permit that others may need. So it has a minimum rate, and a higher one
+ * while another request waits (`is_awaited`). */
 static enum cancel_reason check_stream(struct connection *connection,
                                        const struct service_config *config, uint64_t now_ms,
                                        uint64_t age_ms, bool is_awaited)
 {
-    struct tcp_view view = read_tcp_state(connection, age_ms);
-    if (!view.is_tcp)
-        view.acked_bytes = connection->response_bytes;
-    if (connection->acked_ms != 0) {
-        uint64_t passed_ms = connection->starved ? 0 : now_ms - connection->looked_ms;
-        uint64_t taken = view.acked_bytes - connection->acked_bytes;
-        follow_lag(&connection->lag_ms, passed_ms, taken, config->body_min_rate,
+    struct tcp_state tcp = read_tcp_state(connection, age_ms);
+    if (!tcp.is_tcp) /* a Unix socket has no acknowledgements, so count what was produced */
+        tcp.acked_bytes = connection->response_bytes;
+    if (connection->acked_ms != 0) { /* this is not the first check */
+        /* Time in which the server had nothing to send does not count against the client. */
+        uint64_t passed_ms = connection->starved ? 0 : now_ms - connection->last_seen_ms;
+        uint64_t taken = tcp.acked_bytes - connection->acked_bytes;
+        update_lag(&connection->lag_ms, passed_ms, taken, config->body_min_rate,
                    config->stream_idle_ms);
-        follow_lag(&connection->busy_lag_ms, passed_ms, taken, config->response_min_rate,
+        update_lag(&connection->shortage_lag_ms, passed_ms, taken, config->response_min_rate,
                    config->stream_idle_ms);
     }
-    connection->looked_ms = now_ms;
-    if (response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
+    connection->last_seen_ms = now_ms;
+    if (response_idle_ms(connection, &tcp, now_ms) > config->stream_idle_ms)
         return CANCEL_STUCK;
     bool is_slow = connection->lag_ms > (int64_t)config->stream_idle_ms ||
-                   (is_awaited && connection->busy_lag_ms > (int64_t)SHORTAGE_GRACE_MS);
+                   (is_awaited && connection->shortage_lag_ms > (int64_t)SHORTAGE_GRACE_MS);
     return is_slow ? CANCEL_SLOW : CANCEL_NONE;
 }
 
-/* A subscriber only has to read, unless it holds what others wait for. One that has taken all it
- * was sent costs no system call. */
+/* Returns why a subscriber of the change feed has to be cancelled, or CANCEL_NONE. It only has to
+ * keep reading. A minimum rate applies only while it holds what another request waits for
+ * (`is_awaited`). */
 static enum cancel_reason check_subscriber(struct connection *connection,
                                            const struct service_config *config, uint64_t now_ms,
                                            bool is_awaited)
 {
+    /* The client has received all that was sent. The first test spares idle ones a system call. */
     if (connection->taken_bytes == connection->response_bytes || unsent_bytes(connection) == 0) {
         connection->taken_bytes = connection->response_bytes;
         connection->acked_ms = 0;
-        connection->lag_ms = connection->busy_lag_ms = 0;
+        connection->lag_ms = connection->shortage_lag_ms = 0;
         return CANCEL_NONE;
     }
 
-    const enum cancel_reason reason = check_stream(connection, config, now_ms, 0, is_awaited);
+    const enum cancel_reason reason =
+        check_stream(connection, config, now_ms, /* age_ms */ 0, is_awaited);
     return reason == CANCEL_SLOW && !is_awaited ? CANCEL_NONE : reason;
 }
 
@@ -391,21 +414,22 @@ enum cancel_reason connection_check_work(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
                                          const struct shortage *shortage)
 {
-    const uint64_t age_ms = phase_age_ms(connection, now_ms);
-    if (connection->cancel == NULL || connection->phase < CONNECTION_WORK)
+    const uint64_t age_ms = left_of(now_ms, connection->since_ms);
+    if (connection->cancel == NULL || connection->phase < CONNECTION_WORK) /* nothing runs */
         return CANCEL_NONE;
     if (connection->phase == CONNECTION_FOLLOW)
         return check_subscriber(connection, config, now_ms,
                                 shortage->of_feed || shortage->of_streams);
-    if (connection->alarm_ms != 0)
+    if (connection->alarm_ms != 0) /* the request sleeps, and has a deadline of its own */
         return CANCEL_NONE;
     if (age_ms > config->stream_timeout_ms)
         return CANCEL_TIMED_OUT;
     if (connection->phase != CONNECTION_STREAM)
         return peer_has_gone(connection, age_ms) ? CANCEL_CLIENT_GONE : CANCEL_NONE;
 
-    /* A stream keeps deleted data on the disk, and a node that lacks that space serves nobody. A
-     * stream that has begun since then saves what the node has, so it only has to hurry. */
+    /* A stream keeps deleted data on the disk, and a node with a full disk serves nobody. So cancel
+     * the streams that are older than the shortage. A newer one may be rescuing the node's data, so
+     * it only gets the higher minimum rate. */
     const bool lacks_space = shortage->of_space_ms != 0;
     if (lacks_space && now_ms - age_ms <= shortage->of_space_ms)
         return CANCEL_NO_SPACE;

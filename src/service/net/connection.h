@@ -49,7 +49,7 @@ struct connection {
     unsigned tries;              /* unauthenticated requests, and those with a wrong token */
     struct token token;          /* the last valid one; zeroed if there is none */
 
-    struct reservation place; /* among max_connections; empty until event_loop_admit */
+    struct reservation place; /* among max_connections; empty while it is unauthenticated */
     /* Borrowed: what its request or session holds, by enum resource; NULL: it has none. */
     const struct reservation *held;
 
@@ -67,12 +67,12 @@ struct connection {
     uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */
     uint64_t acked_bytes;    /* RESPONSE, STREAM: total bytes that the client has acknowledged */
     uint64_t acked_ms; /* RESPONSE, STREAM: when acked_bytes last increased; 0: not checked yet */
-    uint64_t taken_bytes; /* FOLLOW: response_bytes when the client last had all of them */
-    bool starved;         /* STREAM: there is no data to send yet */
-    uint64_t looked_ms;   /* STREAM: when it was last checked; HALF_CLOSED: its last input */
+    uint64_t taken_bytes;  /* FOLLOW: response_bytes when the client last had all of them */
+    bool starved;          /* STREAM: there is no data to send yet */
+    uint64_t last_seen_ms; /* STREAM: when it was last checked; HALF_CLOSED: its last input */
     /* STREAM, FOLLOW: how far the client lags behind body_min_rate and response_min_rate,
      * respectively */
-    int64_t lag_ms, busy_lag_ms;
+    int64_t lag_ms, shortage_lag_ms;
 };
 
 #define UNAUTHENTICATED_TRIES 10u
@@ -92,6 +92,7 @@ struct connection_list {
 void connection_list_add(struct connection_list *list, struct connection *connection);
 void connection_list_remove(struct connection_list *list, struct connection *connection);
 
+/* Begins a phase, and resets all that the time limits of the previous one have counted. */
 void connection_enter(struct connection *connection, enum connection_phase phase, uint64_t now_ms);
 /* Enters CONNECTION_RESPONSE with a response that is charged to the service's memory budget, so
  * that a minimum rate applies to it. */
@@ -112,22 +113,25 @@ enum connection_action {
     CONNECTION_OVERDUE, /* the connection has exceeded a time limit */
 };
 
-/* What a connection holds while others lack it. It then has stricter limits. */
+/* What is in short supply, and held by a connection. Stricter limits then apply to it. */
 struct shortage {
     bool of_connections; /* unauthenticated and idle connections time out */
     bool of_bodies;      /* for these, response_min_rate applies */
     bool of_responses;
     bool of_streams;
     bool of_feed;
-    bool of_tombstones;   /* the snapshot of any stream keeps them */
+    bool of_tombstones;   /* range tombstones, which any stream's snapshot keeps alive */
     uint64_t of_space_ms; /* since when the node cannot apply its log for lack of space; or 0 */
 };
 
-/* Checks the time limits of a connection. Also detects that an idle one has begun a request. */
+/* Checks the time limits that apply while a connection is idle, receives a request or sends a
+ * finished response. Returns whether and why the caller has to shut it. Also detects that an idle
+ * one has begun a request. */
 enum connection_action connection_check(struct connection *connection,
                                         const struct service_config *config, uint64_t now_ms,
                                         const struct shortage *shortage);
-/* Returns why the work that runs for the connection has to be cancelled, or CANCEL_NONE. */
+/* Checks the limits of the work or the stream that runs for the connection. Returns why it has to
+ * be cancelled, or CANCEL_NONE. */
 enum cancel_reason connection_check_work(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,
                                          const struct shortage *shortage);
@@ -137,11 +141,12 @@ enum cancel_reason connection_check_work(struct connection *connection,
 void connection_describe(const union connection_address *address,
                          char ret_text[CONNECTION_ADDRESS_BYTES]);
 
-/* Returns how many bytes have been read from the socket, or a few less; 0 unless it is one of TCP.
- */
+/* Returns how many bytes have been read from the socket, or a few less. Returns 0 unless it is a
+ * TCP socket. */
 uint64_t connection_bytes_read(const struct connection *connection);
-/* Shuts an unauthenticated connection, or one amid its TLS handshake, if it has sent more than that
- * takes. Only the kernel can tell, because GnuTLS collects up to 16 MiB of a message in silence. */
+/* Shuts a connection that has sent more than a TLS handshake and authentication need. Call it only
+ * until those are done. It asks the kernel, because GnuTLS silently buffers up to 16 MiB of a
+ * message. */
 void connection_limit_input(struct connection *connection);
 
 /* Returns whether the kernel has received data that has not been read. */

@@ -83,20 +83,21 @@ static enum varve_status bind_socket(struct address *address, bool shared, int *
     return VARVE_OK;
 }
 
+/* Opens `count` listening sockets that share `address`. After a failure the caller closes those
+ * that are in `ret_fds`. */
 static enum varve_status open_sockets(struct address *address, size_t count, int *ret_fds,
                                       struct varve_error *ret_error)
 {
-    int alone = -1;
-    enum varve_status status = bind_socket(address, false, &alone, ret_error);
-    if (status != VARVE_OK)
-        return status;
-    close(alone);
+    /* First bind without SO_REUSEPORT. That fails if another varved has the address, which would
+     * otherwise get a part of the connections. */
+    int probe = -1;
+    RETURN_UNLESS_OK(bind_socket(address, /* shared */ false, &probe, ret_error));
+    close(probe);
+
     for (size_t i = 0; i < count; i++) {
-        status = bind_socket(address, true, &ret_fds[i], ret_error);
-        if (status == VARVE_OK && listen(ret_fds[i], LISTENER_BACKLOG) != 0)
-            status = socket_error(ret_error, address->text);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(bind_socket(address, /* shared */ true, &ret_fds[i], ret_error));
+        if (listen(ret_fds[i], LISTENER_BACKLOG) != 0)
+            return socket_error(ret_error, address->text);
     }
     return VARVE_OK;
 }
@@ -106,7 +107,7 @@ bool listener_is_exposed(int fd)
     struct sockaddr_storage storage = {0};
     socklen_t size = sizeof storage;
     if (getsockname(fd, (struct sockaddr *)&storage, &size) != 0)
-        return true;
+        return true; /* unknown, so assume the worst */
     switch (storage.ss_family) {
     case AF_UNIX:
         return false;
@@ -128,6 +129,8 @@ bool listener_is_local(int fd)
     return getsockname(fd, (struct sockaddr *)&storage, &size) == 0 && storage.ss_family == AF_UNIX;
 }
 
+/* Checks the socket that systemd has passed, makes it non-blocking, and returns `count` descriptors
+ * for it, one for each event loop. */
 static enum varve_status share_inherited(const struct service_config *config, int inherited_count,
                                          size_t count, int *ret_fds, struct varve_error *ret_error)
 {
@@ -150,15 +153,19 @@ static enum varve_status share_inherited(const struct service_config *config, in
     inherited_inode = info.st_ino;
 
     for (size_t i = 0; i < count; i++) {
-        const bool takes = i == 0 && !config_is_node(config); /* see listener_hand_on */
-        ret_fds[i] = takes ? inherited : fcntl(inherited, F_DUPFD_CLOEXEC, 0);
+        /* A node keeps the original descriptor open, for listener_hand_on. */
+        const bool uses_original = i == 0 && !config_is_node(config);
+        ret_fds[i] = inherited;
+        if (!uses_original)
+            ret_fds[i] = fcntl(inherited, F_DUPFD_CLOEXEC, 0);
         if (ret_fds[i] < 0)
             return socket_error(ret_error, "the inherited socket");
     }
     return VARVE_OK;
 }
 
-static void describe(int fd, char ret_address[LISTENER_ADDRESS_BYTES])
+/* Writes the socket's host and port for log messages, or a placeholder if it has none. */
+static void describe_address(int fd, char ret_address[LISTENER_ADDRESS_BYTES])
 {
     struct address address = {.size = sizeof address.storage};
     char host[LISTENER_ADDRESS_BYTES - 16] = "";
@@ -179,7 +186,7 @@ static enum varve_status end_opening(enum varve_status status, size_t count, con
                                      char ret_address[LISTENER_ADDRESS_BYTES])
 {
     if (status == VARVE_OK)
-        describe(fds[0], ret_address);
+        describe_address(fds[0], ret_address);
     for (size_t i = 0; status != VARVE_OK && i < count; i++) {
         if (fds[i] >= 0)
             close(fds[i]);
@@ -192,8 +199,8 @@ static enum varve_status open_address(const char *setting, const char *host, uin
                                       struct varve_error *ret_error)
 {
     struct address address = {.text = text};
-    enum varve_status status = resolve(setting, host, port, &address, ret_error);
-    return status == VARVE_OK ? open_sockets(&address, count, ret_fds, ret_error) : status;
+    RETURN_UNLESS_OK(resolve(setting, host, port, &address, ret_error));
+    return open_sockets(&address, count, ret_fds, ret_error);
 }
 
 enum varve_status listener_open(const struct service_config *config, size_t count, int *ret_fds,
@@ -202,11 +209,16 @@ enum varve_status listener_open(const struct service_config *config, size_t coun
 {
     for (size_t i = 0; i < count; i++)
         ret_fds[i] = -1;
-    int inherited_count = systemd_socket_count(!config_is_node(config));
-    enum varve_status status =
-        inherited_count > 0 ? share_inherited(config, inherited_count, count, ret_fds, ret_error)
-                            : open_address("listen", config->listen_host, config->listen_port,
-                                           config->listen, count, ret_fds, ret_error);
+
+    /* A node keeps systemd's variables, because it may execute itself again (listener_hand_on). */
+    const int inherited_count =
+        systemd_socket_count(/* unset_environment */ !config_is_node(config));
+    enum varve_status status;
+    if (inherited_count > 0)
+        status = share_inherited(config, inherited_count, count, ret_fds, ret_error);
+    else
+        status = open_address("listen", config->listen_host, config->listen_port, config->listen,
+                              count, ret_fds, ret_error);
     return end_opening(status, count, ret_fds, ret_address);
 }
 
@@ -218,7 +230,7 @@ bool listener_is_inherited(int fd)
 
 void listener_close(int fd)
 {
-    /* A child has copies of all descriptors between fork and exec, which would go on listening. */
+    /* A child has copies of all descriptors between fork and exec, which would keep listening. */
     if (!listener_is_inherited(fd))
         (void)shutdown(fd, SHUT_RDWR); /* cannot fail for a socket that listens */
     close(fd);
@@ -226,7 +238,7 @@ void listener_close(int fd)
 
 void listener_hand_on(void)
 {
-    if (systemd_socket_count(false) > 0)
+    if (systemd_socket_count(/* unset_environment */ false) > 0)
         (void)fcntl(SYSTEMD_FIRST_FD, F_SETFD, 0); /* cannot fail for an open descriptor */
 }
 

@@ -42,7 +42,7 @@ MUST_CHECK enum varve_status listener_open(const struct service_config *config, 
 void listener_close(int fd);
 
 /* Lets the program that this process executes next inherit systemd's socket, if there is one. Only
- * a node of a cluster keeps that socket and its variables for this. */
+ * a node of a cluster keeps that socket and its environment variables for this purpose. */
 void listener_hand_on(void);
 
 /* True if this is systemd's socket, which all loops of the port share. */

@@ -13,6 +13,7 @@
  */
 #include "service/net/loop.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -77,8 +78,9 @@ static void uncount_connection(struct event_loop *loop)
  * and further input is discarded until the client stops.
  */
 
-/* Returns false if the client has closed its side. TCP drops data without copying it if MSG_TRUNC
- * is set; other sockets ignore that flag. */
+/* Reads and drops the socket's input, up to HALF_CLOSED_BYTES. Returns false if the client has
+ * closed its side. With MSG_TRUNC, TCP drops the data without copying it; other sockets ignore that
+ * flag. */
 static bool discard_input(int fd)
 {
     char dropped[64u << 10];
@@ -99,7 +101,7 @@ static void half_closed_end(struct event_loop *loop, struct connection *connecti
     uncount_connection(loop);
 }
 
-/* Returns false if there is none. */
+/* Closes the oldest half-closed connection. Returns false if there is none. */
 static bool half_closed_end_oldest(struct event_loop *loop)
 {
     if (loop->half_closed.count == 0)
@@ -108,11 +110,15 @@ static bool half_closed_end_oldest(struct event_loop *loop)
     return true;
 }
 
-/* Keeps a duplicate of `fd`, unless the client has stopped sending. Returns whether it has. */
+/* Closes the sending side of `fd`, and keeps a duplicate of it open to discard further input. That
+ * lets the client read its last response, which closing with unread input could destroy. Returns
+ * whether it has kept a duplicate. */
 static bool half_closed_begin(struct event_loop *loop, int fd)
 {
     shutdown(fd, SHUT_WR);
-    struct connection *connection = discard_input(fd) ? calloc(1, sizeof *connection) : NULL;
+    if (!discard_input(fd))
+        return false; /* the client has closed its side too */
+    struct connection *connection = calloc(1, sizeof *connection);
     if (connection == NULL)
         return false;
     connection->fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
@@ -125,14 +131,14 @@ static bool half_closed_begin(struct event_loop *loop, int fd)
     if (loop->half_closed.count == HALF_CLOSED_MAX)
         half_closed_end_oldest(loop);
     connection_enter(connection, CONNECTION_HALF_CLOSED, loop->now_ms);
-    connection->looked_ms = loop->now_ms;
+    connection->last_seen_ms = loop->now_ms;
     connection_list_add(&loop->half_closed, connection);
     return true;
 }
 
 static void half_closed_read(struct event_loop *loop, struct connection *connection)
 {
-    connection->looked_ms = loop->now_ms;
+    connection->last_seen_ms = loop->now_ms;
     if (!discard_input(connection->fd))
         half_closed_end(loop, connection);
 }
@@ -141,7 +147,7 @@ static void half_closed_check(struct event_loop *loop)
 {
     for (struct connection *c = loop->half_closed.oldest, *next = NULL; c != NULL; c = next) {
         next = c->next;
-        if (loop->now_ms - c->looked_ms > HALF_CLOSED_QUIET_MS ||
+        if (loop->now_ms - c->last_seen_ms > HALF_CLOSED_QUIET_MS ||
             loop->now_ms - c->since_ms > loop->settings->config.request_timeout_ms)
             half_closed_end(loop, c);
     }
@@ -189,8 +195,6 @@ static bool shut_oldest_unserved(struct event_loop *loop)
     return false;
 }
 
-/* A loop can only shut its own unauthenticated connections. So they get half of the allowance, and
- * the other half is left for those who connect to other loops. */
 bool event_loop_add(struct event_loop *loop, struct connection *connection, int fd,
                     const struct sockaddr *address)
 {
@@ -205,14 +209,24 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
                                              : sizeof connection->address.v6);
     connection_enter(connection, CONNECTION_NEW, loop->now_ms);
     event_loop_forget_token(loop, connection, loop->settings->config.header_timeout_ms);
-    if (others >= limit + (connection->is_unauthenticated ? allowance / 2 : allowance) &&
-        !half_closed_end_oldest(loop) && !shut_oldest_unserved(loop) && others >= limit + allowance)
-        connection_shut(connection);
+
+    /* Beyond the limit, `allowance` more sockets may be open. When those are taken, make room by
+     * closing a connection that is not being served. Unauthenticated ones get only half of the
+     * allowance, because a loop can close only its own, and other loops need room too. */
+    if (others >= limit + (connection->is_unauthenticated ? allowance / 2 : allowance)) {
+        const bool has_made_room = half_closed_end_oldest(loop) || shut_oldest_unserved(loop);
+        if (!has_made_room && others >= limit + allowance)
+            connection_shut(connection);
+    }
+
     connection_list_add(&loop->connections, connection);
     if (loop->shares_listener)
         atomic_fetch_add_explicit(&service->shared_connections, 1, memory_order_relaxed);
-    const bool is_admitted =
-        !connection->shut && (connection->is_unauthenticated || take_place(loop, connection, ""));
+
+    /* An unauthenticated connection counts towards the limit only once it has shown a token. */
+    bool is_admitted = !connection->shut;
+    if (is_admitted && !connection->is_unauthenticated)
+        is_admitted = take_place(loop, connection, "");
     meter_add(is_admitted ? &loop->meter.connections_accepted : &loop->meter.connections_refused,
               1);
     return is_admitted;
@@ -225,7 +239,11 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
         atomic_fetch_sub_explicit(&loop->service->shared_connections, 1, memory_order_relaxed);
     event_loop_unwatch(loop, connection);
     leave_place(loop, connection);
-    if (connection->shut || !may_send || !half_closed_begin(loop, connection->fd))
+
+    /* A half-closed connection stays counted until it ends. */
+    const bool stays_open =
+        !connection->shut && may_send && half_closed_begin(loop, connection->fd);
+    if (!stays_open)
         uncount_connection(loop);
 }
 
@@ -236,6 +254,7 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
 
 void event_loop_set_alarm(struct event_loop *loop, struct connection *connection, uint64_t at_ms)
 {
+    assert(loop->protocol->on_alarm != NULL);
     connection->alarm_ms = at_ms;
     loop->alarm_ms =
         min_u64(loop->alarm_ms, (at_ms + ALARM_STEP_MS - 1) / ALARM_STEP_MS * ALARM_STEP_MS);
@@ -262,7 +281,8 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
     if (has_place(connection) && strcmp(connection->token.name, name) != 0)
         leave_place(loop, connection);
 
-    if (!take_place(loop, connection, name) && !is_exempt) {
+    const bool has_room = take_place(loop, connection, name);
+    if (!has_room && !is_exempt) {
         if (token != NULL) /* otherwise event_loop_add has counted it */
             meter_add(&loop->meter.connections_refused, 1);
         if (!connection->is_unauthenticated)
@@ -270,7 +290,8 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
         return false;
     }
 
-    /* Anybody can be anonymous, so that earns no new tries. */
+    /* A valid token resets the count of failed tries. The anonymous one does not, since anybody can
+     * use it. */
     if (connection->is_unauthenticated && (token == NULL || !token->is_anonymous))
         connection->tries = 0;
     connection->is_unauthenticated = false;
@@ -286,6 +307,8 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
         return;
     if (!connection->is_unauthenticated)
         connection->unauthenticated_ms = loop->now_ms;
+
+    /* Restart the count of bytes that it may send without a token. */
     if (connection->phase != CONNECTION_NEW)
         connection->read_before = connection_bytes_read(connection);
     leave_place(loop, connection);
@@ -294,6 +317,8 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
     connection->token = (struct token){0};
 }
 
+/* Makes each connection unauthenticated whose token the new settings lack or have changed, and
+ * cancels its work. A request in progress gets a short time to respond. */
 static void revoke_tokens(struct event_loop *loop)
 {
     const struct token_list *tokens = loop->settings->tokens;
@@ -302,7 +327,7 @@ static void revoke_tokens(struct event_loop *loop)
             continue;
         if (c->cancel != NULL)
             cancel_set(c->cancel, CANCEL_REVOKED);
-        if (c->alarm_ms != 0)
+        if (c->alarm_ms != 0) /* wake a sleeping request, so that it can respond */
             event_loop_set_alarm(loop, c, loop->now_ms);
         event_loop_forget_token(
             loop, c,
@@ -334,14 +359,17 @@ static void write_audit(struct event_loop *loop, const union connection_address 
     logger_audit(loop->service->logger, &line);
 }
 
-/* A refused token may be a mistyped password, so no part of it is logged. Any client can cause
- * refusals, so the rate of their lines is limited, separately for each reason. */
+/* Counts a refusal, and writes the audit line unless it is of no interest. Any client can cause
+ * refusals, so the rate of their lines is limited, separately for each reason. A refused token may
+ * be a mistyped password, so no part of it is logged. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
                       enum meter_denial denial, bool is_admin, struct logger_access access)
 {
     const struct logger_audit line = {access, .is_refusal = denial != METER_DENIAL_COUNT};
     if (line.is_refusal)
         meter_add(&loop->meter.denials[denial], 1);
+
+    /* Outside of administration, neither granted access nor a missing token is worth a line. */
     if (!is_admin && (!line.is_refusal || denial == METER_DENIAL_MISSING_TOKEN))
         return;
     if (line.is_refusal && !log_limit_passes(&loop->denials[denial], loop->now_ms))
@@ -349,8 +377,9 @@ void event_loop_audit(struct event_loop *loop, const struct connection *connecti
     write_audit(loop, &connection->address, line);
 }
 
-/* Returns the token's limit, and takes a free entry if it has none. Returns NULL if there is no
- * free one, which needs a reload that has brought new names. */
+/* Returns the rate limit for the token's audit lines of range deletions, and takes an idle entry if
+ * it has none. Returns NULL if no entry is idle, which can happen only after a reload has brought
+ * new tokens. */
 static struct log_limit *find_deletion_limit(struct event_loop *loop, const char *token)
 {
     struct deletion_limit *free_entry = NULL;
@@ -367,9 +396,9 @@ static struct log_limit *find_deletion_limit(struct event_loop *loop, const char
     return &free_entry->limit;
 }
 
-/* A queue deletes thousands of ranges a second. With a line for each, the log's buffer or journald
- * would drop other lines. Each token has a limit of its own, so that a queue hides no deletion of
- * another token. */
+/* Writes the audit line of range deletions, at a limited rate. A client that uses the store as a
+ * queue deletes thousands of ranges a second, and with a line for each, the log would drop other
+ * lines. Each token has its own limit, so that such a client hides no deletion by another. */
 void event_loop_audit_deletion(struct event_loop *loop, const union connection_address *address,
                                enum varve_status status, struct logger_audit line)
 {
@@ -381,15 +410,15 @@ void event_loop_audit_deletion(struct event_loop *loop, const union connection_a
 
     line.access.outcome = status == VARVE_OK ? "ok" : "outcome_unknown";
     line.access.status = status == VARVE_OK ? 200 : 503;
-    line.access.revision = status == VARVE_OK ? line.access.revision : 0;
+    if (status != VARVE_OK)
+        line.access.revision = 0;
     write_audit(loop, address, line);
 }
 
 /* The log of requests. */
 
-/* Writes what may be shown of a key that could be a secret, such as the id of a session. That is
- * its first folder, and then a star. A long folder may be an id itself, and so may the whole key.
- */
+/* Returns what the log may show of a key, which could be a secret such as a session id: its first
+ * folder, and then a star. A long folder is left out too, because it may be an id itself. */
 static struct varve_slice hide_key(struct varve_slice key, char ret_text[FOLDER_BYTES_SHOWN + 1])
 {
     size_t size = 0;
@@ -410,9 +439,11 @@ void event_loop_log_request(struct event_loop *loop, const union connection_addr
     const bool is_selected =
         choice == REQUEST_LOG_ALL || (choice == REQUEST_LOG_WRITES && is_write);
 
-    /* When the disk hangs, all requests are slow, so the rate of those lines is limited. */
-    if (!is_selected && (choice == REQUEST_LOG_NONE || !line.is_slow ||
-                         !log_limit_passes(&loop->slow_requests, loop->now_ms)))
+    /* Any other request is logged only if it is slow. When the disk hangs, all requests are, so the
+     * rate of those lines is limited. */
+    if (!is_selected && (choice == REQUEST_LOG_NONE || !line.is_slow))
+        return;
+    if (!is_selected && !log_limit_passes(&loop->slow_requests, loop->now_ms))
         return;
 
     char peer[CONNECTION_ADDRESS_BYTES], text[FOLDER_BYTES_SHOWN + 1];
@@ -437,8 +468,8 @@ static void watch_listener(struct event_loop *loop, bool is_accepting)
         loop->is_accepting = is_accepting;
 }
 
-/* The listener stays readable while its connections cannot be accepted, so the loop ignores it
- * for a while. */
+/* Makes the loop ignore its listener for a while after accept has failed with `error`. The listener
+ * stays readable, so the loop would otherwise spin. */
 static void pause_accepting(struct event_loop *loop, int error)
 {
     loop->accept_at_ms = loop->now_ms + CONNECTION_CHECK_MS;
@@ -447,9 +478,10 @@ static void pause_accepting(struct event_loop *loop, int error)
                      "cannot accept a connection: %s; trying again", strerror(error));
 }
 
-/* The kernel spreads connections only over separate listeners. At a shared one, the loop that is
- * awake would take them all. So a loop with more than the average leaves them to the others, of
- * which at least one has no more than that. Loops never block, so that one takes them soon. */
+/* Returns whether this loop should leave new connections to the others, because they share a
+ * listener and it has more than the average. The kernel spreads connections only over separate
+ * listeners; at a shared one, the loop that is awake would take them all. At least one loop is not
+ * above the average, and takes them soon. */
 static bool has_its_share(const struct event_loop *loop)
 {
     const struct service *service = loop->service;
@@ -458,11 +490,12 @@ static bool has_its_share(const struct event_loop *loop)
            loop->connections.count > all / service->loop_count + 1;
 }
 
-/* Returns true if more connections may be waiting. */
+/* Accepts up to ACCEPTS_MAX connections, and gives them to the protocol. Returns true if more may
+ * be waiting. */
 static bool accept_some(struct event_loop *loop)
 {
     for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
-        if (has_its_share(loop)) {
+        if (has_its_share(loop)) { /* leave the shared listener to the other loops for a moment */
             loop->accept_at_ms = loop->now_ms + YIELD_MS;
             return false;
         }
@@ -475,6 +508,7 @@ static bool accept_some(struct event_loop *loop)
         if (fd >= 0) {
             loop->protocol->on_accept(loop, fd, address, size);
         } else if (error != ECONNABORTED && error != EINTR) {
+            /* None is waiting, or there are no descriptors or no memory for one. */
             if (error == EMFILE || error == ENFILE || error == ENOBUFS || error == ENOMEM)
                 pause_accepting(loop, error);
             return false;
@@ -483,7 +517,8 @@ static bool accept_some(struct event_loop *loop)
     return true;
 }
 
-/* Serves the connections in the listener's backlog, which closing it would reset. */
+/* Closes the listener. First accepts and serves the connections in its backlog, which closing would
+ * reset. */
 static void close_listener(struct event_loop *loop)
 {
     bool has_more = true;
@@ -491,21 +526,19 @@ static void close_listener(struct event_loop *loop)
         has_more = accept_some(loop);
         (void)loop->protocol->serve(loop);
     }
-    watch_listener(loop, false);
+    watch_listener(loop, /* is_accepting */ false);
     listener_close(loop->listen_fd);
     loop->listen_fd = -1;
 }
 
 /* Waiting. */
 
-/* A library's epoll descriptor is polled beside the loop's own instead of being added to it. With
- * nested sets, the kernel takes a global lock whenever the library adds a socket. While the library
- * has work, the loop's own set is looked at once in a millisecond, unless that has events too. */
+/* Waits up to `timeout_ms` for any of the loop's descriptors. Stores the events of its own epoll
+ * set in `ret_events`, and returns their number like epoll_wait. */
 static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll_event *ret_events)
 {
-    struct pollfd polled[] = {{.fd = loop->epoll_fd, .events = POLLIN},
-                              {.fd = loop->library_fd, .events = POLLIN},
-                              {.fd = loop->peer_fd, .events = POLLIN}};
+    /* The protocol can do nothing with new input before a commit ends, so sleep on the mailbox
+     * alone. */
     if (loop->awaits_delivery && timeout_ms > 0) {
         struct pollfd mailbox = {.fd = loop->mailbox.wake_fd, .events = POLLIN};
         if (mailbox_clear_signal(&loop->mailbox))
@@ -514,16 +547,27 @@ static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll
     }
     if (loop->library_fd < 0)
         return epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, timeout_ms);
+
+    /* While the library has work, save system calls: if the loop's own set had no event, do not
+     * look at it again in the same millisecond. */
     if (timeout_ms == 0 && loop->quiet_ms == loop->now_ms)
         return 0;
+
+    /* The libraries' epoll sets are polled beside the loop's own, not added to it. With nested
+     * sets, the kernel takes a global lock whenever a library adds a socket. */
+    struct pollfd polled[] = {{.fd = loop->epoll_fd, .events = POLLIN},
+                              {.fd = loop->library_fd, .events = POLLIN},
+                              {.fd = loop->peer_fd, .events = POLLIN}};
     const bool has_events =
         poll(polled, ARRAY_COUNT(polled), timeout_ms) > 0 && polled[0].revents != 0;
     loop->quiet_ms = has_events ? 0 : loop->now_ms;
-    return has_events ? epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, 0) : 0;
+    if (!has_events)
+        return 0;
+    return epoll_wait(loop->epoll_fd, ret_events, EVENTS_MAX, 0);
 }
 
 /* Updates the time, the heartbeat and the settings. */
-static void refresh(struct event_loop *loop)
+static void begin_iteration(struct event_loop *loop)
 {
     loop->now_us = monotonic_us();
     loop->now_ms = loop->now_us / 1000;
@@ -531,24 +575,27 @@ static void refresh(struct event_loop *loop)
     event_loop_follow_settings(loop);
 }
 
-/* Accepts last, because that may free a half-closed connection which `events` still names. */
-static void take_events(struct event_loop *loop, int timeout_ms)
+/* Waits up to `timeout_ms` for events, passes those of connections to the protocol, and accepts new
+ * clients. */
+static void handle_events(struct event_loop *loop, int timeout_ms)
 {
     struct epoll_event events[EVENTS_MAX];
     const int count = wait_for_events(loop, timeout_ms, events);
     bool has_clients = false;
-    refresh(loop);
+    begin_iteration(loop);
     for (int i = 0; i < count; i++) {
         void *source = events[i].data.ptr;
         has_clients |= source == &loop->listen_fd;
         if (source == &loop->listen_fd || source == &loop->mailbox)
-            continue;
+            continue; /* the mailbox is emptied in every iteration anyway */
         struct connection *connection = source;
         if (connection->phase == CONNECTION_HALF_CLOSED)
             half_closed_read(loop, connection);
         else
             loop->protocol->on_event(loop, connection, events[i].events);
     }
+
+    /* Accept last, because that may free a half-closed connection which `events` still names. */
     if (has_clients)
         (void)accept_some(loop);
 }
@@ -568,8 +615,9 @@ static bool is_awaited(struct event_loop *loop, const struct connection *connect
            quota_is_awaited(&loop->service->quotas, resource, &connection->held[resource]);
 }
 
-/* A token that has taken its connections while there were more free ones gives the idle ones up
- * when other tokens come. Its place is free at once, so that no more are closed than needed. */
+/* Shuts an idle connection if its token has more than its share of connections. That happens when a
+ * token has connected while many were free, and other tokens come later. Its place is freed at
+ * once, so that no more are closed than needed. */
 static void close_if_above_share(struct event_loop *loop, struct connection *connection)
 {
     if (connection->phase != CONNECTION_IDLE || connection->shut ||
@@ -580,18 +628,22 @@ static void close_if_above_share(struct event_loop *loop, struct connection *con
     leave_place(loop, connection);
 }
 
-/* `*may_cut_stream` is cleared by a cancellation, because one free permit may be enough. */
+/* Enforces a connection's time limits: cancels its work, or shuts it. The limits are stricter while
+ * it holds a resource that other requests wait for. `*may_cancel_stream` is shared by all
+ * connections in one round of checks. */
 static void check_connection(struct event_loop *loop, struct connection *connection,
-                             bool *may_cut_stream)
+                             bool *may_cancel_stream)
 {
     const struct service_config *config = &loop->settings->config;
     struct cluster *cluster = loop->service->cluster;
+
+    /* The memory of a forwarded request holds both its body and its response. */
     const bool lacks_forwarded = is_awaited(loop, connection, RESOURCE_FORWARDED);
     const struct shortage shortage = {
         .of_connections = connection_count(loop) >= event_loop_connections_max(loop),
         .of_bodies = lacks_forwarded || is_awaited(loop, connection, RESOURCE_BODIES),
         .of_responses = lacks_forwarded || is_awaited(loop, connection, RESOURCE_RESPONSES),
-        .of_streams = *may_cut_stream && is_awaited(loop, connection, RESOURCE_STREAMS),
+        .of_streams = *may_cancel_stream && is_awaited(loop, connection, RESOURCE_STREAMS),
         .of_feed = is_awaited(loop, connection, RESOURCE_FEED),
         .of_tombstones = quota_has_waiters(&loop->service->quotas, RESOURCE_RANGE_TOMBSTONES),
         .of_space_ms = cluster != NULL ? cluster_out_of_space_ms(cluster) : 0,
@@ -601,10 +653,13 @@ static void check_connection(struct event_loop *loop, struct connection *connect
         connection_check_work(connection, config, loop->now_ms, &shortage);
     if (reason != CANCEL_NONE) {
         cancel_set(connection->cancel, reason);
-        *may_cut_stream = false;
+        *may_cancel_stream = false; /* one freed permit may be enough for those who wait */
+
+        /* The response has begun, so only closing the connection can tell the client. */
         if (connection->phase == CONNECTION_STREAM || connection->phase == CONNECTION_FOLLOW)
             connection_shut(connection);
     }
+
     if (connection->is_unauthenticated && connection->cancel == NULL)
         connection_limit_input(connection);
     if (connection->shut)
@@ -618,7 +673,7 @@ static void check_connection(struct event_loop *loop, struct connection *connect
 }
 
 /* Logs the number of suppressed lines for each rate limit window that has ended. */
-static void report_left_out(struct event_loop *loop, uint64_t now_ms)
+static void report_suppressed_lines(struct event_loop *loop, uint64_t now_ms)
 {
     char text[128 + TOKEN_NAME_BYTES];
     const uint64_t slow = log_limit_take_left_out(&loop->slow_requests, now_ms);
@@ -647,53 +702,60 @@ static void report_left_out(struct event_loop *loop, uint64_t now_ms)
     }
 }
 
+/* Does the loop's periodic work, twice a second: checks all time limits, and reports suppressed log
+ * lines. */
 static void tick(struct event_loop *loop)
 {
-    bool may_cut_stream = true;
+    bool may_cancel_stream = true;
     connection_list_skip_pause(&loop->connections, loop->ticked_ms, loop->now_ms);
     loop->ticked_ms = loop->now_ms;
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
-        check_connection(loop, c, &may_cut_stream);
+        check_connection(loop, c, &may_cancel_stream);
         close_if_above_share(loop, c);
         if (loop->protocol->on_tick != NULL)
             loop->protocol->on_tick(loop, c);
     }
     service_tick(loop->service, loop->now_ms);
     half_closed_check(loop);
-    report_left_out(loop, loop->now_ms);
+    report_suppressed_lines(loop, loop->now_ms);
 }
 
 /* The thread. */
 
-/* Does one step of the graceful shutdown. Returns true when there is nothing left to wait for. */
+/* Does one step of the graceful shutdown: closes the listener and the idle connections, and from
+ * `until_ms` on all connections. Returns true when there is nothing left to wait for. */
 static bool drain(struct event_loop *loop, uint64_t until_ms)
 {
     struct varve_db *db = service_db(loop->service);
-    const bool is_over = loop->now_ms >= until_ms;
+    const bool is_past_deadline = loop->now_ms >= until_ms;
     if (loop->listen_fd >= 0)
         close_listener(loop);
     if (db != NULL &&
         loop->now_ms >= atomic_load_explicit(&loop->interrupt_at_ms, memory_order_relaxed)) {
-        if (loop->service->cluster != NULL) /* first, or it takes the interruption for a fault */
+        /* Interrupt long waits in the store, so that their requests can still respond. Stop the
+         * cluster first, or it would take that for a fault. */
+        if (loop->service->cluster != NULL)
             cluster_stop(loop->service->cluster);
         varve_interrupt(db);
     }
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
-        if (is_over && c->cancel != NULL)
+        if (is_past_deadline && c->cancel != NULL)
             cancel_set(c->cancel, CANCEL_DRAINED);
-        if (!c->shut && (is_over || connection_is_quiet(c, loop->now_ms)))
+        if (!c->shut && (is_past_deadline || connection_is_quiet(c, loop->now_ms)))
             connection_shut(c);
     }
-    while (is_over && half_closed_end_oldest(loop)) {
+    while (is_past_deadline && half_closed_end_oldest(loop)) {
     }
     return loop->connections.count + loop->half_closed.count + loop->offloaded == 0;
 }
 
-static void *run(void *context)
+/* The loop's thread. Serves connections, one iteration after the other, until a shutdown has
+ * drained them all. */
+static void *run_loop(void *context)
 {
     struct event_loop *loop = context;
     for (int timeout_ms = 0;;) {
-        take_events(loop, timeout_ms);
+        handle_events(loop, timeout_ms);
         mailbox_take(&loop->mailbox, on_delivered, loop);
         const bool has_more = loop->protocol->serve(loop);
 
@@ -705,18 +767,20 @@ static void *run(void *context)
         if (until_ms != 0 && drain(loop, until_ms))
             break;
 
+        /* Choose how long the next iteration may sleep: at most until the next alarm. */
         const int sleep_ms = until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
         timeout_ms = loop->sleeps_briefly ? BRIEF_SLEEP_MS : sleep_ms;
         if (has_more)
             timeout_ms = 0;
         timeout_ms = (int)min_u64((uint64_t)timeout_ms, left_of(loop->alarm_ms, loop->now_ms));
 
+        /* While accepting is paused, ignore the listener, and wake up when the pause ends. */
         const uint64_t pause_ms = left_of(loop->accept_at_ms, loop->now_ms);
-        watch_listener(loop, pause_ms == 0);
+        watch_listener(loop, /* is_accepting */ pause_ms == 0);
         if (pause_ms > 0)
             timeout_ms = (int)min_u64((uint64_t)timeout_ms, pause_ms);
     }
-    report_left_out(loop, UINT64_MAX);
+    report_suppressed_lines(loop, UINT64_MAX); /* also for windows that have not ended */
     return NULL;
 }
 
@@ -726,24 +790,26 @@ static enum varve_status status_of_epoll(int error)
     return error == ENOSPC ? status_raise_errno(VARVE_NO_FILES, error) : status_of_errno(error);
 }
 
-/* The mailbox is watched edge-triggered, so that epoll needs no read of its eventfd. */
-static enum varve_status open_files(struct event_loop *loop)
+/* Creates the mailbox and the epoll set, and watches the mailbox and the listener. The mailbox is
+ * watched edge-triggered, so that its eventfd need not be read. */
+static enum varve_status open_epoll(struct event_loop *loop)
 {
     struct epoll_event event = {.events = EPOLLIN | EPOLLET, .data.ptr = &loop->mailbox};
-    enum varve_status status = mailbox_init(&loop->mailbox);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(mailbox_init(&loop->mailbox));
     loop->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
     if (loop->epoll_fd < 0 ||
         epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, loop->mailbox.wake_fd, &event) != 0)
         return status_of_epoll(errno);
-    watch_listener(loop, true);
-    return loop->is_accepting ? VARVE_OK : status_of_epoll(errno);
+    watch_listener(loop, /* is_accepting */ true);
+    if (!loop->is_accepting)
+        return status_of_epoll(errno);
+    return VARVE_OK;
 }
 
 enum varve_status event_loop_new(const struct protocol *protocol, struct service *service,
                                  unsigned index, int listen_fd, struct event_loop **ret_loop)
 {
+    assert(protocol->loop_bytes >= sizeof(struct event_loop)); /* its struct begins with one */
     struct event_loop *loop = calloc(1, protocol->loop_bytes);
     if (loop == NULL) {
         listener_close(listen_fd);
@@ -755,11 +821,11 @@ enum varve_status event_loop_new(const struct protocol *protocol, struct service
     loop->listen_fd = listen_fd;
     loop->shares_listener = listener_is_inherited(listen_fd);
     loop->library_fd = loop->peer_fd = loop->epoll_fd = loop->mailbox.wake_fd = -1;
-    refresh(loop);
+    begin_iteration(loop);
     loop->ticked_ms = loop->now_ms;
     enum varve_status status = protocol->init(loop);
     if (status == VARVE_OK)
-        status = open_files(loop);
+        status = open_epoll(loop);
     if (status != VARVE_OK) {
         event_loop_free(loop);
         return status;
@@ -784,9 +850,7 @@ void event_loop_free(struct event_loop *loop)
 
 enum varve_status event_loop_start(struct event_loop *loop)
 {
-    enum varve_status status = thread_start(&loop->thread, run, loop);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(thread_start(&loop->thread, run_loop, loop));
     loop->has_thread = true;
     char name[16];
     snprintf(name, sizeof name, "%s-%u", loop->protocol->name, loop->index);

@@ -107,8 +107,8 @@ MUST_CHECK enum varve_status event_loop_new(const struct protocol *protocol,
                                             struct event_loop **ret_loop);
 void event_loop_free(struct event_loop *loop); /* accepts NULL */
 
-/* Starts the thread. VARVE_NO_THREADS. To end it, call event_loop_drain and then event_loop_join.
- */
+/* Starts the thread. Fails with VARVE_NO_THREADS. To end the thread, call event_loop_drain and then
+ * event_loop_join. */
 MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
 
 /* Starts a graceful shutdown and returns at once. The loop closes the listener and idle
@@ -121,9 +121,10 @@ void event_loop_join(struct event_loop *loop); /* does nothing if the thread was
 
 /* The functions below are for protocols. */
 
-/* Counts a zeroed connection of the socket `fd`, and watches its deadlines from now on. Returns
- * false if it is beyond the limit, as far as that is known without a token. If there is no room
- * even to refuse the client, the connection is shut. */
+/* Adds a zeroed connection for the socket `fd`, and watches its deadlines from now on. Returns
+ * false if it is beyond max_connections, so that the protocol has to refuse it. For a client that
+ * needs a token, event_loop_identify decides that later. If there is no room even to refuse the
+ * client, the connection is also shut. */
 bool event_loop_add(struct event_loop *loop, struct connection *connection, int fd,
                     const struct sockaddr *address);
 /* Forgets a connection, just before the protocol closes its socket. If the client `may_send` more,
@@ -133,20 +134,15 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
 /* Returns how many connections all loops together serve at most. */
 size_t event_loop_connections_max(const struct event_loop *loop);
 
-/*
- * Records that the client has shown `token`, which is NULL if the server needs none, and charges
- * the connection to it. Returns false if the token has all the connections that it can have; the
- * connection then stays unauthenticated. With `is_exempt`, it is let in without a place instead.
- *
- * When new settings lack the token or change it, the loop sets the connection's `cancel` to
- * CANCEL_REVOKED and makes it unauthenticated. One that is amid a request has half a second to end
- * it.
- */
+/* Records that the client has shown `token`, which is NULL if the server needs none, and counts the
+ * connection towards that token's share of max_connections. Returns false if the share is used up;
+ * the connection is then unauthenticated. With `is_exempt`, it is let in uncounted instead. If new
+ * settings later revoke the token, the loop sets the connection's `cancel` to CANCEL_REVOKED and
+ * makes it unauthenticated. A request in progress then has half a second to end. */
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
                          const struct token *token, bool is_exempt);
-/* Makes the connection unauthenticated. It has `timeout_ms` to show a token, if the server needs
- * one.
- */
+/* Makes the connection unauthenticated, and gives it `timeout_ms` to show a token. Does nothing if
+ * the server needs no tokens. */
 void event_loop_forget_token(struct event_loop *loop, struct connection *connection,
                              uint64_t timeout_ms);
 
@@ -161,9 +157,9 @@ void event_loop_follow_settings(struct event_loop *loop);
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
                       enum meter_denial denial, bool is_admin, struct logger_access access);
 
-/* Call it when the commit of `line.ranges` range deletions has ended with `status`, also if the
- * client is gone. Unless nothing was written, it adds address and outcome and writes the line. The
- * rate of these lines is limited for each token. */
+/* Writes the audit line of `line.ranges` range deletions, with the client's address and the
+ * outcome, unless their commit has written nothing. Call it when that commit has ended with
+ * `status`, also if the client is gone. The rate of these lines is limited for each token. */
 void event_loop_audit_deletion(struct event_loop *loop, const union connection_address *address,
                                enum varve_status status, struct logger_audit line);
 

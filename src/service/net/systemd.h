@@ -13,8 +13,8 @@
 
 #define SYSTEMD_FIRST_FD 3 /* of the sockets that systemd passes */
 
-/* VARVE_INVALID: systemd waits for a notification or passes a socket, but this build lacks
- * libsystemd. */
+/* Checks that this build can do what systemd expects. VARVE_INVALID: systemd waits for a
+ * notification or passes a socket, but this build lacks libsystemd. */
 MUST_CHECK enum varve_status systemd_check_support(struct varve_error *ret_error);
 
 /* Sends lines such as "READY=1", if systemd listens. Text beyond 4 KiB is cut off. */

@@ -44,7 +44,7 @@ static ssize_t result_of_tls(ssize_t result)
     return gnutls_error_is_fatal((int)result) ? TRANSPORT_BROKEN : TRANSPORT_AGAIN;
 }
 
-static ssize_t result_of_call(ssize_t result)
+static ssize_t result_of_syscall(ssize_t result)
 {
     if (result >= 0)
         return result;
@@ -57,14 +57,17 @@ static ssize_t send_plain(const struct transport *transport, const void *data, s
     do {
         result = send(transport->fd, data, size, MSG_NOSIGNAL);
     } while (result < 0 && errno == EINTR);
-    return result_of_call(result);
+    return result_of_syscall(result);
 }
 
-/* GnuTLS's push function. On failure it returns -1, and errno has the reason. */
+/* Sends TLS records for GnuTLS, and keeps in `unsent` what the socket does not take. So it returns
+ * `size`, or -1 with the reason in errno. */
 static ssize_t push(gnutls_transport_ptr_t context, const void *data, size_t size)
 {
     struct transport *transport = context;
-    ssize_t result = transport->unsent.size == 0 ? send_plain(transport, data, size) : 0;
+    ssize_t result = 0;
+    if (transport->unsent.size == 0) /* otherwise older bytes have to go first */
+        result = send_plain(transport, data, size);
     const size_t sent = result > 0 ? (size_t)result : 0;
     if (result == TRANSPORT_BROKEN)
         return -1;
@@ -74,7 +77,8 @@ static ssize_t push(gnutls_transport_ptr_t context, const void *data, size_t siz
     return -1;
 }
 
-/* Returns 0 once `unsent` is empty. */
+/* Sends the TLS records that are left over. Returns 0 once all are sent, or else TRANSPORT_AGAIN or
+ * TRANSPORT_BROKEN. */
 static ssize_t send_unsent(struct transport *transport)
 {
     struct buf *unsent = &transport->unsent;
@@ -92,7 +96,7 @@ static ssize_t send_unsent(struct transport *transport)
 /* Returns whether a call of GnuTLS has to be repeated, because it has only read a record without
  * data, such as a warning alert. No client needs many of them, and one that sent them without a
  * pause would keep the event loop for itself. So then `*result` becomes an error. */
-static bool reads_on(struct transport *transport, ssize_t *result)
+static bool should_retry(struct transport *transport, ssize_t *result)
 {
     if (*result >= 0 || *result == GNUTLS_E_AGAIN || gnutls_error_is_fatal((int)*result))
         return false;
@@ -102,7 +106,8 @@ static bool reads_on(struct transport *transport, ssize_t *result)
     return false;
 }
 
-/* Returns 0 once the handshake is done. */
+/* Continues the TLS handshake. Returns 0 once it is done, or else TRANSPORT_AGAIN or
+ * TRANSPORT_BROKEN. */
 static ssize_t handshake_continue(struct transport *transport)
 {
     ssize_t result = 0;
@@ -110,13 +115,18 @@ static ssize_t handshake_continue(struct transport *transport)
         return 0;
     do {
         result = gnutls_handshake(transport->tls);
-    } while (reads_on(transport, &result));
+    } while (should_retry(transport, &result));
     transport->is_established = result == 0;
+
+    /* From now on GnuTLS writes through `push`, which never reports a full socket. */
     if (transport->is_established) {
         gnutls_transport_set_ptr2(transport->tls, gnutls_transport_get_ptr(transport->tls),
                                   transport);
         gnutls_transport_set_push_function(transport->tls, push);
     }
+
+    /* GnuTLS wants to read, but may have left data in the socket, for which no new event would
+     * come. */
     if (result == GNUTLS_E_AGAIN && gnutls_record_get_direction(transport->tls) == 0)
         tls_signal_unread(transport->tls);
     return result_of_tls(result);
@@ -131,13 +141,13 @@ ssize_t transport_receive(struct transport *transport, void *ret_data, size_t si
             return result;
         do {
             result = gnutls_record_recv(transport->tls, ret_data, size);
-        } while (reads_on(transport, &result));
+        } while (should_retry(transport, &result));
         return result_of_tls(result);
     }
     do {
         result = recv(transport->fd, ret_data, size, 0);
     } while (result < 0 && errno == EINTR);
-    return result_of_call(result);
+    return result_of_syscall(result);
 }
 
 ssize_t transport_send(struct transport *transport, const void *data, size_t size)
@@ -147,6 +157,9 @@ ssize_t transport_send(struct transport *transport, const void *data, size_t siz
     ssize_t result = handshake_continue(transport);
     if (result != 0)
         return result;
+
+    /* After TRANSPORT_AGAIN these bytes are encrypted already, and wait in `unsent`. They count as
+     * sent only when all of that has gone out. */
     if (transport->encrypted_bytes == 0) {
         result = gnutls_record_send(transport->tls, data, size);
         if (result < 0)

@@ -32,17 +32,20 @@ enum {
     TRANSPORT_BROKEN = -2, /* the connection is broken */
 };
 
-/* Uses TLS if `settings` has a certificate. May fail with VARVE_NO_MEMORY. Call transport_deinit
- * even after a failure. Do not move the struct afterwards. */
+/* Prepares the transport of the socket `fd`, with TLS if `settings` has a certificate. May fail
+ * with VARVE_NO_MEMORY. Call transport_deinit even after a failure. Do not move the struct
+ * afterwards. */
 MUST_CHECK enum varve_status transport_init(struct transport *transport, int fd,
                                             struct settings *settings);
 void transport_deinit(struct transport *transport); /* leaves the descriptor open */
 
-/* Returns the number of bytes, 0 at the end of the input, TRANSPORT_AGAIN or TRANSPORT_BROKEN. With
- * TLS there may be more data even if fewer than `size` bytes are returned. */
+/* Receives up to `size` bytes, after any TLS handshake. Returns their number, 0 at the end of the
+ * input, TRANSPORT_AGAIN or TRANSPORT_BROKEN. With TLS there may be more data even if fewer than
+ * `size` bytes are returned. */
 ssize_t transport_receive(struct transport *transport, void *ret_data, size_t size);
-/* Returns the number of bytes sent, TRANSPORT_AGAIN or TRANSPORT_BROKEN. After TRANSPORT_AGAIN,
- * call it again with the same bytes; their address may differ. */
+/* Sends up to `size` bytes, after any TLS handshake. Returns their number, TRANSPORT_AGAIN or
+ * TRANSPORT_BROKEN. After TRANSPORT_AGAIN, call it again with the same bytes; their address may
+ * differ. */
 ssize_t transport_send(struct transport *transport, const void *data, size_t size);
 /* Tells a TLS client that nothing more will be sent. */
 void transport_end(struct transport *transport);
