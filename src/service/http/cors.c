@@ -80,10 +80,14 @@ bool cors_add_headers(struct MHD_Response *response, const struct exchange *exch
     bool is_preflight = is_allowed_preflight(exchange);
     if (!cors_varies(exchange))
         return true;
+
+    /* A preflight that was not refused has passed the check of its origin already. */
     const struct header *origin = fields_find(&exchange->fields, FIELD_ORIGIN);
     if (origin == NULL || (!is_preflight && !origin_list_has(list, slice_trim(origin->value))))
         return true;
-    return add(response, "Access-Control-Allow-Origin", (const char *)origin->value.data) &&
-           (is_preflight ? add_preflight_headers(response, exchange)
-                         : add(response, "Access-Control-Expose-Headers", EXPOSED_HEADERS));
+    if (!add(response, "Access-Control-Allow-Origin", (const char *)origin->value.data))
+        return false;
+    if (is_preflight)
+        return add_preflight_headers(response, exchange);
+    return add(response, "Access-Control-Expose-Headers", EXPOSED_HEADERS);
 }

@@ -17,6 +17,7 @@
  */
 #include "service/http/daemon.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <gnutls/gnutls.h>
 #include <stdio.h>
@@ -74,18 +75,22 @@ void request_wait_linger(struct event_loop *loop, struct request_wait *wait, boo
 
 static void uncount_lingering(struct http_loop *http, const struct request_wait *wait)
 {
+    assert(http->lingering > 0 && http->lingering_commits >= (size_t)wait->is_commit);
     http->lingering--;
     http->lingering_commits -= wait->is_commit;
 }
 
-void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait)
+void request_wait_keep_lingering(struct event_loop *loop, struct request_wait *wait)
 {
-    /* Beside many connections it lingers longer: until lingering has cost about as much as the walk
-     * that would resume it. All that linger share that walk. */
     struct http_loop *http = http_loop_of(loop);
+    assert(wait->life.peer == LIFECYCLE_LINGERS && http->lingering > 0);
+
+    /* To resume a connection, libmicrohttpd walks all that are suspended. So beside many
+     * connections, linger until that has cost about as much as this request's part of the walk. */
     const size_t extra =
         loop->connections.count / CONNECTIONS_WALKED_PER_ITERATION / http->lingering;
-    if (++wait->iterations < LINGER_ITERATIONS + extra)
+    wait->iterations++;
+    if (wait->iterations < LINGER_ITERATIONS + extra)
         return;
     uncount_lingering(http, wait);
     request_wait_suspend(wait);
@@ -137,9 +142,9 @@ static void handshake_remove(struct http_loop *http, const struct http_connectio
         *link = connection->next_handshake;
 }
 
-/* GnuTLS returns a session description only after the handshake is complete. If allocating the
- * description fails, the handshake counts as complete, because a connection that has a request must
- * not be suspended here. */
+/* Returns whether the TLS handshake is complete; only then does GnuTLS describe the session. If
+ * allocating the description fails, the handshake counts as complete, because a connection that has
+ * a request must not be suspended here. */
 static bool handshake_is_complete(gnutls_session_t session)
 {
     errno = 0;
@@ -149,7 +154,9 @@ static bool handshake_is_complete(gnutls_session_t session)
     return exists;
 }
 
-/* If the socket cannot be watched, libmicrohttpd keeps retrying the handshake. */
+/* Suspends a connection whose TLS handshake waits for the socket, and has the loop watch that
+ * socket. Otherwise, and if the socket cannot be watched, libmicrohttpd retries the handshake
+ * without a pause. */
 static void handshake_suspend(struct event_loop *loop, struct http_connection *connection)
 {
     gnutls_session_t session =
@@ -158,9 +165,10 @@ static void handshake_suspend(struct event_loop *loop, struct http_connection *c
     if (handshake_is_complete(session))
         return;
     connection_limit_input(&connection->peer);
-    if (!connection->peer.shut &&
-        event_loop_watch(loop, &connection->peer,
-                         gnutls_record_get_direction(session) == 0 ? EPOLLIN : EPOLLOUT))
+    if (connection->peer.shut)
+        return;
+    const bool wants_to_read = gnutls_record_get_direction(session) == 0;
+    if (event_loop_watch(loop, &connection->peer, wants_to_read ? EPOLLIN : EPOLLOUT))
         MHD_suspend_connection(connection->handle);
 }
 
@@ -193,6 +201,8 @@ static void begin_tls(struct http_loop *http, struct http_connection *connection
         connection_shut(&connection->peer);
 }
 
+/* Creates the state of a connection that libmicrohttpd has taken, and adds it to the loop. Without
+ * memory, shuts the socket down and returns NULL. */
 static struct http_connection *begin_connection(struct http_loop *http,
                                                 struct MHD_Connection *handle)
 {
@@ -203,6 +213,8 @@ static struct http_connection *begin_connection(struct http_loop *http,
         return NULL;
     }
     connection->handle = handle;
+
+    /* A connection beyond the limit is refused later, with a response to its first request. */
     (void)event_loop_add(
         &http->loop, &connection->peer, fd,
         MHD_get_connection_info(handle, MHD_CONNECTION_INFO_CLIENT_ADDRESS)->client_addr);
@@ -211,17 +223,17 @@ static struct http_connection *begin_connection(struct http_loop *http,
     return connection;
 }
 
-/* Runs just before libmicrohttpd closes the socket. If the connection still has a request, ends
- * that first: libmicrohttpd 0.9.75 does not report the end of a request that it refuses twice,
- * which happens if the query parameters fill the connection's memory. */
+/* Frees a connection's state, just before libmicrohttpd closes the socket. If the connection still
+ * has a request, ends that first: libmicrohttpd 0.9.75 does not report the end of a request that it
+ * refuses twice, which happens if the query parameters fill the connection's memory. */
 static void end_connection(struct http_loop *http, struct http_connection *connection)
 {
     if (connection->request != NULL)
         http->calls->on_completed(&http->loop, connection->handle, &connection->request,
                                   MHD_REQUEST_TERMINATED_WITH_ERROR);
     handshake_remove(http, connection);
-    event_loop_remove(&http->loop, &connection->peer,
-                      !connection->request_read || connection_has_unread(&connection->peer));
+    const bool may_send = !connection->request_read || connection_has_unread(&connection->peer);
+    event_loop_remove(&http->loop, &connection->peer, may_send);
     settings_unref(connection->settings);
     free(connection);
 }
@@ -230,7 +242,7 @@ static void on_connection(void *context, struct MHD_Connection *handle, void **s
                           enum MHD_ConnectionNotificationCode code)
 {
     struct http_loop *http = context;
-    http->has_moved = true;
+    http->has_progressed = true;
     if (code == MHD_CONNECTION_NOTIFY_STARTED)
         *socket_context = begin_connection(http, handle);
     else if (*socket_context != NULL)
@@ -254,20 +266,27 @@ bool daemon_run(struct event_loop *loop)
     struct http_loop *http = http_loop_of(loop);
     MHD_UNSIGNED_LONG_LONG timeout_ms = 0;
     const uint64_t serial = http->serial;
-    http->has_moved = http->handshakes != NULL; /* their progress calls no handler */
+    http->has_progressed = http->handshakes != NULL; /* their progress calls no handler */
     MHD_run(http->daemon);
     for (; http->handshakes != NULL; http->handshakes = http->handshakes->next_handshake)
         handshake_suspend(loop, http->handshakes);
     mailbox_submit(&loop->mailbox, loop->service);
 
+    /* A lingering request is one that waits without being suspended. Unless it waits for a commit,
+     * its end is not in sight, and the library may have other work that no event announces. */
     loop->sleeps_briefly = http->lingering > http->lingering_commits;
-    if (http->serial - serial > 1) /* more have probably arrived, so a poll would be wasted */
+
+    /* This run has begun several requests. More have probably arrived, so a poll would be
+     * wasted. */
+    if (http->serial - serial > 1)
         return true;
 
-    /* Lingering connections make the timeout 0, so then it counts only if others may need a run. */
+    /* libmicrohttpd asks for another run with a timeout of 0. It always does while a request
+     * lingers, so then believe it only if this run has done something, or a request is being
+     * received or sent beside a long wait. */
     const bool has_transfers = http->exchanges > loop->offloaded;
     const bool heeds_timeout =
-        http->lingering == 0 || http->has_moved || (loop->sleeps_briefly && has_transfers);
+        http->lingering == 0 || http->has_progressed || (loop->sleeps_briefly && has_transfers);
     return heeds_timeout && MHD_get_timeout(http->daemon, &timeout_ms) == MHD_YES &&
            timeout_ms == 0;
 }
@@ -306,11 +325,12 @@ static void on_log(void *context, const char *format, va_list args)
     logger_print(loop->service->logger, VARVE_LOG_DEBUG, "http: %s", text);
 }
 
-/* service/http/wire.h refuses the non-conforming requests that the library accepts. The daemon's
- * certificate is the fallback for connections that were not given their own. */
 enum varve_status daemon_start(struct event_loop *loop, const struct daemon_calls *calls)
 {
     struct http_loop *http = http_loop_of(loop);
+
+    /* Only a recent library is made strict. With an older one, service/http/wire.h refuses the
+     * malformed requests that it accepts. */
     struct MHD_OptionItem options[] = {
         {MHD_OPTION_CONNECTION_LIMIT, CONFIG_CONNECTIONS_MAX + FILE_BUDGET_REFUSED, NULL},
         {MHD_OPTION_CONNECTION_MEMORY_LIMIT, connection_memory_bytes(), NULL},
@@ -321,6 +341,8 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
         {MHD_OPTION_NOTIFY_CONNECTION, (intptr_t)on_connection, http},
         {MHD_OPTION_END, 0, NULL},
     };
+
+    /* This certificate is only a fallback: each connection gets the current one in begin_tls. */
     const struct tls *tls = loop->settings->tls;
     struct MHD_OptionItem tls_options[] = {
         {MHD_OPTION_HTTPS_MEM_CERT, 0, tls ? (void *)(uintptr_t)tls_certificate_text(tls) : NULL},
@@ -328,6 +350,7 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
         {MHD_OPTION_HTTPS_PRIORITIES, 0, (void *)(uintptr_t)TLS_PRIORITIES},
         {MHD_OPTION_END, 0, NULL},
     };
+    struct MHD_OptionItem *no_options = &tls_options[ARRAY_COUNT(tls_options) - 1];
     unsigned flags = MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET | MHD_ALLOW_SUSPEND_RESUME |
                      MHD_USE_ERROR_LOG | (tls != NULL ? MHD_USE_TLS : 0);
     errno = 0;
@@ -335,7 +358,7 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
     http->daemon =
         MHD_start_daemon(flags, 0, NULL, NULL, calls->on_request, loop, MHD_OPTION_EXTERNAL_LOGGER,
                          on_log, loop, MHD_OPTION_ARRAY, options, MHD_OPTION_ARRAY,
-                         tls != NULL ? tls_options : &tls_options[3], MHD_OPTION_END);
+                         tls != NULL ? tls_options : no_options, MHD_OPTION_END);
     if (http->daemon == NULL)
         return status_of_errno(errno);
     loop->library_fd = MHD_get_daemon_info(http->daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd;

@@ -45,7 +45,7 @@ struct http_loop {
     struct http_connection *handshakes; /* TLS handshakes for the daemon's current or next run */
     /* The daemon's last run did more than call the handlers of lingering requests. All callbacks
      * but those calls set it. */
-    bool has_moved;
+    bool has_progressed;
     size_t lingering;         /* waiting requests whose connections are not suspended */
     size_t lingering_commits; /* those of them that wait for a commit or a barrier */
     uint64_t responded_us;    /* when the last response was recorded */
@@ -67,14 +67,18 @@ static inline struct http_connection *http_connection_of(struct connection *peer
     return container_of(peer, struct http_connection, peer);
 }
 
-/* `calls` must be static. VARVE_IO. Call daemon_stop even after a failure. */
+/* Starts the loop's libmicrohttpd instance, without a thread or a listener of its own. `calls` must
+ * be static. Fails like status_of_errno. Call daemon_stop even after a failure. */
 MUST_CHECK enum varve_status daemon_start(struct event_loop *loop,
                                           const struct daemon_calls *calls);
 void daemon_stop(struct event_loop *loop);
 
-/* The callbacks on_accept, on_event and serve of struct protocol. */
+/* Gives libmicrohttpd an accepted socket. */
 void daemon_add(struct event_loop *loop, int fd, const struct sockaddr *address, socklen_t size);
+/* Resumes a connection whose TLS handshake has waited for its socket. */
 void daemon_resume_handshake(struct event_loop *loop, struct connection *peer, uint32_t events);
+/* Lets libmicrohttpd serve each ready connection once, and submits the writes of all of them.
+ * Returns true if it should run again without waiting for an event. */
 bool daemon_run(struct event_loop *loop);
 
 /* Returns the connection on which a request begins, or NULL if it has to be closed. */
@@ -94,12 +98,13 @@ struct request_wait {
 void request_wait_offload(struct event_loop *loop, struct request_wait *wait);
 /* Suspends the connection of an offloaded request until it is delivered. */
 void request_wait_suspend(struct request_wait *wait);
-/* Like request_wait_suspend, for requests that are likely to complete soon. The connection is not
- * suspended at first: libmicrohttpd calls on_request or the reader of a stream in every iteration,
- * which must call request_wait_linger_on until the wait is over. `is_commit`: it waits for a commit
- * or a barrier. */
+/* Like request_wait_suspend, for a wait that will probably end soon. The connection "lingers": it
+ * is not suspended, which is expensive. So libmicrohttpd calls on_request or the reader of a stream
+ * in every iteration, and these must call request_wait_keep_lingering until the wait is over.
+ * `is_commit`: it waits for a commit or a barrier. */
 void request_wait_linger(struct event_loop *loop, struct request_wait *wait, bool is_commit);
-void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait);
+/* Counts an iteration of lingering, and suspends the connection after all if the wait lasts. */
+void request_wait_keep_lingering(struct event_loop *loop, struct request_wait *wait);
 /* Ends the wait when the request has been delivered, and lets its connection continue. Returns the
  * result of lifecycle_deliver. */
 enum lifecycle_action request_wait_deliver(struct event_loop *loop, struct request_wait *wait,

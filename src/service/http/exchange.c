@@ -5,6 +5,7 @@
  */
 #include "service/http/exchange.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -98,7 +99,9 @@ enum varve_status exchange_set_status(struct exchange *exchange, enum varve_stat
 
 enum exchange_outcome exchange_refuse_or_proxy(struct exchange *exchange, enum varve_status status)
 {
-    return status == VARVE_MOVED ? EXCHANGE_NOT_LOCAL : exchange_refuse(exchange);
+    if (status == VARVE_MOVED)
+        return EXCHANGE_NOT_LOCAL;
+    return exchange_refuse(exchange);
 }
 
 enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status)
@@ -113,8 +116,10 @@ enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status
 enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
                                  const struct varve_slice *end)
 {
-    enum varve_status status = transaction_admit(&exchange->work, start, end);
-    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
+    const enum varve_status status = transaction_admit(&exchange->work, start, end);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
 void *exchange_new_state(struct exchange *exchange, size_t size, void (*free_state)(void *state))
@@ -130,8 +135,10 @@ void *exchange_new_state(struct exchange *exchange, size_t size, void (*free_sta
 
 enum varve_status exchange_new_scan(struct exchange *exchange)
 {
-    enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
-    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
+    const enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
 void exchange_end_scan(struct exchange *exchange)
@@ -144,11 +151,10 @@ enum varve_status exchange_read_sync(struct exchange *exchange)
 {
     static const char name[] = "sync";
     bool sync = false;
-    enum varve_status status =
-        query_get_bool(&exchange->target.query, name, &sync, &exchange->problem);
-    if (status == VARVE_OK && query_find(&exchange->target.query, name) != NULL)
+    RETURN_UNLESS_OK(query_get_bool(&exchange->target.query, name, &sync, &exchange->problem));
+    if (query_find(&exchange->target.query, name) != NULL)
         exchange->sync = sync ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
-    return status;
+    return VARVE_OK;
 }
 
 uint64_t exchange_expiry(struct exchange *exchange, const struct lifetime *lifetime)
@@ -196,7 +202,8 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
     exchange->then = then;
     begin_wait(exchange);
 
-    /* A subscriber of busy keys is woken again soon. A proxied request needs its connection. */
+    /* Resuming is expensive on a crowded loop, and a subscriber of busy keys is woken again soon,
+     * so a few linger instead. A proxied request must not: its connection could close meanwhile. */
     if (is_crowded(loop) && http_loop_of(loop)->lingering < LINGERING_SLEEPERS_MAX &&
         exchange->forward == NULL)
         request_wait_linger(loop, &exchange->wait, /* is_commit */ false);
@@ -204,19 +211,21 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
         request_wait_suspend(&exchange->wait);
 }
 
-/* Returns whether the scheduler's destination usually gives the request back soon. */
+/* Returns whether the request will probably come back soon from the scheduler's destination. Its
+ * connection then lingers: it waits without being suspended, and may close meanwhile. */
 static bool expects_short_wait(const struct exchange *exchange)
 {
     const struct scheduler *scheduler = &exchange->scheduler;
     const enum meter_route route = exchange->route->meter;
 
-    /* A round trip through etcd takes longer than lingering is worth on an ordinary loop. */
+    /* A commit or a barrier is fast on a single server. In a cluster it is a round trip through
+     * etcd, for which lingering pays only on a loop with many connections. */
     if (scheduler_is_committing(scheduler) || scheduler_submits_on_loop(scheduler))
         return exchange->loop->service->cluster == NULL || is_crowded(exchange->loop);
 
     switch (scheduler->destination) {
     case SCHEDULER_TO_WORKER:
-        /* The other routes may have work left after the task, even if their client is gone. */
+        /* Other routes may have work left after the task, which a closed connection would skip. */
         return route == METER_KEY || route == METER_RAW || route == METER_BATCH;
     case SCHEDULER_TO_SCANNER:
         return route == METER_RANGE && exchange->range_form == RANGE_PAGE;
@@ -251,7 +260,8 @@ static bool copy_header_text(struct exchange *exchange)
     return true;
 }
 
-/* Suspends the request or lets it linger, and gives it to the scheduler's destination. */
+/* Makes the request wait, and gives it to the scheduler's destination. For a short wait the
+ * connection lingers, that is, it stays active, because suspending it costs more. */
 static enum exchange_outcome hand_over(struct exchange *exchange)
 {
     bool lingers = !exchange->is_proxied && expects_short_wait(exchange);
@@ -263,7 +273,7 @@ static enum exchange_outcome hand_over(struct exchange *exchange)
     begin_wait(exchange);
     if (lingers)
         request_wait_linger(exchange->loop, &exchange->wait,
-                            scheduler_submits_on_loop(&exchange->scheduler));
+                            /* is_commit */ scheduler_submits_on_loop(&exchange->scheduler));
     else
         request_wait_suspend(&exchange->wait);
     scheduler_hand_over(&exchange->scheduler);
@@ -283,7 +293,10 @@ enum exchange_outcome exchange_dispatch(struct exchange *exchange, enum schedule
         return exchange_handle(exchange);
     case SCHEDULER_WAIT:
         exchange_forget_attempt(exchange);
-        if (exchange->scheduler.reason == RETRY_QUOTA) /* it may keep only what comes before */
+
+        /* Give up the awaited resource and all later ones, so that no two requests wait for each
+         * other. */
+        if (exchange->scheduler.reason == RETRY_QUOTA)
             work_release_from(&exchange->work, exchange->work.waiter.resource);
         return hand_over(exchange);
     case SCHEDULER_OFFLOAD:
@@ -301,8 +314,9 @@ enum exchange_outcome exchange_ask_scheduler(struct exchange *exchange, enum var
     return exchange_dispatch(exchange, action, status);
 }
 
-/* Continues after a task, a commit or a wait. */
-static enum exchange_outcome follow_status(struct exchange *exchange, enum varve_status status)
+/* Continues after a task, a commit or a wait has ended with `status`: calls the handler's
+ * continuation, unless the request has to run again or elsewhere. */
+static enum exchange_outcome continue_request(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_PAUSED || status == VARVE_WOULD_BLOCK)
         return exchange_ask_scheduler(exchange, status);
@@ -313,7 +327,7 @@ static enum exchange_outcome follow_status(struct exchange *exchange, enum varve
 
 enum exchange_outcome exchange_resume(struct exchange *exchange)
 {
-    return follow_status(exchange, scheduler_take_back(&exchange->scheduler));
+    return continue_request(exchange, scheduler_take_back(&exchange->scheduler));
 }
 
 enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool is_contended)
@@ -321,7 +335,7 @@ enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool is
     enum varve_status status = VARVE_CONFLICT;
     exchange->scheduler.is_contended = is_contended;
     const enum scheduler_action action =
-        scheduler_decide_commit(&exchange->scheduler, &status, false);
+        scheduler_decide_commit(&exchange->scheduler, &status, /* is_shared */ false);
     if (action != SCHEDULER_FINISH)
         return exchange_dispatch(exchange, action, status);
     (void)problem_set(
@@ -336,32 +350,37 @@ enum exchange_outcome exchange_handle(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
 
-    /* The token of a request that has not been cancelled is valid by the loop's present list. */
     if (cancel_get(&exchange->work.cancel) == CANCEL_REVOKED) {
         (void)access_refuse_token(&exchange->problem);
         return exchange_refuse(exchange);
     }
     if (work_is_cancelled(&exchange->work))
         return exchange_fail(exchange, VARVE_CANCELLED);
+
+    /* The request has not been cancelled, so its token is valid in the loop's present list. */
     exchange->scheduler.token_generation = exchange->loop->settings->token_generation;
 
-    if (exchange->db == NULL)
+    if (exchange->db == NULL) /* the route does not need the store */
         return exchange->route->handle(exchange);
 
     exchange->transaction.db = exchange->db;
     exchange->transaction.work = &exchange->work;
     exchange->transaction.max_value_bytes = service->config->engine.max_value_bytes;
 
-    /* An administrator's barrier is an entry, because only that checks the list of tokens. */
+    /* In a cluster, `needs_time` makes the read barrier write a log entry. An administrator's
+     * request needs that, because only an entry checks that the node has the newest list of tokens.
+     */
     if (exchange->route->meter == METER_ADMIN)
         exchange->work.needs_time = true;
 
     enum varve_status status = service_route(service, &exchange->work);
     if (status == VARVE_OK && exchange->route->needs_barrier)
         status = barrier_require_time(exchange->db, &exchange->work);
-    if (status == VARVE_PAUSED)
+    if (status == VARVE_PAUSED) /* it first waits until this node has all acknowledged writes */
         return exchange_ask_scheduler(exchange, status);
-    return status == VARVE_OK ? exchange->route->handle(exchange) : exchange_fail(exchange, status);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    return exchange->route->handle(exchange);
 }
 
 enum exchange_outcome exchange_execute(struct exchange *exchange, exchange_task_fn *task,
@@ -370,7 +389,7 @@ enum exchange_outcome exchange_execute(struct exchange *exchange, exchange_task_
     exchange->task = task;
     exchange->then = then;
     work_begin(&exchange->work, WORK_ON_LOOP);
-    return follow_status(exchange, task(exchange));
+    return continue_request(exchange, task(exchange));
 }
 
 /* The scheduler's step. */
@@ -538,6 +557,7 @@ void exchange_put_back(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
     struct http_loop *http = http_loop_of(loop);
+    assert(exchange->wait.life.peer == LIFECYCLE_GONE && !exchange->wait.life.offloaded);
     http->exchanges--;
     varve_value_release(&exchange->response.pinned);
     exchange_end_scan(exchange);
@@ -546,6 +566,8 @@ void exchange_put_back(struct exchange *exchange)
         exchange_free(exchange);
         return;
     }
+
+    /* Keep the buffers for the next request, unless they have grown large. */
     transaction_clear(&exchange->transaction, 2 * KEPT_BUFFER_BYTES);
     exchange->transaction.will_write = false;
     struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->header_text,
@@ -553,9 +575,10 @@ void exchange_put_back(struct exchange *exchange)
     for (size_t i = 0; i < ARRAY_COUNT(bufs); i++)
         buf_recycle(bufs[i]);
 
-    struct buf response = exchange->response.body;
+    /* Clear all other members. The response's body lies among them, so it is saved first. */
+    const struct buf response_body = exchange->response.body;
     memset((char *)exchange + EXCHANGE_KEPT_BYTES, 0, sizeof *exchange - EXCHANGE_KEPT_BYTES);
-    exchange->response.body = response;
+    exchange->response.body = response_body;
     exchange->next_spare = http->spare_exchanges;
     http->spare_exchanges = exchange;
     http->spare_exchange_count++;

@@ -92,8 +92,8 @@ static inline struct varve_slice response_bytes(const struct response *response)
                : buf_slice(&response->body);
 }
 
-/* A response that is produced while it is sent (service/http/stream.h). A zeroed one has not begun.
- */
+/* A response that is produced while it is sent (service/http/stream.h). A zeroed one has not begun
+ * yet. */
 struct stream {
     /* Fills an empty chunk, like scan_fill. Runs on a scanner. */
     enum varve_status (*fill)(struct exchange *exchange, struct buf *chunk);
@@ -119,8 +119,8 @@ struct sleeper {
 };
 
 /* A part of a handler that uses the store, or may run on another thread. After VARVE_PAUSED the
- * scheduler either has it called again, on a worker and with a new budget, or restarts the request.
- */
+ * scheduler either calls it again, on a worker and with a new budget, or restarts the whole
+ * request. */
 typedef enum varve_status exchange_task_fn(struct exchange *exchange);
 
 struct exchange {
@@ -229,10 +229,9 @@ enum varve_status exchange_refuse_tags(struct exchange *exchange, const char *na
  * failure the problem is set. Call entity_tags_deinit for `tags` in any case. */
 MUST_CHECK enum varve_status exchange_read_tags(struct exchange *exchange, enum field field,
                                                 struct entity_tags *tags);
-/*
- * Returns VARVE_CONFLICT if If-None-Match lists the ETag for `number` (a revision or page hash) and
- * `form`. If the field is malformed, the problem is set.
- */
+/* Checks whether the client has the response already. Returns VARVE_CONFLICT if If-None-Match lists
+ * the ETag for `number` (a revision or page hash) and `form`. If the field is malformed, the
+ * problem is set. */
 MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uint64_t number,
                                                   enum entity_form form);
 /* Reserves the memory for a response of `size` bytes before it is built, and fails like
@@ -272,7 +271,8 @@ void exchange_end_scan(struct exchange *exchange);
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_read_sync(struct exchange *exchange);
 
-/* For a task. All times to live of a request begin at the same moment. */
+/* Returns the expiry time for `lifetime`. All times to live of a request begin at the same moment.
+ * Call it from a task. */
 uint64_t exchange_expiry(struct exchange *exchange, const struct lifetime *lifetime);
 /* Like transaction_put, with exchange_expiry. */
 MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key,
@@ -305,13 +305,13 @@ enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_f
 /* After work_reserve has paused: waits in a queue, as scheduler_plan_enqueue says. */
 enum exchange_outcome exchange_enqueue(struct exchange *exchange, uint64_t until_ms,
                                        exchange_then_fn *then);
-/* Waits until somebody calls scheduler_deliver. */
+/* Makes the request wait until somebody calls scheduler_deliver, and then calls `then`. */
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
 /* Does nothing. Pass it as `then` if the task itself sets the response or the problem. */
 enum exchange_outcome exchange_is_done(struct exchange *exchange, enum varve_status status);
 
-/* Call it if a commit has failed because a key that the task has read has changed. Restarts the
- * request, or refuses it after too many conflicts. `is_contended` is as in struct scheduler. */
+/* Restarts a request whose commit has failed because a key that it has read has changed, or refuses
+ * it after too many such conflicts. `is_contended` is as in struct scheduler. */
 enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool is_contended);
 
 /* Runs `task` on a scanner while the response is being sent. The request does not wait. */
@@ -319,7 +319,8 @@ void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task);
 
 /* The functions below are not for handlers. */
 
-/* Returns an empty exchange, or NULL if there is no memory. */
+/* Returns an empty exchange, from the loop's spares if it has one. Returns NULL if there is no
+ * memory. */
 struct exchange *exchange_take(struct event_loop *loop);
 /* Frees what the exchange holds and keeps the exchange for the next request. Nothing may refer to
  * it any more (service/http/lifecycle.h). */
@@ -327,11 +328,13 @@ void exchange_put_back(struct exchange *exchange);
 /* Frees all unused exchanges. */
 void exchange_free_spares(struct event_loop *loop);
 
-/* Calls the route's handler. */
+/* Begins an attempt of the request: checks that it is not cancelled, prepares its transaction and
+ * routing, and calls the route's handler. It is called again whenever the request restarts. */
 enum exchange_outcome exchange_handle(struct exchange *exchange);
 /* Asks the scheduler what follows `status`, and does that. */
 enum exchange_outcome exchange_ask_scheduler(struct exchange *exchange, enum varve_status status);
-/* Does what the scheduler has decided. With SCHEDULER_FINISH the request fails with `status`. */
+/* Does what the scheduler has decided: restarts the request, lets it wait, or moves it to another
+ * thread. With SCHEDULER_FINISH the request fails with `status`. */
 enum exchange_outcome exchange_dispatch(struct exchange *exchange, enum scheduler_action action,
                                         enum varve_status status);
 /* Continues a request whose wait is over. */

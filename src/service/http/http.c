@@ -28,24 +28,29 @@
 
 #define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 
-/* The size of some responses is known only when they are built, such as that of a page. A GET
- * without state of its own can drop its response, wait in a queue, and build it again. */
-static enum exchange_outcome reserve_built(struct exchange *exchange)
+/* Reserves the memory of a response that has been built, since the size of some, such as a page, is
+ * not known before. If there is none, the request drops its response, waits in a queue, and builds
+ * it again. Only a local GET without state of its own can do that. */
+static enum exchange_outcome reserve_built_response(struct exchange *exchange)
 {
     if (exchange->has_problem || exchange->method != METHOD_GET || exchange->state != NULL ||
         exchange->is_proxied)
         return EXCHANGE_DONE;
     const enum varve_status status =
         exchange_reserve_response(exchange, response_bytes(&exchange->response).size);
-    return status == VARVE_OK ? EXCHANGE_DONE : exchange_ask_scheduler(exchange, status);
+    if (status == VARVE_OK)
+        return EXCHANGE_DONE;
+    return exchange_ask_scheduler(exchange, status);
 }
 
-static enum MHD_Result follow_outcome(struct exchange *exchange, enum exchange_outcome outcome)
+/* Sends the response if the handler has finished, and returns the result for libmicrohttpd. A
+ * request that this node cannot serve goes to the proxy first. */
+static enum MHD_Result act_on_outcome(struct exchange *exchange, enum exchange_outcome outcome)
 {
     while (outcome == EXCHANGE_NOT_LOCAL)
         outcome = exchange->loop->service->proxy->take_over(exchange);
     if (outcome == EXCHANGE_DONE)
-        outcome = reserve_built(exchange);
+        outcome = reserve_built_response(exchange);
     if (outcome == EXCHANGE_WAITS)
         return MHD_YES;
     if (outcome == EXCHANGE_DROPS)
@@ -68,17 +73,20 @@ static bool skip_cookies(struct MHD_Connection *connection)
                                       no_cookies, 0) == MHD_YES;
 }
 
-/* The start of the iteration may be long ago, so the time of its last response is used, if any. */
+/* Returns a recent time without reading the clock. The iteration may have begun long ago, so this
+ * uses the time of the loop's last response, if that is later. */
 static uint64_t precise_now_us(struct event_loop *loop)
 {
     return max_u64(loop->now_us, http_loop_of(loop)->responded_us);
 }
 
+/* Begins a request, when libmicrohttpd has received its request line. Returns the new exchange,
+ * which the library passes to the later callbacks. After NULL, on_request closes the connection. */
 static void *on_target(void *context, const char *target, struct MHD_Connection *connection)
 {
     struct event_loop *loop = context;
     struct http_connection *client = daemon_begin_request(loop, connection);
-    http_loop_of(loop)->has_moved = true;
+    http_loop_of(loop)->has_progressed = true;
     if (client == NULL || target == NULL || !skip_cookies(connection))
         return NULL;
     struct exchange *exchange = exchange_take(loop);
@@ -107,8 +115,8 @@ static enum MHD_Result collect_header(void *context, enum MHD_ValueKind kind, co
     if (value == no_cookies)
         return MHD_YES;
     struct header header = {varve_slice_of(name, name_size), varve_slice_of(value, value_size)};
-    return buf_append(&exchange->header_list, &header, sizeof header) == VARVE_OK ? MHD_YES
-                                                                                  : MHD_NO;
+    const enum varve_status status = buf_append(&exchange->header_list, &header, sizeof header);
+    return status == VARVE_OK ? MHD_YES : MHD_NO;
 }
 
 static size_t header_count(const struct exchange *exchange)
@@ -136,7 +144,9 @@ static enum varve_status check_wire(struct exchange *exchange, const char *versi
     return wire_check(&wire, &exchange->problem);
 }
 
-static enum MHD_Result begin(struct exchange *exchange, const char *method, const char *version)
+/* Checks a request when its header is complete, and finds its route. Returns MHD_YES to continue,
+ * even if the request is refused, and MHD_NO to close the connection. */
+static enum MHD_Result on_header(struct exchange *exchange, const char *method, const char *version)
 {
     struct event_loop *loop = exchange->loop;
     event_loop_follow_settings(loop);
@@ -151,6 +161,8 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
     const size_t size =
         MHD_get_connection_info(exchange->wait.connection, MHD_CONNECTION_INFO_REQUEST_HEADER_SIZE)
             ->header_size;
+
+    /* With so large a header, libmicrohttpd may have no memory left for a response. */
     if (size + header_count(exchange) * FIELD_MEMORY_BYTES > LIMIT_HEAD_BYTES)
         return response_refuse_directly(exchange);
 
@@ -167,7 +179,8 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
     if (status == VARVE_OK)
         return MHD_YES;
 
-    /* Responding now closes the connection. That is worth it only to spare the client its body. */
+    /* The request is refused. If it is answered now, libmicrohttpd closes the connection. So unless
+     * that spares the client its body or is wanted anyway, respond in the next call. */
     exchange->has_problem = true;
     exchange->drops_body = true;
     bool has_body = exchange->framing.chunked || exchange->framing.length > 0;
@@ -178,7 +191,7 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
 
 /* Continues a request whose wait is over. If its work has ended because its token was revoked, the
  * response says that, whatever the handler makes of it. */
-static enum exchange_outcome resume(struct exchange *exchange)
+static enum exchange_outcome resume_request(struct exchange *exchange)
 {
     const bool is_revoked = exchange->scheduler.write.status == VARVE_CANCELLED &&
                             cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
@@ -189,24 +202,26 @@ static enum exchange_outcome resume(struct exchange *exchange)
     return exchange_refuse(exchange);
 }
 
+/* Advances a request. libmicrohttpd calls this with the complete header, with each part of the
+ * body, once without data at its end, and again after each wait. MHD_NO closes the connection. */
 static enum MHD_Result on_request(void *context, struct MHD_Connection *connection, const char *url,
                                   const char *method, const char *version, const char *data,
                                   size_t *size, void **context_of_request)
 {
     struct exchange *exchange = *context_of_request;
-    if (exchange == NULL)
+    if (exchange == NULL) /* on_target has failed */
         return MHD_NO;
 
     /* libmicrohttpd asks in each iteration while the request waits without being suspended. */
     if (exchange->wait.life.peer == LIFECYCLE_LINGERS) {
-        request_wait_linger_on(exchange->loop, &exchange->wait);
+        request_wait_keep_lingering(exchange->loop, &exchange->wait);
         return MHD_YES;
     }
 
-    http_loop_of(exchange->loop)->has_moved = true;
+    http_loop_of(exchange->loop)->has_progressed = true;
     switch (exchange->phase) {
     case EXCHANGE_NEW:
-        return begin(exchange, method, version);
+        return on_header(exchange, method, version);
     case EXCHANGE_BODY:
         if (*size > 0) {
             request_body_take(exchange, data, *size);
@@ -219,10 +234,11 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         http_connection_of(exchange->peer)->request_read = true;
         if (!exchange->has_problem && request_body_end(exchange) != VARVE_OK)
             exchange->has_problem = true;
-        return follow_outcome(exchange,
-                              exchange->has_problem ? EXCHANGE_DONE : exchange_handle(exchange));
+        if (exchange->has_problem)
+            return response_send(exchange);
+        return act_on_outcome(exchange, exchange_handle(exchange));
     case EXCHANGE_WAITING:
-        return follow_outcome(exchange, resume(exchange));
+        return act_on_outcome(exchange, resume_request(exchange));
     case EXCHANGE_RESPONDING:
         break;
     }
@@ -237,14 +253,15 @@ static bool has_iterator(const struct exchange *exchange)
 }
 
 /* Closes the scan or releases the exchange, if `action` asks for that. */
-static void release(struct exchange *exchange, enum lifecycle_action action)
+static void release_if_unused(struct exchange *exchange, enum lifecycle_action action)
 {
     if (action == LIFECYCLE_CLOSE_SCAN) {
         exchange_close_scan(exchange);
     } else if (action == LIFECYCLE_RELEASE) {
         /* Its client has gone before the response, which would have logged it. */
         if (exchange->phase == EXCHANGE_WAITING)
-            request_log_write(exchange, left_of(exchange->loop->now_us, exchange->started_us), 0);
+            request_log_write(exchange, left_of(exchange->loop->now_us, exchange->started_us),
+                              /* bytes_out */ 0);
         if (exchange->forward != NULL)
             exchange->loop->service->proxy->release(exchange);
         exchange_put_back(exchange);
@@ -260,32 +277,40 @@ static void cancel_work(struct exchange *exchange)
         meter_add(&exchange->loop->meter.scans_cut[cancel_get(&exchange->work.cancel)], 1);
 }
 
-static void on_completed(void *context, struct MHD_Connection *connection, void **exchange,
-                         enum MHD_RequestTerminationCode reason)
+/* Ends a request, when libmicrohttpd has sent its response or its connection has closed. Releases
+ * the exchange, unless another thread still works for it. */
+static void on_completed(void *context, struct MHD_Connection *connection,
+                         void **context_of_request, enum MHD_RequestTerminationCode reason)
 {
     struct event_loop *loop = context;
-    struct exchange *done = *exchange;
-    *exchange = NULL;
-    http_loop_of(loop)->has_moved = true;
-    if (done == NULL)
+    struct exchange *exchange = *context_of_request;
+    *context_of_request = NULL;
+    http_loop_of(loop)->has_progressed = true;
+    if (exchange == NULL)
         return;
-    if (exchange_streams_scan(done))
-        response_record(done);
-    event_loop_unwatch(loop, done->peer);
-    /* Data that arrives after the idle phase begins counts as the next request. */
-    connection_enter(done->peer, CONNECTION_IDLE, precise_now_us(loop) / 1000);
-    http_connection_of(done->peer)->request = NULL;
-    done->peer->alarm_ms = 0;
-    done->peer->cancel = NULL;
-    done->peer->held = NULL;
-    done->address = done->peer->address;
-    done->peer = NULL;
+    if (exchange_streams_scan(exchange)) /* other responses were recorded when they were queued */
+        response_record(exchange);
+
+    /* Detach the connection. Data that arrives after its idle phase begins counts as the next
+     * request. */
+    event_loop_unwatch(loop, exchange->peer);
+    connection_enter(exchange->peer, CONNECTION_IDLE, precise_now_us(loop) / 1000);
+    http_connection_of(exchange->peer)->request = NULL;
+    exchange->peer->alarm_ms = 0;
+    exchange->peer->cancel = NULL;
+    exchange->peer->held = NULL;
+    exchange->address = exchange->peer->address;
+    exchange->peer = NULL;
     if (reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
-        cancel_work(done);
-    if (done->sleeper.is_asleep) /* it has lingered; nothing else may ever wake and release it */
-        sleep_wake(done);
-    bool has_scan = !done->wait.life.offloaded && has_iterator(done);
-    release(done, request_wait_close(loop, &done->wait, has_scan));
+        cancel_work(exchange);
+
+    /* A sleeping request is released only after it wakes, and nothing else may ever wake it. */
+    if (exchange->sleeper.is_asleep)
+        sleep_wake(exchange);
+
+    /* While another thread has the exchange, its scan must not be looked at. */
+    const bool has_scan = !exchange->wait.life.offloaded && has_iterator(exchange);
+    release_if_unused(exchange, request_wait_close(loop, &exchange->wait, has_scan));
 }
 
 /* Audits the range deletions of a commit that has come back. That cannot wait for the response,
@@ -309,9 +334,14 @@ static void audit_deletion(struct exchange *exchange)
                               line);
 }
 
+/* Takes a request back from the store, a worker or a wait queue. Its handler continues later, when
+ * libmicrohttpd calls on_request. If its connection has closed meanwhile, the exchange is
+ * released. */
 static void on_delivered(struct event_loop *loop, struct varve_write_request *request)
 {
     struct exchange *exchange = container_of(request, struct exchange, scheduler.write);
+
+    /* A commit has ended. VARVE_WOULD_BLOCK is no end, because a worker submits it again. */
     if (scheduler_is_committing(&exchange->scheduler) && request->status != VARVE_WOULD_BLOCK) {
         exchange->committed_revision = request->status == VARVE_OK ? request->revision : 0;
         audit_deletion(exchange);
@@ -320,12 +350,12 @@ static void on_delivered(struct event_loop *loop, struct varve_write_request *re
 
     enum lifecycle_action action =
         request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
-    if (exchange->phase == EXCHANGE_BODY)
+    if (exchange->phase == EXCHANGE_BODY) /* it has waited for the memory of its body */
         request_body_continue(exchange);
     sleep_on_delivered(exchange);
     if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange_streams_scan(exchange))
         stream_on_filled(exchange);
-    release(exchange, action);
+    release_if_unused(exchange, action);
 }
 
 /* Requests that sleep */
@@ -335,7 +365,7 @@ static void on_alarm(struct connection *peer)
     sleep_wake(http_connection_of(peer)->request);
 }
 
-/* A forwarded request looks for itself whether it has to end. */
+/* Wakes a forwarded request, which checks by itself whether it has to end. */
 static void on_tick(struct event_loop *loop, struct connection *peer)
 {
     struct exchange *exchange = http_connection_of(peer)->request;
@@ -343,7 +373,8 @@ static void on_tick(struct event_loop *loop, struct connection *peer)
         sleep_wake(exchange);
 }
 
-/* A socket is watched during its handshake, and for the end of a client whose request may sleep. */
+/* Handles an event on a socket that the loop watches: a TLS handshake can continue, or the client
+ * of a request that may sleep has gone. */
 static void on_event(struct event_loop *loop, struct connection *peer, uint32_t events)
 {
     struct exchange *exchange = http_connection_of(peer)->request;

@@ -41,7 +41,7 @@ void lifecycle_suspend(struct lifecycle *life)
 }
 
 /* Called when neither a connection nor another thread uses the exchange. */
-static enum lifecycle_action end(bool has_iterator)
+static enum lifecycle_action action_when_unused(bool has_iterator)
 {
     return has_iterator ? LIFECYCLE_CLOSE_SCAN : LIFECYCLE_RELEASE;
 }
@@ -52,7 +52,7 @@ enum lifecycle_action lifecycle_deliver(struct lifecycle *life, bool has_iterato
     enum lifecycle_peer before = life->peer;
     life->offloaded = false;
     if (before == LIFECYCLE_GONE)
-        return end(has_iterator);
+        return action_when_unused(has_iterator);
     life->peer = LIFECYCLE_RUNS;
     if (before == LIFECYCLE_SUSPENDED)
         return LIFECYCLE_RESUME;
@@ -63,5 +63,5 @@ enum lifecycle_action lifecycle_close(struct lifecycle *life, bool has_iterator)
 {
     assert(life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS);
     life->peer = LIFECYCLE_GONE;
-    return life->offloaded ? LIFECYCLE_KEEP : end(has_iterator);
+    return life->offloaded ? LIFECYCLE_KEEP : action_when_unused(has_iterator);
 }

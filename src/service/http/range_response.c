@@ -17,37 +17,41 @@ static enum exchange_outcome respond_page(struct exchange *exchange)
     response->tag_form = ENTITY_PAGE;
     response->page_hash = exchange->scan->page_hash;
     enum varve_status status = exchange_check_known(exchange, response->page_hash, ENTITY_PAGE);
-    if (status != VARVE_OK && status != VARVE_CONFLICT)
+    const bool is_known = status == VARVE_CONFLICT; /* If-None-Match lists this ETag */
+    if (status != VARVE_OK && !is_known)
         return exchange_refuse(exchange);
-    if (status == VARVE_CONFLICT)
+    if (is_known)
         buf_clear(&response->body);
-    (void)exchange_respond(exchange, status == VARVE_OK ? HTTP_OK : HTTP_NOT_MODIFIED, type);
+    (void)exchange_respond(exchange, is_known ? HTTP_NOT_MODIFIED : HTTP_OK, type);
+
+    /* With the parameter `wait`, a known or empty page is not sent until it changes. */
     exchange->sleeper.expires_at_ms = exchange->scan->expires_at_ms;
-    return sleep_or_respond(exchange, exchange->scan->page.count == 0);
+    return sleep_or_respond(exchange, /* is_empty */ exchange->scan->page.count == 0);
 }
 
 enum exchange_outcome range_respond(struct exchange *exchange, enum varve_status status)
 {
     struct scan *scan = exchange->scan;
-    enum cancel_reason cut = cancel_get(&exchange->work.cancel);
-    if (status == VARVE_CANCELLED && cut != CANCEL_NONE)
-        meter_add(&exchange->loop->meter.scans_cut[cut], 1);
-    if (status == VARVE_CANCELLED && cut == CANCEL_CLIENT_GONE)
+    enum cancel_reason reason = cancel_get(&exchange->work.cancel);
+    if (status == VARVE_CANCELLED && reason != CANCEL_NONE)
+        meter_add(&exchange->loop->meter.scans_cut[reason], 1);
+    if (status == VARVE_CANCELLED && reason == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
 
-    if (status == VARVE_END)
-        status = exchange->range_form == RANGE_COUNT
-                     ? response_body_count(&exchange->response.body, scan->count,
-                                           scan->counted_bytes, scan->revision)
-                     : VARVE_OK;
-    if (status == VARVE_OK && routing_is_of_move(&exchange->work.routing))
+    /* VARVE_END: the scan is complete. A page has its body already, but a count does not. */
+    if (status == VARVE_END && exchange->range_form == RANGE_COUNT)
+        status = response_body_count(&exchange->response.body, scan->count, scan->counted_bytes,
+                                     scan->revision);
+    if (status != VARVE_OK && status != VARVE_END) {
+        (void)scan_explain(scan, status, &exchange->problem);
+        return exchange_refuse(exchange);
+    }
+
+    if (routing_is_of_move(&exchange->work.routing)) /* another group copies slots, in binary */
         return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
-    if (status == VARVE_OK && exchange->range_form == RANGE_PAGE)
+    if (exchange->range_form == RANGE_PAGE)
         return respond_page(exchange);
-    if (status == VARVE_OK)
-        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
-    (void)scan_explain(scan, status, &exchange->problem);
-    return exchange_refuse(exchange);
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
 enum exchange_outcome range_respond_head(struct exchange *exchange)

@@ -22,7 +22,8 @@ void request_body_take(struct exchange *exchange, const char *data, size_t size)
  * problem is set. */
 MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);
 
-/* Call it when a request whose body has waited in a queue is back at its loop. */
+/* Continues a request whose body has waited in a queue for its memory, when it is back at its loop.
+ * If it has got none, refuses it and discards the rest of the body. */
 void request_body_continue(struct exchange *exchange);
 
 #endif

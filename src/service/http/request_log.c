@@ -24,7 +24,7 @@ static const struct varve_slice *find_key_in_target(const struct exchange *excha
     return NULL;
 }
 
-/* A client that confuses & and ? has its token in the key. Returns the key up to there. */
+/* Returns the key without any token in it. A client that confuses & and ? has its token there. */
 static struct varve_slice without_token(struct varve_slice key)
 {
     static const char name[] = TARGET_TOKEN_PARAM "=";
@@ -32,7 +32,8 @@ static struct varve_slice without_token(struct varve_slice key)
     return at != NULL ? varve_slice_of(key.data, (size_t)(at - key.data) + strlen(name)) : key;
 }
 
-/* Returns the keys for the line. They may borrow `room`. */
+/* Returns the keys for the request's log line: that of its target, or those that a POST has
+ * written. The result may borrow `room`. */
 static struct logger_keys find_keys(const struct exchange *exchange, struct varve_slice *room)
 {
     const struct varve_slice *in_target = find_key_in_target(exchange);

@@ -7,8 +7,9 @@
 
 #include "service/http/exchange.h"
 
-/* Call it when the response is queued, or when a request that has got none is released. In that
- * case `exchange->peer` is NULL. No other thread may be using the exchange's transaction. */
+/* Describes a finished request, and passes it to the event loop, which decides whether to log it.
+ * Call it when the response is queued, or when a request is released whose client has gone before
+ * that; `exchange->peer` is then NULL. No other thread may be using the exchange's transaction. */
 void request_log_write(struct exchange *exchange, uint64_t duration_us, uint64_t bytes_out);
 
 #endif

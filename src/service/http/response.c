@@ -19,6 +19,8 @@
  * chunks. */
 #define STREAM_BLOCK_BYTES (32u << 10)
 
+/* Adds a header field. Like all the add functions below, returns false if libmicrohttpd has no
+ * memory for it. */
 static bool add_header(struct MHD_Response *out, const char *name, const char *value)
 {
     return MHD_add_response_header(out, name, value) == MHD_YES;
@@ -33,12 +35,14 @@ static bool add_fields(struct MHD_Response *out, const struct response_field *fi
     return true;
 }
 
+/* Adds X-Varve-Revision, and the ETag if the response has one. Returns false if there is no
+ * memory. */
 static bool add_revision_headers(struct MHD_Response *out, const struct response *response)
 {
     if (response->has_tag) {
         /* A page has a weak ETag, because its "revision" grows even if its items do not change. */
         bool is_page = response->tag_form == ENTITY_PAGE;
-        char tag[2 + ENTITY_TAG_BYTES] = "W/";
+        char tag[2 + ENTITY_TAG_BYTES] = "W/"; /* a strong one skips these two characters */
         entity_tag_format(is_page ? response->page_hash : response->revision, response->tag_form,
                           tag + 2);
         if (!add_header(out, "ETag", is_page ? tag : tag + 2))
@@ -49,7 +53,8 @@ static bool add_revision_headers(struct MHD_Response *out, const struct response
     return add_header(out, "X-Varve-Revision", text);
 }
 
-/* An imported key may have a time in the future, which RFC 9110 does not allow here. */
+/* Adds Last-Modified. An imported key may have a time in the future, which RFC 9110 does not allow
+ * here, so the time is at most now. */
 static bool add_last_modified(struct MHD_Response *out, uint64_t modified_at_ms)
 {
     struct timespec now;
@@ -114,7 +119,8 @@ static bool add_content_range(struct MHD_Response *out, const struct byte_range 
     return add_header(out, "Content-Range", text);
 }
 
-/* Stored bytes share their origin with the console, so a browser must never run them. */
+/* Adds the fields for a body that is a stored value. It shares its origin with the console, so a
+ * browser must never run it. */
 static bool add_stored_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     return add_header(out, "Content-Security-Policy", "sandbox") &&
@@ -122,7 +128,8 @@ static bool add_stored_headers(struct MHD_Response *out, const struct exchange *
             add_header(out, "Accept-Ranges", "bytes"));
 }
 
-/* Says which group has responded, and which slots its ranges have covered. */
+/* Adds the fields that say which group has responded, and for a range which slots it has covered.
+ * Returns false if there is no memory. */
 static bool add_routing(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct routing *routing = &exchange->work.routing;
@@ -133,10 +140,12 @@ static bool add_routing(struct MHD_Response *out, const struct exchange *exchang
     if (!routing->has_range || exchange->has_problem)
         return true;
     struct buf text = {0};
-    const enum varve_status status =
-        routing_cover(routing) != NULL
-            ? slot_set_format(routing_cover(routing), &text)
-            : buf_append_format(&text, "%u-%u", routing->slot, routing->slot);
+    enum varve_status status;
+    if (routing_cover(routing) != NULL)
+        status = slot_set_format(routing_cover(routing), &text);
+    else /* the range lies within one slot */
+        status = buf_append_format(&text, "%u-%u", routing->slot, routing->slot);
+
     /* libmicrohttpd refuses an empty value, and clients trim the blank. */
     const bool is_added = status == VARVE_OK &&
                           add_header(out, "X-Varve-Slots", text.size > 0 ? (char *)text.data : " ");
@@ -155,6 +164,8 @@ static bool add_content_headers(struct MHD_Response *out, const struct response 
     return add_header(out, "X-Content-Type-Options", "nosniff");
 }
 
+/* Adds the fields that tell browsers and proxies whether they may cache the response. Returns false
+ * if there is no memory. */
 static bool add_cache_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     /* A proxy must neither keep the feed nor hold it back; nginx needs its own field for that. */
@@ -172,7 +183,8 @@ static bool add_cache_headers(struct MHD_Response *out, const struct exchange *e
            add_header(out, "Cache-Control", is_private ? "private, no-cache" : "no-cache");
 }
 
-/* Tells the client what would be accepted: which methods, credentials or encoding. */
+/* Adds the fields of an error response that say what would be accepted: which methods, credentials
+ * or encoding. Returns false if there is no memory. */
 static bool add_problem_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct problem *problem = &exchange->problem;
@@ -181,8 +193,8 @@ static bool add_problem_headers(struct MHD_Response *out, const struct exchange 
     if (problem->challenge != NULL && !add_header(out, "WWW-Authenticate", problem->challenge))
         return false;
 
-    /* git, Maven and ffmpeg send their password only after this challenge, in a field of its own.
-     */
+    /* git, Maven and ffmpeg send their password only after a Basic challenge that is in a field of
+     * its own. */
     const bool offers_basic = problem_http_status(problem) == MHD_HTTP_UNAUTHORIZED &&
                               exchange->target.kind == TARGET_RAW &&
                               access_may_offer_basic(&exchange->fields);
@@ -193,13 +205,16 @@ static bool add_problem_headers(struct MHD_Response *out, const struct exchange 
            add_header(out, "Accept-Encoding", "identity");
 }
 
-/* A server that drains closes the connection too, so that the next request goes to another. */
+/* Adds "Connection: close" or Keep-Alive. A server that shuts down closes the connection too, so
+ * that the next request goes to another. */
 static bool add_connection_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const bool closes = (exchange->has_problem && problem_closes(&exchange->problem)) ||
                         connection_is_out_of_tries(exchange->peer) ||
                         service_state(exchange->loop->service) == SERVICE_DRAINING;
-    return closes ? add_header(out, "Connection", "close") : add_keep_alive(out, exchange);
+    if (closes)
+        return add_header(out, "Connection", "close");
+    return add_keep_alive(out, exchange);
 }
 
 /* Passes on the fields of another node's response, except those that each node writes itself. */
@@ -218,6 +233,8 @@ static bool add_relayed_headers(struct MHD_Response *out, struct varve_slice fie
     return true;
 }
 
+/* Adds the fields of a response that this node has made, as opposed to one that it relays. Returns
+ * false if there is no memory. */
 static bool add_own_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
@@ -234,14 +251,17 @@ static bool add_own_headers(struct MHD_Response *out, const struct exchange *exc
     return exchange->work.routing.placement == NULL || add_routing(out, exchange);
 }
 
-/* Returns false if libmicrohttpd has no memory for a field. */
+/* Adds all header fields. Returns false if libmicrohttpd has no memory for one. */
 static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct varve_slice relayed = exchange->response.relayed_fields;
-    return add_header(out, "X-Request-Id", exchange->id.text) &&
-           (relayed.size > 0 ? add_relayed_headers(out, relayed)
-                             : add_own_headers(out, exchange)) &&
-           add_vary(out, exchange) && cors_add_headers(out, exchange) &&
+    if (!add_header(out, "X-Request-Id", exchange->id.text))
+        return false;
+    if (relayed.size > 0 && !add_relayed_headers(out, relayed))
+        return false;
+    if (relayed.size == 0 && !add_own_headers(out, exchange))
+        return false;
+    return add_vary(out, exchange) && cors_add_headers(out, exchange) &&
            add_connection_headers(out, exchange);
 }
 
@@ -253,7 +273,7 @@ static ssize_t read_nothing(void *context, uint64_t offset, char *data, size_t s
 
 /* Makes a response to HEAD. Without a known length libmicrohttpd 0.9.75 would send a terminating
  * chunk even for HEAD. The strict HTTP/1.0 mode makes it close the connection instead. */
-static struct MHD_Response *make_length(size_t length)
+static struct MHD_Response *make_head_response(size_t length)
 {
     bool is_known = length != RESPONSE_LENGTH_UNKNOWN;
     struct MHD_Response *out = MHD_create_response_from_callback(
@@ -265,6 +285,8 @@ static struct MHD_Response *make_length(size_t length)
     return NULL;
 }
 
+/* Gives libmicrohttpd the next bytes of a stream: calls stream_read, and translates the stream's
+ * end or cancellation. */
 static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_t size)
 {
     struct exchange *exchange = context;
@@ -274,13 +296,15 @@ static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_
     if (bytes != STREAM_CUT)
         return bytes;
 
-    /* libmicrohttpd marks the connection as closed, but frees it only when it looks for timeouts,
-     * and that search ends at the oldest open connection. Those with a timeout of their own are
-     * all looked at. */
+    /* The stream is cancelled. libmicrohttpd marks the connection as closed, but frees it only when
+     * it checks for timeouts, and that check stops at the oldest open connection. Connections with
+     * a timeout of their own are always checked, so give it one. */
     (void)MHD_set_connection_option(exchange->wait.connection, MHD_CONNECTION_OPTION_TIMEOUT, 1u);
     return MHD_CONTENT_READER_END_WITH_ERROR;
 }
 
+/* Creates libmicrohttpd's response with its body, but no header fields yet. Returns NULL if there
+ * is no memory. */
 static struct MHD_Response *make_body(struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
@@ -289,7 +313,7 @@ static struct MHD_Response *make_body(struct exchange *exchange)
         return MHD_create_response_from_callback(has_length ? response->length : MHD_SIZE_UNKNOWN,
                                                  STREAM_BLOCK_BYTES, read_stream, exchange, NULL);
     if (response->is_length_only)
-        return make_length(response->length);
+        return make_head_response(response->length);
     struct varve_slice body = response_bytes(response);
     return MHD_create_response_from_buffer(body.size, (void *)(uintptr_t)body.data,
                                            MHD_RESPMEM_PERSISTENT);
@@ -330,7 +354,9 @@ static enum meter_denial find_denial(const struct exchange *exchange)
     }
 }
 
-static void audit(struct exchange *exchange)
+/* Passes a refused request, or one of an administrator, to the audit log. event_loop_audit decides
+ * whether it gets a line. */
+static void audit_response(struct exchange *exchange)
 {
     const bool is_admin = exchange->route != NULL && exchange->route->meter == METER_ADMIN;
     if (!is_admin && !exchange->has_problem)
@@ -347,10 +373,10 @@ static void audit(struct exchange *exchange)
     event_loop_audit(exchange->loop, exchange->peer, find_denial(exchange), is_admin, line);
 }
 
-/* A refusal costs an unauthenticated client a try, and a wrong token costs any client one. A client
- * that only uses what needs no token, such as a load balancer that checks /health, may keep its
- * connection. */
-static void count_try(struct exchange *exchange)
+/* Counts a failed try of the client, which is disconnected after too many. Any refusal counts for
+ * an unauthenticated client, and a wrong token for every client. A client that only uses what needs
+ * no token, such as a load balancer that checks /health, gets new time instead. */
+static void count_failed_try(struct exchange *exchange)
 {
     const struct service_config *config = &exchange->loop->settings->config;
     struct connection *peer = exchange->peer;
@@ -370,9 +396,9 @@ static bool sends_body(const struct exchange *exchange)
     return exchange->method != METHOD_HEAD && exchange->response.status != HTTP_NOT_MODIFIED;
 }
 
-/* A browser's EventSource gives up permanently on any status but 200. So a server that will be back
- * sends it a stream without events, after which it asks again. */
-static bool defers_event_source(const struct exchange *exchange)
+/* Returns whether a temporary error is to be sent as an empty event stream. A browser's EventSource
+ * gives up permanently on any status but 200, but asks again after such a stream. */
+static bool should_defer_event_source(const struct exchange *exchange)
 {
     const enum problem_code code = exchange->problem.code;
     const struct header *accept = fields_find(&exchange->fields, FIELD_ACCEPT);
@@ -396,9 +422,11 @@ static enum varve_status encode_problem(struct exchange *exchange)
     response->is_length_only = false;
     response->is_stored = false;
     response->modified_at_ms = 0;
-    if (exchange->problem.code != PROBLEM_RANGE_NOT_SATISFIABLE)
+    if (exchange->problem.code != PROBLEM_RANGE_NOT_SATISFIABLE) /* only a 416 has Content-Range */
         response->range.kind = BYTES_WHOLE;
-    if (defers_event_source(exchange)) {
+
+    /* An EventSource gives up after an error status, so tell it to ask again in a second. */
+    if (should_defer_event_source(exchange)) {
         response->status = HTTP_OK;
         response->content_type = "text/event-stream";
         response->is_live = true;
@@ -430,23 +458,28 @@ void response_record(struct exchange *exchange)
         request_log_write(exchange, duration_us, event.bytes_out);
 }
 
+/* Starts the time limit for sending the response, by entering the matching phase of the
+ * connection. */
 static void enter_response(struct exchange *exchange)
 {
     struct connection *peer = exchange->peer;
     uint64_t now_ms = exchange->loop->now_ms;
-    if (!exchange->response.streams)
-        peer->cancel = NULL;
-    if (exchange->response.streams)
+    if (exchange->response.streams) {
         connection_enter(
             peer, exchange_streams_scan(exchange) ? CONNECTION_STREAM : CONNECTION_FOLLOW, now_ms);
-    else if (exchange->work.held[RESOURCE_RESPONSES].amount > 0)
+        return;
+    }
+
+    peer->cancel = NULL; /* no more work runs for the request */
+    if (exchange->work.held[RESOURCE_RESPONSES].amount > 0)
         connection_enter_charged_response(peer, now_ms);
     else
         connection_enter(peer, CONNECTION_RESPONSE, now_ms);
 }
 
-/* A slow client must hold nothing but its response. That exists by now, so it is charged with its
- * real size even if it does not fit; http.c has sent back the requests that can wait. */
+/* Releases what the request has reserved for its work, so that a slow client holds only its
+ * response. The response exists by now, so it is charged with its real size even if that exceeds
+ * the budget. */
 static void keep_only_response(struct exchange *exchange)
 {
     /* Unused capacity is not charged. A handler leaves much of it when it takes back what it wrote:
@@ -479,7 +512,7 @@ static enum MHD_Result queue_response(struct exchange *exchange)
         exchange->phase = EXCHANGE_RESPONDING;
         enter_response(exchange);
         exchange->peer->response_bytes = response_bytes(response).size;
-        if (!exchange_streams_scan(exchange))
+        if (!exchange_streams_scan(exchange)) /* such a stream is recorded at its end */
             response_record(exchange);
     }
     return result;
@@ -487,20 +520,21 @@ static enum MHD_Result queue_response(struct exchange *exchange)
 
 enum MHD_Result response_send(struct exchange *exchange)
 {
-    /* Programs send their token only after a 401. A 403 would tell them that it is of no use. */
+    /* If the anonymous token lacks a scope, respond with 401 instead of 403. Many programs send
+     * their own token only after a 401. */
     if (exchange->has_problem && exchange->problem.code == PROBLEM_INSUFFICIENT_SCOPE &&
         exchange->access.is_anonymous)
         (void)access_ask_for_token(&exchange->problem);
 
-    count_try(exchange);
+    count_failed_try(exchange);
     enum MHD_Result result = queue_response(exchange);
-    audit(exchange);
+    audit_response(exchange);
     return result;
 }
 
 #define BARE_RESPONSE(code) "HTTP/1.1 " code "\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
 
-/* The refusal is written directly to the socket, which is safe because earlier responses have been
+/* Writes a 414 or a 431 directly to the socket, which is safe because earlier responses have been
  * sent completely. The connection closes even if that write fails. */
 enum MHD_Result response_refuse_directly(struct exchange *exchange)
 {

@@ -15,8 +15,8 @@ enum MHD_Result response_send(struct exchange *exchange);
 /* Refuses a request whose header is so large that libmicrohttpd may have no memory left for a
  * response header. Returns MHD_NO. */
 enum MHD_Result response_refuse_directly(struct exchange *exchange);
-/* Counts the request in the metrics, and logs it at debug level. The two functions above do that,
- * except for a stream, which is recorded at its end. */
+/* Counts the request in the metrics, and logs it if the settings ask for that. The two functions
+ * above call it, except for the stream of a scan, which is recorded at its end. */
 void response_record(struct exchange *exchange);
 
 #endif

@@ -53,7 +53,6 @@ enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code 
     return exchange_refuse(exchange);
 }
 
-/* Nobody reads from a suspended connection, so the loop watches for its end. */
 enum varve_status sleep_admit(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
@@ -61,12 +60,13 @@ enum varve_status sleep_admit(struct exchange *exchange)
     if (place->amount > 0)
         return VARVE_OK;
 
-    /* It cannot wait in a queue for this, since that would take the connection that is to stay
-     * free.
-     */
+    /* Refuse at once instead of waiting in a queue. The limit exists to keep connections free, and
+     * a waiting request would occupy one. */
     if (!quota_take(&loop->service->quotas, RESOURCE_SUBSCRIBERS, exchange->access.name, place, 1,
                     NULL))
         return exchange_set_busy(exchange, RESOURCE_SUBSCRIBERS);
+
+    /* Nobody reads from a suspended connection, so the loop has to watch for its end. */
     if (!event_loop_watch(loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT))
         return exchange_set_status(exchange, VARVE_NO_MEMORY);
     return VARVE_OK;
@@ -81,6 +81,8 @@ enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
     if (until_ms != 0)
         event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
     exchange_suspend(exchange, then);
+
+    /* If it has been woken since its last sleep, this one ends at once. */
     if (!atomic_compare_exchange_strong(&exchange->sleeper.state, &state, ASLEEP))
         scheduler_deliver(&exchange->scheduler, VARVE_OK);
     return EXCHANGE_WAITS;
@@ -122,8 +124,11 @@ enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice star
                                             .wake = sleep_wake,
                                             .context = exchange};
     struct transaction reader = {.db = exchange->db, .work = &exchange->work};
-    enum varve_status status = transaction_watch(&reader, &interest, &exchange->sleeper.watch);
-    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
+    const enum varve_status status =
+        transaction_watch(&reader, &interest, &exchange->sleeper.watch);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
 static enum exchange_outcome read_again(struct exchange *exchange, enum varve_status status)
@@ -131,21 +136,28 @@ static enum exchange_outcome read_again(struct exchange *exchange, enum varve_st
     enum problem_code code;
     if (sleep_is_ended(exchange, &code) && code != PROBLEM_DRAINING)
         return sleep_refuse(exchange, code);
-    return work_is_cancelled(&exchange->work) ? EXCHANGE_DROPS : exchange_handle(exchange);
+    if (work_is_cancelled(&exchange->work))
+        return EXCHANGE_DROPS;
+    return exchange_handle(exchange);
 }
 
 enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
 {
-    const bool is_held = field_set_has(exchange->fields.set, FIELD_IF_NONE_MATCH)
-                             ? exchange->response.status == HTTP_NOT_MODIFIED
-                             : is_empty;
+    const bool has_nothing_new = field_set_has(exchange->fields.set, FIELD_IF_NONE_MATCH)
+                                     ? exchange->response.status == HTTP_NOT_MODIFIED
+                                     : is_empty;
     enum problem_code code;
-    if (!is_held || sleep_is_over(exchange))
+    if (!has_nothing_new || sleep_is_over(exchange))
         return EXCHANGE_DONE;
-    if (sleep_is_ended(exchange, &code))
-        return code == PROBLEM_DRAINING ? EXCHANGE_DONE : sleep_refuse(exchange, code);
+    if (sleep_is_ended(exchange, &code)) {
+        if (code == PROBLEM_DRAINING) /* at a shutdown, respond as if the time were over */
+            return EXCHANGE_DONE;
+        return sleep_refuse(exchange, code);
+    }
     if (sleep_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
+
+    /* No commit announces that a key expires, so wake up for that by the clock. */
     uint64_t until_ms = exchange->sleeper.until_ms;
     const uint64_t expires_at_ms = exchange->sleeper.expires_at_ms;
     if (expires_at_ms != 0) {
@@ -153,6 +165,8 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
             left_of(expires_at_ms, barrier_time_ms(exchange->db, &exchange->work));
         until_ms = min_u64(until_ms, monotonic_ms() + min_u64(left_ms, until_ms) + 1);
     }
+
+    /* After the sleep the request starts again, so it keeps nothing of this attempt. */
     exchange_forget_attempt(exchange);
     work_release_from(&exchange->work, RESOURCE_STREAMS);
     buf_deinit(&exchange->response.body); /* many requests may sleep, and for long */

@@ -24,8 +24,8 @@ bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code);
 /* Sends the problem with that code. */
 enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code code);
 
-/* Counts the request among those that may sleep, unless it is. If they are too many, the problem is
- * set. */
+/* Counts the request among those that may sleep, unless it is counted already, and watches its
+ * socket for a hang-up. If there are too many, fails and sets the problem. */
 MUST_CHECK enum varve_status sleep_admit(struct exchange *exchange);
 
 /* Suspends an admitted request until sleep_wake, `until_ms` (of monotonic_ms), or the
@@ -34,9 +34,11 @@ MUST_CHECK enum varve_status sleep_admit(struct exchange *exchange);
  * request is treated like one that works: it needs no admission, and has the usual time limits. */
 enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
                                   exchange_then_fn *then);
-/* Takes a struct exchange, and suits struct varve_interest. Any thread, at any time. */
+/* Wakes a sleeping request, or makes its next sleep end at once. `context` is the struct exchange,
+ * so that it suits struct varve_interest. Any thread, at any time. */
 void sleep_wake(void *context);
-/* Not for handlers: call it when a request has been delivered to the loop. */
+/* Ends the sleep of a request that has been delivered to the loop, if it has slept. Not for
+ * handlers. */
 void sleep_on_delivered(struct exchange *exchange);
 
 /*
@@ -48,8 +50,10 @@ void sleep_on_delivered(struct exchange *exchange);
  * `end` is NULL. On failure the problem is set. */
 MUST_CHECK enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice start,
                                          const struct varve_slice *end);
-/* Holds the request if its response is a 304, or `is_empty` without If-None-Match. The sleep also
- * ends at `sleeper.expires_at_ms`, which the handler sets. */
+/* Sends the response that is set, or, if it has nothing new and the client has asked to wait,
+ * discards it and lets the request sleep until the keys change. Nothing new means a 304, or
+ * `is_empty` without If-None-Match. The sleep also ends at `sleeper.expires_at_ms`, which the
+ * handler sets. */
 enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty);
 
 #endif

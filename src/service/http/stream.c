@@ -11,9 +11,9 @@
  */
 #include "service/http/stream.h"
 
-#include <assert.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/core/meter.h"
 #include "service/http/exchange.h"
@@ -28,8 +28,9 @@ static enum varve_status fill_next(struct exchange *exchange)
     return stream->fill(exchange, &stream->chunks[!stream->sending]);
 }
 
-/* Called when a scanner has filled a chunk or failed. */
-static void take_chunk(struct exchange *exchange, enum varve_status status)
+/* Records that a scanner has filled the next chunk. `status` is VARVE_OK if more follow, VARVE_END
+ * for the last one, or a failure. */
+static void note_filled_chunk(struct exchange *exchange, enum varve_status status)
 {
     struct stream *stream = &exchange->stream;
     struct meter *meter = &exchange->loop->meter;
@@ -57,9 +58,12 @@ static bool swap_chunks(struct exchange *exchange)
     return true;
 }
 
-static enum exchange_outcome finish_first(struct exchange *exchange, enum varve_status status)
+/* Begins the response when a scanner has filled the first chunk. Until then a failure can still
+ * become an error response. */
+static enum exchange_outcome respond_after_first_chunk(struct exchange *exchange,
+                                                       enum varve_status status)
 {
-    take_chunk(exchange, status);
+    note_filled_chunk(exchange, status);
     if (cancel_get(&exchange->work.cancel) == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
     if (status_failed(status) && exchange->scan == NULL)
@@ -68,6 +72,8 @@ static enum exchange_outcome finish_first(struct exchange *exchange, enum varve_
         (void)scan_explain(exchange->scan, status, &exchange->problem);
         return exchange_refuse(exchange);
     }
+
+    /* Without a scan, the stream is one of raw bytes (stream_begin_bytes). */
     const bool has_scan = exchange->scan != NULL;
     exchange->response.has_revision = has_scan;
     exchange->response.revision = has_scan ? exchange->scan->revision : 0;
@@ -89,16 +95,16 @@ enum exchange_outcome stream_begin(struct exchange *exchange)
     return stream_begin_bytes(exchange, fill_from_scan);
 }
 
-/* Begins the stream once it has the memory for its chunks. `status` is that of a wait in a queue.
- */
+/* Reserves the memory for both chunks, and has a scanner fill the first. If it has to wait for the
+ * memory, it is called again with the `status` of that wait. */
 static enum exchange_outcome fill_first(struct exchange *exchange, enum varve_status status)
 {
     const size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     if (exchange_reserve_response(exchange, size) != VARVE_OK)
-        return exchange_enqueue(exchange, 0, fill_first);
-    return exchange_scan(exchange, fill_next, finish_first);
+        return exchange_enqueue(exchange, /* until_ms */ 0, fill_first);
+    return exchange_scan(exchange, fill_next, respond_after_first_chunk);
 }
 
 enum exchange_outcome stream_begin_bytes(struct exchange *exchange,
@@ -118,34 +124,34 @@ enum exchange_outcome stream_follow(struct exchange *exchange, const char *conte
     return exchange_respond(exchange, HTTP_OK, content_type);
 }
 
-static ssize_t take_bytes(struct exchange *exchange, char *buffer, size_t size)
+static ssize_t copy_from_chunk(struct exchange *exchange, char *buffer, size_t size)
 {
     struct stream *stream = &exchange->stream;
     const struct buf *chunk = stream_chunk(exchange);
-    size_t rest = chunk->size - stream->sent;
-    size = size < rest ? size : rest;
+    size = min_u64(size, chunk->size - stream->sent);
     memcpy(buffer, chunk->data + stream->sent, size);
     stream->sent += size;
     exchange->peer->response_bytes += size;
     return (ssize_t)size;
 }
 
-/* `exchange->then` is set from the beginning of a wait until its result has been used. */
+/* Does stream_read for a stream of stream_follow, whose chunks `produce` makes on the event loop.
+ * Returns the number of bytes, 0 while `produce` waits, STREAM_END or STREAM_CUT. */
 static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t size)
 {
     struct stream *stream = &exchange->stream;
     exchange_then_fn *then = exchange->then;
     enum exchange_outcome outcome = EXCHANGE_DONE;
     if (exchange->wait.life.peer == LIFECYCLE_LINGERS)
-        request_wait_linger_on(exchange->loop, &exchange->wait);
+        request_wait_keep_lingering(exchange->loop, &exchange->wait);
     if (exchange->wait.life.offloaded)
-        return 0;
+        return 0; /* `produce` still waits */
 
-    http_loop_of(exchange->loop)->has_moved = true;
+    http_loop_of(exchange->loop)->has_progressed = true;
     exchange->then = NULL;
-    if (then != NULL) {
+    if (then != NULL) { /* a wait has ended, and its continuation has not run yet */
         outcome = then(exchange, exchange->scheduler.write.status);
-    } else if (stream->sent == stream_chunk(exchange)->size) {
+    } else if (stream->sent == stream_chunk(exchange)->size) { /* the chunk has been sent */
         if (stream->ended)
             return STREAM_END;
         buf_clear(stream_chunk(exchange));
@@ -156,7 +162,7 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
         return outcome == EXCHANGE_WAITS ? 0 : STREAM_CUT;
     if (stream->ended && stream_chunk(exchange)->size == 0)
         return STREAM_END;
-    const ssize_t bytes = take_bytes(exchange, buffer, size);
+    const ssize_t bytes = copy_from_chunk(exchange, buffer, size);
     meter_add(&exchange->loop->meter.bytes_out, (uint64_t)bytes);
     return bytes;
 }
@@ -168,21 +174,22 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
         return read_followed(exchange, buffer, size);
     if (cancel_get(&exchange->work.cancel) != CANCEL_NONE)
         return STREAM_CUT;
-    if (stream->sent == stream->chunks[stream->sending].size && !swap_chunks(exchange)) {
-        if (!exchange->wait.life.offloaded)
-            return STREAM_END;
-        exchange->peer->starved = true;
-        request_wait_suspend(&exchange->wait);
-        return 0;
-    }
-    return take_bytes(exchange, buffer, size);
+    if (stream->sent < stream_chunk(exchange)->size || swap_chunks(exchange))
+        return copy_from_chunk(exchange, buffer, size);
+
+    /* All chunks have been sent. Unless a scanner is filling another, that is the end. */
+    if (!exchange->wait.life.offloaded)
+        return STREAM_END;
+    exchange->peer->starved = true;
+    request_wait_suspend(&exchange->wait);
+    return 0;
 }
 
 void stream_on_filled(struct exchange *exchange)
 {
     enum varve_status status = exchange->scheduler.write.status;
     exchange->peer->starved = false;
-    take_chunk(exchange, status);
+    note_filled_chunk(exchange, status);
     if (status_failed(status) && cancel_get(&exchange->work.cancel) == CANCEL_NONE) {
         cancel_set(&exchange->work.cancel, CANCEL_FAILED);
         logger_print(exchange->loop->service->logger, VARVE_LOG_ERROR,

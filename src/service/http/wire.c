@@ -28,6 +28,7 @@ bool wire_library_is_strict(void)
     return MHD_get_version()[0] != '0'; /* "0.9.75", "1.0.1" */
 }
 
+/* Returns whether the text is a token in the grammar of HTTP (RFC 9110), as a method must be. */
 static bool is_token(const char *text)
 {
     static const char marks[] = "!#$%&'*+-.^_`|~";
@@ -43,11 +44,14 @@ static bool is_token(const char *text)
     return true;
 }
 
-static bool holds(struct varve_slice text, char c)
+static bool contains(struct varve_slice text, char c)
 {
     return text.size > 0 && memchr(text.data, c, text.size) != NULL;
 }
 
+/* Returns whether the parsed parts of the header follow each other without gaps in libmicrohttpd's
+ * buffer. It parses in place, so a gap shows bytes that it has skipped, such as a folded line or a
+ * NUL, which a proxy may read differently. */
 static bool is_contiguous(const struct wire_header *wire)
 {
     uintptr_t begin = (uintptr_t)wire->method;
@@ -75,7 +79,7 @@ enum varve_status wire_check(const struct wire_header *wire, struct problem *ret
     if (!is_token(wire->method))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the method is not a valid HTTP token");
-    if (holds(wire->target, ' ') || holds(wire->target, '\r'))
+    if (contains(wire->target, ' ') || contains(wire->target, '\r'))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the request target contains a space or a carriage return");
     if (!wire_library_is_strict() && !is_contiguous(wire))

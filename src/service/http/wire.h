@@ -33,10 +33,11 @@ struct wire_header {
     size_t size; /* of the whole header, including the empty line */
 };
 
-/* Fails with header_too_large if the header, not counting the target, exceeds LIMIT_HEADER_BYTES.
- * Fails with bad_framing for a method that is not a token, a target with a space or CR, a missing
- * Host (except in HTTP/1.0), Transfer-Encoding in HTTP/1.0, and anything unexpected between the
- * parts, such as NUL bytes, folded lines, line ends without CR, and dropped lines. */
+/* Refuses a header that is malformed or too large. Fails with header_too_large if it exceeds
+ * LIMIT_HEADER_BYTES, not counting the target. Fails with bad_framing for a method that is not a
+ * token, a target with a space or CR, a missing Host (except in HTTP/1.0), Transfer-Encoding in
+ * HTTP/1.0, and anything unexpected between the parts, such as NUL bytes, folded lines, line ends
+ * without CR, and dropped lines. */
 MUST_CHECK enum varve_status wire_check(const struct wire_header *wire,
                                         struct problem *ret_problem);
 
