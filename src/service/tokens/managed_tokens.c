@@ -2,6 +2,7 @@
  * lock covers both, so a reload and a change of tokens cannot undo each other. */
 #include "service/tokens/managed_tokens.h"
 
+#include <assert.h>
 #include <stdio.h>
 
 #include "base/minmax.h"
@@ -23,7 +24,8 @@ enum varve_status managed_tokens_open(struct service *service, struct varve_erro
     if (!config_has_tokens(config) && !config_is_node(config))
         return VARVE_OK;
 
-    /* Without a file, nothing is read: another user could still create one after the check. */
+    /* Check who may have written the file. If there is none, do not try to read it, because another
+     * user could create one after the check. */
     struct varve_error error = {0};
     const enum varve_status status = managed_file_check(&file, &error);
     if (status == VARVE_NOT_FOUND)
@@ -54,9 +56,11 @@ void managed_tokens_reserve(struct service *service)
                      file.spare, status_reason(status));
 }
 
-/* Logs the managed tokens that do not work, and publishes the settings. */
+/* Makes `settings` the current ones. Before that, logs if the list of managed tokens is damaged
+ * (`managed` is NULL), and each managed token that is ignored. */
 static void publish_locked(struct service *service, struct settings *settings)
 {
+    assert(mutex_is_held(&service->managed.lock));
     const bool uses_list = settings->tokens != NULL && settings->managed != NULL;
 
     /* Until a node has read etcd's list it has only its mirror, which nobody needs to repair. */
@@ -91,13 +95,16 @@ enum varve_status managed_tokens_set_settings(struct service *service, struct se
     mutex_unlock(&service->managed.lock);
 
     settings_unref(loaded);
-    return status == VARVE_OK ? status : error_no_memory(ret_error);
+    if (status != VARVE_OK)
+        return error_no_memory(ret_error);
+    return VARVE_OK;
 }
 
-/* VARVE_NO_MEMORY changes nothing. */
+/* Puts the list of managed tokens in `text` into effect. VARVE_NO_MEMORY changes nothing. */
 static enum varve_status use_text_locked(struct service *service, struct varve_slice text,
                                          uint64_t generation)
 {
+    assert(mutex_is_held(&service->managed.lock));
     struct settings *settings = NULL;
     struct buf copy = {0};
     if (buf_assign(&copy, text) != VARVE_OK ||
@@ -115,14 +122,17 @@ static enum varve_status use_text_locked(struct service *service, struct varve_s
 
 /* A node's mirror */
 
+/* Saves the list in use to the node's local file, its mirror. After a failure, managed_tokens_tick
+ * tries again. */
 static void write_mirror_locked(struct service *service)
 {
+    assert(mutex_is_held(&service->managed.lock));
     const struct managed_file file = managed_file_locate(service->config->data_dir);
     struct varve_error error = {0};
     const bool has_failed =
         managed_file_write(&file, buf_slice(&service->managed.text), &error) != VARVE_OK;
     const bool had_failed = atomic_exchange(&service->managed.is_unsaved, has_failed);
-    if (!has_failed || had_failed)
+    if (!has_failed || had_failed) /* only the first of several failures is handled */
         return;
 
     /* After a restart without a quorum, the outdated file would bring revoked tokens back. */
@@ -151,6 +161,8 @@ enum varve_status managed_tokens_take(void *context, struct varve_slice text, ui
     mutex_lock(&service->managed.lock);
     const struct varve_slice before = buf_slice(&service->managed.text);
     const bool has_changed = varve_slice_compare(text, before) != 0;
+
+    /* The cluster's list is older than this node's, whose copy may be the only one. */
     if (managed_list_version(text) < managed_list_version(before))
         keep_newer_list_locked(service);
 
@@ -172,10 +184,13 @@ void managed_tokens_tick(struct service *service)
 
 /* Editing */
 
+/* Checks that the caller may create `token`, and that all nodes can use it. */
 static enum varve_status check_grant(struct token_change *change, const struct token *token)
 {
     unsigned allowed = change->caller.scopes;
-    if ((allowed & TOKEN_READ) != 0) /* every caller has admin */
+
+    /* Every caller has the scope admin. If it also has read, it may grant these two. */
+    if ((allowed & TOKEN_READ) != 0)
         allowed |= TOKEN_BACKUP | TOKEN_METRICS;
 
     if ((token->scopes & TOKEN_PEER) != 0 || token->is_anonymous)
@@ -186,7 +201,8 @@ static enum varve_status check_grant(struct token_change *change, const struct t
         return REFUSE(change, VARVE_DENIED, "%s: the token %s cannot grant a scope that it lacks",
                       token->name, change->caller.name);
 
-    /* To that node the whole list would look damaged, so it would refuse every managed token. */
+    /* A node of 0.2.0 takes a list with this scope for damaged, and would refuse every managed
+     * token. */
     if ((token->scopes & TOKEN_METRICS) != 0 && change->node_of_0_2_0 != NULL)
         return REFUSE(change, VARVE_CONFLICT,
                       "%s: the node %s runs 0.2.0, which does not know the scope metrics; upgrade "
@@ -195,25 +211,27 @@ static enum varve_status check_grant(struct token_change *change, const struct t
     return VARVE_OK;
 }
 
-/* Adds the token to the managed ones and to all of the server's. A list that has the very same
+/* Adds the token to `managed`, and to `all` the server's tokens. A list that has the very same
  * token stays as it is. So an import can be repeated, and can take over the lines of token_file. */
 static enum varve_status add_token(struct token_change *change, const struct token *token,
                                    struct token_list *managed, struct token_list *all)
 {
-    const enum varve_status status = check_grant(change, token);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(check_grant(change, token));
 
-    /* Clients drop such a segment from a URL, so the token could not be revoked. */
+    /* Clients drop these names from the path of a URL, so such a token could not be revoked. */
     if (strcmp(token->name, ".") == 0 || strcmp(token->name, "..") == 0)
         return REFUSE(change, VARVE_CONFLICT, "a token cannot have the name %s", token->name);
 
-    const char *wrong = token_list_has(all, token) ? NULL : token_list_add(all, token);
-    if (wrong == NULL && !token_list_has(managed, token))
-        wrong = token_list_add(managed, token);
-    if (wrong != NULL && token_list_named(all, token->name) != NULL)
-        wrong = "a token of this name exists; choose another name";
-    return wrong == NULL ? VARVE_OK : REFUSE(change, VARVE_CONFLICT, "%s: %s", token->name, wrong);
+    const char *objection = NULL; /* why a list does not take the token */
+    if (!token_list_has(all, token))
+        objection = token_list_add(all, token);
+    if (objection == NULL && !token_list_has(managed, token))
+        objection = token_list_add(managed, token);
+    if (objection == NULL)
+        return VARVE_OK;
+    if (token_list_named(all, token->name) != NULL)
+        objection = "a token of this name exists; choose another name";
+    return REFUSE(change, VARVE_CONFLICT, "%s: %s", token->name, objection);
 }
 
 /* Refuses to revoke a token that the token_file of another node would still admit. */
@@ -234,49 +252,58 @@ static enum varve_status check_other_files(struct token_change *change, const st
     return VARVE_OK;
 }
 
-/* `fixed` are the tokens of token_file and of the secret. */
+/* Removes the token `change->name` from `managed`, or refuses the revocation. `fixed` are the
+ * tokens that cannot be revoked this way: those of token_file, and those that follow from the
+ * secret. `is_retry`: an earlier attempt may have taken effect. */
 static enum varve_status remove_token(struct token_change *change, struct token_list *managed,
-                                      const struct token_list *fixed, bool may_be_done)
+                                      const struct token_list *fixed, bool is_retry)
 {
-    /* A revocation must not succeed if the token would still work, even under another name. */
+    /* A revocation must not succeed if the token would still work. So look for a fixed token with
+     * the same name, or with the same secret text (an alias). */
     const struct token *token = token_list_named(managed, change->name);
-    const struct token *twin = token_list_named(fixed, change->name);
+    const struct token *unmanaged = token_list_named(fixed, change->name);
     const struct token *alias = token != NULL ? token_list_alias(fixed, token) : NULL;
 
-    /* A token that only shares its name with another is removed all the same. Otherwise it would
-     * work again from the removal of the other one until its own. */
-    change->leaves_namesake = twin != NULL && token != NULL && alias == NULL;
+    /* A managed token that shares only its name with a fixed one is removed all the same. The fixed
+     * one shadows it now, but it would work again once that is deleted. */
+    change->leaves_namesake = unmanaged != NULL && token != NULL && alias == NULL;
     if (alias != NULL)
-        twin = alias;
-    if (twin != NULL && !change->leaves_namesake)
-        return REFUSE(change, VARVE_CONFLICT, "%s %s%s", twin->name,
-                      twin->source == TOKEN_FROM_SECRET
+        unmanaged = alias;
+    if (unmanaged != NULL && !change->leaves_namesake)
+        return REFUSE(change, VARVE_CONFLICT, "%s %s%s", unmanaged->name,
+                      unmanaged->source == TOKEN_FROM_SECRET
                           ? "follows from the secret, so only a new secret revokes it"
                           : "is in token_file; delete its line on every machine, and reload varved",
                       token != NULL ? "; it is a managed token too, so then revoke it again" : "");
 
+    if (token == NULL && is_retry) /* the earlier attempt may have removed it */
+        return VARVE_OK;
     if (token == NULL)
-        return may_be_done ? VARVE_OK
-                           : REFUSE(change, VARVE_NOT_FOUND, "there is no token %s", change->name);
-    const enum varve_status status = check_other_files(change, token);
-    if (status == VARVE_OK)
-        token_list_remove(managed, token);
-    return status;
+        return REFUSE(change, VARVE_NOT_FOUND, "there is no token %s", change->name);
+    RETURN_UNLESS_OK(check_other_files(change, token));
+    token_list_remove(managed, token);
+    return VARVE_OK;
 }
 
+/* Applies the change to `managed`, a copy of the managed tokens in `settings`: revokes one, or adds
+ * the new ones. `is_retry`: an earlier attempt may have taken effect. */
 static enum varve_status edit_list(struct token_change *change, const struct settings *settings,
-                                   bool may_be_done, struct token_list *managed)
+                                   bool is_retry, struct token_list *managed)
 {
-    /* The request was admitted by an older list. */
+    /* The caller's token may have been revoked since its request was admitted. */
     if (!token_list_has(settings->tokens, &change->caller))
         return REFUSE(change, VARVE_DENIED, "the token %s has been revoked", change->caller.name);
+
+    /* Only an import may replace a damaged list. */
     if (settings->managed == NULL && change->kind != TOKENS_IMPORT)
         return REFUSE(change, VARVE_CORRUPT, MANAGED_DAMAGE_ADVICE);
     if (change->kind == TOKENS_REVOKE)
-        return remove_token(change, managed, settings->base->tokens, may_be_done);
+        return remove_token(change, managed, settings->base->tokens, is_retry);
 
     struct token_list *all = token_list_copy(settings->tokens);
-    enum varve_status status = all != NULL ? VARVE_OK : error_no_memory(&change->error);
+    if (all == NULL)
+        return error_no_memory(&change->error);
+    enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < token_list_count(change->added); i++) {
         const struct token *token = token_list_at(change->added, i);
         change->is_new[i] |= !token_list_has(managed, token);
@@ -286,18 +313,24 @@ static enum varve_status edit_list(struct token_change *change, const struct set
     return status;
 }
 
-/* A cluster_edit_fn. VARVE_END: a dry run has passed. */
-static enum varve_status edit_text(void *context, bool may_be_done, const char *node_of_0_2_0,
+/* Applies the change (`context`) to the present list of managed tokens, and writes the new list to
+ * `text`. It is a cluster_edit_fn. Returns VARVE_END if a dry run has passed, so that the caller
+ * stores nothing. */
+static enum varve_status edit_text(void *context, bool is_retry, const char *node_of_0_2_0,
                                    struct buf *text)
 {
     struct token_change *change = context;
     change->node_of_0_2_0 = node_of_0_2_0;
     struct settings *settings = service_get_settings(change->service);
     struct token_list *managed = token_list_copy(settings->managed);
-    enum varve_status status = managed != NULL ? edit_list(change, settings, may_be_done, managed)
-                                               : error_no_memory(&change->error);
+    enum varve_status status;
+    if (managed != NULL)
+        status = edit_list(change, settings, is_retry, managed);
+    else
+        status = error_no_memory(&change->error);
 
-    /* With the clock, versions also order the lists of a cluster and of its predecessor. */
+    /* The version grows, and follows the wall clock. So it also orders the lists of a cluster and
+     * of one that was set up before it. */
     const uint64_t version = max_u64(settings->managed_version + 1, env_wall_ms(env_posix()));
     if (status == VARVE_OK && managed_list_encode(managed, version, text) != VARVE_OK)
         status = error_no_memory(&change->error);
@@ -309,6 +342,8 @@ static enum varve_status edit_text(void *context, bool may_be_done, const char *
 
 /* Changing */
 
+/* Makes the change on a server without a cluster: writes the new list to its file, and then puts it
+ * into effect. VARVE_END: a dry run has passed. */
 static enum varve_status change_single_server(struct token_change *change)
 {
     struct service *service = change->service;
@@ -316,7 +351,8 @@ static enum varve_status change_single_server(struct token_change *change)
     struct buf text = {0};
 
     mutex_lock(&service->managed.lock);
-    enum varve_status status = edit_text(change, false, NULL, &text);
+    enum varve_status status =
+        edit_text(change, /* is_retry */ false, /* node_of_0_2_0 */ NULL, &text);
     if (status == VARVE_OK)
         status = managed_file_write(&file, buf_slice(&text), &change->error);
     if (status == VARVE_OK &&
@@ -348,8 +384,9 @@ static void audit_token(const struct token_change *change, const struct token *a
     buf_deinit(&rights);
 }
 
-/* The request's own audit line lacks the names, and is not written if its client has gone. */
-static void audit(const struct token_change *change, enum varve_status status)
+/* Writes an audit line for each token that the change has added or revoked. The request's own audit
+ * line lacks their names, and is not written if its client has gone. */
+static void audit_change(const struct token_change *change, enum varve_status status)
 {
     if (change->kind == TOKENS_REVOKE) {
         audit_token(change, NULL, status);
@@ -361,21 +398,26 @@ static void audit(const struct token_change *change, enum varve_status status)
     }
 }
 
+/* Makes and audits the change in the list of this server, or of its group. */
 static enum varve_status change_own_list(struct token_change *change)
 {
     struct cluster *cluster = change->service->cluster;
-    const enum varve_status status =
-        cluster != NULL ? cluster_change_tokens(cluster, edit_text, change, &change->unconfirmed,
-                                                &change->error)
-                        : change_single_server(change);
+    enum varve_status status;
+    if (cluster != NULL)
+        status =
+            cluster_change_tokens(cluster, edit_text, change, &change->unconfirmed, &change->error);
+    else
+        status = change_single_server(change);
     if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN)
-        audit(change, status);
-    return status == VARVE_END ? VARVE_OK : status;
+        audit_change(change, status);
+    return status == VARVE_END ? VARVE_OK : status; /* VARVE_END: a dry run has passed */
 }
 
 /* Other groups */
 
-/* A created token travels as an import of its digest, so no other group sees its text. */
+/* Asks another group to make the change in its own list. Adds the nodes that have not confirmed it
+ * there to `change->unconfirmed`. A created token travels as an import of its digest, so no other
+ * group sees its text. */
 static enum varve_status send_change(struct token_change *change, struct broadcast *others,
                                      const char *group, struct varve_error *ret_error)
 {
@@ -386,7 +428,9 @@ static enum varve_status send_change(struct token_change *change, struct broadca
 
     struct buf text = {0};
     json_t *response = NULL;
-    enum varve_status status = revokes ? VARVE_OK : managed_list_encode(change->added, 1, &text);
+    enum varve_status status = VARVE_OK;
+    if (!revokes)
+        status = managed_list_encode(change->added, /* version */ 1, &text);
     const struct broadcast_request request = {revokes ? "DELETE" : "POST", target,
                                               buf_slice(&text)};
     if (status == VARVE_OK)
@@ -398,9 +442,12 @@ static enum varve_status send_change(struct token_change *change, struct broadca
         status = buf_append_format(&change->unconfirmed, "%s/%s%c", group,
                                    json_string_value(json_array_get(names, i)), '\0');
     json_decref(response);
-    return status == VARVE_NO_MEMORY ? error_no_memory(ret_error) : status;
+    if (status == VARVE_NO_MEMORY)
+        return error_no_memory(ret_error);
+    return status;
 }
 
+/* Sets the change's error for a group that has failed with `error`, and returns its status. */
 static enum varve_status explain_failure(struct token_change *change, const char *group,
                                          const struct varve_error *error)
 {
@@ -415,6 +462,8 @@ static enum varve_status explain_failure(struct token_change *change, const char
                   error->text);
 }
 
+/* Makes the change in this group, and then in each of the `others`. Returns VARVE_NOT_FOUND only if
+ * no group has the token to revoke. */
 static enum varve_status change_each_group(struct token_change *change, struct broadcast *others)
 {
     /* A revocation that is repeated finds its token only in some groups. */
@@ -434,13 +483,15 @@ static enum varve_status change_each_group(struct token_change *change, struct b
     return result;
 }
 
+/* Makes the change in all groups of a sharded store. */
 static enum varve_status change_all_groups(struct token_change *change)
 {
     struct broadcast others;
     enum varve_status status = broadcast_init(&others, change->service->cluster,
                                               buf_slice(&change->authorization), &change->error);
 
-    /* No group gets a new token unless all would take it. */
+    /* Try an addition as a dry run first, so that no group gets a token unless all would take
+     * it. */
     if (status == VARVE_OK && change->kind != TOKENS_REVOKE && !change->is_dry_run) {
         change->is_dry_run = true;
         status = change_each_group(change, &others);
@@ -455,12 +506,15 @@ static enum varve_status change_all_groups(struct token_change *change)
 
 enum varve_status managed_tokens_change(struct token_change *change)
 {
-    const enum varve_status status =
-        change->authorization.size == 0 ? change_own_list(change) : change_all_groups(change);
-    if (status != VARVE_OK || !change->leaves_namesake)
-        return status;
+    if (change->authorization.size == 0) /* no other group is to get the change */
+        RETURN_UNLESS_OK(change_own_list(change));
+    else
+        RETURN_UNLESS_OK(change_all_groups(change));
+    if (!change->leaves_namesake)
+        return VARVE_OK;
 
-    /* The caller may have meant the other one, so this is no success. */
+    /* A token of the same name from token_file or the secret still works. The caller may have meant
+     * that one, so this is no success. */
     return REFUSE(change, VARVE_CONFLICT,
                   "the shadowed token %s is revoked, but the one of that name that is not managed "
                   "still works; see `varve token ls`",

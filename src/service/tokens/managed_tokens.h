@@ -15,8 +15,9 @@
 
 /* These three are for the main thread. */
 
-/* Reads the file, once, before the first settings are set. Fails like managed_file_check and
- * managed_file_read, and with VARVE_INVALID if the list of a single server is damaged. */
+/* Reads the file with the list of managed tokens, if there is one. Call it once, before the first
+ * settings are set. Fails like managed_file_check and managed_file_read, and with VARVE_INVALID if
+ * the list of a single server is damaged. */
 MUST_CHECK enum varve_status managed_tokens_open(struct service *service,
                                                  struct varve_error *ret_error);
 /* Makes `loaded` and the managed tokens the service's settings. Takes ownership of the reference,
@@ -31,7 +32,9 @@ void managed_tokens_tick(struct service *service);
  * Call it once the store is locked, so that a second server never writes to these files. */
 void managed_tokens_reserve(struct service *service);
 
-/* `tokens.take` of struct cluster_options. `context` is the service. */
+/* Puts the cluster's list of tokens into effect on this node, and saves it in the node's local copy
+ * (its mirror). It is `tokens.take` of struct cluster_options; `context` is the service.
+ * VARVE_NO_MEMORY leaves the old list in effect. */
 MUST_CHECK enum varve_status managed_tokens_take(void *context, struct varve_slice text,
                                                  uint64_t generation);
 
