@@ -176,8 +176,8 @@ static bool compact_for_reads(struct housekeeping *self)
     const bool has_credit = read_compactions_credit(self);
 
     if (self->for_reads.began_us != 0) {
-        if (background_has_manual(
-                self->background)) /* the last one may still be queued or running */
+        /* The last one may still be queued or running. */
+        if (background_has_manual(self->background))
             return true;
         /* It has ended. The next starts when reads have spent as long skipping garbage as this one
          * took, including its time in the queue. So their cost stays in line with their benefit. */

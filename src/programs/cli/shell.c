@@ -25,8 +25,8 @@
 struct shell {
     struct cli *cli;
     Tokenizer *tokens;
-    enum cli_exit
-        result; /* on a terminal, of the last command; in a script, of the first failure */
+    /* On a terminal, that of the last command; in a script, that of the first failure. */
+    enum cli_exit result;
     bool has_ended;
 };
 

@@ -246,8 +246,7 @@ static bool read_reports(struct supervisor *supervisor)
             supervisor->exit_status =
                 WIFSIGNALED(status) ? EXIT_SIGNAL_BASE + WTERMSIG(status) : WEXITSTATUS(status);
             take_terminal_back(supervisor);
-        } else if (request_pipe >=
-                   0) { /* supervisor_end closes it; by then a stop is out of date */
+        } else if (request_pipe >= 0) { /* after supervisor_end, a stop is out of date */
             stop_with_command(supervisor, WSTOPSIG(status));
         }
     }

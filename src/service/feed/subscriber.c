@@ -339,8 +339,8 @@ static enum varve_status write_next_change(struct feed_subscriber *subscriber)
         status = write_moving_change(subscriber, change);
     else
         status = write_change(subscriber, change, change->value.size);
-    subscriber->has_change =
-        subscriber->is_mid_line; /* it is pending until its last part is written */
+    /* The change is pending until its last part is written. */
+    subscriber->has_change = subscriber->is_mid_line;
     return status;
 }
 
