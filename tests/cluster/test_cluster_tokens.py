@@ -152,9 +152,18 @@ class Three(unittest.TestCase):
                     self.assertTrue(conn.request("GET", "/raw/large").body == value)
             return 0
 
-        with concurrent.futures.ThreadPoolExecutor() as pool:
+        def write_batches(node):
+            batch = {"ops": [{"op": "put", "key": "batched", "value": ""}]}
+            with node.connect() as conn:
+                while not done.is_set():
+                    response = conn.request("POST", "/kv/batch", batch)
+                    self.assertEqual(response.status, 200, response)
+            return 0
+
+        with concurrent.futures.ThreadPoolExecutor(max_workers=7) as pool:
             writers = [pool.submit(count, node) for node in self.group.nodes]
             writers.append(pool.submit(upload, self.b))
+            writers += [pool.submit(write_batches, node) for node in self.group.nodes]
             try:
                 for _ in range(budget_choose(2, 3, 200)):
                     token = create(self.a, "brief")

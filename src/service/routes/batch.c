@@ -11,6 +11,7 @@
  */
 #include "service/routes/routes.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include <varve/db.h>
@@ -229,9 +230,11 @@ static enum varve_status execute_batch(struct exchange *exchange)
     if (status != VARVE_OK)
         return set_batch_problem(exchange, status);
 
-    /* Only a commit that depends on conditions, or on the map of slots, may have to be repeated.
-     * Otherwise free the operations now, unless the request log is to name their keys. */
-    const bool may_be_repeated = transaction->conditions.size > 0 || transaction->map_revision != 0;
+    /* A commit may have to be repeated if it has conditions. In a cluster any commit may, because
+     * the map of slots or the list of tokens can change. Otherwise free the operations now, unless
+     * the request log is to name their keys. */
+    const bool may_be_repeated =
+        transaction->conditions.size > 0 || exchange->loop->service->cluster != NULL;
     if (!may_be_repeated && !exchange->logs_keys)
         batch_ops_deinit(&batch->ops);
     return VARVE_OK;
@@ -362,20 +365,13 @@ static enum exchange_outcome start_batch(struct exchange *exchange)
 /* Executes a batch again that the scheduler has restarted, with the operations that it has kept. */
 static enum exchange_outcome handle_batch_again(struct exchange *exchange)
 {
-    struct batch *batch = exchange->state;
+    const struct batch *batch = exchange->state;
+    assert(batch->ops.count > 0 || !batch->traits.writes);
 
     /* If the body was freed after parsing, the batch cannot be forwarded to another group. */
     if (exchange->body.size == 0)
         exchange->work.routing.may_forward = false;
-
-    /* The operations were freed if the commit seemed to depend on nothing. It can be refused all
-     * the same, as when the store gets its first map of slots, and then cannot be repeated. */
-    const bool has_freed_ops = batch->traits.writes && batch->ops.count == 0;
-    if (!has_freed_ops)
-        return start_batch(exchange);
-    (void)problem_set(&exchange->problem, PROBLEM_BUSY,
-                      "the store has just been sharded; nothing was applied");
-    return exchange_refuse(exchange);
+    return start_batch(exchange);
 }
 
 static enum exchange_outcome handle_batch(struct exchange *exchange)
