@@ -1,8 +1,6 @@
-/* Each function is one call of etcd, or two. Texts from etcd are cut to fit, and are not trusted.
- */
+/* Each function is one or two calls of etcd. Texts from etcd are truncated, and not trusted. */
 #include "cluster/etcd/admin.h"
 
-#include <assert.h>
 #include <stdio.h>
 
 #include "cluster/etcd/etcd.pb-c.h"
@@ -10,7 +8,7 @@
 #define CLUSTER_SERVICE "/etcdserverpb.Cluster/"
 #define MAINTENANCE_SERVICE "/etcdserverpb.Maintenance/"
 
-/* For a call whose response says nothing that is needed. */
+/* Makes a call, and discards its response. */
 static enum varve_status call_for_effect(struct grpc_channel *channel, const char *path,
                                          const ProtobufCMessage *request, uint64_t until_ms)
 {
@@ -26,17 +24,13 @@ enum varve_status admin_status(struct grpc_channel *channel, uint64_t until_ms,
 {
     const Etcd__Empty request = ETCD__EMPTY__INIT;
     Etcd__StatusResponse *response = NULL;
-    enum varve_status status =
-        grpc_call_unary(channel, MAINTENANCE_SERVICE "Status", &request.base,
-                        &etcd__status_response__descriptor, until_ms, &response);
-    if (status == VARVE_OK && response->header == NULL)
-        status = grpc_fail(channel, VARVE_IO, "its status is malformed");
-    if (status != VARVE_OK) {
+    RETURN_UNLESS_OK(grpc_call_unary(channel, MAINTENANCE_SERVICE "Status", &request.base,
+                                     &etcd__status_response__descriptor, until_ms, &response));
+    if (response->header == NULL) {
         grpc_message_free(response);
-        return status;
+        return grpc_fail(channel, VARVE_IO, "its status is malformed");
     }
 
-    assert(response->header != NULL); /* a status without one is malformed */
     *ret_status = (struct member_status){
         .cluster_id = response->header->cluster_id,
         .member_id = response->header->member_id,
@@ -50,7 +44,8 @@ enum varve_status admin_status(struct grpc_channel *channel, uint64_t until_ms,
         .used_bytes = response->db_size_in_use > 0 ? (uint64_t)response->db_size_in_use : 0};
     snprintf(ret_status->release, sizeof ret_status->release, "%s", response->version);
 
-    /* The call for alarms is a write to etcd's log. These texts come without one. */
+    /* Take the alarms from the status's texts, because etcd's own call for alarms writes to its
+     * log. */
     for (size_t i = 0; i < response->n_errors; i++) {
         ret_status->has_space_alarm |= strstr(response->errors[i], "NOSPACE") != NULL;
         ret_status->has_corrupt_alarm |= strstr(response->errors[i], "CORRUPT") != NULL;
@@ -75,6 +70,7 @@ const struct cluster_member *member_list_find(const struct member_list *list, ui
     return NULL;
 }
 
+/* Copies the members in a response of etcd into `ret_list`. VARVE_IO: the response is malformed. */
 static enum varve_status decode_list(struct grpc_channel *channel, const Etcd__Header *header,
                                      Etcd__Member *const *members, size_t count,
                                      struct member_list *ret_list)
@@ -103,21 +99,18 @@ static enum varve_status decode_list(struct grpc_channel *channel, const Etcd__H
 enum varve_status admin_list(struct grpc_channel *channel, uint64_t until_ms,
                              struct member_list *ret_list)
 {
-    /* A member answers with its own list. After a linearizable read, that is up to date. */
+    /* A member responds with its own copy of the list, which may be stale. A linearizable read of
+     * any key first brings it up to date. */
     Etcd__RangeRequest read = ETCD__RANGE_REQUEST__INIT;
     read.key = (ProtobufCBinaryData){.len = 1, .data = (uint8_t *)"/"};
-    enum varve_status status =
-        call_for_effect(channel, "/etcdserverpb.KV/Range", &read.base, until_ms);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(call_for_effect(channel, "/etcdserverpb.KV/Range", &read.base, until_ms));
 
     const Etcd__Empty request = ETCD__EMPTY__INIT;
     Etcd__MemberListResponse *response = NULL;
-    status = grpc_call_unary(channel, CLUSTER_SERVICE "MemberList", &request.base,
-                             &etcd__member_list_response__descriptor, until_ms, &response);
-    if (status == VARVE_OK)
-        status = decode_list(channel, response->header, response->members, response->n_members,
-                             ret_list);
+    RETURN_UNLESS_OK(grpc_call_unary(channel, CLUSTER_SERVICE "MemberList", &request.base,
+                                     &etcd__member_list_response__descriptor, until_ms, &response));
+    const enum varve_status status =
+        decode_list(channel, response->header, response->members, response->n_members, ret_list);
     grpc_message_free(response);
     return status;
 }
@@ -130,12 +123,10 @@ enum varve_status admin_add_learner(struct grpc_channel *channel, const char *pe
     Etcd__MemberAddResponse *response = NULL;
     request.peer_url = (char *)peer_url;
     request.is_learner = true;
+    RETURN_UNLESS_OK(grpc_call_unary(channel, CLUSTER_SERVICE "MemberAdd", &request.base,
+                                     &etcd__member_add_response__descriptor, until_ms, &response));
     enum varve_status status =
-        grpc_call_unary(channel, CLUSTER_SERVICE "MemberAdd", &request.base,
-                        &etcd__member_add_response__descriptor, until_ms, &response);
-    if (status == VARVE_OK)
-        status = decode_list(channel, response->header, response->members, response->n_members,
-                             ret_list);
+        decode_list(channel, response->header, response->members, response->n_members, ret_list);
     if (status == VARVE_OK) {
         *ret_id = response->member != NULL ? response->member->id : 0;
         if (member_list_find(ret_list, *ret_id) == NULL)
@@ -145,7 +136,7 @@ enum varve_status admin_add_learner(struct grpc_channel *channel, const char *pe
     return status;
 }
 
-/* `peer_url` may be NULL. */
+/* Makes the call `path` for the member `id`. `peer_url` may be NULL. */
 static enum varve_status change_member(struct grpc_channel *channel, const char *path, uint64_t id,
                                        const char *peer_url, uint64_t until_ms)
 {
@@ -182,12 +173,14 @@ enum varve_status admin_defragment(struct grpc_channel *channel, uint64_t until_
 
 enum varve_status admin_clear_space_alarms(struct grpc_channel *channel, uint64_t until_ms)
 {
+    /* The default action lists the alarms. */
     Etcd__AlarmRequest request = ETCD__ALARM_REQUEST__INIT;
     Etcd__AlarmResponse *response = NULL;
     enum varve_status status =
         grpc_call_unary(channel, MAINTENANCE_SERVICE "Alarm", &request.base,
                         &etcd__alarm_response__descriptor, until_ms, &response);
 
+    /* Each alarm belongs to a member, and is cleared by a call of its own. */
     request.action = ETCD__ALARM_REQUEST__ACTION__DEACTIVATE;
     request.type = ETCD__ALARM_TYPE__NOSPACE;
     for (size_t i = 0; status == VARVE_OK && i < response->n_alarms; i++) {

@@ -28,23 +28,26 @@ struct member_status {
     char release[CLUSTER_RELEASE_BYTES];
 };
 
+/* Asks the connected member about itself. */
 MUST_CHECK enum varve_status admin_status(struct grpc_channel *channel, uint64_t until_ms,
                                           struct member_status *ret_status);
 /* True if the channel's last call was refused because the member knows no leader. */
 bool admin_lacks_leader(const struct grpc_channel *channel);
 
-/* The list has every change that was complete before the call. That needs a quorum, and a member
- * that is no learner. */
+/* Reads the list of members, with every change that was complete before the call. That needs a
+ * quorum, and a member that is no learner. */
 MUST_CHECK enum varve_status admin_list(struct grpc_channel *channel, uint64_t until_ms,
                                         struct member_list *ret_list);
 
-/* `ret_list` includes the new member. */
+/* Adds a learner, a member without a vote, at `peer_url`. Returns its id, and the list of members
+ * that includes it. */
 MUST_CHECK enum varve_status admin_add_learner(struct grpc_channel *channel, const char *peer_url,
                                                uint64_t until_ms, uint64_t *ret_id,
                                                struct member_list *ret_list);
 /* Makes a learner a voter. etcd refuses until the learner has caught up. */
 MUST_CHECK enum varve_status admin_promote(struct grpc_channel *channel, uint64_t id,
                                            uint64_t until_ms);
+/* Changes the URL at which the other members reach the member `id`. */
 MUST_CHECK enum varve_status admin_move(struct grpc_channel *channel, uint64_t id,
                                         const char *peer_url, uint64_t until_ms);
 MUST_CHECK enum varve_status admin_remove(struct grpc_channel *channel, uint64_t id,

@@ -45,10 +45,9 @@ enum varve_status grpc_no_memory(struct grpc_channel *channel)
 
 enum varve_status grpc_message_append(struct buf *out, const ProtobufCMessage *message)
 {
-    enum varve_status status = buf_reserve(out, protobuf_c_message_get_packed_size(message) + 1);
-    if (status == VARVE_OK)
-        out->size += protobuf_c_message_pack(message, out->data + out->size);
-    return status;
+    RETURN_UNLESS_OK(buf_reserve(out, protobuf_c_message_get_packed_size(message) + 1));
+    out->size += protobuf_c_message_pack(message, out->data + out->size);
+    return VARVE_OK;
 }
 
 bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address)
@@ -59,9 +58,12 @@ bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address
     *slice_copy((uint8_t *)text, url) = '\0';
     if (text[url.size - 1] == '/')
         text[url.size - 1] = '\0';
+
     *ret_address = (struct grpc_address){.has_tls = strncmp(text, "https://", 8) == 0};
     if (!ret_address->has_tls && strncmp(text, "http://", 7) != 0)
         return false;
+
+    /* After the scheme comes HOST:PORT or [IPv6]:PORT, and nothing else. %n gives its length. */
     const char *authority = strchr(text, '/') + 2;
     int end = 0;
     unsigned port = 0;
@@ -77,15 +79,19 @@ bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address
 
 /* The callbacks of libnghttp2. A call that has been ended is no longer its stream's user data. */
 
-static ssize_t read_request(nghttp2_session *session, int32_t stream, uint8_t *to, size_t headroom,
+/* Gives libnghttp2 the next bytes of a call's request, up to `capacity`. Returns their number. */
+static ssize_t read_request(nghttp2_session *session, int32_t stream, uint8_t *to, size_t capacity,
                             uint32_t *flags, nghttp2_data_source *source, void *context)
 {
     struct grpc_call *call = source->ptr;
-    if (call->stream != stream)
+    if (call->stream != stream) /* the call has been ended; this resets its stream */
         return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
-    size_t size = min_u64(headroom, call->request.size - call->request_sent);
+
+    /* A streaming call never ends its request, so that the stream stays open. */
+    size_t size = min_u64(capacity, call->request.size - call->request_sent);
     if (size == 0 && call->is_streaming)
         return NGHTTP2_ERR_DEFERRED;
+
     memcpy(to, call->request.data + call->request_sent, size);
     call->request_sent += size;
     if (call->request_sent == call->request.size && !call->is_streaming)
@@ -99,20 +105,27 @@ static struct grpc_call *call_of(struct grpc_channel *channel, int32_t stream)
     return call != NULL && call->stream == stream ? call : NULL;
 }
 
+/* Appends received bytes to their call's response. Fails the connection if a response gets too
+ * large. */
 static int on_data(nghttp2_session *session, uint8_t flags, int32_t stream, const uint8_t *data,
                    size_t size, void *context)
 {
     struct grpc_call *call = call_of(context, stream);
+
+    /* Reopen the connection's flow-control window at once. Only the stream's window waits until the
+     * message is taken. */
     if (nghttp2_session_consume_connection(session, size) != 0)
         return NGHTTP2_ERR_CALLBACK_FAILURE;
-    if (call == NULL)
+    if (call == NULL) /* it has been ended */
         return 0;
+
     size_t limit = call->is_streaming ? 2 * WINDOW_BYTES : PREFIX_BYTES + GRPC_UNARY_BYTES_MAX;
     if (call->response.size + size > limit || buf_append(&call->response, data, size) != VARVE_OK)
         return NGHTTP2_ERR_CALLBACK_FAILURE;
     return 0;
 }
 
+/* Records the gRPC status of a call and its message, which come as HTTP/2 headers or trailers. */
 static int on_header(nghttp2_session *session, const nghttp2_frame *frame, const uint8_t *name,
                      size_t name_size, const uint8_t *value, size_t value_size, uint8_t flags,
                      void *context)
@@ -142,7 +155,8 @@ static int on_stream_close(nghttp2_session *session, int32_t stream, uint32_t co
 
 /* Moving bytes */
 
-/* Waits until the socket may be ready for `events`. */
+/* Waits until the socket may be ready for `events`. Polls in short steps, to notice an
+ * interruption. VARVE_BUSY: the deadline has passed. */
 static enum varve_status wait_for_socket(struct grpc_channel *channel, short events,
                                          uint64_t until_ms)
 {
@@ -158,6 +172,8 @@ static enum varve_status wait_for_socket(struct grpc_channel *channel, short eve
     }
 }
 
+/* Sets the channel's error to the most specific text for the GnuTLS error `code`. Returns
+ * VARVE_IO. */
 static enum varve_status tls_failed(struct grpc_channel *channel, int code)
 {
     gnutls_datum_t why = {0};
@@ -172,21 +188,23 @@ static enum varve_status tls_failed(struct grpc_channel *channel, int code)
     return status;
 }
 
-/* Turns the result of a send or receive into a number of bytes, which is 0 if it would block. */
+/* Turns the result of a send or receive, with or without TLS, into a status and a number of bytes.
+ * That number is 0 if the call would block. */
 static enum varve_status bytes_moved(struct grpc_channel *channel, ssize_t result, size_t *ret_size)
 {
     *ret_size = result > 0 ? (size_t)result : 0;
     if (result == 0)
         return grpc_fail(channel, VARVE_IO, "the connection was closed");
-    if (result < 0 && channel->tls != NULL)
-        return gnutls_error_is_fatal((int)result) ? tls_failed(channel, (int)result) : VARVE_OK;
-    if (result < 0 && errno != EAGAIN && errno != EINTR)
+    if (result < 0 && channel->tls != NULL && gnutls_error_is_fatal((int)result))
+        return tls_failed(channel, (int)result);
+    if (result < 0 && channel->tls == NULL && errno != EAGAIN && errno != EINTR)
         return grpc_fail(channel, VARVE_IO, "%s", strerror(errno));
     return VARVE_OK;
 }
 
-/* Collects frames, so that they share a system call. `out` changes only once it has been sent,
- * because GnuTLS wants a blocked write repeated with the same bytes. */
+/* Refills `out` with the frames that libnghttp2 has queued, so that they share a system call. Call
+ * it only when all of `out` has been sent: GnuTLS wants a blocked write repeated with the same
+ * bytes. */
 static enum varve_status collect_frames(struct grpc_channel *channel)
 {
     buf_clear(&channel->out);
@@ -204,54 +222,64 @@ static enum varve_status collect_frames(struct grpc_channel *channel)
     return VARVE_OK;
 }
 
+/* Sends the queued frames, until none is left or the socket would block. */
 static enum varve_status send_frames(struct grpc_channel *channel)
 {
-    enum varve_status status = VARVE_OK;
-    for (size_t sent = 1; status == VARVE_OK && sent > 0; channel->out_sent += sent) {
+    size_t sent = 0;
+    do {
         if (channel->out_sent == channel->out.size)
-            status = collect_frames(channel);
-        if (status != VARVE_OK || channel->out.size == 0)
+            RETURN_UNLESS_OK(collect_frames(channel));
+        if (channel->out.size == 0)
             break;
-        struct varve_slice rest = slice_skip(buf_slice(&channel->out), channel->out_sent);
-        status = bytes_moved(channel,
-                             channel->tls != NULL
-                                 ? gnutls_record_send(channel->tls, rest.data, rest.size)
-                                 : send(channel->fd, rest.data, rest.size, MSG_NOSIGNAL),
-                             &sent);
-    }
-    return status;
+
+        const struct varve_slice rest = slice_skip(buf_slice(&channel->out), channel->out_sent);
+        ssize_t result;
+        if (channel->tls != NULL)
+            result = gnutls_record_send(channel->tls, rest.data, rest.size);
+        else
+            result = send(channel->fd, rest.data, rest.size, MSG_NOSIGNAL);
+        RETURN_UNLESS_OK(bytes_moved(channel, result, &sent));
+        channel->out_sent += sent;
+    } while (sent > 0);
+    return VARVE_OK;
 }
 
 /* Sends what is queued, waits for the socket once, and handles what has arrived. */
 static enum varve_status exchange_frames(struct grpc_channel *channel, uint64_t until_ms)
 {
-    uint8_t bytes[READ_BYTES];
-    size_t size = 0;
-    enum varve_status status = send_frames(channel);
-    if (status == VARVE_OK && !nghttp2_session_want_read(channel->session))
+    RETURN_UNLESS_OK(send_frames(channel));
+    if (!nghttp2_session_want_read(channel->session))
         return grpc_fail(channel, VARVE_IO, "the HTTP/2 session has ended");
 
     /* GnuTLS may have bytes already, for which the socket would not become readable. */
-    if (status == VARVE_OK &&
-        (channel->tls == NULL || gnutls_record_check_pending(channel->tls) == 0))
-        status = wait_for_socket(
-            channel, channel->out_sent < channel->out.size ? POLLIN | POLLOUT : POLLIN, until_ms);
-    if (status == VARVE_OK)
-        status =
-            bytes_moved(channel,
-                        channel->tls != NULL ? gnutls_record_recv(channel->tls, bytes, sizeof bytes)
-                                             : recv(channel->fd, bytes, sizeof bytes, 0),
-                        &size);
+    const short events = channel->out_sent < channel->out.size ? POLLIN | POLLOUT : POLLIN;
+    if (channel->tls == NULL || gnutls_record_check_pending(channel->tls) == 0)
+        RETURN_UNLESS_OK(wait_for_socket(channel, events, until_ms));
 
-    ssize_t used = size > 0 ? nghttp2_session_mem_recv(channel->session, bytes, size) : 0;
+    uint8_t bytes[READ_BYTES];
+    size_t size = 0;
+    ssize_t result;
+    if (channel->tls != NULL)
+        result = gnutls_record_recv(channel->tls, bytes, sizeof bytes);
+    else
+        result = recv(channel->fd, bytes, sizeof bytes, 0);
+    RETURN_UNLESS_OK(bytes_moved(channel, result, &size));
+    if (size == 0)
+        return VARVE_OK;
+
+    /* libnghttp2 passes the frames to the callbacks, of which only on_data can fail. */
+    const ssize_t used = nghttp2_session_mem_recv(channel->session, bytes, size);
     if (used == NGHTTP2_ERR_CALLBACK_FAILURE)
         return grpc_fail(channel, VARVE_IO, "a response is too large");
-    return used < 0 ? grpc_fail(channel, VARVE_IO, "HTTP/2: %s", nghttp2_strerror((int)used))
-                    : status;
+    if (used < 0)
+        return grpc_fail(channel, VARVE_IO, "HTTP/2: %s", nghttp2_strerror((int)used));
+    return VARVE_OK;
 }
 
 /* Connecting */
 
+/* Loads the trusted CAs, and the client certificate if there is one. The caller frees
+ * `*ret_credentials`, also after a failure. */
 static enum varve_status load_credentials(const struct grpc_tls_files *files,
                                           gnutls_certificate_credentials_t *ret_credentials,
                                           struct varve_error *ret_error)
@@ -265,15 +293,19 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
                                   strerror(errno));
     }
 
+    /* Without a file of CAs, use the system's. If that is not found, leave the search to GnuTLS. */
     const char *ca = files->ca[0] != '\0' ? files->ca : system_find_cas();
-    int count = ca == NULL ? gnutls_certificate_set_x509_system_trust(*ret_credentials)
-                           : gnutls_certificate_set_x509_trust_file(*ret_credentials, ca,
-                                                                    GNUTLS_X509_FMT_PEM);
+    int count;
+    if (ca != NULL)
+        count = gnutls_certificate_set_x509_trust_file(*ret_credentials, ca, GNUTLS_X509_FMT_PEM);
+    else
+        count = gnutls_certificate_set_x509_system_trust(*ret_credentials);
     if (count <= 0)
         return error_set_path(ret_error, VARVE_INVALID, files->ca, "found no certificate of a CA");
-    int code = files->cert[0] == '\0'
-                   ? 0
-                   : gnutls_certificate_set_x509_key_file(*ret_credentials, files->cert, files->key,
+
+    if (files->cert[0] == '\0')
+        return VARVE_OK;
+    const int code = gnutls_certificate_set_x509_key_file(*ret_credentials, files->cert, files->key,
                                                           GNUTLS_X509_FMT_PEM);
     if (code < 0)
         return error_set_path(ret_error, VARVE_INVALID, files->cert,
@@ -290,6 +322,8 @@ enum varve_status grpc_tls_check(const struct grpc_tls_files *files, struct varv
     return status;
 }
 
+/* Sets up TLS 1.2 or later on the connected socket, and verifies the server's certificate for its
+ * host name. After a failure the caller closes the channel. */
 static enum varve_status tls_handshake(struct grpc_channel *channel,
                                        const struct grpc_tls_files *files, uint64_t until_ms)
 {
@@ -310,7 +344,7 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
     if (code == 0)
         code = gnutls_alpn_set_protocols(channel->tls, &h2, 1, 0);
 
-    /* TLS does not allow an address as the server's name. */
+    /* Send the server's name (SNI), unless it is an IP address, which TLS does not allow there. */
     bool is_name = strchr(host, ':') == NULL && host[strspn(host, "0123456789.")] != '\0';
     if (code == 0 && is_name)
         code = gnutls_server_name_set(channel->tls, GNUTLS_NAME_DNS, host, strlen(host));
@@ -320,19 +354,18 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
     gnutls_transport_set_int(channel->tls, channel->fd);
 
     /* The socket is non-blocking, so wait for it whenever GnuTLS cannot continue. */
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK) {
+    for (;;) {
         code = gnutls_handshake(channel->tls);
         if (code >= 0)
-            break;
-        short events = gnutls_record_get_direction(channel->tls) ? POLLOUT : POLLIN;
-        status = gnutls_error_is_fatal(code) ? tls_failed(channel, code)
-                                             : wait_for_socket(channel, events, until_ms);
+            return VARVE_OK;
+        const short events = gnutls_record_get_direction(channel->tls) ? POLLOUT : POLLIN;
+        if (gnutls_error_is_fatal(code))
+            return tls_failed(channel, code);
+        RETURN_UNLESS_OK(wait_for_socket(channel, events, until_ms));
     }
-    return status;
 }
 
-/* On success the caller owns `channel->fd`. */
+/* Opens a non-blocking TCP connection to `to`. On success the caller owns `channel->fd`. */
 static enum varve_status socket_connect(struct grpc_channel *channel, const struct grpc_socket *to,
                                         uint64_t until_ms)
 {
@@ -341,6 +374,8 @@ static enum varve_status socket_connect(struct grpc_channel *channel, const stru
         return grpc_fail(channel, VARVE_IO, "cannot create a socket: %s", strerror(errno));
     int one = 1;
     setsockopt(channel->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one); /* only affects speed */
+
+    /* A non-blocking connect makes the socket writable when it is done; SO_ERROR has its result. */
     enum varve_status status = VARVE_OK;
     int error =
         connect(channel->fd, (const struct sockaddr *)&to->address, to->size) == 0 ? 0 : errno;
@@ -373,6 +408,8 @@ enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_ad
         nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, on_data);
         nghttp2_session_callbacks_set_on_header_callback(callbacks, on_header);
         nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, on_stream_close);
+
+        /* Flow-control windows open only as messages are taken, which bounds the memory. */
         nghttp2_option_set_no_auto_window_update(option, 1);
         is_made = nghttp2_session_client_new2(&session, callbacks, channel, option) == 0;
     }
@@ -382,6 +419,7 @@ enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_ad
         close(fd);
         return grpc_no_memory(channel);
     }
+
     channel->session = session;
     channel->address = address;
     channel->fd = fd;
@@ -416,6 +454,8 @@ enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_a
                                const struct grpc_tls_files *files, uint64_t wait_ms)
 {
     grpc_close(channel);
+
+    /* Try the next address after one that has refused (VARVE_IO) or timed out (VARVE_BUSY). */
     enum varve_status status = VARVE_IO;
     for (size_t i = 0; i < sockets->count && (status == VARVE_IO || status == VARVE_BUSY); i++)
         status = socket_connect(channel, &sockets->at[i], monotonic_ms() + wait_ms);
@@ -460,11 +500,15 @@ enum varve_status grpc_begin(struct grpc_channel *channel, const char *path,
 {
     if (channel->session == NULL)
         return grpc_fail(channel, VARVE_IO, "not connected");
+
+    /* Find a free slot. */
     struct grpc_call *call = channel->calls;
     while (call < channel->calls + GRPC_CALLS_MAX && call->stream != 0)
         call++;
     if (call == channel->calls + GRPC_CALLS_MAX)
         return grpc_fail(channel, VARVE_IO, "too many calls at once");
+
+    /* A gRPC message begins with a prefix: a flag for compression, and its length in big-endian. */
     *call = (struct grpc_call){.is_streaming = is_streaming, .code = -1};
     if (buf_append_zeros(&call->request, PREFIX_BYTES) != VARVE_OK ||
         grpc_message_append(&call->request, request) != VARVE_OK) {
@@ -472,7 +516,9 @@ enum varve_status grpc_begin(struct grpc_channel *channel, const char *path,
         return grpc_no_memory(channel);
     }
     fixed32_encode(call->request.data + 1, htonl((uint32_t)(call->request.size - PREFIX_BYTES)));
-    /* With `hasleader`, a member without a leader refuses at once, and ends its watches. */
+
+    /* With `hasleader`, a member of etcd that has no leader refuses at once, and ends its
+     * watches. */
     const nghttp2_nv fields[] = {
         field(":method", "POST"),  field(":scheme", channel->address->has_tls ? "https" : "http"),
         field(":path", path),      field(":authority", channel->address->authority),
@@ -500,19 +546,25 @@ static enum varve_status take_message(struct grpc_channel *channel, struct grpc_
     size_t left = response->size - call->response_taken;
     if (left < PREFIX_BYTES)
         return VARVE_OK;
+
+    /* A message begins with a prefix: a flag for compression, and its length in big-endian. */
     const uint8_t *prefix = response->data + call->response_taken;
     size_t size = ntohl(fixed32_decode(prefix + 1));
     if (prefix[0] != 0 || size > GRPC_STREAM_BYTES_MAX)
         return grpc_fail(channel, VARVE_IO, "a message is compressed or too large");
     if (left - PREFIX_BYTES < size)
         return VARVE_OK;
+
+    /* The message is complete, so let the peer send as many bytes again. */
     if (nghttp2_session_consume_stream(channel->session, call->stream, PREFIX_BYTES + size) != 0)
         return grpc_no_memory(channel);
     *ret_message = protobuf_c_message_unpack(type, NULL, size, prefix + PREFIX_BYTES);
     if (*ret_message == NULL)
         return grpc_fail(channel, VARVE_IO, "cannot decode a %s", type->short_name);
     call->response_taken += PREFIX_BYTES + size;
-    if (call->response_taken >= response->size / 2) { /* so each byte moves once on average */
+
+    /* Drop the taken bytes once they are half of the buffer, so each byte moves once on average. */
+    if (call->response_taken >= response->size / 2) {
         response->size -= call->response_taken;
         memmove(response->data, response->data + call->response_taken, response->size);
         call->response_taken = 0;
@@ -524,21 +576,20 @@ enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *c
                                const ProtobufCMessageDescriptor *type, uint64_t until_ms,
                                ProtobufCMessage **ret_message)
 {
-    enum varve_status status = VARVE_OK;
     *ret_message = NULL;
-    while (status == VARVE_OK) {
-        /* The response of a unary call counts only together with its status. */
+    for (;;) {
+        /* The response of a unary call counts only once the call has ended with the gRPC status 0,
+         * OK. */
         if (call->is_streaming || (call->has_ended && call->code == 0))
-            status = take_message(channel, call, type, ret_message);
-        if (status != VARVE_OK || *ret_message != NULL)
-            return status;
+            RETURN_UNLESS_OK(take_message(channel, call, type, ret_message));
+        if (*ret_message != NULL)
+            return VARVE_OK;
 
         if (call->has_ended)
             return grpc_fail(channel, VARVE_IO, "%s",
                              call->reason[0] != '\0' ? call->reason : "the call has ended early");
-        status = exchange_frames(channel, until_ms);
+        RETURN_UNLESS_OK(exchange_frames(channel, until_ms));
     }
-    return status;
 }
 
 enum varve_status grpc_call_unary(struct grpc_channel *channel, const char *path,
@@ -548,7 +599,7 @@ enum varve_status grpc_call_unary(struct grpc_channel *channel, const char *path
 {
     struct grpc_call *call = NULL;
     ProtobufCMessage *response = NULL;
-    enum varve_status status = grpc_begin(channel, path, request, false, &call);
+    enum varve_status status = grpc_begin(channel, path, request, /* is_streaming */ false, &call);
     if (status == VARVE_OK) {
         status = grpc_receive(channel, call, type, until_ms, &response);
         grpc_end(channel, call);

@@ -91,7 +91,7 @@ MUST_CHECK enum varve_status grpc_connect(struct grpc_channel *channel,
 /* Speaks plain HTTP/2 on a connected, non-blocking socket, which the channel then owns. */
 MUST_CHECK enum varve_status grpc_attach(struct grpc_channel *channel,
                                          const struct grpc_address *address, int fd);
-/* Ends all calls. The channel can connect again. */
+/* Ends all calls, and closes the connection if there is one. The channel can connect again. */
 void grpc_close(struct grpc_channel *channel);
 
 /* Queues a call, which is sent during the next wait. A streaming call sends `request` and stays
@@ -106,7 +106,7 @@ MUST_CHECK enum varve_status grpc_receive(struct grpc_channel *channel, struct g
                                           ProtobufCMessage **ret_message);
 
 /* Makes a whole call. `ret_response` points to a pointer to a message of `type`, which the caller
- * frees with grpc_message_free. */
+ * frees with grpc_message_free. It is NULL after a failure. */
 MUST_CHECK enum varve_status grpc_call_unary(struct grpc_channel *channel, const char *path,
                                              const ProtobufCMessage *request,
                                              const ProtobufCMessageDescriptor *type,

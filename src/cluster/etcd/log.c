@@ -23,14 +23,14 @@
 #define READS_AT_ONCE 32u /* entries, and the parts of one of them */
 _Static_assert(2 * READS_AT_ONCE + 1 <= GRPC_CALLS_MAX, "entries, parts and a watch at once");
 
-static ProtobufCBinaryData binary(struct varve_slice bytes)
+static ProtobufCBinaryData bytes_of(struct varve_slice bytes)
 {
     return (ProtobufCBinaryData){.len = bytes.size, .data = (uint8_t *)bytes.data};
 }
 
-static ProtobufCBinaryData text(const char *key)
+static ProtobufCBinaryData key_of(const char *key)
 {
-    return binary(varve_slice_str(key));
+    return bytes_of(varve_slice_str(key));
 }
 
 static struct varve_slice slice_of(ProtobufCBinaryData bytes)
@@ -61,9 +61,9 @@ bool log_url_is_valid(const char *url)
 
 /* Waits for the response of a unary call, and ends the call. `ret_response` points to a pointer to
  * a message of `type`. */
-static enum varve_status finish(struct grpc_channel *channel, struct grpc_call *call,
-                                const ProtobufCMessageDescriptor *type, uint64_t until_ms,
-                                void *ret_response)
+static enum varve_status finish_call(struct grpc_channel *channel, struct grpc_call *call,
+                                     const ProtobufCMessageDescriptor *type, uint64_t until_ms,
+                                     void *ret_response)
 {
     ProtobufCMessage *response = NULL;
     enum varve_status status = grpc_receive(channel, call, type, until_ms, &response);
@@ -75,24 +75,25 @@ static enum varve_status finish(struct grpc_channel *channel, struct grpc_call *
     return status;
 }
 
-static enum varve_status ask(struct grpc_channel *channel, const char *path,
-                             const ProtobufCMessage *request,
-                             const ProtobufCMessageDescriptor *type, uint64_t until_ms,
-                             void *ret_response)
+/* Like grpc_call_unary, but a revision that has been trimmed away gives VARVE_HISTORY_GONE. */
+static enum varve_status call_unary(struct grpc_channel *channel, const char *path,
+                                    const ProtobufCMessage *request,
+                                    const ProtobufCMessageDescriptor *type, uint64_t until_ms,
+                                    void *ret_response)
 {
     struct grpc_call *call = NULL;
-    enum varve_status status = grpc_begin(channel, path, request, false, &call);
-    return status == VARVE_OK ? finish(channel, call, type, until_ms, ret_response) : status;
+    RETURN_UNLESS_OK(grpc_begin(channel, path, request, /* is_streaming */ false, &call));
+    return finish_call(channel, call, type, until_ms, ret_response);
 }
 
-static bool is_revision(int64_t revision)
+static bool is_valid_header(const Etcd__Header *header)
 {
-    return revision > 0;
+    return header != NULL && header->revision > 0;
 }
 
 static bool is_valid_pair(const Etcd__KeyValue *kv)
 {
-    return kv != NULL && is_revision(kv->mod_revision) && kv->version > 0;
+    return kv != NULL && kv->mod_revision > 0 && kv->version > 0;
 }
 
 static bool is_valid_range(const Etcd__RangeResponse *range)
@@ -104,22 +105,23 @@ static bool is_valid_range(const Etcd__RangeResponse *range)
     return range != NULL;
 }
 
+/* Makes a read, and validates the response. On success the caller frees `*ret_range`. */
 static enum varve_status read_range(struct grpc_channel *channel, const Etcd__RangeRequest *request,
                                     uint64_t until_ms, Etcd__RangeResponse **ret_range)
 {
-    enum varve_status status = ask(channel, "/etcdserverpb.KV/Range", &request->base,
-                                   &etcd__range_response__descriptor, until_ms, ret_range);
-    if (status == VARVE_OK && (!is_valid_range(*ret_range) || (*ret_range)->header == NULL ||
-                               !is_revision((*ret_range)->header->revision)))
-        return malformed(channel, "the response to a read");
-    return status;
+    RETURN_UNLESS_OK(call_unary(channel, "/etcdserverpb.KV/Range", &request->base,
+                                &etcd__range_response__descriptor, until_ms, ret_range));
+    if (is_valid_range(*ret_range) && is_valid_header((*ret_range)->header))
+        return VARVE_OK;
+    grpc_message_free(*ret_range);
+    *ret_range = NULL;
+    return malformed(channel, "the response to a read");
 }
 
 /* Transactions */
 
-#define WRITES_MAX                                                                                 \
-    (LOG_PROPOSAL_CHANNELS +                                                                       \
-     4) /* the proposal channels, the entry, a part, and deletions of parts */
+/* The records of the proposal channels, the entry, a part, and two deletions of parts. */
+#define WRITES_MAX (LOG_PROPOSAL_CHANNELS + 4)
 
 /* The puts and deletes of a transaction. Keys are copied, and values borrowed. */
 struct writes {
@@ -147,8 +149,8 @@ static void add_put(struct writes *writes, const char *key, struct varve_slice v
 {
     struct write *write = add_write(writes, key);
     etcd__put_request__init(&write->put);
-    write->put.key = text(write->key);
-    write->put.value = binary(value);
+    write->put.key = key_of(write->key);
+    write->put.value = bytes_of(value);
     write->op.put = &write->put;
 }
 
@@ -157,14 +159,14 @@ static void add_delete(struct writes *writes, const char *key)
 {
     struct write *write = add_write(writes, key);
     etcd__delete_range_request__init(&write->delete);
-    write->delete.key = text(write->key);
+    write->delete.key = key_of(write->key);
     write->op.delete_range = &write->delete;
 
     const size_t last = strlen(write->key) - 1;
     if (write->key[last] == '/') {
         memcpy(write->end, write->key, KEY_BYTES);
         write->end[last]++;
-        write->delete.range_end = text(write->end);
+        write->delete.range_end = key_of(write->end);
     }
 }
 
@@ -194,29 +196,39 @@ static void add_delete_parts(struct writes *writes, const char *node, uint64_t i
     add_delete(writes, prefix);
 }
 
-static Etcd__Compare has_revision(const char *key, uint64_t revision)
+static Etcd__Compare compare_revision(const char *key, uint64_t revision)
 {
     Etcd__Compare compare = ETCD__COMPARE__INIT;
     compare.target = ETCD__COMPARE__TARGET__MOD;
-    compare.key = text(key);
+    compare.key = key_of(key);
     compare.equals_case = ETCD__COMPARE__EQUALS_MOD_REVISION;
     compare.mod_revision = (int64_t)revision;
     return compare;
 }
 
-/* Makes the writes if `key` is at `revision`, and otherwise reads it: `*ret_found` then points into
- * the response, or is NULL if there is no such key. Caller frees the response in any case. */
+/* Validates the response to write_if. If nothing was written, it must have the result of one
+ * read. */
+static bool is_valid_transaction(const Etcd__TxnResponse *response)
+{
+    return is_valid_header(response->header) &&
+           (response->succeeded ||
+            (response->n_responses == 1 && is_valid_range(response->responses[0]->range)));
+}
+
+/* Runs a transaction that makes the writes if `key` was last changed at `revision` (0: it does not
+ * exist), and otherwise reads that key. VARVE_OK only means that etcd has responded; `succeeded` in
+ * `*ret_response` says which it did, and the caller frees that. */
 static enum varve_status write_if(struct grpc_channel *channel, const char *key, uint64_t revision,
                                   struct writes *writes, uint64_t until_ms,
-                                  Etcd__TxnResponse **ret_response, Etcd__KeyValue **ret_found)
+                                  Etcd__TxnResponse **ret_response)
 {
-    Etcd__Compare compares[2] = {has_revision(key, revision)};
+    Etcd__Compare compares[2] = {compare_revision(key, revision)};
     size_t compare_count = 1;
-    if (writes->tokens_revision != NULL)
-        compares[compare_count++] = has_revision(TOKENS_KEY, *writes->tokens_revision);
+    if (writes->tokens_revision != NULL) /* the list of tokens must be unchanged too */
+        compares[compare_count++] = compare_revision(TOKENS_KEY, *writes->tokens_revision);
 
     Etcd__RangeRequest read = ETCD__RANGE_REQUEST__INIT;
-    read.key = text(key);
+    read.key = key_of(key);
     Etcd__RequestOp failure = ETCD__REQUEST_OP__INIT;
     failure.range = &read;
     Etcd__TxnRequest request = ETCD__TXN_REQUEST__INIT;
@@ -226,47 +238,67 @@ static enum varve_status write_if(struct grpc_channel *channel, const char *key,
     request.n_success = writes->count;
     request.failure = &failure;
 
-    *ret_found = NULL;
-    enum varve_status status = ask(channel, "/etcdserverpb.KV/Txn", &request.base,
-                                   &etcd__txn_response__descriptor, until_ms, ret_response);
-    if (status != VARVE_OK)
-        return status;
-    const Etcd__TxnResponse *response = *ret_response;
-    if (response->header == NULL || !is_revision(response->header->revision) ||
-        (!response->succeeded &&
-         (response->n_responses != 1 || !is_valid_range(response->responses[0]->range))))
-        return malformed(channel, "the response to a write");
-    if (!response->succeeded && response->responses[0]->range->n_kvs > 0)
-        *ret_found = response->responses[0]->range->kvs[0];
-    return VARVE_OK;
+    RETURN_UNLESS_OK(call_unary(channel, "/etcdserverpb.KV/Txn", &request.base,
+                                &etcd__txn_response__descriptor, until_ms, ret_response));
+    if (is_valid_transaction(*ret_response))
+        return VARVE_OK;
+    grpc_message_free(*ret_response);
+    return malformed(channel, "the response to a write");
 }
 
+/* Returns the key that write_if has read instead of writing. NULL: it has written, or found
+ * none. */
+static const Etcd__KeyValue *conflicting_key(const Etcd__TxnResponse *response)
+{
+    if (response->succeeded || response->responses[0]->range->n_kvs == 0)
+        return NULL;
+    return response->responses[0]->range->kvs[0];
+}
+
+/* Makes the writes if `key` is at `*revision`, and sets that to their revision. VARVE_CONFLICT: the
+ * key is at another. */
+static enum varve_status compare_and_write(struct grpc_channel *channel, const char *key,
+                                           uint64_t *revision, struct writes *writes,
+                                           uint64_t until_ms)
+{
+    Etcd__TxnResponse *response = NULL;
+    RETURN_UNLESS_OK(write_if(channel, key, *revision, writes, until_ms, &response));
+    const bool has_written = response->succeeded;
+    if (has_written)
+        *revision = (uint64_t)response->header->revision;
+    grpc_message_free(response);
+    return has_written ? VARVE_OK : VARVE_CONFLICT;
+}
+
+/* Creates the cluster by putting its origin, and its first list of `tokens` unless that is empty.
+ * Does nothing if etcd has an origin already. */
 static enum varve_status put_origin(struct grpc_channel *channel, const Record__Origin *origin,
                                     struct varve_slice tokens, uint64_t until_ms)
 {
     struct buf bytes = {0};
     struct writes writes = {0};
-    Etcd__TxnResponse *response = NULL;
-    Etcd__KeyValue *found = NULL;
     if (grpc_message_append(&bytes, &origin->base) != VARVE_OK)
         return grpc_no_memory(channel);
     add_put(&writes, ORIGIN_KEY, buf_slice(&bytes));
     if (tokens.size > 0)
         add_put(&writes, TOKENS_KEY, tokens);
-    enum varve_status status =
-        write_if(channel, ORIGIN_KEY, 0, &writes, until_ms, &response, &found);
-    grpc_message_free(response);
+
+    uint64_t revision = 0; /* the key must not exist */
+    const enum varve_status status =
+        compare_and_write(channel, ORIGIN_KEY, &revision, &writes, until_ms);
     buf_deinit(&bytes);
-    return status;
+    return status == VARVE_CONFLICT ? VARVE_OK : status;
 }
 
+/* Reads and decodes the origin, the record that creates a cluster. A serializable read is local to
+ * the member, and needs no quorum. VARVE_NOT_FOUND: there is none. */
 static enum varve_status read_origin(struct grpc_channel *channel, bool is_serializable,
                                      uint64_t until_ms, Record__Origin **ret_origin,
                                      uint64_t *ret_revision)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(ORIGIN_KEY);
+    request.key = key_of(ORIGIN_KEY);
     request.serializable = is_serializable;
     enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && range->n_kvs == 0)
@@ -286,31 +318,33 @@ enum varve_status log_origin(struct grpc_channel *channel, const Record__Origin 
                              struct varve_slice tokens, uint64_t until_ms,
                              Record__Origin **ret_origin, uint64_t *ret_revision)
 {
-    enum varve_status status =
-        if_absent != NULL ? put_origin(channel, if_absent, tokens, until_ms) : VARVE_OK;
-    return status == VARVE_OK ? read_origin(channel, false, until_ms, ret_origin, ret_revision)
-                              : status;
+    if (if_absent != NULL)
+        RETURN_UNLESS_OK(put_origin(channel, if_absent, tokens, until_ms));
+    return read_origin(channel, /* is_serializable */ false, until_ms, ret_origin, ret_revision);
 }
 
-/* An origin never changes, so only its absence needs a quorum: the member may be behind. */
 enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
                                    uint64_t until_ms)
 {
     Record__Origin *origin = NULL;
     uint64_t revision = 0;
-    enum varve_status status = read_origin(channel, true, until_ms, &origin, &revision);
+
+    /* An origin never changes, so a local read is enough. Only its absence needs a quorum, since
+     * the member may be behind. */
+    enum varve_status status =
+        read_origin(channel, /* is_serializable */ true, until_ms, &origin, &revision);
     if (status == VARVE_NOT_FOUND)
-        status = read_origin(channel, false, until_ms, &origin, &revision);
+        status = read_origin(channel, /* is_serializable */ false, until_ms, &origin, &revision);
     if (status == VARVE_OK && origin->history != history)
         status = grpc_fail(channel, VARVE_NOT_FOUND, "it holds another cluster");
     grpc_message_free(origin);
     return status;
 }
 
-/* Whether the channel's last read has failed because the member has not reached its revision. */
-static bool is_future_revision(const struct grpc_channel *channel)
+/* True if a read has failed with `status` because the member has not reached its revision. */
+static bool is_future_revision(const struct grpc_channel *channel, enum varve_status status)
 {
-    return strstr(channel->error, "future revision") != NULL;
+    return status == VARVE_IO && strstr(channel->error, "future revision") != NULL;
 }
 
 enum varve_status log_check_position(struct grpc_channel *channel, uint64_t version,
@@ -318,23 +352,22 @@ enum varve_status log_check_position(struct grpc_channel *channel, uint64_t vers
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(LOG_KEY);
+    request.key = key_of(LOG_KEY);
     request.revision = (int64_t)revision;
     request.serializable = request.keys_only = true;
     enum varve_status status = read_range(channel, &request, until_ms, &range);
 
     /* The member may only be behind. A linearizable read lets it catch up first. */
-    if (status == VARVE_IO && is_future_revision(channel)) {
-        grpc_message_free(range);
-        range = NULL;
+    if (is_future_revision(channel, status)) {
         request.serializable = false;
         status = read_range(channel, &request, until_ms, &range);
     }
 
-    const bool lacks_entry =
-        status == VARVE_OK ? range->n_kvs != 1 || (uint64_t)range->kvs[0]->version != version ||
-                                 (uint64_t)range->kvs[0]->mod_revision != revision
-                           : status == VARVE_IO && is_future_revision(channel);
+    /* It lacks the entry if it has not got so far even now, or has another entry there. */
+    bool lacks_entry = is_future_revision(channel, status);
+    if (status == VARVE_OK)
+        lacks_entry = range->n_kvs != 1 || (uint64_t)range->kvs[0]->version != version ||
+                      (uint64_t)range->kvs[0]->mod_revision != revision;
     grpc_message_free(range);
     if (lacks_entry)
         return grpc_fail(channel, VARVE_NOT_FOUND,
@@ -346,22 +379,25 @@ enum varve_status log_check_position(struct grpc_channel *channel, uint64_t vers
     return status == VARVE_HISTORY_GONE ? VARVE_OK : status;
 }
 
-/* Adds the keys from `begin` to `end` to the digest of `state`. */
-static enum varve_status add_to_state(struct grpc_channel *channel, Etcd__RangeRequest *request,
-                                      const char *begin, const char *end, uint64_t until_ms,
-                                      struct log_state *state)
+/* Reads the keys from `begin` to `end` as of `state->revision`, and hashes them into its digest. If
+ * that revision is 0, reads the present one and sets it. VARVE_NOT_FOUND: the member has not
+ * reached it. */
+static enum varve_status add_to_digest(struct grpc_channel *channel, Etcd__RangeRequest *request,
+                                       const char *begin, const char *end, uint64_t until_ms,
+                                       struct log_state *state)
 {
     Etcd__RangeResponse *range = NULL;
-    request->key = text(begin);
-    request->range_end = text(end);
+    request->key = key_of(begin);
+    request->range_end = key_of(end);
     request->revision = (int64_t)state->revision;
     const enum varve_status status = read_range(channel, request, until_ms, &range);
-    if (status == VARVE_OK && state->revision == 0)
-        state->revision = (uint64_t)range->header->revision;
-    if (status == VARVE_OK)
-        state->member_id = range->header->member_id;
+    if (status != VARVE_OK)
+        return is_future_revision(channel, status) ? VARVE_NOT_FOUND : status;
 
-    for (size_t i = 0; status == VARVE_OK && i < range->n_kvs; i++) {
+    if (state->revision == 0)
+        state->revision = (uint64_t)range->header->revision;
+    state->member_id = range->header->member_id;
+    for (size_t i = 0; i < range->n_kvs; i++) {
         const Etcd__KeyValue *kv = range->kvs[i];
         const uint64_t parts[] = {state->digest, hash_slice(slice_of(kv->key)),
                                   (uint64_t)kv->mod_revision, (uint64_t)kv->version,
@@ -369,31 +405,38 @@ static enum varve_status add_to_state(struct grpc_channel *channel, Etcd__RangeR
         state->digest = hash_slice(varve_slice_of(parts, sizeof parts));
     }
     grpc_message_free(range);
-    return status == VARVE_IO && is_future_revision(channel) ? VARVE_NOT_FOUND : status;
+    return VARVE_OK;
 }
 
 enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms,
                                  struct log_state *state)
 {
-    /* The keys before the nodes' records include the log, whose newest entry may be large. */
+    /* The keys before the nodes' records include the log, whose newest entry may be large. So leave
+     * out their values. */
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     request.keys_only = true;
     state->digest = 0;
-    RETURN_UNLESS_OK(add_to_state(channel, &request, KEYS_BEGIN, NODES_PREFIX, until_ms, state));
+    RETURN_UNLESS_OK(add_to_digest(channel, &request, KEYS_BEGIN, NODES_PREFIX, until_ms, state));
 
-    /* The member has that revision now, so the other reads need no quorum. */
+    /* The member has that revision now, so the other reads need no quorum. They skip the parts of
+     * large batches. */
     request.keys_only = false;
     request.serializable = true;
-    RETURN_UNLESS_OK(add_to_state(channel, &request, NODES_PREFIX, PARTS_PREFIX, until_ms, state));
-    return add_to_state(channel, &request, TOKENS_KEY, KEYS_END, until_ms, state);
+    RETURN_UNLESS_OK(add_to_digest(channel, &request, NODES_PREFIX, PARTS_PREFIX, until_ms, state));
+    return add_to_digest(channel, &request, TOKENS_KEY, KEYS_END, until_ms, state);
 }
 
+/* Adds the writes of a proposal to a transaction: the entry, the channel's record, and the changes
+ * to the parts of large batches. */
 static void add_proposal(struct writes *writes, const struct log_proposal *proposal)
 {
     char key[KEY_BYTES];
     const char *node = proposal->node;
     add_put(writes, LOG_KEY, proposal->entry);
     add_put(writes, channel_key(key, node, proposal->channel_index), proposal->record);
+
+    /* A claim of the node's name fences off all channels of the previous process, and deletes its
+     * unfinished large batches. */
     if (proposal->is_claim) {
         for (size_t channel_index = 1; channel_index < LOG_PROPOSAL_CHANNELS; channel_index++)
             add_put(writes, channel_key(key, node, channel_index), proposal->record);
@@ -407,6 +450,25 @@ static void add_proposal(struct writes *writes, const struct log_proposal *propo
         add_delete_parts(writes, node, proposal->dropped_id);
 }
 
+/* Finds out from the response to a proposal who has written the proposal channel's record last.
+ * Leaves `fence` as it is if there is no record. Returns false if it cannot be decoded. */
+static bool decode_fence(const Etcd__TxnResponse *response, struct log_fence *fence)
+{
+    if (response->succeeded)
+        *fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
+    const Etcd__KeyValue *found = conflicting_key(response);
+    if (found == NULL)
+        return true;
+
+    Record__Node *record = record__node__unpack(NULL, found->value.len, found->value.data);
+    if (record == NULL)
+        return false;
+    *fence = (struct log_fence){(uint64_t)found->mod_revision, .boot = record->boot,
+                                .number = record->number};
+    grpc_message_free(record);
+    return true;
+}
+
 enum varve_status log_propose(struct grpc_channel *channel, const struct log_proposal *proposal,
                               uint64_t until_ms, struct log_fence *ret_fence)
 {
@@ -416,29 +478,18 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
     add_proposal(&writes, proposal);
 
     Etcd__TxnResponse *response = NULL;
-    Etcd__KeyValue *found = NULL;
-    Record__Node *record = NULL;
     *ret_fence = (struct log_fence){0};
-    enum varve_status status =
-        write_if(channel, key, proposal->fence, &writes, until_ms, &response, &found);
-    if (status == VARVE_OK && response->succeeded)
-        *ret_fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
-
-    /* Nothing was written. The proposal channel's record says who has written last. */
-    if (found != NULL)
-        record = record__node__unpack(NULL, found->value.len, found->value.data);
-    if (record != NULL)
-        *ret_fence = (struct log_fence){(uint64_t)found->mod_revision, .boot = record->boot,
-                                        .number = record->number};
-    else if (found != NULL)
-        status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", key);
-
-    /* If the record is still at the fence, the other comparison has failed. */
-    if (status == VARVE_OK && !ret_fence->is_new && ret_fence->revision == proposal->fence)
-        status = grpc_fail(channel, VARVE_MOVED, "the list of tokens has changed");
-    grpc_message_free(record);
+    RETURN_UNLESS_OK(write_if(channel, key, proposal->fence, &writes, until_ms, &response));
+    const bool is_decoded = decode_fence(response, ret_fence);
     grpc_message_free(response);
-    return status;
+    if (!is_decoded)
+        return grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", key);
+
+    /* If nothing was written although the record is at the fence, the other comparison has
+     * failed. */
+    if (!ret_fence->is_new && ret_fence->revision == proposal->fence)
+        return grpc_fail(channel, VARVE_MOVED, "the list of tokens has changed");
+    return VARVE_OK;
 }
 
 bool log_is_over_quota(const struct grpc_channel *channel)
@@ -452,16 +503,16 @@ enum varve_status log_forget(struct grpc_channel *channel, const char *node, uin
     char key[KEY_BYTES];
     struct writes writes = {0};
     Etcd__TxnResponse *response = NULL;
-    Etcd__KeyValue *found = NULL;
     snprintf(key, sizeof key, CHANNELS_PREFIX "%s/", node);
     add_delete(&writes, key);
-    add_delete(&writes, channel_key(key, node, 0));
+    add_delete(&writes, channel_key(key, node, 0)); /* `key` is now that of the node's record */
     add_delete_parts(&writes, node, 0);
-    enum varve_status status = write_if(channel, key, fence, &writes, until_ms, &response, &found);
-    if (found != NULL)
-        status = VARVE_CONFLICT;
+    RETURN_UNLESS_OK(write_if(channel, key, fence, &writes, until_ms, &response));
+
+    /* A record that is gone already is no conflict. */
+    const bool has_changed = conflicting_key(response) != NULL;
     grpc_message_free(response);
-    return status;
+    return has_changed ? VARVE_CONFLICT : VARVE_OK;
 }
 
 /* Reading */
@@ -470,13 +521,12 @@ enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms, uint
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(ORIGIN_KEY);
+    request.key = key_of(ORIGIN_KEY);
     request.serializable = request.keys_only = true;
-    enum varve_status status = read_range(channel, &request, until_ms, &range);
-    if (status == VARVE_OK)
-        *ret_revision = (uint64_t)range->header->revision;
+    RETURN_UNLESS_OK(read_range(channel, &request, until_ms, &range));
+    *ret_revision = (uint64_t)range->header->revision;
     grpc_message_free(range);
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status log_version(struct grpc_channel *channel, uint64_t until_ms,
@@ -484,12 +534,12 @@ enum varve_status log_version(struct grpc_channel *channel, uint64_t until_ms,
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(LOG_KEY);
+    request.key = key_of(LOG_KEY);
     request.keys_only = true;
     enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && range->n_kvs != 1)
         status = malformed(channel, "the log");
-    else if (status == VARVE_OK)
+    else if (status == VARVE_OK) /* each put of the key is an entry, and etcd counts the puts */
         *ret_version = (uint64_t)range->kvs[0]->version;
     grpc_message_free(range);
     return status;
@@ -505,27 +555,32 @@ struct series {
     enum varve_status (*take)(struct series *series, const Etcd__KeyValue *kv);
 };
 
+/* Runs the reads of a series, and passes their results to `series->take` in order. They are
+ * pipelined: up to READS_AT_ONCE are under way. Stops at the first failure. */
 static enum varve_status read_series(struct grpc_channel *channel, struct series *series)
 {
     struct grpc_call *calls[READS_AT_ONCE] = {0};
     enum varve_status status = VARVE_OK;
     uint64_t begun = 0, done = 0;
     while (status == VARVE_OK && done < series->count) {
+        /* Begin further reads until the pipeline is full. */
         if (begun < min_u64(series->count, done + READS_AT_ONCE)) {
             char key[KEY_BYTES];
             Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
             request.revision = (int64_t)series->locate(series, begun, key);
-            request.key = text(key);
+            request.key = key_of(key);
             request.serializable = true;
-            status = grpc_begin(channel, "/etcdserverpb.KV/Range", &request.base, false,
-                                &calls[begun % READS_AT_ONCE]);
+            status = grpc_begin(channel, "/etcdserverpb.KV/Range", &request.base,
+                                /* is_streaming */ false, &calls[begun % READS_AT_ONCE]);
             if (status == VARVE_OK)
                 begun++;
             continue;
         }
 
+        /* Then wait for the oldest one. */
         Etcd__RangeResponse *range = NULL;
-        status = finish(channel, calls[done++ % READS_AT_ONCE], &etcd__range_response__descriptor,
+        status =
+            finish_call(channel, calls[done++ % READS_AT_ONCE], &etcd__range_response__descriptor,
                         monotonic_ms() + series->wait_ms, &range);
         if (status == VARVE_OK && !is_valid_range(range))
             status = malformed(channel, "the response to a read");
@@ -533,6 +588,8 @@ static enum varve_status read_series(struct grpc_channel *channel, struct series
             status = series->take(series, range->n_kvs > 0 ? range->kvs[0] : NULL);
         grpc_message_free(range);
     }
+
+    /* After a failure, cancel the reads that are still under way. */
     for (; done < begun; done++)
         grpc_end(channel, calls[done % READS_AT_ONCE]);
     return status;
@@ -562,7 +619,9 @@ static uint64_t locate_entry(struct series *series, uint64_t index, char ret_key
 static enum varve_status take_entry(struct series *series, const Etcd__KeyValue *kv)
 {
     struct entries *entries = container_of(series, struct entries, series);
-    return kv != NULL ? pass_entry(kv, entries->each, entries->context) : VARVE_OK;
+    if (kv == NULL)
+        return VARVE_OK;
+    return pass_entry(kv, entries->each, entries->context);
 }
 
 enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
@@ -603,6 +662,7 @@ enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
                                  const Record__Parts *parts, uint64_t revision, uint64_t wait_ms,
                                  struct buf *out)
 {
+    /* Keep the whole parts that `out` has, and read the following ones. */
     const uint64_t first = min_u64(out->size / parts->part_bytes, parts->count);
     struct parts reading = {.series = {parts->count - first, wait_ms, locate_part, take_part},
                             .channel = channel,
@@ -632,23 +692,23 @@ static enum varve_status watch_receive(struct grpc_channel *channel, struct grpc
     return status;
 }
 
-/* The watch always begins at the present: for one that begins in the past, etcd scans all later
- * revisions again and again, under a lock that its writes need. */
 enum varve_status log_follow(struct grpc_channel *channel, uint64_t until_ms,
                              struct grpc_call **ret_watch, uint64_t *ret_head)
 {
     Etcd__WatchCreateRequest create = ETCD__WATCH_CREATE_REQUEST__INIT;
     Etcd__WatchRequest request = ETCD__WATCH_REQUEST__INIT;
     Etcd__WatchResponse *response = NULL;
-    create.key = text(LOG_KEY);
+
+    /* The watch always begins at the present. For one that begins in the past, etcd scans all later
+     * revisions again and again, under a lock that its writes need. */
+    create.key = key_of(LOG_KEY);
     create.fragment = true;
     request.create = &create;
-    enum varve_status status =
-        grpc_begin(channel, "/etcdserverpb.Watch/Watch", &request.base, true, ret_watch);
+    enum varve_status status = grpc_begin(channel, "/etcdserverpb.Watch/Watch", &request.base,
+                                          /* is_streaming */ true, ret_watch);
     if (status == VARVE_OK)
         status = watch_receive(channel, *ret_watch, until_ms, &response);
-    if (status == VARVE_OK && (!response->created || response->header == NULL ||
-                               !is_revision(response->header->revision)))
+    if (status == VARVE_OK && (!response->created || !is_valid_header(response->header)))
         status = malformed(channel, "the start of a watch");
     else if (status == VARVE_OK)
         *ret_head = (uint64_t)response->header->revision;
@@ -665,9 +725,10 @@ enum varve_status log_next(struct grpc_channel *channel, struct grpc_call *watch
         const Etcd__Event *event = response->events[i];
         if (event->is_delete)
             status = grpc_fail(channel, VARVE_CORRUPT, "somebody has deleted " LOG_KEY);
+        else if (!is_valid_pair(event->kv))
+            status = malformed(channel, "an event");
         else
-            status = is_valid_pair(event->kv) ? pass_entry(event->kv, each, context)
-                                              : malformed(channel, "an event");
+            status = pass_entry(event->kv, each, context);
     }
     grpc_message_free(response);
     return status;
@@ -680,8 +741,9 @@ enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision, uint
     Etcd__CompactionRequest request = ETCD__COMPACTION_REQUEST__INIT;
     Etcd__CompactionResponse *response = NULL;
     request.revision = (int64_t)revision;
-    enum varve_status status = ask(channel, "/etcdserverpb.KV/Compact", &request.base,
-                                   &etcd__compaction_response__descriptor, until_ms, &response);
+    enum varve_status status =
+        call_unary(channel, "/etcdserverpb.KV/Compact", &request.base,
+                   &etcd__compaction_response__descriptor, until_ms, &response);
     grpc_message_free(response);
     return status == VARVE_HISTORY_GONE ? VARVE_OK : status;
 }
@@ -693,12 +755,12 @@ enum varve_status log_read_tokens(struct grpc_channel *channel, uint64_t until_m
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(TOKENS_KEY);
-    enum varve_status status = read_range(channel, &request, until_ms, &range);
-    if (status == VARVE_OK)
-        tokens->read_revision = (uint64_t)range->header->revision;
+    request.key = key_of(TOKENS_KEY);
+    RETURN_UNLESS_OK(read_range(channel, &request, until_ms, &range));
+    tokens->read_revision = (uint64_t)range->header->revision;
 
-    if (status == VARVE_OK && range->n_kvs > 0) {
+    enum varve_status status = VARVE_OK;
+    if (range->n_kvs > 0) { /* otherwise there is no list */
         tokens->revision = (uint64_t)range->kvs[0]->mod_revision;
         if (buf_assign(&tokens->text, slice_of(range->kvs[0]->value)) != VARVE_OK)
             status = grpc_no_memory(channel);
@@ -711,22 +773,18 @@ enum varve_status log_replace_tokens(struct grpc_channel *channel, struct varve_
                                      uint64_t until_ms, uint64_t *revision)
 {
     struct writes writes = {0};
-    Etcd__TxnResponse *response = NULL;
-    Etcd__KeyValue *found = NULL;
     add_put(&writes, TOKENS_KEY, list);
-    enum varve_status status =
-        write_if(channel, TOKENS_KEY, *revision, &writes, until_ms, &response, &found);
-    if (status == VARVE_OK && !response->succeeded)
-        status = grpc_fail(channel, VARVE_CONFLICT, "others keep changing the list");
-    else if (status == VARVE_OK)
-        *revision = (uint64_t)response->header->revision;
-    grpc_message_free(response);
+    const enum varve_status status =
+        compare_and_write(channel, TOKENS_KEY, revision, &writes, until_ms);
+    if (status == VARVE_CONFLICT)
+        return grpc_fail(channel, VARVE_CONFLICT, "others keep changing the list");
     return status;
 }
 
 /* The nodes */
 
-/* A newer release may have more digests, or a longer `cache`, which then counts as empty. */
+/* Copies the settings out of a node's record. A newer release may have more digests, which are
+ * dropped, or a longer `cache`, which then counts as empty. */
 static void decode_settings(const Record__Node *record, struct cluster_settings *settings)
 {
     settings->count = min_u64(record->n_setting_digests, CLUSTER_SETTINGS_MAX);
@@ -741,6 +799,7 @@ static void decode_settings(const Record__Node *record, struct cluster_settings 
         slice_copy((uint8_t *)settings->cache, slice_of(record->cache));
 }
 
+/* Decodes a node's record, whose key has the node's name. Returns false if either is invalid. */
 static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
 {
     struct varve_slice name = slice_of(kv->key), prefix = varve_slice_str(NODES_PREFIX);
@@ -786,8 +845,8 @@ enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(NODES_PREFIX);
-    request.range_end = text(NODES_END);
+    request.key = key_of(NODES_PREFIX);
+    request.range_end = key_of(NODES_END);
     request.limit = CLUSTER_NODES_MAX;
     enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && (range->more || range->n_kvs > CLUSTER_NODES_MAX))
@@ -820,12 +879,14 @@ struct holder {
     uint64_t revision; /* 0: nobody holds the key */
 };
 
+/* Reads which node holds RESYNC_KEY, the lock that allows one node at a time to discard its
+ * store. */
 static enum varve_status read_holder(struct grpc_channel *channel, uint64_t until_ms,
                                      struct holder *ret_holder)
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(RESYNC_KEY);
+    request.key = key_of(RESYNC_KEY);
     *ret_holder = (struct holder){0};
     enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && range->n_kvs > 0) {
@@ -840,20 +901,8 @@ static enum varve_status read_holder(struct grpc_channel *channel, uint64_t unti
     return status;
 }
 
-/* VARVE_CONFLICT: the key has changed since `holder` was read. */
-static enum varve_status replace_holder(struct grpc_channel *channel, const struct holder *holder,
-                                        struct writes *writes, uint64_t until_ms)
-{
-    Etcd__TxnResponse *response = NULL;
-    Etcd__KeyValue *found = NULL;
-    enum varve_status status =
-        write_if(channel, RESYNC_KEY, holder->revision, writes, until_ms, &response, &found);
-    if (status == VARVE_OK && !response->succeeded)
-        status = VARVE_CONFLICT;
-    grpc_message_free(response);
-    return status;
-}
-
+/* Returns whether the holder has been removed from the cluster, so that its lock may be taken
+ * over. */
 static bool is_forgotten(const struct holder *holder, const struct log_nodes *listed)
 {
     for (size_t i = 0; i < listed->count; i++) {
@@ -868,25 +917,26 @@ enum varve_status log_begin_resync(struct grpc_channel *channel, const char *nod
 {
     struct holder holder;
     struct writes writes = {0};
-    const enum varve_status status = read_holder(channel, until_ms, &holder);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(read_holder(channel, until_ms, &holder));
     if (holder.revision != 0 && strcmp(holder.name, node) != 0 && !is_forgotten(&holder, listed))
         return VARVE_CONFLICT;
 
+    /* Put the key even if the node has it already, so that a delayed deletion misses it. */
     add_put(&writes, RESYNC_KEY, varve_slice_str(node));
-    return replace_holder(channel, &holder, &writes, until_ms);
+    return compare_and_write(channel, RESYNC_KEY, &holder.revision, &writes, until_ms);
 }
 
 enum varve_status log_end_resync(struct grpc_channel *channel, const char *node, uint64_t until_ms)
 {
     struct holder holder;
     struct writes writes = {0};
-    enum varve_status status = read_holder(channel, until_ms, &holder);
-    if (status != VARVE_OK || strcmp(holder.name, node) != 0)
-        return status;
+    RETURN_UNLESS_OK(read_holder(channel, until_ms, &holder));
+    if (strcmp(holder.name, node) != 0)
+        return VARVE_OK;
 
+    /* After a conflict the key has changed since it was read, and is not this call's to delete. */
     add_delete(&writes, RESYNC_KEY);
-    status = replace_holder(channel, &holder, &writes, until_ms);
+    const enum varve_status status =
+        compare_and_write(channel, RESYNC_KEY, &holder.revision, &writes, until_ms);
     return status == VARVE_CONFLICT ? VARVE_OK : status;
 }

@@ -16,15 +16,17 @@
 
 #define LOG_PROPOSAL_CHANNELS 8u
 
-/* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,
- * unless that is NULL: VARVE_NOT_FOUND. The list `tokens` is put with it, unless that is empty.
- * Caller frees `ret_origin` with grpc_message_free. */
+/* Reads the origin, the record that creates a cluster, and the revision of its put. If there is
+ * none, first puts `if_absent`, together with the list `tokens` unless that is empty.
+ * VARVE_NOT_FOUND: there is none, and `if_absent` is NULL. Caller frees `*ret_origin` with
+ * grpc_message_free. */
 MUST_CHECK enum varve_status log_origin(struct grpc_channel *channel,
                                         const Record__Origin *if_absent, struct varve_slice tokens,
                                         uint64_t until_ms, Record__Origin **ret_origin,
                                         uint64_t *ret_revision);
 
-/* VARVE_NOT_FOUND: the member has no origin, or one with another history. */
+/* Checks that the member holds the cluster with this `history`. VARVE_NOT_FOUND: it holds none, or
+ * another. */
 MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
                                               uint64_t until_ms);
 
@@ -39,8 +41,9 @@ struct log_state {
     uint64_t member_id; /* that has responded */
     uint64_t digest;    /* of all keys, with revisions and values, but without entries and parts */
 };
-/* A linearizable read, as of `state->revision`. If that is 0, sets it to the present one.
- * VARVE_NOT_FOUND: the member has not reached that revision, although it has caught up. */
+/* Computes a digest of the member's keys as of `state->revision`, by a linearizable read. If that
+ * revision is 0, sets it to the present one. VARVE_NOT_FOUND: the member has not reached that
+ * revision, although it has caught up. */
 MUST_CHECK enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms,
                                             struct log_state *state);
 
@@ -64,12 +67,14 @@ struct log_proposal {
 struct log_fence {
     uint64_t revision;
     bool is_new;           /* this call has written it; otherwise: */
-    uint64_t boot, number; /* who has */
+    uint64_t boot, number; /* the process and the entry that have */
 };
 
-/* Appends the entry and replaces the proposal channel's record, both only if that is at `fence`. So
- * a proposal takes effect at most once, however often it is sent. VARVE_MOVED: it has not taken
- * effect and never will, because the list of tokens has changed; the channel stays usable. */
+/* Appends the entry to the log and replaces the proposal channel's record, both only if that record
+ * is still at the revision `proposal->fence`. So a proposal takes effect at most once, however
+ * often it is sent. On VARVE_OK, `ret_fence` says whether this call has written, or who has.
+ * VARVE_MOVED: the proposal has not taken effect and never will, because the list of tokens has
+ * changed; the channel stays usable. */
 MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
                                          const struct log_proposal *proposal, uint64_t until_ms,
                                          struct log_fence *ret_fence);
@@ -86,12 +91,12 @@ struct log_entry {
 /* Anything but VARVE_OK ends the reading, and is returned. It may call log_read_parts. */
 typedef enum varve_status (*log_entry_fn)(void *context, const struct log_entry *entry);
 
-/* The newest revision that the member has. */
+/* Reads the newest revision that the member has, without a quorum. */
 MUST_CHECK enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms,
                                       uint64_t *ret_revision);
 
-/* The version of the newest entry, by etcd's linearizable read. "Reads" in replication/README.md
- * says when that can be trusted. */
+/* Reads the version of the newest entry, by etcd's linearizable read. "Reads" in
+ * replication/README.md says when that can be trusted. */
 MUST_CHECK enum varve_status log_version(struct grpc_channel *channel, uint64_t until_ms,
                                          uint64_t *ret_version);
 
@@ -100,18 +105,19 @@ MUST_CHECK enum varve_status log_version(struct grpc_channel *channel, uint64_t 
 MUST_CHECK enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
                                       uint64_t wait_ms, log_entry_fn each, void *context);
 
-/* Makes `out` the node's `parts`, as of `revision`. Reads only those that are not in it already.
- * The size of a part must not be 0. */
+/* Reads the `parts` of a large batch of `node`, as of `revision`, so that `out` holds exactly
+ * those. Parts that are in `out` already are not read again. The size of a part must not be 0. */
 MUST_CHECK enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
                                             const Record__Parts *parts, uint64_t revision,
                                             uint64_t wait_ms, struct buf *out);
 /* Extends a hash over all parts, which starts as 0, by the next part. */
 uint64_t log_hash_part(uint64_t hash, struct varve_slice part);
 
-/* Begins to follow the entries after `*ret_head`. Caller ends the watch with grpc_end. */
+/* Starts a watch for new entries. It brings those after the revision `*ret_head`. Caller ends the
+ * watch with grpc_end. */
 MUST_CHECK enum varve_status log_follow(struct grpc_channel *channel, uint64_t until_ms,
                                         struct grpc_call **ret_watch, uint64_t *ret_head);
-/* Waits for the next entries of the watch, and passes them. */
+/* Waits for the next entries of the watch, and passes each to `each`. */
 MUST_CHECK enum varve_status log_next(struct grpc_channel *channel, struct grpc_call *watch,
                                       uint64_t until_ms, log_entry_fn each, void *context);
 
@@ -128,10 +134,11 @@ struct log_tokens {
     uint64_t revision;      /* of its put; 0: there is no list */
     uint64_t read_revision; /* as of which it was read */
 };
-/* A linearizable read. `tokens` must be zeroed. */
+/* Reads the list of access tokens, by a linearizable read. `tokens` must be zeroed. */
 MUST_CHECK enum varve_status log_read_tokens(struct grpc_channel *channel, uint64_t until_ms,
                                              struct log_tokens *tokens);
-/* Replaces the list if it has `*revision`, and updates that. VARVE_CONFLICT: it has another. */
+/* Replaces the list of tokens if it is still at `*revision`, and updates that. VARVE_CONFLICT: it
+ * has changed. */
 MUST_CHECK enum varve_status log_replace_tokens(struct grpc_channel *channel,
                                                 struct varve_slice text, uint64_t until_ms,
                                                 uint64_t *revision);
@@ -153,23 +160,24 @@ struct log_nodes {
     size_t count;
     uint64_t revision; /* as of which they were read */
 };
+/* Reads the records of all nodes, by a linearizable read. */
 MUST_CHECK enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
                                             struct log_nodes *ret_nodes);
 
 /* Returns the name of a node that runs 0.1.0, or did so when it last ran. NULL: there is none. */
 const char *log_nodes_find_0_1_0(const struct log_nodes *nodes);
 
-/* Deletes a node's record, proposal channels and parts. VARVE_CONFLICT: the record is not at
- * `fence` any more.
- */
+/* Deletes all keys of a node: its record, those of its proposal channels, and its parts of large
+ * batches. VARVE_CONFLICT: the record is no longer at the revision `fence`. */
 MUST_CHECK enum varve_status log_forget(struct grpc_channel *channel, const char *node,
                                         uint64_t fence, uint64_t until_ms);
 
-/* Makes `node` the one that may discard its store. VARVE_CONFLICT: another node is that, unless it
- * is missing from `listed` because it has been forgotten. */
+/* Acquires for `node` the lock that allows one node at a time to discard its store. VARVE_CONFLICT:
+ * another node holds it. The lock of a node that has been removed, and so is missing from `listed`,
+ * is taken over. */
 MUST_CHECK enum varve_status log_begin_resync(struct grpc_channel *channel, const char *node,
                                               const struct log_nodes *listed, uint64_t until_ms);
-/* Undoes that. Does nothing if `node` is not that one. */
+/* Releases the lock of log_begin_resync. Does nothing unless `node` holds it. */
 MUST_CHECK enum varve_status log_end_resync(struct grpc_channel *channel, const char *node,
                                             uint64_t until_ms);
 
