@@ -121,7 +121,7 @@ proctype reader() {
     short other_entries;
     byte first_term, leader, voters, acknowledged, from, index, version, revision;
 
-    /* inspect_member */
+    /* qualify_member */
     other_entries = published_index;
     other_entries = other_entries - log[applied].revision;
 #ifdef COMPARES_TERM

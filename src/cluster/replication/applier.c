@@ -41,7 +41,7 @@ struct applier {
     struct varve_db *db;
     struct varve_position position;
     uint64_t origin_revision;
-    uint64_t progress_ms;           /* when it last got on */
+    uint64_t progress_ms;           /* when it last applied an entry, or began a watch */
     uint64_t head;                  /* the newest revision that it knows of */
     struct buf batches;             /* an array of struct varve_applied, which own their batches */
     enum varve_status event_status; /* of the last entry that the watch has brought */
@@ -49,13 +49,18 @@ struct applier {
     uint64_t part_bytes; /* read since the last entry was published */
 };
 
-static struct varve_applied *batches_of(struct applier *applier, size_t *ret_count)
+/* Returns the slots for the decoded batches of an entry, and for their results. */
+static struct varve_applied *batches_of(struct applier *applier)
 {
-    *ret_count = applier->batches.size / sizeof(struct varve_applied);
     return (struct varve_applied *)(void *)applier->batches.data;
 }
 
-static bool may_pass(enum varve_status status)
+static size_t batch_slots(const struct applier *applier)
+{
+    return applier->batches.size / sizeof(struct varve_applied);
+}
+
+static bool is_transient(enum varve_status status)
 {
     return status == VARVE_NO_SPACE || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES ||
            status == VARVE_BUSY;
@@ -71,9 +76,9 @@ static enum varve_status reject_entry(struct applier *applier, const struct log_
         "cannot %s entry %" PRIu64 " of the log: %s", what, entry->version, status_reason(status));
 }
 
-/* Large batches. Their parts are read as the entries beside them are applied, so that the last
- * entry does not hold up all nodes. That is only a cache: what an arrival lacks is read from etcd.
- */
+/* Large batches. A batch that exceeds an entry travels in parts, each beside an entry, and a last
+ * entry completes it. The parts are prefetched into an "arrival", so that the last entry does not
+ * delay all nodes. That is only a cache: what an arrival lacks is read from etcd. */
 
 static void free_arrival(struct arrival *arrival)
 {
@@ -81,7 +86,7 @@ static void free_arrival(struct arrival *arrival)
     *arrival = (struct arrival){0};
 }
 
-/* Frees those that were last used before `before_ms`. */
+/* Frees the arrivals that were last used before `before_ms`. */
 static void free_arrivals(struct applier *applier, uint64_t before_ms)
 {
     for (size_t i = 0; i < ARRIVALS_MAX; i++) {
@@ -90,8 +95,9 @@ static void free_arrivals(struct applier *applier, uint64_t before_ms)
     }
 }
 
-/* Finds the arrival of these parts, or begins it in the place that has been unused for longest. */
-static struct arrival *arrival_of(struct applier *applier, uint64_t boot, uint64_t id)
+/* Returns the cached parts of the large batch `id` of the process `boot`, and marks them as used.
+ * If there are none, evicts the least recently used arrival, and returns it empty. */
+static struct arrival *find_or_add_arrival(struct applier *applier, uint64_t boot, uint64_t id)
 {
     struct arrival *found = NULL, *oldest = applier->arrivals;
     for (struct arrival *one = applier->arrivals; one < applier->arrivals + ARRIVALS_MAX; one++) {
@@ -108,7 +114,8 @@ static struct arrival *arrival_of(struct applier *applier, uint64_t boot, uint64
     return found;
 }
 
-/* Makes `out` these parts of the entry's node, as of `revision`. */
+/* Reads the `parts` of a large batch of `node` from etcd into `out`, as of `revision`. Skips those
+ * that `out` has already. `entry` names them, and is rejected if their size is absurd. */
 static enum varve_status read_parts(struct applier *applier, const struct log_entry *entry,
                                     const char *node, const Record__Parts *parts, uint64_t revision,
                                     struct buf *out)
@@ -123,31 +130,34 @@ static enum varve_status read_parts(struct applier *applier, const struct log_en
     return status;
 }
 
-static enum varve_status read_ahead(struct applier *applier, const struct log_entry *entry,
-                                    const Record__Entry *record)
+/* Reads the parts of a large batch that the entry announces into the cache, so that little is left
+ * to read when the batch's last entry comes. */
+static enum varve_status prefetch_parts(struct applier *applier, const struct log_entry *entry,
+                                        const Record__Entry *record)
 {
     /* etcd's watch announces a revision before that can be read. So read as of the one before, and
      * leave out the last part, which this entry may have brought. */
     Record__Parts earlier = *record->parts;
     earlier.count = (uint32_t)left_of(earlier.count, 1);
 
-    /* Entries of different proposal channels may pass each other, so an earlier one may have named
-     * more. */
-    struct buf *bytes = &arrival_of(applier, record->boot, earlier.id)->bytes;
+    /* The cache may have them already: entries of different proposal channels can overtake each
+     * other, so an earlier entry may have announced more parts. */
+    struct buf *bytes = &find_or_add_arrival(applier, record->boot, earlier.id)->bytes;
     if ((uint64_t)earlier.part_bytes * earlier.count <= bytes->size)
         return VARVE_OK;
     return read_parts(applier, entry, record->node, &earlier, entry->revision - 1, bytes);
 }
 
-/* Makes `out` the whole batch. Its entry has deleted the parts, so they are read as of before. */
-static enum varve_status assemble(struct applier *applier, const struct log_entry *entry,
-                                  const char *node, const Record__Batch *batch, struct buf *out)
+/* Puts a whole large batch together in `out`: its parts, which must match their hash, and then the
+ * rest, which is in the entry. */
+static enum varve_status assemble_batch(struct applier *applier, const struct log_entry *entry,
+                                        const char *node, const Record__Batch *batch,
+                                        struct buf *out)
 {
     const Record__Parts *parts = batch->parts;
-    const enum varve_status status =
-        read_parts(applier, entry, node, parts, entry->revision - 1, out);
-    if (status != VARVE_OK)
-        return status;
+
+    /* The entry's transaction has deleted the parts, so read them as of the revision before. */
+    RETURN_UNLESS_OK(read_parts(applier, entry, node, parts, entry->revision - 1, out));
 
     uint64_t hash = 0;
     for (size_t at = 0; at < out->size; at += parts->part_bytes)
@@ -161,40 +171,46 @@ static enum varve_status assemble(struct applier *applier, const struct log_entr
 
 /* Decoding */
 
+/* Decodes `bytes` into the batch in slot `index`. Creates the slot and its batch if needed. */
+static enum varve_status fill_slot(struct applier *applier, size_t index, struct varve_slice bytes)
+{
+    if (index >= batch_slots(applier))
+        RETURN_UNLESS_OK(buf_append_zeros(&applier->batches, sizeof(struct varve_applied)));
+    struct varve_applied *slot = &batches_of(applier)[index];
+    if (slot->batch == NULL)
+        RETURN_UNLESS_OK(varve_batch_new(&slot->batch));
+    return varve_batch_decode(slot->batch, bytes);
+}
+
+/* Like fill_slot, but rejects the entry if the bytes are invalid. */
 static enum varve_status decode_batch(struct applier *applier, const struct log_entry *entry,
                                       size_t index, struct varve_slice bytes)
 {
-    size_t count = 0;
-    batches_of(applier, &count);
-    enum varve_status status =
-        index < count ? VARVE_OK
-                      : buf_append_zeros(&applier->batches, sizeof(struct varve_applied));
-    struct varve_applied *batches = batches_of(applier, &count);
-    if (status == VARVE_OK && batches[index].batch == NULL)
-        status = varve_batch_new(&batches[index].batch);
-    if (status == VARVE_OK)
-        status = varve_batch_decode(batches[index].batch, bytes);
+    const enum varve_status status = fill_slot(applier, index, bytes);
     if (status == VARVE_NO_MEMORY)
         return grpc_no_memory(&applier->link.channel);
-    return status == VARVE_OK ? status : reject_entry(applier, entry, status, "decode");
+    if (status != VARVE_OK)
+        return reject_entry(applier, entry, status, "decode");
+    return VARVE_OK;
 }
 
-static enum varve_status decode_large(struct applier *applier, const struct log_entry *entry,
-                                      const Record__Entry *record, size_t index)
+static enum varve_status decode_large_batch(struct applier *applier, const struct log_entry *entry,
+                                            const Record__Entry *record, size_t index)
 {
     const Record__Batch *batch = record->batches[index];
-    struct arrival *arrival = arrival_of(applier, record->boot, batch->parts->id);
-    enum varve_status status = assemble(applier, entry, record->node, batch, &arrival->bytes);
-    if (status == VARVE_OK)
-        status = decode_batch(applier, entry, index, buf_slice(&arrival->bytes));
-    if (status == VARVE_OK)
-        free_arrival(arrival);
-    return status;
+    struct arrival *arrival = find_or_add_arrival(applier, record->boot, batch->parts->id);
+    RETURN_UNLESS_OK(assemble_batch(applier, entry, record->node, batch, &arrival->bytes));
+    RETURN_UNLESS_OK(decode_batch(applier, entry, index, buf_slice(&arrival->bytes)));
+    free_arrival(arrival);
+    return VARVE_OK;
 }
 
+/* Checks an entry, adopts its format, and decodes its batches into the applier's slots. `record` is
+ * the unpacked entry, or NULL if that has failed. */
 static enum varve_status decode_batches(struct applier *applier, const struct log_entry *entry,
                                         const Record__Entry *record)
 {
+    /* An entry in an unknown format is not damaged; link_follow_format reports it. */
     if (record == NULL || (format_version_is_known(record->format) &&
                            !log_name_is_valid(varve_slice_str(record->node))))
         return reject_entry(applier, entry, VARVE_CORRUPT, "decode");
@@ -202,25 +218,25 @@ static enum varve_status decode_batches(struct applier *applier, const struct lo
     enum varve_status status = link_follow_format(&applier->link, record->format);
     for (size_t i = 0; status == VARVE_OK && i < record->n_batches; i++) {
         const Record__Batch *batch = record->batches[i];
-        if (batch->parts != NULL)
-            status = decode_large(applier, entry, record, i);
+        if (batch->parts != NULL) /* most of this batch has been sent ahead, in parts */
+            status = decode_large_batch(applier, entry, record, i);
         else
             status = decode_batch(applier, entry, i,
                                   varve_slice_of(batch->encoded.data, batch->encoded.len));
     }
 
+    /* Prefetch the parts of a large batch that is still on its way, and drop abandoned ones. */
     if (status == VARVE_OK && record->parts != NULL)
-        status = read_ahead(applier, entry, record);
+        status = prefetch_parts(applier, entry, record);
     free_arrivals(applier, left_of(applier->progress_ms, ARRIVAL_IDLE_MS));
     return status;
 }
 
-/* Frees those of the first `count` batches that have at least `bytes`. */
+/* Frees the batches in the first `count` slots that are at least `bytes` large. */
 static void free_batches(struct applier *applier, size_t count, size_t bytes)
 {
-    size_t all = 0;
-    struct varve_applied *batches = batches_of(applier, &all);
-    for (size_t i = 0; i < min_u64(count, all); i++) {
+    struct varve_applied *batches = batches_of(applier);
+    for (size_t i = 0; i < min_u64(count, batch_slots(applier)); i++) {
         if (batches[i].batch != NULL && varve_batch_bytes(batches[i].batch) >= bytes) {
             varve_batch_free(batches[i].batch);
             batches[i].batch = NULL;
@@ -230,7 +246,8 @@ static void free_batches(struct applier *applier, size_t count, size_t bytes)
 
 /* Applying */
 
-static void note_failure(struct cluster *cluster, enum varve_status status)
+/* Shows the other threads why the applier is stuck. */
+static void publish_failure(struct cluster *cluster, enum varve_status status)
 {
     mutex_lock(&cluster->mu.lock);
     cluster->mu.apply_failure = status;
@@ -239,8 +256,9 @@ static void note_failure(struct cluster *cluster, enum varve_status status)
         atomic_store(&cluster->out_of_space_ms, monotonic_ms());
 }
 
-/* A node is ready once it knows the time, and its newest entry has come back soon enough. */
-static void note_own_entry_locked(struct applier *applier, const Record__Entry *record)
+/* Handles an applied entry of this process. The node becomes ready if it knows the time, and this
+ * is its newest entry, and that has come back within half the timeout. */
+static void update_readiness_locked(struct applier *applier, const Record__Entry *record)
 {
     struct cluster *cluster = applier->cluster;
     cluster->mu.applied_sent_ms = max_u64(cluster->mu.applied_sent_ms, record->sent_ms);
@@ -274,7 +292,8 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
     cluster->mu.last_hashed = entry->version;
     cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
 
-    /* An entry without a time is from a node that is starting. */
+    /* These two times pace the heartbeats. The cluster is not idle while it has writes, or a node
+     * that is starting, whose entries have no time. */
     if (record->time_ms != 0 && record->resumes_from_ms == 0)
         cluster->mu.time_applied_ms = applier->progress_ms;
     if (record->n_batches > 0 || record->time_ms == 0)
@@ -287,13 +306,12 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
 }
 
 /* Tells the other threads and the waiting requests that an entry has been applied. */
-static void publish(struct applier *applier, const struct log_entry *entry,
-                    const Record__Entry *record, uint64_t time_before_ms)
+static void publish_applied(struct applier *applier, const struct log_entry *entry,
+                            const Record__Entry *record, uint64_t time_before_ms)
 {
     struct cluster *cluster = applier->cluster;
     struct requests finished = {0};
-    size_t count = 0;
-    const struct varve_applied *results = batches_of(applier, &count);
+    const struct varve_applied *results = batches_of(applier);
     const uint64_t written_bytes = sum_written_bytes(results, record->n_batches);
     const bool is_own =
         record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
@@ -311,13 +329,13 @@ static void publish(struct applier *applier, const struct log_entry *entry,
 
     /* An entry of its own shows that the node keeps up. Any entry ends an earlier failure. */
     if (is_own)
-        note_own_entry_locked(applier, record);
+        update_readiness_locked(applier, record);
     cluster->mu.apply_failure = VARVE_OK;
     atomic_store_explicit(&cluster->out_of_space_ms, 0, memory_order_relaxed);
 
     /* Count the disk space that the entry has used, and admit the puts that still fit. */
     headroom_note_applied(&cluster->mu.headroom, entry->version, written_bytes);
-    node_admit_locked(cluster);
+    node_update_quota_locked(cluster);
 
     /* Wake a proposer: its entry may be done, or a contended write may have won. Channel 0 also
      * sends without requests, so it is told of its own entries and of the time. */
@@ -334,38 +352,41 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     requests_deliver(&finished);
 }
 
-static enum varve_status apply(struct applier *applier, const struct log_entry *entry,
-                               const Record__Entry *record)
+/* Applies the decoded entry to the store, and publishes the results. Retries while the failure is
+ * one that can be resolved, and stops the node after any other. VARVE_CANCELLED: the node stops. */
+static enum varve_status apply_entry(struct applier *applier, const struct log_entry *entry,
+                                     const Record__Entry *record)
 {
     const uint64_t time_before_ms = applier->position.time_ms;
 
-    /* This comes first, so that a proposal channel which sees the new position also sees the new
-     * clock. */
+    /* After an outage of all nodes, one entry resumes the cluster's time, and every node sets its
+     * clock to that. This comes first, so that a proposer which sees the new position also sees the
+     * new clock. */
     if (clock_is_resumed_by(record, time_before_ms))
         varve_replica_set_clock(applier->db, record->time_ms);
 
     for (;;) {
-        size_t count = 0;
         struct varve_position position = {.version = entry->version,
                                           .log_revision = entry->revision,
                                           .time_ms = clock_time_of_entry(record, time_before_ms),
                                           .clock_offset_ms = record->clock_offset_ms,
                                           .entry_hash = hash_slice(entry->bytes)};
         enum varve_status status =
-            varve_apply(applier->db, &position, batches_of(applier, &count), record->n_batches);
+            varve_apply(applier->db, &position, batches_of(applier), record->n_batches);
         if (status == VARVE_OK) {
             applier->position = position;
             applier->progress_ms = monotonic_ms();
-            publish(applier, entry, record, time_before_ms);
+            publish_applied(applier, entry, record, time_before_ms);
             return VARVE_OK;
         }
 
-        /* With a damaged table the node waits for the resync thread. */
-        if (!may_pass(status) && status != VARVE_CORRUPT)
+        /* VARVE_CORRUPT is a damaged table. That is retried too, until the resync thread has the
+         * store replaced by a peer's. */
+        if (!is_transient(status) && status != VARVE_CORRUPT)
             return node_end(applier->cluster, status == VARVE_UNSUPPORTED ? status : VARVE_CORRUPT,
                             "cannot apply entry %" PRIu64 " of the log: %s", entry->version,
                             status_reason(status));
-        note_failure(applier->cluster, status);
+        publish_failure(applier->cluster, status);
         node_warn(applier->cluster, "cannot apply entry %" PRIu64 " of the log yet: %s",
                   entry->version, status_reason(status));
         if (!node_sleep(applier->cluster, RETRY_MS))
@@ -373,8 +394,9 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
     }
 }
 
-/* Returns whether the entry can be of the log that has brought the store to `at`. */
-static bool fits_position(const struct log_entry *entry, const struct varve_position *at)
+/* Returns whether the entry can belong to the log that has brought the store to the position `at`:
+ * it is an older entry, the last applied one, or the next one. */
+static bool is_consistent_with(const struct log_entry *entry, const struct varve_position *at)
 {
     if (entry->version < at->version)
         return entry->revision < at->log_revision;
@@ -383,12 +405,13 @@ static bool fits_position(const struct log_entry *entry, const struct varve_posi
     return entry->version == at->version + 1 && entry->revision > at->log_revision;
 }
 
-/* Applies the entry if it is the next one. Of an older one, checks that it fits the position. */
+/* Handles an entry that was read from etcd: applies it if it is the next one, and skips it if it
+ * has been applied. Fails if it contradicts the store's position. */
 static enum varve_status on_entry(void *context, const struct log_entry *entry)
 {
     struct applier *applier = context;
     const struct varve_position *at = &applier->position;
-    if (!fits_position(entry, at))
+    if (!is_consistent_with(entry, at))
         return link_end_if_confirmed(
             &applier->link, VARVE_CORRUPT,
             "the log in etcd is not the one that this store has applied: the store is "
@@ -403,7 +426,7 @@ static enum varve_status on_entry(void *context, const struct log_entry *entry)
     Record__Entry *record = record__entry__unpack(NULL, entry->bytes.size, entry->bytes.data);
     enum varve_status status = decode_batches(applier, entry, record);
     if (status == VARVE_OK)
-        status = apply(applier, entry, record);
+        status = apply_entry(applier, entry, record);
     free_batches(applier, record != NULL ? record->n_batches : 0, KEPT_BATCH_BYTES);
     grpc_message_free(record);
     return status;
@@ -411,7 +434,8 @@ static enum varve_status on_entry(void *context, const struct log_entry *entry)
 
 /* Following */
 
-static uint64_t own_revision(const struct applier *applier)
+/* Returns the revision of etcd up to which the store has applied the log. */
+static uint64_t applied_revision(const struct applier *applier)
 {
     return applier->position.version > 0 ? applier->position.log_revision
                                          : applier->origin_revision;
@@ -419,10 +443,11 @@ static uint64_t own_revision(const struct applier *applier)
 
 static bool is_far_behind(const struct applier *applier)
 {
-    return applier->head > own_revision(applier) + BEHIND_ENTRIES;
+    return applier->head > applied_revision(applier) + BEHIND_ENTRIES;
 }
 
-/* VARVE_END: the watch has skipped an entry, or is too far behind. */
+/* Applies an entry that the watch has brought. VARVE_END: the watch has skipped an entry, or is too
+ * far behind, so the log has to be read instead. */
 static enum varve_status on_event(void *context, const struct log_entry *entry)
 {
     struct applier *applier = context;
@@ -438,54 +463,59 @@ static bool is_watch_silent(struct applier *applier)
 {
     struct cluster *cluster = applier->cluster;
     mutex_lock(&cluster->mu.lock);
-    bool is_silent = cluster->mu.committed.revision > own_revision(applier) &&
+    bool is_silent = cluster->mu.committed.revision > applied_revision(applier) &&
                      monotonic_ms() > max_u64(cluster->mu.committed.at_ms, applier->progress_ms) +
                                           atomic_load(&cluster->wait_ms);
     mutex_unlock(&cluster->mu.lock);
     return is_silent;
 }
 
+/* Applies the entries of the watch as they come. Returns only a failure, or VARVE_END as on_event
+ * does. */
 static enum varve_status follow_watch(struct applier *applier, struct grpc_call *watch)
 {
     struct grpc_channel *channel = &applier->link.channel;
-    enum varve_status status = VARVE_OK;
     applier->progress_ms = monotonic_ms();
-    while (status == VARVE_OK) {
+    for (;;) {
         applier->event_status = VARVE_OK;
-        status = log_next(channel, watch, monotonic_ms() + IDLE_MS, on_event, applier);
-        if (status == VARVE_BUSY && applier->event_status == VARVE_OK)
-            status = is_watch_silent(applier)
-                         ? grpc_fail(channel, VARVE_BUSY, "its watch has stopped sending")
-                         : VARVE_OK;
+        const enum varve_status status =
+            log_next(channel, watch, monotonic_ms() + IDLE_MS, on_event, applier);
+
+        /* VARVE_BUSY is a timeout. If it is not from on_event, no entry has come. That is normal,
+         * unless the node knows that one is due. */
+        const bool is_idle = status == VARVE_BUSY && applier->event_status == VARVE_OK;
+        if (!is_idle)
+            RETURN_UNLESS_OK(status);
+        else if (is_watch_silent(applier))
+            return grpc_fail(channel, VARVE_BUSY, "its watch has stopped sending");
     }
-    return status;
 }
 
 static enum varve_status read_to_head(struct applier *applier)
 {
-    return log_read(&applier->link.channel, own_revision(applier), applier->head, NODE_CALL_MS,
+    return log_read(&applier->link.channel, applied_revision(applier), applier->head, NODE_CALL_MS,
                     on_entry, applier);
 }
 
-/* Follows the log until that fails, or with VARVE_END until it has to begin again. */
-static enum varve_status follow(struct applier *applier)
+/* Connects to etcd, and applies its log from the store's position on. Returns only a failure, or
+ * VARVE_END if the caller should simply call it again. */
+static enum varve_status follow_log(struct applier *applier)
 {
     struct grpc_channel *channel = &applier->link.channel;
-    struct grpc_call *watch = NULL;
-    enum varve_status status = link_connect(&applier->link, NODE_CALL_MS);
-    if (status == VARVE_OK)
-        status = log_head(channel, monotonic_ms() + NODE_CALL_MS, &applier->head);
+    RETURN_UNLESS_OK(link_connect(&applier->link, NODE_CALL_MS));
+    RETURN_UNLESS_OK(log_head(channel, monotonic_ms() + NODE_CALL_MS, &applier->head));
 
     /* A node that is far behind first catches up by reading, and starts no watch yet. */
-    if (status == VARVE_OK && is_far_behind(applier)) {
+    if (is_far_behind(applier)) {
         RETURN_UNLESS_OK(read_to_head(applier));
         link_succeeded(&applier->link);
         return VARVE_END;
     }
 
     /* The watch begins at the head. What lies before is read, so that no entry is missed. */
-    if (status == VARVE_OK)
-        status = log_follow(channel, monotonic_ms() + NODE_CALL_MS, &watch, &applier->head);
+    struct grpc_call *watch = NULL;
+    enum varve_status status =
+        log_follow(channel, monotonic_ms() + NODE_CALL_MS, &watch, &applier->head);
     if (status == VARVE_OK)
         status = read_to_head(applier);
     if (status == VARVE_OK) {
@@ -497,12 +527,16 @@ static enum varve_status follow(struct applier *applier)
     return status;
 }
 
+/* The applier thread: applies etcd's log to the store until the node stops, or cannot follow any
+ * more. */
 void *applier_main(void *context)
 {
     struct cluster *cluster = context;
     struct applier applier = {.cluster = cluster, .db = atomic_load(&cluster->db)};
     link_init(&applier.link, cluster);
     varve_replica_position(applier.db, &applier.position, NULL);
+
+    /* Wait until the proposer has checked the cluster in etcd, and claimed the node's name. */
     mutex_lock(&cluster->mu.lock);
     while (cluster_state(cluster) == CLUSTER_JOINING && !node_stop_requested(cluster))
         cond_wait(&cluster->mu.changed, &cluster->mu.lock);
@@ -510,16 +544,20 @@ void *applier_main(void *context)
     mutex_unlock(&cluster->mu.lock);
 
     while (!node_stop_requested(cluster)) {
-        enum varve_status status = follow(&applier);
+        enum varve_status status = follow_log(&applier);
 
-        /* An operator may list too few members for a majority, and a resync loses nothing. */
-        if (status == VARVE_HISTORY_GONE &&
-            (!cluster->options.runs_etcd || link_objection_is_confirmed(&applier.link))) {
-            note_failure(cluster, status); /* the resync thread takes over */
+        /* VARVE_HISTORY_GONE: etcd has trimmed the entries that the store needs. One member may be
+         * damaged, so most have to say that. With the operator's etcd one is enough: the operator
+         * may list too few for a majority, and replacing the store loses nothing. */
+        bool is_trimmed = status == VARVE_HISTORY_GONE;
+        if (is_trimmed && cluster->options.runs_etcd)
+            is_trimmed = link_confirm_objection(&applier.link);
+        if (is_trimmed) {
+            publish_failure(cluster, status); /* the resync thread takes over */
             break;
         }
-        if (status != VARVE_END)
-            link_failed(&applier.link, status);
+        if (status != VARVE_END) /* that only asks to begin again */
+            link_fail_over(&applier.link, status);
 
         /* The parts that a damaged member has sent may be wrong too. */
         if (applier.link.objectors != 0)
@@ -532,13 +570,14 @@ void *applier_main(void *context)
     return NULL;
 }
 
+/* The syncer thread: makes the applied entries durable, so that etcd may trim them. */
 void *syncer_main(void *context)
 {
     struct cluster *cluster = context;
     struct varve_db *db = atomic_load(&cluster->db);
     uint64_t synced_ms = 0;
     while (node_sleep(cluster, SYNC_EVERY_MS)) {
-        /* Heartbeats are small, so etcd can keep them for longer. */
+        /* An idle node syncs less often: it has only heartbeats, which etcd can keep for longer. */
         const uint64_t now_ms = monotonic_ms();
         mutex_lock(&cluster->mu.lock);
         const bool is_due =
@@ -549,18 +588,21 @@ void *syncer_main(void *context)
 
         struct varve_position applied = {0}, synced = {0};
         varve_replica_position(db, &applied, &synced);
-        const enum varve_status status =
-            is_due && synced.version < applied.version ? varve_replica_sync(db) : VARVE_OK;
+        if (is_due && synced.version < applied.version) {
+            /* A transient failure only makes etcd keep more of the log, until a later sync. */
+            const enum varve_status status = varve_replica_sync(db);
+            if (status != VARVE_OK && !is_transient(status))
+                node_end(cluster, VARVE_CORRUPT, "cannot sync the store: %s",
+                         status_reason(status));
+        }
 
-        /* Until a failure passes, etcd keeps more of the log. */
-        if (status != VARVE_OK && !may_pass(status))
-            node_end(cluster, VARVE_CORRUPT, "cannot sync the store: %s", status_reason(status));
-
-        /* This may wait for the disk too, so the maintenance thread leaves it to this thread. */
-        const enum varve_status reclaimed =
-            atomic_load(&cluster->reclaim_requested) ? varve_replica_reclaim(db) : VARVE_OK;
-        if (reclaimed != VARVE_OK && !node_stop_requested(cluster))
-            node_warn(cluster, "cannot remove garbage: %s", status_reason(reclaimed));
+        /* The maintenance thread asks for this when disk space is short. It may wait for the disk,
+         * so it runs here. */
+        if (atomic_load(&cluster->reclaim_requested)) {
+            const enum varve_status status = varve_replica_reclaim(db);
+            if (status != VARVE_OK && !node_stop_requested(cluster))
+                node_warn(cluster, "cannot remove garbage: %s", status_reason(status));
+        }
     }
     return NULL;
 }

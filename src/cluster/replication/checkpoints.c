@@ -1,4 +1,4 @@
-/* A place for a checkpoint is claimed under the lock, and filled or emptied without it. */
+/* A slot for a checkpoint is claimed under the lock, and filled or emptied without it. */
 #include "cluster/replication/checkpoints.h"
 
 #include <stdio.h>
@@ -12,8 +12,8 @@
 
 #define FOLDER "checkpoints"
 
-/* If no place is free, a checkpoint that has not been used for this long gives way. */
-#define GIVES_WAY_MS 10000u
+/* If no slot is free, a checkpoint that has not been used for this long is evicted. */
+#define EVICT_AFTER_MS 10000u
 
 enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX], const char *data_dir,
                                    const char *id)
@@ -36,7 +36,7 @@ enum varve_status checkpoints_make_folder(const char *data_dir, struct varve_err
 
 /* Removing */
 
-static enum varve_status name_gather(void *names, const char *name)
+static enum varve_status append_name(void *names, const char *name)
 {
     return buf_append(names, name, strlen(name) + 1);
 }
@@ -44,14 +44,15 @@ static enum varve_status name_gather(void *names, const char *name)
 enum varve_status checkpoints_clear(const char *data_dir)
 {
     char folder[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
-    struct buf names = {0};
+    struct buf names = {0}; /* of the folder's entries, each with a NUL */
     uint64_t count = 0;
 
+    /* Remove the half-made copies, then each complete one, and then the folder itself. */
     enum varve_status status = checkpoints_path(folder, data_dir, "");
     if (status == VARVE_OK)
         status = varve_backup_clear(folder, &count);
     if (status == VARVE_OK)
-        status = env_list(env_posix(), folder, name_gather, &names);
+        status = env_list(env_posix(), folder, append_name, &names);
     for (size_t at = 0; status == VARVE_OK && at < names.size;) {
         const char *name = (const char *)names.data + at;
         at += strlen(name) + 1;
@@ -62,11 +63,12 @@ enum varve_status checkpoints_clear(const char *data_dir)
     buf_deinit(&names);
     if (status == VARVE_OK)
         status = env_remove_dir(env_posix(), folder);
-    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status; /* there may be no folder */
 }
 
-/* The caller has claimed the checkpoint. What cannot be removed stays until the next start. */
-static void files_remove(const struct checkpoints *checkpoints, struct checkpoint *checkpoint)
+/* Removes the files of a checkpoint that the caller has claimed. What cannot be removed stays until
+ * the next start. */
+static void remove_files(const struct checkpoints *checkpoints, struct checkpoint *checkpoint)
 {
     char path[FILENAME_BYTES_MAX];
     enum varve_status status = checkpoints_path(path, checkpoints->data_dir, checkpoint->id);
@@ -78,9 +80,9 @@ static void files_remove(const struct checkpoints *checkpoints, struct checkpoin
     backup_list_deinit(&checkpoint->list);
 }
 
-/* Removes the checkpoint that has been unused for longest, if its last use is before `before_ms`.
- */
-static bool oldest_remove(struct checkpoints *checkpoints, uint64_t before_ms)
+/* Removes the least recently used checkpoint, if its last use is before `before_ms`. Returns
+ * whether it has removed one. */
+static bool remove_oldest(struct checkpoints *checkpoints, uint64_t before_ms)
 {
     struct checkpoint *oldest = NULL;
     mutex_lock(&checkpoints->mu.lock);
@@ -91,20 +93,21 @@ static bool oldest_remove(struct checkpoints *checkpoints, uint64_t before_ms)
             oldest = checkpoint;
     }
     if (oldest != NULL)
-        oldest->is_ready = false;
+        oldest->is_ready = false; /* claims it, so that its files can go without the lock */
     mutex_unlock(&checkpoints->mu.lock);
     if (oldest == NULL)
         return false;
-    files_remove(checkpoints, oldest);
+
+    remove_files(checkpoints, oldest);
     mutex_lock(&checkpoints->mu.lock);
     *oldest = (struct checkpoint){0};
     mutex_unlock(&checkpoints->mu.lock);
     return true;
 }
 
-void checkpoints_tend(struct checkpoints *checkpoints, uint64_t at_ms)
+void checkpoints_expire(struct checkpoints *checkpoints, uint64_t at_ms)
 {
-    while (at_ms > CHECKPOINT_UNUSED_MS && oldest_remove(checkpoints, at_ms - CHECKPOINT_UNUSED_MS))
+    while (at_ms > CHECKPOINT_UNUSED_MS && remove_oldest(checkpoints, at_ms - CHECKPOINT_UNUSED_MS))
         ;
 }
 
@@ -117,7 +120,7 @@ void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, con
 void checkpoints_deinit(struct checkpoints *checkpoints)
 {
     char folder[FILENAME_BYTES_MAX];
-    checkpoints_tend(checkpoints, UINT64_MAX);
+    checkpoints_expire(checkpoints, UINT64_MAX);
     if (checkpoints_path(folder, checkpoints->data_dir, "") == VARVE_OK)
         (void)!env_remove_dir(env_posix(), folder); /* it may not exist */
     mutex_deinit(&checkpoints->mu.lock);
@@ -125,7 +128,8 @@ void checkpoints_deinit(struct checkpoints *checkpoints)
 
 /* Making */
 
-static struct checkpoint *checkpoint_claim(struct checkpoints *checkpoints, uint64_t id)
+/* Reserves a free slot for the checkpoint `id`. Returns NULL if there is none. */
+static struct checkpoint *claim_slot(struct checkpoints *checkpoints, uint64_t id)
 {
     struct checkpoint *checkpoint = NULL;
     mutex_lock(&checkpoints->mu.lock);
@@ -145,7 +149,7 @@ static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint
 }
 
 /* Writes the path of the newest checkpoint that is ready. False: there is none. */
-static bool newest_find(struct checkpoints *checkpoints, char ret_path[FILENAME_BYTES_MAX])
+static bool find_newest(struct checkpoints *checkpoints, char ret_path[FILENAME_BYTES_MAX])
 {
     const struct checkpoint *newest = NULL;
     mutex_lock(&checkpoints->mu.lock);
@@ -161,9 +165,9 @@ static bool newest_find(struct checkpoints *checkpoints, char ret_path[FILENAME_
     return is_found;
 }
 
-static enum varve_status checkpoint_fill(struct checkpoints *checkpoints,
-                                         struct checkpoint *checkpoint, struct varve_db *db,
-                                         struct varve_error *ret_error)
+/* Copies the store into the checkpoint's directory, and reads the list of its files. */
+static enum varve_status copy_store(struct checkpoints *checkpoints, struct checkpoint *checkpoint,
+                                    struct varve_db *db, struct varve_error *ret_error)
 {
     const char *data_dir = checkpoints->data_dir;
     char path[FILENAME_BYTES_MAX], earlier[FILENAME_BYTES_MAX];
@@ -173,12 +177,14 @@ static enum varve_status checkpoint_fill(struct checkpoints *checkpoints,
         return error_set_path(ret_error, status, path, "cannot be created: %s",
                               status_reason(status));
 
-    const bool has_earlier = newest_find(checkpoints, earlier);
-    status = varve_replica_copy(db, path, has_earlier ? earlier : NULL, ret_error);
-    return status == VARVE_OK ? backup_read_list(env_posix(), path, &checkpoint->list, ret_error)
-                              : status;
+    /* The tables that an earlier checkpoint has need not be read again. */
+    const bool has_earlier = find_newest(checkpoints, earlier);
+    RETURN_UNLESS_OK(varve_replica_copy(db, path, has_earlier ? earlier : NULL, ret_error));
+    return backup_read_list(env_posix(), path, &checkpoint->list, ret_error);
 }
 
+/* Makes a checkpoint of `db` under a random id, and appends its description to `json`. VARVE_BUSY:
+ * all slots are in use. */
 static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct varve_db *db,
                                          struct buf *json, struct varve_error *ret_error)
 {
@@ -186,21 +192,27 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
     enum varve_status status = env_random(env_posix(), &id, sizeof id);
     if (status != VARVE_OK)
         return error_set(ret_error, status, "cannot get random numbers: %s", status_reason(status));
-    struct checkpoint *checkpoint = checkpoint_claim(checkpoints, id);
-    if (checkpoint == NULL && monotonic_ms() > GIVES_WAY_MS &&
-        oldest_remove(checkpoints, monotonic_ms() - GIVES_WAY_MS))
-        checkpoint = checkpoint_claim(checkpoints, id);
+
+    /* If no slot is free, evict a checkpoint that no peer has used lately. */
+    struct checkpoint *checkpoint = claim_slot(checkpoints, id);
+    if (checkpoint == NULL && monotonic_ms() > EVICT_AFTER_MS) {
+        if (remove_oldest(checkpoints, monotonic_ms() - EVICT_AFTER_MS))
+            checkpoint = claim_slot(checkpoints, id);
+    }
     if (checkpoint == NULL)
         return error_set(ret_error, VARVE_BUSY, "%u checkpoints are in use already",
                          CHECKPOINTS_MAX);
-    status = checkpoint_fill(checkpoints, checkpoint, db, ret_error);
+
+    status = copy_store(checkpoints, checkpoint, db, ret_error);
     if (status == VARVE_OK) {
         status = checkpoint_describe(checkpoint, json);
         if (status != VARVE_OK)
             (void)error_set(ret_error, status, "%s", status_reason(status));
     }
     if (status != VARVE_OK)
-        files_remove(checkpoints, checkpoint);
+        remove_files(checkpoints, checkpoint);
+
+    /* Publish the checkpoint, or free its slot after a failure. */
     mutex_lock(&checkpoints->mu.lock);
     checkpoint->is_ready = true;
     checkpoint->used_ms = monotonic_ms();
@@ -233,9 +245,9 @@ enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct 
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
         struct checkpoint *checkpoint = &checkpoints->mu.all[i];
-        const struct backup_file *file = checkpoint->is_ready && slice_is(id, checkpoint->id)
-                                             ? served_files_find(&checkpoint->list, name)
-                                             : NULL;
+        if (!checkpoint->is_ready || !slice_is(id, checkpoint->id))
+            continue;
+        const struct backup_file *file = served_files_find(&checkpoint->list, name);
         if (file != NULL) {
             checkpoint->used_ms = monotonic_ms();
             *ret_bytes = file->bytes;
@@ -243,5 +255,6 @@ enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct 
         }
     }
     mutex_unlock(&checkpoints->mu.lock);
-    return status == VARVE_OK ? served_files_open(dir, name, ret_fd) : status;
+    RETURN_UNLESS_OK(status);
+    return served_files_open(dir, name, ret_fd);
 }

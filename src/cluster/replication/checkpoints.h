@@ -20,7 +20,7 @@
 #define CHECKPOINT_ID_BYTES 17u /* with the NUL */
 #define CHECKPOINT_UNUSED_MS 60000u
 
-/* A node's is cluster_checkpoints(cluster); the node itself initializes, tends and frees it. */
+/* A node's is cluster_checkpoints(cluster); the node itself initializes and frees it. */
 struct checkpoints {
     const char *data_dir;
     const struct log *log;
@@ -47,16 +47,16 @@ MUST_CHECK enum varve_status checkpoints_create(struct checkpoints *checkpoints,
                                                 struct varve_db *db, struct buf *json,
                                                 struct varve_error *ret_error);
 
-/* Opens a listed file, which counts as a use. The caller sends its first `*ret_bytes` bytes, and
- * closes `*ret_fd`; the file may be longer. `id` and `name` are not trusted. VARVE_NOT_FOUND,
- * VARVE_NO_FILES, VARVE_IO. */
+/* Opens the file `name` of the checkpoint `id` for a peer, and marks the checkpoint as used. The
+ * caller sends its first `*ret_bytes` bytes, and closes `*ret_fd`; the file may be longer. `id` and
+ * `name` are not trusted. VARVE_NOT_FOUND, VARVE_NO_FILES, VARVE_IO. */
 MUST_CHECK enum varve_status checkpoints_open_file(struct checkpoints *checkpoints,
                                                    struct varve_slice id, struct varve_slice name,
                                                    int *ret_fd, uint64_t *ret_bytes);
 
-/* Removes those that have not been used in the CHECKPOINT_UNUSED_MS before the monotonic time
- * `now_ms`. */
-void checkpoints_tend(struct checkpoints *checkpoints, uint64_t now_ms);
+/* Removes the checkpoints that have not been used in the CHECKPOINT_UNUSED_MS before the monotonic
+ * time `now_ms`. */
+void checkpoints_expire(struct checkpoints *checkpoints, uint64_t now_ms);
 
 /* Writes the path of the entry `id` of the folder; with "", that of the folder. VARVE_TOO_LARGE. */
 MUST_CHECK enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX],
@@ -65,8 +65,8 @@ MUST_CHECK enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX],
 MUST_CHECK enum varve_status checkpoints_make_folder(const char *data_dir,
                                                      struct varve_error *ret_error);
 
-/* Removes what earlier processes have left. No other process may use `data_dir`. Fails like
- * varve_backup_clear, but not with VARVE_NOT_FOUND. */
+/* Removes the checkpoints that earlier processes have left in `data_dir`, which no other process
+ * may use. Fails like varve_backup_clear, but not with VARVE_NOT_FOUND. */
 MUST_CHECK enum varve_status checkpoints_clear(const char *data_dir);
 
 #endif

@@ -1,5 +1,4 @@
-/* Whenever the time is in doubt, the earlier one is taken: keys then expire late, but never early.
- */
+/* Of two possible times, the earlier one is taken: keys then expire late, but never early. */
 #include "cluster/replication/clock.h"
 
 #include "base/minmax.h"
@@ -15,10 +14,10 @@ bool clock_is_resumed_by(const Record__Entry *entry, uint64_t log_time_ms)
     return entry->estimate_ms != 0 && clock_time_of_entry(entry, log_time_ms) != 0;
 }
 
-/* The node takes requests for one timeout, and they wait for another. Their entries must bring the
- * time, or a time to live would count from the past. */
 bool clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64_t now_ms)
 {
+    /* The node takes requests for one timeout, and they wait for another. Until then their entries
+     * must bring the time, or a time to live would count from the past. */
     return now_ms > applied_sent_ms + 2 * timeout_ms;
 }
 
@@ -32,7 +31,8 @@ void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms)
 void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
                         uint64_t log_time_ms, uint64_t now_ms)
 {
-    /* What precedes the claim may be of any age. */
+    /* The node's first entry is the claim of its name. Ignore the entries before it: their times
+     * may be of any age. */
     if (clock->claim_applied_ms == 0) {
         if (is_own)
             clock->claim_applied_ms = now_ms;
@@ -41,8 +41,13 @@ void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bo
 
     if (clock_time_of_entry(entry, log_time_ms) != 0)
         clock->knows_time = true;
+
+    /* The probe is an entry that was sent so long after the claim that any node which knows the
+     * time has sent one in between. If none has, this node may propose to resume the time. */
     if (is_own && clock->probe_number != 0 && entry->number >= clock->probe_number)
         clock->resumes_from_ms = log_time_ms;
+
+    /* Another node is starting too, and has sent the time by its wall clock. */
     if (!is_own && entry->estimate_ms != 0) {
         clock->second_estimate_ms = entry->estimate_ms;
         clock->second_estimate_at_ms = now_ms;
@@ -52,23 +57,27 @@ void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bo
 uint64_t clock_resume_ms(const struct node_clock *clock, struct varve_time_estimates own,
                          bool is_alone, uint64_t now_ms)
 {
-    if (clock->resumes_from_ms == 0)
+    if (clock->resumes_from_ms == 0) /* another node may still know the time */
         return 0;
 
     uint64_t estimate_ms = own.by_wall_clock_ms;
     if (clock->second_estimate_ms != 0) {
+        /* Take the earlier of two wall clocks, so that one which is ahead cannot expire keys
+         * early. */
         const uint64_t age_ms = left_of(now_ms, clock->second_estimate_at_ms);
         estimate_ms = min_u64(estimate_ms, clock->second_estimate_ms + age_ms);
     } else if (!is_alone) {
-        /* One wall clock does not count. */
+        /* One wall clock is not trusted. Wait for a second estimate, and if none comes, resume as
+         * if no time had passed during the outage. */
         return now_ms >= clock->claim_applied_ms + CLOCK_ALONE_MS ? own.by_uptime_ms : 0;
     }
     return max_u64(estimate_ms, own.by_uptime_ms);
 }
 
-/* One node's offset could be as wrong as its wall clock, and that node would then agree with it. */
 uint64_t clock_estimate_without_store(const struct log_nodes *nodes, uint64_t wall_ms)
 {
+    /* Take the smallest offset of the nodes that have a store. A single node's offset could be as
+     * wrong as its wall clock, and this estimate would then confirm that node's. */
     int64_t offset_ms = INT64_MAX, estimate_ms = 0;
     for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
         if (node->listed.version > 0 && node->clock_offset_ms < offset_ms)

@@ -33,16 +33,18 @@ bool clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64
 
 /* Notes that the node sends its entry `number` for the first time. */
 void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms);
-/* Notes that an entry has been applied, to a log that was at `log_time_ms` before. */
+/* Learns from an applied entry what a starting node needs to know about the cluster's time.
+ * `is_own`: this process has sent the entry. `log_time_ms` is the log's time before it. */
 void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
                         uint64_t log_time_ms, uint64_t now_ms);
 
-/* The time at which a node that does not know it proposes to resume; 0: none yet. `is_alone`: the
- * cluster lists no other node. */
+/* Returns the time at which a starting node proposes to resume the cluster's time, after an outage
+ * of all nodes; 0: it proposes none yet. `is_alone`: the cluster has no other node. */
 uint64_t clock_resume_ms(const struct node_clock *clock, struct varve_time_estimates own,
                          bool is_alone, uint64_t now_ms);
 
-/* The estimate of a node without a store, whose wall clock shows `wall_ms`; 0: it has none. */
+/* Estimates the cluster's time for a node without a store, from its wall clock `wall_ms` and the
+ * clock offsets in its peers' records. Returns 0 if it cannot. */
 uint64_t clock_estimate_without_store(const struct log_nodes *nodes, uint64_t wall_ms);
 
 #endif

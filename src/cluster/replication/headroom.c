@@ -14,9 +14,12 @@ void headroom_note_applied(struct headroom *headroom, uint64_t version, uint64_t
     headroom->written_bytes += batch_bytes;
 }
 
-/* The limit of a disk that had `bytes` of headroom after the entry `version`. */
+/* Returns the value of `written_bytes` at which a disk will be full that had `bytes` of headroom
+ * after the entry `version`. */
 static uint64_t limit_of(const struct headroom *headroom, uint64_t version, uint64_t bytes)
 {
+    /* Find what had been written at that entry. If it is too old, use the oldest that is
+     * remembered. */
     uint64_t written_bytes = headroom->written_bytes;
     if (version < headroom->last_version) {
         const uint64_t oldest = max_u64(headroom->first_version,
@@ -36,12 +39,14 @@ void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes
     uint64_t limits[CLUSTER_NODES_MAX]; /* the highest first */
     size_t count = 0;
     for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
-        if (node->headroom_version == 0)
+        if (node->headroom_version == 0) /* it has no store */
             continue;
 
         /* A silent node applies nothing, so nothing is subtracted from its figure. */
         const uint64_t version = node->is_silent ? headroom->last_version : node->headroom_version;
         const uint64_t limit = limit_of(headroom, version, node->headroom_bytes);
+
+        /* Insertion sort. */
         size_t at = count++;
         for (; at > 0 && limits[at - 1] < limit; at--)
             limits[at] = limits[at - 1];
@@ -50,9 +55,11 @@ void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes
 
     headroom->node_count = count;
     if (count > 0)
-        headroom->majority_limit = limits[count / 2];
+        headroom->majority_limit = limits[count / 2]; /* most nodes have at least this one */
 }
 
+/* Returns this node's equal share of the bytes that are left until `limit`, or 0 if that is
+ * tiny. */
 static uint64_t share_of(const struct headroom *headroom, uint64_t limit)
 {
     const uint64_t bytes =

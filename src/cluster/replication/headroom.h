@@ -19,9 +19,12 @@ struct headroom {
     size_t node_count; /* of those with a store; 0: the list has not been read yet */
 };
 
+/* Counts the `batch_bytes` that the entry `version` has written. */
 void headroom_note_applied(struct headroom *headroom, uint64_t version, uint64_t batch_bytes);
-/* This node had `bytes` of headroom when it had applied the entry `version`. */
+/* Records that this node had `bytes` of headroom when it had applied the entry `version`. */
 void headroom_set_own(struct headroom *headroom, uint64_t version, uint64_t bytes);
+/* Sets `majority_limit` from the free disk space in the nodes' records: the value of
+ * `written_bytes` up to which a majority of the nodes has room. */
 void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes);
 
 /* The write quota as far as this node's disk is concerned, and as far as all disks are. Each is 0

@@ -3,6 +3,7 @@
 #include "cluster/replication/node.h"
 #include "cluster/supervision/members.h"
 
+/* Returns the text for /health if the applier cannot continue because of `failure`. */
 static const char *why_stuck(enum varve_status failure)
 {
     switch (failure) {
@@ -21,6 +22,8 @@ static const char *why_stuck(enum varve_status failure)
     }
 }
 
+/* Returns the text for /health of a node whose `state` is not CLUSTER_READY. Several causes may
+ * apply at once, and the first one counts. */
 static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_state state)
 {
     if (cluster->mu.is_etcd_full && cluster->options.runs_etcd)
@@ -39,10 +42,12 @@ static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_st
     if (cluster->mu.apply_failure != VARVE_OK)
         return why_stuck(cluster->mu.apply_failure);
 
-    /* The entry that it is sending tells the two sides of the log apart. */
+    /* The last attempt to send an entry has failed, so the trouble is in writing to the log. */
     if (cluster->mu.is_resending)
         return "this node cannot write to the log, and only stale reads work; check its network, "
                "and that most members of etcd are running";
+
+    /* No node knows the time, and this one needs a second estimate to resume it. */
     if (!cluster->mu.clock.knows_time && cluster->mu.clock.resumes_from_ms != 0)
         return "after an outage of all nodes, this one waits up to 15 s for a second clock; start "
                "another node";
@@ -60,13 +65,13 @@ const char *cluster_why_not_ready(struct cluster *cluster)
     if (serves && members_has_vote(members))
         return NULL;
 
-    /* What the own member waits for comes first, since all else follows from it. */
+    /* What this machine's member of etcd waits for comes first, since all else follows from it. */
     const char *waiting = members_why_waiting(members);
     if (waiting != NULL)
         return waiting;
 
-    /* Such a node serves through the other members. It must not look ready, or a rolling restart
-     * would stop the next machine. */
+    /* A node whose member of etcd has no vote serves through the other members. It must not look
+     * ready, or a rolling restart would stop the next machine. */
     if (serves && atomic_load(&cluster->refusal) == NODE_DISK_IS_FULL)
         return "this node has no vote yet, and its disk is too full for puts; make room on the "
                "disk, or lower etcd_keep_bytes if etcd shares it";
@@ -102,7 +107,7 @@ uint64_t cluster_out_of_space_ms(struct cluster *cluster)
     return atomic_load_explicit(&cluster->out_of_space_ms, memory_order_relaxed);
 }
 
-void node_admit_locked(struct cluster *cluster)
+void node_update_quota_locked(struct cluster *cluster)
 {
     const uint64_t write_quota_bytes = headroom_write_quota(&cluster->mu.headroom);
     enum node_refusal refusal = NODE_TAKES_PUTS;
@@ -114,6 +119,7 @@ void node_admit_locked(struct cluster *cluster)
         refusal = NODE_LOG_IS_FULL;
     cluster->mu.queue.write_quota_bytes = refusal == NODE_TAKES_PUTS ? write_quota_bytes : 0;
 
+    /* Publish the decision, and log it only if it has changed. */
     if (atomic_exchange(&cluster->refusal, refusal) == (int)refusal)
         return;
     if (refusal == NODE_TAKES_PUTS)

@@ -18,8 +18,7 @@
 #define IDLE_TRIM_EVERY_MS 60000u
 #define RETURN_EVERY_MS 10000u
 #define LOG_FULL_FACTOR 4u
-#define LOG_SPARED_FACTOR                                                                          \
-    3u /* less, so that a snapshot transfer is given up before puts are refused */
+#define LOG_SPARED_FACTOR 3u /* less, so that a slow fetch is given up before puts are refused */
 #define MARGIN_DIVISOR 20u
 #define MARGIN_BYTES_MAX ((uint64_t)1 << 30)
 #define REFUSAL_SHOWN_MS 10000u /* long enough for all nodes to see it in this one's record */
@@ -35,13 +34,17 @@ struct maintenance {
     uint64_t refused_ms, reclaims_until_ms;
 };
 
-/* Compares the records of the previous round, which this node has had time to reach, with its own
- * hashes. Ends the node if at least two others differ and it is in the minority. */
+/* Detects diverged stores: compares the running hash in each peer's record with this node's own at
+ * the same entry. Stops the node if at least two peers differ and it is in the minority; otherwise
+ * only warns. It uses the previous round's records, whose entries this node has had time to
+ * apply. */
 static void compare_hashes(struct cluster *cluster)
 {
-    unsigned same = 0, others = 0;
+    unsigned same = 0, differing = 0;
     struct cluster_node other = {0};
     mutex_lock(&cluster->mu.lock);
+
+    /* This node remembers the hashes of the entries from `first` to `last`. */
     uint64_t last = cluster->mu.last_hashed;
     uint64_t first = max_u64(cluster->mu.first_hashed, left_of(last + 1, NODE_HASHES));
     for (size_t i = 0; last > 0 && i < cluster->mu.nodes.count; i++) {
@@ -53,17 +56,18 @@ static void compare_hashes(struct cluster *cluster)
         if (node->running_hash == cluster->mu.hashes[version % NODE_HASHES]) {
             same++;
         } else {
-            others++;
+            differing++;
             other = node->listed;
         }
     }
     mutex_unlock(&cluster->mu.lock);
-    if (others >= 2 && others > same)
+
+    if (differing >= 2 && differing > same)
         node_end(cluster, VARVE_CORRUPT,
                  "this store differs from those of %u other nodes, such as %s at entry %" PRIu64
                  "; empty its directory, and it fetches a peer's",
-                 others, other.name, other.version);
-    else if (others > 0)
+                 differing, other.name, other.version);
+    else if (differing > 0)
         node_warn(cluster, "the store of %s differs from this one at entry %" PRIu64, other.name,
                   other.version);
 }
@@ -77,6 +81,7 @@ uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t tri
                                      uint64_t log_bytes, uint64_t keep_bytes)
 {
     uint64_t revision = UINT64_MAX;
+    /* Give such nodes up before the log grows so large that puts are refused. */
     if (log_bytes > LOG_SPARED_FACTOR * keep_bytes)
         return revision;
 
@@ -95,11 +100,16 @@ static uint64_t spared_revision(const struct maintenance *maintenance)
                                        maintenance->cluster->options.keep_bytes);
 }
 
+/* Shows the other threads the nodes' records and the size of etcd's log, as this round has read
+ * them. */
 static void publish_nodes(struct maintenance *maintenance)
 {
     struct cluster *cluster = maintenance->cluster;
     uint64_t seen_at_ms[CLUSTER_NODES_MAX] = {0};
     mutex_lock(&cluster->mu.lock);
+
+    /* A record with the same revision as before keeps the time at which it was first seen. A node
+     * whose record stays the same for long is silent: probably down or cut off. */
     for (size_t i = 0; i < maintenance->nodes.count; i++) {
         seen_at_ms[i] = monotonic_ms();
         for (size_t old = 0; old < cluster->mu.nodes.count; old++) {
@@ -114,6 +124,8 @@ static void publish_nodes(struct maintenance *maintenance)
     cluster->mu.stats.log_bytes = maintenance->log_bytes;
     cluster->mu.stats.log_bytes_limit = log_bytes_limit(cluster);
     headroom_set_nodes(&cluster->mu.headroom, &maintenance->nodes);
+
+    /* Slow the writes down while an oversized log is kept for a node that fetches or catches up. */
     cluster->mu.queue.is_slowed = maintenance->log_bytes > cluster->options.keep_bytes &&
                                   spared_revision(maintenance) != UINT64_MAX;
     mutex_unlock(&cluster->mu.lock);
@@ -122,6 +134,7 @@ static void publish_nodes(struct maintenance *maintenance)
 uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
                                    uint64_t *majority)
 {
+    /* Find the lowest revision that any node needs, and the two highest that nodes have synced. */
     uint64_t lowest = UINT64_MAX, highest = 0, second = 0;
     for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
         lowest = min_u64(lowest, node->needed_revision);
@@ -130,11 +143,19 @@ uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_la
         second = max_u64(second, min_u64(highest, node->needed_revision));
         highest = max_u64(highest, node->needed_revision);
     }
-    uint64_t before = *majority;
+
+    /* What is trimmed must be on two disks, unless only one node has a store. */
+    const uint64_t previous_majority = *majority;
     *majority = second != 0 ? second : highest;
-    return min_u64(*majority, is_too_large ? max_u64(lowest, before) : lowest);
+
+    /* Normally keep what the slowest node needs. If the log is too large, leave out the nodes that
+     * are more than one call behind, but not one that merely syncs a moment after the others. */
+    const uint64_t revision = is_too_large ? max_u64(lowest, previous_majority) : lowest;
+    return min_u64(*majority, revision);
 }
 
+/* Trims the entries that the nodes no longer need from etcd's log, if it is time for that. A large
+ * log is trimmed more often. */
 static enum varve_status trim_if_due(struct maintenance *maintenance)
 {
     struct cluster *cluster = maintenance->cluster;
@@ -150,15 +171,14 @@ static enum varve_status trim_if_due(struct maintenance *maintenance)
     if (now_ms < maintenance->trimmed_ms + every_ms)
         return VARVE_OK;
     maintenance->trimmed_ms = now_ms;
+
     uint64_t revision = maintenance_trim_revision(
         &maintenance->nodes, maintenance->log_bytes > keep_bytes, &maintenance->majority);
-    revision = min_u64(revision, spared_revision(maintenance));
+    revision = min_u64(revision, spared_revision(maintenance)); /* for nodes that catch up */
     if (revision <= maintenance->trimmed_revision)
         return VARVE_OK;
-    enum varve_status status =
-        log_trim(&maintenance->link.channel, revision, now_ms + NODE_CALL_MS);
-    if (status != VARVE_OK)
-        return status;
+
+    RETURN_UNLESS_OK(log_trim(&maintenance->link.channel, revision, now_ms + NODE_CALL_MS));
     maintenance->trimmed_revision = revision;
     mutex_lock(&cluster->mu.lock);
     cluster->mu.stats.trims++;
@@ -166,7 +186,8 @@ static enum varve_status trim_if_due(struct maintenance *maintenance)
     return VARVE_OK;
 }
 
-/* The part of the disk that is left for what the figures of the nodes do not show yet. */
+/* Returns the disk space that is kept free as a margin, for writes that the nodes' figures do not
+ * show yet. */
 static uint64_t margin_bytes(const struct cluster *cluster)
 {
     uint64_t free_bytes = 0, total_bytes = 0;
@@ -180,11 +201,12 @@ void maintenance_measure_headroom(struct cluster *cluster)
     struct varve_db *db = atomic_load(&cluster->db);
     struct varve_position position = {0};
 
-    /* The position comes first. An entry that is applied in between then counts twice, not never.
-     */
+    /* Read the position before the free space. An entry that is applied in between then counts
+     * twice, which is safer than not at all. */
     varve_replica_position(db, &position, NULL);
     uint64_t bytes = left_of(varve_replica_headroom_bytes(db), margin_bytes(cluster));
 
+    /* If etcd is on the same disk, reserve the space by which its log may still grow. */
     const bool shares_disk = members_share_disk(cluster->options.members);
     mutex_lock(&cluster->mu.lock);
     if (shares_disk)
@@ -192,11 +214,12 @@ void maintenance_measure_headroom(struct cluster *cluster)
     cluster->mu.space.headroom_bytes = bytes;
     cluster->mu.space.headroom_version = position.version;
     headroom_set_own(&cluster->mu.headroom, position.version, bytes);
-    node_admit_locked(cluster);
+    node_update_quota_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
 }
 
-/* Every member of etcd keeps all entries in memory, so the smallest machine decides their size. */
+/* Returns the size of entries: the smallest that any node allows, because every member of etcd
+ * keeps all entries in memory. */
 static size_t agreed_entry_bytes(const struct log_nodes *nodes)
 {
     size_t bytes = nodes->count > 0 ? CLUSTER_ENTRY_BYTES_MAX : 0;
@@ -205,7 +228,23 @@ static size_t agreed_entry_bytes(const struct log_nodes *nodes)
     return max_u64(bytes, CLUSTER_ENTRY_BYTES_MIN);
 }
 
-/* Measures the headroom, and has garbage removed if there is too little. */
+/* Fails the waiting puts that no longer fit the disks, and shows the largest refused put in this
+ * node's record for a while, so that the other nodes make room for it. */
+static void refuse_puts_locked(struct maintenance *maintenance, uint64_t now_ms,
+                               struct requests *finished)
+{
+    struct cluster *cluster = maintenance->cluster;
+    struct queue *queue = &cluster->mu.queue;
+    queue_refuse_puts(queue, finished);
+    if (queue->refused_bytes > 0)
+        maintenance->refused_ms = now_ms;
+    if (queue->refused_bytes > 0 || now_ms > maintenance->refused_ms + REFUSAL_SHOWN_MS)
+        cluster->mu.space.refused_bytes = queue->refused_bytes;
+    queue->refused_bytes = 0;
+}
+
+/* Measures the disk space for puts, and adapts the queue to it and to the peers' size of entries.
+ * If space is short, asks the syncer to have garbage removed. */
 static void check_headroom(struct maintenance *maintenance)
 {
     struct cluster *cluster = maintenance->cluster;
@@ -216,24 +255,22 @@ static void check_headroom(struct maintenance *maintenance)
     mutex_lock(&cluster->mu.lock);
     if (cluster->options.adapts_entries)
         cluster->mu.queue.entry_bytes = agreed_entry_bytes(&cluster->mu.nodes);
-    queue_refuse_puts(&cluster->mu.queue, &finished);
-    if (cluster->mu.queue.refused_bytes > 0)
-        maintenance->refused_ms = now_ms;
-    if (cluster->mu.queue.refused_bytes > 0 || now_ms > maintenance->refused_ms + REFUSAL_SHOWN_MS)
-        cluster->mu.space.refused_bytes = cluster->mu.queue.refused_bytes;
-    cluster->mu.queue.refused_bytes = 0;
+    refuse_puts_locked(maintenance, now_ms, &finished);
     const uint64_t write_quota_bytes = headroom_own_write_quota(&cluster->mu.headroom);
     const uint64_t headroom_bytes = cluster->mu.space.headroom_bytes;
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
 
-    /* Another node may have refused a put because of this one's disk. */
+    /* Space is short if this disk takes no puts, or is too full for one that any node has
+     * refused. */
     bool is_short = write_quota_bytes == 0;
     for (size_t i = 0; i < maintenance->nodes.count; i++) {
         const struct log_node *node = &maintenance->nodes.at[i];
         if (!node->is_silent && node->refused_bytes > write_quota_bytes)
             is_short = true;
     }
+
+    /* Continue for a while after a shortage, so that it does not return with the next put. */
     if (is_short)
         maintenance->reclaims_until_ms = now_ms + RECLAIM_MS;
     atomic_store(&cluster->reclaim_requested,
@@ -241,8 +278,9 @@ static void check_headroom(struct maintenance *maintenance)
                               headroom_bytes < margin_bytes(cluster)));
 }
 
-/* Moves the node back to the nearest member once that has a quorum again. */
-static void return_if_due(struct maintenance *maintenance)
+/* Moves the node back to the nearest member of etcd, the first in its list, if that works again.
+ * Tries that every RETURN_EVERY_MS while the node uses another. */
+static void return_to_nearest_if_due(struct maintenance *maintenance)
 {
     struct cluster *cluster = maintenance->cluster;
     struct grpc_channel *channel = &maintenance->link.channel;
@@ -253,16 +291,22 @@ static void return_if_due(struct maintenance *maintenance)
     if (now_ms < maintenance->returned_ms + RETURN_EVERY_MS)
         return;
     maintenance->returned_ms = now_ms;
-    if (link_connect_to(&maintenance->link, 0, QUEUE_WAIT_MS_MIN) == VARVE_OK &&
-        log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &maintenance->nodes) ==
-            VARVE_OK)
+
+    /* A linearizable read shows that the member is part of a quorum. */
+    enum varve_status status = link_connect_to(&maintenance->link, 0, QUEUE_WAIT_MS_MIN);
+    if (status == VARVE_OK)
+        status = log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &maintenance->nodes);
+
+    /* The index only grows, and each multiple of `count` selects the first member. */
+    if (status == VARVE_OK)
         atomic_compare_exchange_strong(&cluster->member_index, &member_index,
                                        member_index - member + count);
     grpc_close(channel);
 }
 
-/* Removes the record of a node that has failed to join: it is silent, has never counted as having a
- * store, and is no longer a member of etcd. It would be taken for a node that is down. */
+/* Deletes the records of nodes that have failed to join, which would otherwise count as nodes that
+ * are down. Such a node is silent, has never reported a store, and is no longer a member of
+ * etcd. */
 static enum varve_status forget_failed_joins(struct maintenance *maintenance)
 {
     const struct cluster_options *options = &maintenance->cluster->options;
@@ -285,49 +329,47 @@ static enum varve_status forget_failed_joins(struct maintenance *maintenance)
     return VARVE_OK;
 }
 
+/* Reads the nodes' records and the size of etcd's log, and does the upkeep that depends on them. */
 static enum varve_status run_round(struct maintenance *maintenance)
 {
-    struct grpc_channel *channel = &maintenance->link.channel;
+    struct link *link = &maintenance->link;
     struct member_status member;
-    enum varve_status status = link_connect(&maintenance->link, NODE_CALL_MS);
-    uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
-    if (status == VARVE_OK)
-        status = log_read_nodes(channel, until_ms, &maintenance->nodes);
-    if (status == VARVE_OK)
-        status = admin_status(channel, until_ms, &member);
-    if (status == VARVE_OK)
-        status = link_follow_nodes_format(&maintenance->link, &maintenance->nodes);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(link_connect(link, NODE_CALL_MS));
+    const uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
+    RETURN_UNLESS_OK(log_read_nodes(&link->channel, until_ms, &maintenance->nodes));
+    RETURN_UNLESS_OK(admin_status(&link->channel, until_ms, &member));
+    RETURN_UNLESS_OK(link_follow_nodes_format(link, &maintenance->nodes));
+    link_succeeded(link);
 
-    link_succeeded(&maintenance->link);
     maintenance->log_bytes = member.used_bytes;
     compare_hashes(maintenance->cluster);
     publish_nodes(maintenance);
-    status = trim_if_due(maintenance);
-    if (status == VARVE_OK)
-        status = forget_failed_joins(maintenance);
-    if (status == VARVE_OK)
-        return_if_due(maintenance);
-    return status;
+    RETURN_UNLESS_OK(trim_if_due(maintenance));
+    RETURN_UNLESS_OK(forget_failed_joins(maintenance));
+    return_to_nearest_if_due(maintenance);
+    return VARVE_OK;
 }
 
+/* The maintenance thread: looks after etcd's log, the disk space and the checkpoints, in rounds,
+ * until the node stops. */
 void *maintenance_main(void *context)
 {
     struct cluster *cluster = context;
     struct maintenance maintenance = {.cluster = cluster, .returned_ms = monotonic_ms()};
     link_init(&maintenance.link, cluster);
     do {
-        /* Before the claim, this may be another cluster's etcd. */
-        enum varve_status status =
-            cluster_state(cluster) == CLUSTER_JOINING ? VARVE_OK : run_round(&maintenance);
+        /* Leave etcd alone until the node has claimed its name: it may be another cluster's. */
+        enum varve_status status = VARVE_OK;
+        if (cluster_state(cluster) != CLUSTER_JOINING)
+            status = run_round(&maintenance);
         if (status != VARVE_OK)
             grpc_close(&maintenance.link.channel);
         if (status != VARVE_OK && status != VARVE_CANCELLED)
             node_warn(cluster, "cannot read or trim etcd: %s", maintenance.link.channel.error);
+
         if (atomic_load(&cluster->db) != NULL)
             check_headroom(&maintenance);
-        checkpoints_tend(&cluster->checkpoints, monotonic_ms());
+        checkpoints_expire(&cluster->checkpoints, monotonic_ms());
     } while (
         node_sleep(cluster, cluster_state(cluster) < CLUSTER_READY ? STARTING_ROUND_MS : ROUND_MS));
     grpc_close(&maintenance.link.channel);

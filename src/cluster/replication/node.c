@@ -31,7 +31,8 @@ enum cluster_state cluster_state(struct cluster *cluster)
     return (enum cluster_state)atomic_load(&cluster->state);
 }
 
-static void announce_locked(struct cluster *cluster)
+/* Tells all threads and the server that the node's state has changed, or that it stops. */
+static void wake_all_locked(struct cluster *cluster)
 {
     cond_broadcast(&cluster->mu.changed);
     cond_signal(&cluster->mu.reader_wake);
@@ -49,7 +50,7 @@ void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
     log_write(&cluster->options.log, state == CLUSTER_CUT_OFF ? VARVE_LOG_WARNING : VARVE_LOG_INFO,
               "node %s of cluster %s: %s", cluster->options.node_name, cluster->options.name,
               cluster_state_name(state));
-    announce_locked(cluster);
+    wake_all_locked(cluster);
 }
 
 void node_wake_channel_locked(struct cluster *cluster)
@@ -80,7 +81,7 @@ void node_stop(struct cluster *cluster, const struct varve_error *reason)
         cluster->mu.end = *reason;
     atomic_store(&cluster->stop_requested, true);
     queue_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CANCELLED, &finished);
-    announce_locked(cluster);
+    wake_all_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
 }
@@ -106,6 +107,7 @@ void node_warn(struct cluster *cluster, const char *format, ...)
     if (is_due)
         cluster->mu.warned_ms = now_ms;
     mutex_unlock(&cluster->mu.lock);
+
     va_list arguments;
     va_start(arguments, format);
     vsnprintf(text, sizeof text, format, arguments);
@@ -125,10 +127,13 @@ enum varve_status node_raise_format(struct cluster *cluster, uint32_t format)
 {
     /* The files come first, so that they can hold whatever an entry of this format brings. */
     struct varve_db *db = atomic_load(&cluster->db);
-    const enum varve_status status = db != NULL ? varve_replica_raise_format(db, format) : VARVE_OK;
-    if (status != VARVE_OK)
-        return node_end(cluster, status, "cannot raise the format: %s", status_reason(status));
+    if (db != NULL) {
+        const enum varve_status status = varve_replica_raise_format(db, format);
+        if (status != VARVE_OK)
+            return node_end(cluster, status, "cannot raise the format: %s", status_reason(status));
+    }
 
+    /* An atomic maximum: other threads may raise the format at the same time. */
     uint32_t before = atomic_load(&cluster->format);
     while (before < format && !atomic_compare_exchange_weak(&cluster->format, &before, format))
         continue;
@@ -167,14 +172,15 @@ void link_init(struct link *link, struct cluster *cluster)
     *link = (struct link){.channel = {link_is_interrupted, link}, .cluster = cluster};
 }
 
-/* Looks up a member's name. If that fails, the member keeps its last addresses. */
-static const char *resolve(struct cluster *cluster, struct node_member *member)
+/* Looks up the name of `member`, a copy, and stores its addresses both there and in the node's
+ * list. Returns NULL, or why the lookup has failed; the member then keeps its last addresses. */
+static const char *resolve_member(struct cluster *cluster, struct node_member *member)
 {
     const char *failure = grpc_resolve(&member->address, &member->sockets);
     if (failure != NULL)
         return failure;
 
-    /* The list may have changed meanwhile. */
+    /* The list may have changed during the lookup, so find the member by its name. */
     mutex_lock(&cluster->mu.lock);
     for (size_t i = 0; i < cluster->member_count; i++) {
         if (strcmp(cluster->mu.members[i].address.authority, member->address.authority) == 0)
@@ -184,8 +190,9 @@ static const char *resolve(struct cluster *cluster, struct node_member *member)
     return NULL;
 }
 
-/* Takes over the list of a child's cluster, in which members come and go. */
-static void follow_members(struct cluster *cluster)
+/* Copies the present list of etcd's voters from the thread that supervises etcd into the node.
+ * Members that stay keep their resolved addresses. */
+static void update_members(struct cluster *cluster)
 {
     char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
     struct node_member fresh[CLUSTER_MEMBERS_MAX] = {0};
@@ -214,7 +221,9 @@ static void follow_members(struct cluster *cluster)
         memcpy(cluster->mu.members, fresh, sizeof fresh);
         cluster->member_count = count;
 
-        /* The index would now select another member, so all links return to the first. */
+        /* The member in use is `member_index` modulo their number, which may now select another
+         * one. Unless the node was at the first member and still is, advance the index to the
+         * first. The change of the index makes all links connect again. */
         const uint64_t index = atomic_load(&cluster->member_index);
         if (has_new_first || index % count != 0 || (old_count > 0 && index % old_count != 0))
             atomic_store(&cluster->member_index, index - index % count + count);
@@ -232,15 +241,18 @@ bool node_wait_for_members(struct cluster *cluster)
     return !node_stop_requested(cluster);
 }
 
+/* The resolver thread: keeps the list of etcd's members and their addresses up to date, so that
+ * other threads need not wait for a name server. */
 void *resolver_main(void *context)
 {
     struct cluster *cluster = context;
     uint64_t member_index = 0, due_ms = 0;
     do {
         if (cluster->options.runs_etcd)
-            follow_members(cluster);
+            update_members(cluster);
 
-        /* A member that has failed may have a new address. */
+        /* Look the names up periodically, and after each move to another member: the one that has
+         * failed may have a new address. */
         if (member_index == atomic_load(&cluster->member_index) && monotonic_ms() < due_ms)
             continue;
         member_index = atomic_load(&cluster->member_index);
@@ -251,7 +263,7 @@ void *resolver_main(void *context)
             struct node_member member = cluster->mu.members[i];
             mutex_unlock(&cluster->mu.lock);
 
-            const char *failure = resolve(cluster, &member);
+            const char *failure = resolve_member(cluster, &member);
             if (failure != NULL)
                 node_warn(cluster, "cannot resolve %s, so its last addresses stay in use: %s",
                           member.address.host, failure);
@@ -298,22 +310,25 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
     RETURN_UNLESS_OK(link_check_verified(link));
 
     /* Use the cached addresses. Look the name up only if there are none yet. */
-    const char *failure = target.sockets.count == 0 ? resolve(cluster, &target) : NULL;
-    if (failure != NULL)
-        return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", failure);
+    if (target.sockets.count == 0) {
+        const char *failure = resolve_member(cluster, &target);
+        if (failure != NULL)
+            return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", failure);
+    }
 
-    enum varve_status status =
-        grpc_connect(channel, &link->address, &target.sockets, &cluster->tls_files, wait_ms);
-    if (status != VARVE_OK || history == 0)
-        return status;
+    RETURN_UNLESS_OK(
+        grpc_connect(channel, &link->address, &target.sockets, &cluster->tls_files, wait_ms));
+    if (history == 0) /* the node does not know its log yet, so there is nothing to compare */
+        return VARVE_OK;
 
-    /* If most members fail this check, the log is lost, which ends a running node. A starting node
-     * connects anyway then, so that its proposer can report the cause. */
-    status = check_member(link, history, wait_ms);
+    /* VARVE_NOT_FOUND: the member lacks the store's log. For a running node that is damage, which
+     * stops it if most members have it. A starting node tries the other members too, but once most
+     * lack the log it connects anyway, so that its proposer can report the cause. */
+    enum varve_status status = check_member(link, history, wait_ms);
     if (status == VARVE_NOT_FOUND && !is_starting)
         status = VARVE_CORRUPT;
     else if (status == VARVE_NOT_FOUND)
-        status = link_objection_is_confirmed(link) ? VARVE_OK : VARVE_IO;
+        status = link_confirm_objection(link) ? VARVE_OK : VARVE_IO;
     if (status != VARVE_OK)
         grpc_close(channel);
     return status;
@@ -328,14 +343,15 @@ enum varve_status link_connect(struct link *link, uint64_t wait_ms)
     return link_connect_to(link, member_index, wait_ms);
 }
 
-/* If several threads fail at the same member, the node moves only once. */
+/* Makes the whole node use the member after the link's. If several threads fail at the same member,
+ * the node moves only once. */
 static void move_to_next_member(const struct link *link)
 {
     uint64_t member_index = link->member_index;
     atomic_compare_exchange_strong(&link->cluster->member_index, &member_index, member_index + 1);
 }
 
-bool link_objection_is_confirmed(struct link *link)
+bool link_confirm_objection(struct link *link)
 {
     const size_t count = atomic_load(&link->cluster->member_count);
     link->objectors |= 1u << link->member_index % count;
@@ -351,7 +367,7 @@ enum varve_status link_end_if_confirmed(struct link *link, enum varve_status sta
     vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
 
-    if (link_objection_is_confirmed(link))
+    if (link_confirm_objection(link))
         return node_end(link->cluster, status, "%s", text);
     move_to_next_member(link);
     return grpc_fail(&link->channel, VARVE_IO, "%s", text);
@@ -362,24 +378,29 @@ void link_succeeded(struct link *link)
     link->failures = link->objectors = 0;
 }
 
-void link_failed(struct link *link, enum varve_status status)
+void link_fail_over(struct link *link, enum varve_status status)
 {
     struct cluster *cluster = link->cluster;
     grpc_close(&link->channel);
-    if (status == VARVE_CANCELLED)
+    if (status == VARVE_CANCELLED) /* the node stops, or has moved to another member already */
         return;
-    if (status == VARVE_CORRUPT && link_objection_is_confirmed(link)) {
+
+    /* Count this member as damaged. If most members are, the node cannot continue. */
+    if (status == VARVE_CORRUPT && link_confirm_objection(link)) {
         node_end(cluster, status, "etcd at %s: %s", link->address.authority, link->channel.error);
         return;
     }
 
     node_warn(cluster, "etcd at %s: %s", link->address.authority, link->channel.error);
     move_to_next_member(link);
+
+    /* Back off, unless the call has waited for its timeout (VARVE_BUSY) already. */
     if (status != VARVE_BUSY)
         node_sleep(cluster, min_u64((uint64_t)link->failures++ * PAUSE_MS, PAUSE_MS_MAX));
 }
 
-/* Refuses an etcd that belongs to another cluster, or to a newer release. */
+/* Checks that the origin in etcd is that of this node's cluster, and adopts its format. Fails like
+ * link_end_if_confirmed if it belongs to another cluster, or to a newer release. */
 static enum varve_status accept_origin(struct link *link, const Record__Origin *origin)
 {
     const char *name = link->cluster->options.name;
@@ -403,8 +424,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
     own.cluster = (char *)cluster->options.name;
     own.history = history;
 
-    /* Try one member after the other until one responds. With a history, the call also creates the
-     * origin if there is none. */
+    /* Try one member after the other until one responds. */
     while (!node_stop_requested(cluster)) {
         Record__Origin *origin = NULL;
         enum varve_status status = link_connect(link, NODE_CALL_MS);
@@ -420,7 +440,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
 
         if (status == VARVE_OK || status == VARVE_NOT_FOUND)
             return status;
-        link_failed(link, status);
+        link_fail_over(link, status);
     }
     return VARVE_CANCELLED;
 }
@@ -434,6 +454,7 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
     for (size_t i = 0; i < count; i++) {
         ret_nodes[i] = cluster->mu.nodes.at[i].listed;
         ret_nodes[i].seen_ms = monotonic_ms() - cluster->mu.seen_at_ms[i];
+        /* This node's own record lags behind its state. */
         if (strcmp(ret_nodes[i].name, cluster->options.node_name) == 0)
             ret_nodes[i].state = cluster_state(cluster);
     }
@@ -441,7 +462,8 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
     return count;
 }
 
-/* The peer makes its checkpoint after a barrier, so that has all which is in the log by now. */
+/* Records the revision of the log that the requested checkpoint will at least have. The peer makes
+ * it after a read barrier, so it has every entry that is committed by now. */
 static void note_checkpoint_asked(void *context)
 {
     struct cluster *cluster = context;
@@ -455,8 +477,9 @@ static enum varve_status ignore_entry(void *context, const struct log_entry *ent
     return VARVE_OK;
 }
 
-/* True if the log behind the checkpoint has been trimmed. If etcd does not respond, the applier
- * finds that out later. */
+/* Returns whether etcd has trimmed the entries that follow the downloaded checkpoint, so that the
+ * node could not catch up from it. If etcd does not respond, returns false; the applier finds out
+ * later. */
 static bool is_checkpoint_too_old(void *context)
 {
     struct cluster *cluster = context;
@@ -464,6 +487,7 @@ static bool is_checkpoint_too_old(void *context)
     const uint64_t revision = cluster->mu.transfer_revision;
     mutex_unlock(&cluster->mu.lock);
 
+    /* Reading that revision fails with VARVE_HISTORY_GONE if it has been trimmed. */
     struct link link;
     link_init(&link, cluster);
     enum varve_status status = link_connect(&link, NODE_CALL_MS);
@@ -479,7 +503,7 @@ static bool is_checkpoint_too_old(void *context)
 }
 
 /* Describes a download into this node's directory. The caller sets the peer's URL. */
-static struct snapshot_transfer transfer_make(struct cluster *cluster, uint32_t wait_ms)
+static struct snapshot_transfer describe_transfer(struct cluster *cluster, uint32_t wait_ms)
 {
     const struct cluster_options *options = &cluster->options;
     mutex_lock(&cluster->mu.lock);
@@ -500,15 +524,18 @@ static struct snapshot_transfer transfer_make(struct cluster *cluster, uint32_t 
                                       .log = &options->log};
 }
 
-/* Lists the other nodes that are ready. Nodes begin with different peers, and each with the same
- * one every time: the files that it has downloaded before match only that peer's. */
+/* Copies the other nodes that are ready into `ret_peers`, in the order in which to ask them for
+ * their store. Returns their number. */
 static size_t list_ready_peers(struct cluster *cluster, struct cluster_node *ret_peers)
 {
     const char *own_name = cluster->options.node_name;
-    const uint64_t first = hash_slice(varve_slice_str(own_name));
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(cluster, nodes);
 
+    /* The node's name chooses the first peer. So different nodes begin with different peers, and
+     * each with the same one every time: the files that it has downloaded before match only that
+     * peer's. */
+    const uint64_t first = hash_slice(varve_slice_str(own_name));
     size_t ready = 0;
     for (size_t i = 0; i < count; i++) {
         const struct cluster_node *peer = &nodes[(first % count + i) % count];
@@ -519,6 +546,8 @@ static size_t list_ready_peers(struct cluster *cluster, struct cluster_node *ret
     return ready;
 }
 
+/* Reports the outcome of asking `peer` for its store, to /health and to the log. Stops the node if
+ * no peer could succeed. */
 static void report_peer_result(struct cluster *cluster, const struct cluster_node *peer,
                                enum varve_status status, const struct varve_error *error)
 {
@@ -537,7 +566,8 @@ static void report_peer_result(struct cluster *cluster, const struct cluster_nod
 typedef enum varve_status (*transfer_fn)(struct snapshot_transfer *transfer,
                                          struct varve_error *ret_error);
 
-/* Calls `attempt` with one ready peer after the other, until it succeeds. */
+/* Calls `attempt` with one ready peer after the other, until it succeeds. Returns whether it
+ * has. */
 static bool try_peers(struct cluster *cluster, struct snapshot_transfer *transfer,
                       transfer_fn attempt)
 {
@@ -557,7 +587,7 @@ static bool try_peers(struct cluster *cluster, struct snapshot_transfer *transfe
 
 bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
 {
-    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
+    struct snapshot_transfer transfer = describe_transfer(cluster, *wait_ms);
     const bool has_checkpoint = try_peers(cluster, &transfer, snapshot_transfer_probe);
     *wait_ms = transfer.wait_ms;
     *ret_bytes = transfer.checkpoint_bytes;
@@ -566,7 +596,7 @@ bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *r
 
 bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms)
 {
-    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
+    struct snapshot_transfer transfer = describe_transfer(cluster, *wait_ms);
     const bool has_store = try_peers(cluster, &transfer, snapshot_transfer_run);
     *wait_ms = transfer.wait_ms;
     return has_store;

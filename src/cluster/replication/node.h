@@ -39,7 +39,7 @@ enum node_refusal { NODE_TAKES_PUTS, NODE_DISK_IS_FULL, NODE_PEERS_ARE_FULL, NOD
 struct cluster {
     struct cluster_options options;
     struct grpc_tls_files tls_files;
-    uint64_t boot;
+    uint64_t boot; /* random; identifies this process in the log */
     pthread_t threads[NODE_THREADS];
     bool thread_runs[NODE_THREADS];
 
@@ -54,8 +54,7 @@ struct cluster {
     _Atomic uint64_t transferred_bytes;
     _Atomic uint64_t out_of_space_ms; /* for cluster_out_of_space_ms; the applier writes it */
     atomic_size_t started_channels;   /* beside channel 0 */
-    atomic_bool
-        reclaim_requested; /* the maintenance thread asks the syncer to have garbage removed */
+    atomic_bool reclaim_requested;    /* asks the syncer to have garbage removed */
     struct checkpoints checkpoints;
     struct mutex tokens_lock; /* held while the node takes a new list; comes before `mu.lock` */
 
@@ -68,7 +67,7 @@ struct cluster {
         struct cond changed;     /* the state has changed, or the node stops */
         struct cond reader_wake; /* reads have arrived, or an entry has been applied */
         struct queue queue;
-        struct varve_error end;
+        struct varve_error end; /* for cluster_end_reason */
         uint64_t warned_ms;
         struct node_member {
             char url[CLUSTER_URL_BYTES]; /* only of a child's cluster */
@@ -108,9 +107,8 @@ struct cluster {
         struct { /* the maintenance thread's figures for this node's record; see record.proto */
             uint64_t headroom_bytes, headroom_version, refused_bytes;
         } space;
-        uint64_t
-            transfer_revision;     /* a checkpoint that it asks for is at least here; 0: none yet */
-        bool transfer_lacks_space; /* that is why its last attempt to fetch has failed */
+        uint64_t transfer_revision; /* the requested checkpoint has the log up to here; or 0 */
+        bool transfer_lacks_space;  /* the last attempt to fetch has failed for a full disk */
 
         uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
         uint64_t first_hashed, last_hashed;
@@ -128,13 +126,14 @@ static inline bool node_stop_requested(struct cluster *cluster)
 
 void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
 
-/* Call it after a change of the queue. Wakes the proposal channel whose turn it is, if it has work
- * sooner than it would wake by itself. */
+/* Wakes the proposal channel whose turn it is, if it has work sooner than it would wake by itself.
+ * Call it after each change of the queue. */
 void node_wake_channel_locked(struct cluster *cluster);
 
-/* Sets the queue's write quota and `refusal`, after the headroom or the size of the log has
+/* Decides how many bytes of puts the node may have in flight (the queue's write quota), or why it
+ * refuses all puts (`refusal`). Call it after the free disk space or the size of etcd's log has
  * changed. */
-void node_admit_locked(struct cluster *cluster);
+void node_update_quota_locked(struct cluster *cluster);
 
 /* True if a node whose record has not changed for `seen_ms` is probably down or cut off. */
 static inline bool node_is_silent(const struct cluster *cluster, uint64_t seen_ms)
@@ -159,11 +158,12 @@ void node_stop(struct cluster *cluster, const struct varve_error *reason);
 enum varve_status node_end(struct cluster *cluster, enum varve_status status, const char *format,
                            ...) PRINTF_LIKE(3, 4);
 
-/* Logs a warning, unless this was done a few seconds ago. */
+/* Logs a warning. If the node has logged one in the last few seconds, uses the level debug. */
 void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 3);
 
-/* Waits until the node knows where etcd is. If that is a child, its member has then been found to
- * belong to the cluster. Call it before the first connection. False: the node stops. */
+/* Waits until the node has the addresses of etcd's members. If etcd is a child, its member has then
+ * been found to belong to the cluster. Call it before the first connection. Returns false if the
+ * node stops. */
 bool node_wait_for_members(struct cluster *cluster);
 
 /* True if the node may begin the log with its store. */
@@ -188,25 +188,29 @@ void link_init(struct link *link, struct cluster *cluster);
 /* Connects, unless the link is connected to the member in use, and makes sure that the member has
  * the log that the store follows. Each step gets `wait_ms`. */
 MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
-/* The same with a new connection, to the member at `index`, modulo their number. */
+/* Opens a new connection to the member of etcd at `index`, modulo their number, and checks it like
+ * link_connect. VARVE_IO: that member cannot be used. VARVE_CORRUPT: it lacks the log that the
+ * store follows. Also fails like grpc_connect. */
 MUST_CHECK enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms);
-/* VARVE_IO: the connected member is not known to agree with the others, so it must not be used. */
+/* Checks that the connected member is known to have the same data as the others. If not, closes the
+ * connection: VARVE_IO. */
 MUST_CHECK enum varve_status link_check_verified(struct link *link);
-/* Handles a failed call: closes the connection, and moves the node to the next member. Pauses if
- * the member has refused at once. VARVE_CORRUPT is handled like link_end_if_confirmed. */
-void link_failed(struct link *link, enum varve_status status);
-/* Notes that the member in use has done the link's work. */
+/* Handles a failed call: closes the connection, warns, and moves the whole node to the next member
+ * of etcd. VARVE_CORRUPT counts as an objection (see below), and may stop the node. */
+void link_fail_over(struct link *link, enum varve_status status);
+/* Forgets earlier failures and objections, after a member has done the link's work. */
 void link_succeeded(struct link *link);
 
-/*
- * One member may be damaged, so the node gives up only on the word of most members.
- */
+/* Objections. A member objects if it shows something with which the node cannot continue. One
+ * member may be damaged, so the node stops only if a majority of them objects. */
 
-/* Notes that the connected member has said something with which the node cannot continue. Returns
- * whether most members have done that since link_succeeded. */
-bool link_objection_is_confirmed(struct link *link);
-/* Notes such an objection. If it is confirmed, this is node_end. Otherwise the node moves to the
- * next member, and this fails with VARVE_IO and the text as the channel's error. */
+/* Records an objection of the connected member. Returns whether a majority of the members has
+ * objected since link_succeeded. */
+bool link_confirm_objection(struct link *link);
+/* Records that the connected member has shown something with which the node cannot continue. If a
+ * majority of the members has done so, stops the node with `status` and the text, like node_end.
+ * Otherwise moves the node to the next member, and returns VARVE_IO with the text as the channel's
+ * error. */
 enum varve_status link_end_if_confirmed(struct link *link, enum varve_status status,
                                         const char *format, ...) PRINTF_LIKE(3, 4);
 
@@ -217,15 +221,21 @@ MUST_CHECK enum varve_status link_follow_format(struct link *link, uint32_t form
 MUST_CHECK enum varve_status link_follow_nodes_format(struct link *link,
                                                       const struct log_nodes *nodes);
 
-/* Reads the origin, and retries until a member responds. With `history`, first creates it if there
- * is none. VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the node stops, perhaps because the
- * origin is another cluster's. */
+/* Reads the origin, the record in etcd that creates a cluster, and returns its history (the id of
+ * the first store) and its revision. Retries until a member responds. Unless `history` is 0, first
+ * creates an origin with it if there is none. VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the
+ * node stops, perhaps because the origin is another cluster's. */
 MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
                                               uint64_t *ret_history, uint64_t *ret_revision);
 
-/* Reads the newest list of tokens through a connected link. If the node has another, it takes this
- * one, and rejects its queued requests. Returns the list's revision. Fails like log_read_tokens. */
+/* Reads the newest list of access tokens through a connected link. If that differs from the node's,
+ * adopts it, and rejects the queued requests, which the old list has authorized. Returns the list's
+ * revision. Fails like log_read_tokens. */
 MUST_CHECK enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision);
+/* Connects, reads the nodes' records, and then calls link_refresh_tokens. Closes the connection
+ * after a failure. */
+MUST_CHECK enum varve_status
+link_read_nodes_and_tokens(struct link *link, struct log_nodes *ret_nodes, uint64_t *ret_revision);
 
 /* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
  * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct
@@ -233,14 +243,17 @@ MUST_CHECK enum varve_status link_refresh_tokens(struct link *link, uint64_t *re
 bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
 bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms);
 
-/* Measures this node's headroom. The maintenance thread does that each round. Needs the store. */
+/* Measures this node's headroom, the disk space that further puts may take, and updates which puts
+ * it admits. The store must be open. */
 void maintenance_measure_headroom(struct cluster *cluster);
 
-/* The revision up to which the log may be trimmed, by the rule in README.md. `*majority` is what
- * two nodes had synced at the previous call, and is updated. 0: trim nothing. */
+/* Returns the revision up to which etcd's log may be trimmed, or 0 to trim nothing. `is_too_large`:
+ * the log exceeds etcd_keep_bytes. `*majority` is the revision that two nodes had synced at the
+ * previous call, and is updated. See "Trimming" in README.md. */
 uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
                                    uint64_t *majority);
-/* The oldest revision that is kept for a node which fetches or catches up; UINT64_MAX: none. */
+/* Returns the oldest revision of the log that is kept for nodes which fetch a store or catch up.
+ * UINT64_MAX: nothing is kept for them. */
 uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
                                      uint64_t log_bytes, uint64_t keep_bytes);
 

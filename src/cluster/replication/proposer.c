@@ -31,13 +31,13 @@ struct proposer {
     struct link link;
     struct cluster *cluster;
     size_t channel;
-    bool is_claim;
-    uint64_t fence;           /* the revision of the channel's record */
+    bool is_claim;            /* the present entry claims the node's name */
+    uint64_t fence;           /* the revision of the channel's record; the next entry requires it */
     uint64_t number;          /* of the present entry */
     uint64_t sent_ms;         /* when that was first sent */
     uint64_t used_ms;         /* when the channel last needed its connection */
     uint64_t tokens_revision; /* of the list that has admitted the entry's requests */
-    /* A figure that grows as the node fetches and applies, and when it last has. */
+    /* A figure that grows as the node fetches and applies, and when it last grew. */
     uint64_t progress, progress_ms;
     struct payload payload;
     struct buf list, entry, record; /* for encoding */
@@ -46,6 +46,39 @@ struct proposer {
 
 /* Joining */
 
+/* Waits until etcd has an origin, the record that creates a cluster, and returns its history and
+ * revision. A node that may create the cluster puts its store's `own_history` there. `has_applied`:
+ * the store has applied entries of a log. VARVE_CANCELLED: the node stops. */
+static enum varve_status await_origin(struct proposer *proposer, uint64_t own_history,
+                                      bool has_applied, uint64_t *ret_history,
+                                      uint64_t *ret_revision)
+{
+    struct cluster *cluster = proposer->cluster;
+    if (!node_wait_for_members(cluster))
+        return VARVE_CANCELLED;
+    const bool may_create = node_may_create(cluster) && !has_applied;
+    do {
+        const enum varve_status status = link_read_origin(
+            &proposer->link, may_create ? own_history : 0, ret_history, ret_revision);
+        if (status != VARVE_NOT_FOUND)
+            return status;
+
+        /* There is no origin. With cluster_create that is the operator's mistake; otherwise etcd
+         * has lost the log that the store has followed. */
+        if (has_applied)
+            return node_end(cluster, cluster->options.may_create ? VARVE_INVALID : VARVE_CORRUPT,
+                            "this store follows a log, but etcd holds no cluster; to create a new "
+                            "cluster from it, first run `varve-tool cluster leave`");
+        node_warn(cluster, "etcd holds no cluster yet; %s",
+                  cluster->options.runs_etcd ? "the first node has to finish creating it"
+                                             : "one node must start with cluster_create");
+    } while (node_sleep(cluster, ORIGIN_POLL_MS));
+    return VARVE_CANCELLED;
+}
+
+/* Checks that the cluster in etcd has the same history (the id of a store) as this node's store, if
+ * it has one yet. Waits for that cluster or creates it, and publishes its history. Stops the node
+ * if the two differ. VARVE_CANCELLED: the node stops. */
 static enum varve_status check_origin(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -56,46 +89,27 @@ static enum varve_status check_origin(struct proposer *proposer)
         varve_replica_position(db, &position, NULL);
         varve_stats_read(db, &stats);
     }
+    const bool has_applied = position.version > 0;
 
     /* Once the store has applied an entry, connect only to members that have its history. */
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.history = position.version > 0 ? stats.history : 0;
+    cluster->mu.history = has_applied ? stats.history : 0;
     mutex_unlock(&cluster->mu.lock);
 
-    /* Wait until etcd has an origin. A node that may create the cluster puts its own there. */
-    if (!node_wait_for_members(cluster))
-        return VARVE_CANCELLED;
-    bool may_create = node_may_create(cluster) && position.version == 0;
     uint64_t history = 0, revision = 0;
-    enum varve_status status = VARVE_OK;
-    for (;;) {
-        status =
-            link_read_origin(&proposer->link, may_create ? stats.history : 0, &history, &revision);
-        if (status != VARVE_NOT_FOUND)
-            break;
-        if (position.version > 0)
-            return node_end(cluster, cluster->options.may_create ? VARVE_INVALID : VARVE_CORRUPT,
-                            "this store follows a log, but etcd holds no cluster; to create a new "
-                            "cluster from it, first run `varve-tool cluster leave`");
-        node_warn(cluster, "etcd holds no cluster yet; %s",
-                  cluster->options.runs_etcd ? "the first node has to finish creating it"
-                                             : "one node must start with cluster_create");
-        if (!node_sleep(cluster, ORIGIN_POLL_MS))
-            return VARVE_CANCELLED;
-    }
-    if (status != VARVE_OK)
-        return status;
-
+    RETURN_UNLESS_OK(await_origin(proposer, stats.history, has_applied, &history, &revision));
     if (db != NULL && history != stats.history) {
-        /* An empty store that has lost the race to create the cluster can be replaced. */
-        status = stats.revision > 0 ? VARVE_INVALID : VARVE_HISTORY_GONE;
-        return node_end(cluster, position.version > 0 ? VARVE_CORRUPT : status,
+        /* An empty store has only lost the race to create the cluster. VARVE_HISTORY_GONE makes the
+         * server replace it by a peer's. Any other store needs the operator. */
+        const enum varve_status status = stats.revision > 0 ? VARVE_INVALID : VARVE_HISTORY_GONE;
+        return node_end(cluster, has_applied ? VARVE_CORRUPT : status,
                         "the cluster in etcd was created from another store (history %016" PRIx64
                         ", not %016" PRIx64 ")",
                         history, stats.history);
     }
 
-    /* A founder's store was a plain one at the start, and its member may have to join again. */
+    /* The store of the node that created the cluster was reported as a plain one at the start.
+     * Correct that, since a plain store would keep its member of etcd from joining again. */
     if (db != NULL)
         members_set_store(cluster->options.members, STORE_REPLICA, history);
 
@@ -106,26 +120,26 @@ static enum varve_status check_origin(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* Finds the fence for the claim and the list of tokens. Makes sure that the cluster has room for
- * this node. */
+/* Sets the fence for claiming the node's name: the revision of its present record in etcd, which
+ * stays 0 for a new node. Tries one member after the other. Stops the node if it is new and the
+ * cluster is full. VARVE_CANCELLED: the node stops. */
 static enum varve_status find_fence(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
+    struct link *link = &proposer->link;
     const struct log_nodes *nodes = &proposer->nodes;
-    for (enum varve_status status = VARVE_BUSY; status != VARVE_OK;) {
-        status = link_connect(&proposer->link, NODE_CALL_MS);
-        uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
+    enum varve_status status;
+    do {
+        /* The claim also needs the cluster's present list of tokens, and its format. */
+        status = link_read_nodes_and_tokens(link, &proposer->nodes, &proposer->tokens_revision);
         if (status == VARVE_OK)
-            status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
-        if (status == VARVE_OK)
-            status = link_refresh_tokens(&proposer->link, &proposer->tokens_revision);
-        if (status == VARVE_OK)
-            status = link_follow_nodes_format(&proposer->link, nodes);
+            status = link_follow_nodes_format(link, nodes);
         if (status != VARVE_OK)
-            link_failed(&proposer->link, status);
+            link_fail_over(link, status);
         if (node_stop_requested(cluster))
             return VARVE_CANCELLED;
-    }
+    } while (status != VARVE_OK);
+
     for (size_t i = 0; i < nodes->count; i++) {
         if (strcmp(nodes->at[i].listed.name, cluster->options.node_name) == 0)
             proposer->fence = nodes->at[i].revision;
@@ -138,13 +152,16 @@ static enum varve_status find_fence(struct proposer *proposer)
 
 /* Sending */
 
-/* Gives the entry the time, or what a starting node can say about it ("Time" in README.md). */
-static void set_time(struct cluster *cluster, const struct varve_position *applied,
-                     Record__Entry *entry)
+/* Fills in the entry's time, by which keys expire on all nodes. A node that has just started does
+ * not know that time yet, and sends an estimate by its wall clock instead. See "Time" in
+ * README.md. */
+static void set_entry_time(struct cluster *cluster, const struct varve_position *applied,
+                           Record__Entry *entry)
 {
     struct varve_db *db = atomic_load(&cluster->db);
 
-    /* The record of a failed join must not make the only voter wait for a second clock. */
+    /* An estimate normally needs a second node's. The only voter of etcd does not wait for one,
+     * even if a failed join has left the record of another node. */
     const bool is_only_voter = cluster->options.runs_etcd && cluster->member_count == 1 &&
                                members_has_vote(cluster->options.members);
     mutex_lock(&cluster->mu.lock);
@@ -159,9 +176,14 @@ static void set_time(struct cluster *cluster, const struct varve_position *appli
 
     if (clock.knows_time) {
         entry->time_ms = varve_replica_clock_ms(db, &entry->clock_offset_ms);
+
+        /* While this node was away, the others may have resumed at an earlier time. So its time
+         * counts only if the log's time is still the one that it has applied. */
         if (may_be_outdated)
             entry->resumes_from_ms = applied->time_ms;
     } else if (db != NULL) {
+        /* `time_ms` stays 0, unless no node knows the time and this one proposes where to
+         * resume. */
         const struct varve_time_estimates own = varve_replica_estimate_time(db);
         entry->estimate_ms = own.by_wall_clock_ms;
         entry->time_ms = clock_resume_ms(&clock, own, is_alone, monotonic_ms());
@@ -170,8 +192,9 @@ static void set_time(struct cluster *cluster, const struct varve_position *appli
     }
 }
 
-/* True while the node fetches or catches up, unless it has been stuck for long. */
-static bool makes_progress(struct proposer *proposer, uint64_t version)
+/* Notes whether the node has applied or downloaded anything since the last call. Returns true while
+ * it fetches or catches up, unless it has been stuck for PROGRESS_MS. */
+static bool track_progress(struct proposer *proposer, uint64_t version)
 {
     const enum cluster_state state = cluster_state(proposer->cluster);
     const uint64_t progress = version + atomic_load(&proposer->cluster->transferred_bytes);
@@ -183,6 +206,8 @@ static bool makes_progress(struct proposer *proposer, uint64_t version)
            monotonic_ms() < proposer->progress_ms + PROGRESS_MS;
 }
 
+/* Encodes into `proposer->record` the value of the channel's key in etcd, which is put together
+ * with each entry. It tells which process and entry wrote last. */
 static enum varve_status encode_record(struct proposer *proposer,
                                        const struct varve_position *applied,
                                        const struct varve_position *synced)
@@ -194,7 +219,7 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.number = proposer->number;
     buf_clear(&proposer->record);
 
-    /* The records of the other channels are only fences. That of channel 0 describes the node. */
+    /* Only the record of channel 0 also describes the node to its peers. */
     if (proposer->channel > 0)
         return grpc_message_append(&proposer->record, &record.base);
 
@@ -207,7 +232,7 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.member_id = members_own_id(cluster->options.members);
     record.entry_bytes = (uint32_t)cluster->options.entry_bytes;
     record.state = cluster_state(cluster);
-    record.makes_progress = makes_progress(proposer, applied->version);
+    record.makes_progress = track_progress(proposer, applied->version);
 
     record.version = applied->version;
     record.running_hash = applied->running_hash;
@@ -232,8 +257,9 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.n_file_tokens = settings.file_token_count;
     record.cache = (ProtobufCBinaryData){strlen(settings.cache), (uint8_t *)settings.cache};
 
-    /* Until its first vote a node counts as one without a store. If it failed, its last figures
-     * would otherwise keep the others from trimming the log, and from admitting puts. */
+    /* Until its member of etcd first votes, a joining node reports that it has no store. If the
+     * join failed, its last figures would otherwise keep the others from trimming the log, and from
+     * admitting puts. */
     if (members_is_newcomer(cluster->options.members)) {
         record.synced_version = record.headroom_version = 0;
         record.state = (uint32_t)min_u64(record.state, CLUSTER_CATCHING_UP);
@@ -242,24 +268,17 @@ static enum varve_status encode_record(struct proposer *proposer,
     return grpc_message_append(&proposer->record, &record.base);
 }
 
+/* Encodes the channel's present entry into `proposer->entry`. VARVE_NO_MEMORY. */
 static enum varve_status encode_entry(struct proposer *proposer,
                                       const struct varve_position *applied)
 {
     struct cluster *cluster = proposer->cluster;
+    struct payload *payload = &proposer->payload;
 
-    /* Batches for which nobody waits any more stay out of further copies of the entry. */
+    /* Once none of its writes is awaited any more, the entry is sent without its batches. */
     mutex_lock(&cluster->mu.lock);
-    size_t count = cluster->mu.queue.channels[proposer->channel].write_count == 0
-                       ? 0
-                       : proposer->payload.batches.size / sizeof(Record__Batch);
+    const bool has_writes = cluster->mu.queue.channels[proposer->channel].write_count > 0;
     mutex_unlock(&cluster->mu.lock);
-
-    buf_clear(&proposer->list);
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
-        Record__Batch *batch = (Record__Batch *)(void *)proposer->payload.batches.data + i;
-        status = buf_append(&proposer->list, &batch, sizeof batch);
-    }
 
     Record__Entry entry = RECORD__ENTRY__INIT;
     entry.format = atomic_load(&cluster->format);
@@ -267,18 +286,25 @@ static enum varve_status encode_entry(struct proposer *proposer,
     entry.number = proposer->number;
     entry.node = (char *)cluster->options.node_name;
     entry.sent_ms = proposer->sent_ms;
-    set_time(cluster, applied, &entry);
+    set_entry_time(cluster, applied, &entry);
+    if (payload->part.size > 0) /* a part of a large batch is put beside the entry */
+        entry.parts = &payload->parts;
+
+    /* protobuf-c takes an array of pointers to the batches. */
+    entry.n_batches = has_writes ? payload->batches.size / sizeof(Record__Batch) : 0;
+    buf_clear(&proposer->list);
+    for (size_t i = 0; i < entry.n_batches; i++) {
+        Record__Batch *batch = (Record__Batch *)(void *)payload->batches.data + i;
+        RETURN_UNLESS_OK(buf_append(&proposer->list, &batch, sizeof batch));
+    }
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
-    entry.n_batches = count;
-    if (proposer->payload.part.size > 0)
-        entry.parts = &proposer->payload.parts;
 
     buf_clear(&proposer->entry);
-    return status == VARVE_OK ? grpc_message_append(&proposer->entry, &entry.base) : status;
+    return grpc_message_append(&proposer->entry, &entry.base);
 }
 
 /* Encodes the entry and the channel's record, as of now. */
-static enum varve_status encode(struct proposer *proposer)
+static enum varve_status encode_proposal(struct proposer *proposer)
 {
     struct varve_db *db = atomic_load(&proposer->cluster->db);
     struct varve_position applied = {0}, synced = {0};
@@ -290,27 +316,31 @@ static enum varve_status encode(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* `wait_ms` is what the attempt had. */
-static void attempt_failed(struct proposer *proposer, enum varve_status status, uint64_t wait_ms)
+/* Handles an attempt to reach etcd that has failed with `status`: records that for the node's
+ * health and pace, and moves to the next member. `wait_ms` was the attempt's timeout. */
+static void handle_failed_attempt(struct proposer *proposer, enum varve_status status,
+                                  uint64_t wait_ms)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
     queue_failed(&cluster->mu.queue);
     cluster->mu.is_resending = true;
-    if (status != VARVE_CANCELLED)
+    if (status != VARVE_CANCELLED) /* an interrupted call says nothing about etcd */
         cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
 
-    /* Channels that time out together count once. */
+    /* VARVE_BUSY is a timeout, after which the next attempts may get more time. Channels that time
+     * out at the same member count once. */
     const bool is_first = proposer->link.member_index + 1 != cluster->mu.timed_out_index;
     if (status == VARVE_BUSY && is_first) {
         cluster->mu.timed_out_index = proposer->link.member_index + 1;
         atomic_store(&cluster->wait_ms, queue_wait_after_timeout(&cluster->mu.queue, wait_ms));
     }
     mutex_unlock(&cluster->mu.lock);
-    link_failed(&proposer->link, status);
+    link_fail_over(&proposer->link, status);
 }
 
-static void attempt_succeeded(struct proposer *proposer, uint64_t took_ms, uint64_t wait_ms)
+/* Adapts the number of open channels and the timeout to a response that has taken `took_ms`. */
+static void adapt_to_response(struct proposer *proposer, uint64_t took_ms, uint64_t wait_ms)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
@@ -320,7 +350,9 @@ static void attempt_succeeded(struct proposer *proposer, uint64_t took_ms, uint6
     mutex_unlock(&cluster->mu.lock);
 }
 
-/* A failed attempt may have taken effect. It has if the node has applied the entry. */
+/* Finds out whether a failed attempt has taken effect after all, which it has if this node has
+ * applied the entry. If so, returns true with the entry's revision in `ret_fence`. Otherwise counts
+ * a resend. */
 static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
@@ -333,6 +365,7 @@ static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
     return revision != 0;
 }
 
+/* Returns the arguments of log_propose for the encoded entry. They borrow from `proposer`. */
 static struct log_proposal proposal_of(const struct proposer *proposer)
 {
     const struct payload *payload = &proposer->payload;
@@ -349,16 +382,14 @@ static struct log_proposal proposal_of(const struct proposer *proposer)
                                  .dropped_id = payload->dropped_id};
 }
 
-/* Handles an entry that etcd has refused because the list of tokens has changed. The node takes
- * the new list first, so that the entry's requests meet it when they run again. */
-static enum varve_status drop_requests(struct proposer *proposer)
+/* Rejects the requests of an entry that etcd has refused because the list of tokens has changed.
+ * Adopts the new list first, so that the requests are checked against it when they run again. */
+static enum varve_status reject_for_new_tokens(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     struct requests finished = {0};
     uint64_t revision = 0;
-    const enum varve_status status = link_refresh_tokens(&proposer->link, &revision);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(link_refresh_tokens(&proposer->link, &revision));
 
     mutex_lock(&cluster->mu.lock);
     queue_reject_taken(&cluster->mu.queue, proposer->channel, &finished);
@@ -368,41 +399,50 @@ static enum varve_status drop_requests(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* Sends the present entry until a member says what has become of it. False: the node stops. */
+/* Sends the present entry once, to the member in use. Fails like log_propose. */
+static enum varve_status try_to_send(struct proposer *proposer, uint64_t wait_ms,
+                                     struct log_fence *ret_fence)
+{
+    RETURN_UNLESS_OK(link_connect(&proposer->link, wait_ms));
+    RETURN_UNLESS_OK(encode_proposal(proposer));
+    const struct log_proposal proposal = proposal_of(proposer);
+    const uint64_t began_ms = monotonic_ms();
+    RETURN_UNLESS_OK(
+        log_propose(&proposer->link.channel, &proposal, began_ms + wait_ms, ret_fence));
+    adapt_to_response(proposer, monotonic_ms() - began_ms, wait_ms);
+    return VARVE_OK;
+}
+
+/* Sends the present entry to one member after the other, until it is known whether etcd has
+ * accepted it. `ret_fence` then shows who has written the channel's record last. Returns false if
+ * the node stops first. */
 static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
-    struct link *link = &proposer->link;
     while (!node_stop_requested(cluster)) {
         const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
-        enum varve_status status = link_connect(link, wait_ms);
+        enum varve_status status = try_to_send(proposer, wait_ms, ret_fence);
         if (status == VARVE_OK)
-            status = encode(proposer);
-
-        const struct log_proposal proposal = proposal_of(proposer);
-        const uint64_t began_ms = monotonic_ms();
-        if (status == VARVE_OK)
-            status = log_propose(&link->channel, &proposal, began_ms + wait_ms, ret_fence);
-        if (status == VARVE_OK) {
-            attempt_succeeded(proposer, monotonic_ms() - began_ms, wait_ms);
             return true;
+
+        /* VARVE_MOVED: the list of tokens has changed. The entry is sent again without its
+         * requests, since it may also be a heartbeat or a claim. */
+        if (status == VARVE_MOVED) {
+            status = reject_for_new_tokens(proposer);
+            if (status == VARVE_OK)
+                continue;
         }
 
-        /* The entry is sent again without its requests, since it may be a heartbeat or a claim. */
-        if (status == VARVE_MOVED)
-            status = drop_requests(proposer);
-        if (status == VARVE_OK)
-            continue;
-
-        attempt_failed(proposer, status, wait_ms);
-        if (find_applied(proposer, ret_fence))
+        handle_failed_attempt(proposer, status, wait_ms);
+        if (find_applied(proposer, ret_fence)) /* only the response was lost */
             return true;
     }
     return false;
 }
 
-/* An idle cluster needs one entry a second for its time, but not one from each node. The node that
- * has been silent for longest gets a head start, so that they take turns. */
+/* Returns when this node sends its next heartbeat in an idle cluster. That needs one entry a second
+ * to advance its time, but not one from each node. The node that has been silent for longest gets a
+ * head start, so that they take turns. */
 static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
 {
     const struct cluster *cluster = proposer->cluster;
@@ -412,22 +452,31 @@ static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
     const uint64_t jitter_ms = hash_mix(cluster->boot + proposer->number) % JITTER_MS;
     const uint64_t head_start_ms = (last_ms - proposer->sent_ms) / HEAD_START_DIVISOR + jitter_ms;
 
-    /* The node stays ready only by entries of its own. */
+    /* The node stays ready only while entries of its own come back, so it must not skip too many
+     * turns. */
     const uint64_t silence_ms_max = min_u64(IDLE_HEARTBEAT_MS, cluster->options.timeout_ms / 3);
     return min_u64(last_ms + HEARTBEAT_MS - head_start_ms, proposer->sent_ms + silence_ms_max);
 }
 
-/* When channel 0 sends an entry even without requests. One that is not applied in time holds up
- * only its requests, so that the other nodes still learn how this one is. */
+/* Returns when channel 0 sends a heartbeat: an entry that is due even without requests. */
 static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
 {
     struct cluster *cluster = proposer->cluster;
     const struct proposal_channel *channel = &cluster->mu.queue.channels[0];
     const uint64_t heartbeat_ms = min_u64(HEARTBEAT_MS, cluster->options.timeout_ms / 3);
+
+    /* Requests still wait for the channel's last entry, so it cannot begin another. Look again
+     * later. */
     if (channel_is_awaited(channel))
-        return now_ms + heartbeat_ms; /* look again then */
+        return now_ms + heartbeat_ms;
+
+    /* The last entry has not been applied. Send anyway, so that the peers learn how this node
+     * is. */
     if (channel->applied_revision == 0)
         return proposer->sent_ms + HEARTBEAT_MS;
+
+    /* A node becomes ready when it knows the time and an entry of its own comes back promptly. So
+     * it sends often, and at once if only that entry is missing. */
     if (cluster_state(cluster) != CLUSTER_READY)
         return cluster->mu.clock.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
     if (node_is_idle_locked(cluster, now_ms))
@@ -435,6 +484,7 @@ static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_
     return proposer->sent_ms + heartbeat_ms;
 }
 
+/* Returns when the channel sends its next entry, or has to look again. */
 static uint64_t due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
 {
     const struct queue *queue = &proposer->cluster->mu.queue;
@@ -442,11 +492,12 @@ static uint64_t due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
         return now_ms;
     const uint64_t due_ms =
         proposer->channel == 0 ? heartbeat_due_ms_locked(proposer, now_ms) : now_ms + IDLE_MS;
-    return queue_next_channel(queue) == proposer->channel
-               ? min_u64(due_ms, queue_due_ms(queue, now_ms))
-               : due_ms;
+    if (queue_next_channel(queue) != proposer->channel) /* it is not its turn to take requests */
+        return due_ms;
+    return min_u64(due_ms, queue_due_ms(queue, now_ms));
 }
 
+/* Sleeps until the channel has an entry to send. Returns false if the node stops. */
 static bool wait_until_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -456,6 +507,9 @@ static bool wait_until_due(struct proposer *proposer)
         const uint64_t due_ms = due_ms_locked(proposer, now_ms);
         if (due_ms <= now_ms)
             break;
+
+        /* Publish the time, so that other threads signal this one only for work that is due
+         * sooner. */
         cluster->mu.channels[proposer->channel].wakes_ms = due_ms;
         cond_wait_for(&cluster->mu.channels[proposer->channel].wake, &cluster->mu.lock,
                       due_ms - now_ms);
@@ -465,49 +519,54 @@ static bool wait_until_due(struct proposer *proposer)
     return !node_stop_requested(cluster);
 }
 
-/* VARVE_END: another channel has taken the requests meanwhile. VARVE_NO_MEMORY. */
-static enum varve_status take_if_due(struct proposer *proposer)
+/* Moves the waiting requests into a new entry of the channel, if one is still due. VARVE_END: it is
+ * not, because another channel has taken the requests meanwhile. VARVE_NO_MEMORY. */
+static enum varve_status take_requests_if_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     struct queue *queue = &cluster->mu.queue;
     mutex_lock(&cluster->mu.lock);
     const uint64_t now_ms = monotonic_ms();
-    const enum varve_status status =
-        due_ms_locked(proposer, now_ms) <= now_ms
-            ? queue_take(queue, proposer->channel, now_ms, &proposer->payload)
-            : VARVE_END;
+    enum varve_status status = VARVE_END;
+    if (due_ms_locked(proposer, now_ms) <= now_ms)
+        status = queue_take(queue, proposer->channel, now_ms, &proposer->payload);
     if (status == VARVE_OK) {
         proposer->number = queue->last_number;
         proposer->sent_ms = now_ms;
         proposer->tokens_revision = cluster->mu.tokens.revision;
+
+        /* The claim of the node's name has put the records of all channels, so it is their first
+         * fence. */
         proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
         clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
-        node_wake_channel_locked(cluster);
+        node_wake_channel_locked(cluster); /* it is now another channel's turn */
     }
     mutex_unlock(&cluster->mu.lock);
     return status;
 }
 
-/* Waits for the channel's turn, and starts its next entry. False: the node stops. */
-static bool take_entry(struct proposer *proposer)
+/* Waits until the channel has something to send, connects to etcd, and fills the channel's next
+ * entry. Returns false if the node stops. */
+static bool begin_entry(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     while (wait_until_due(proposer)) {
+        /* etcd or a router may have dropped a connection that has long been unused. */
         const uint64_t now_ms = monotonic_ms();
         if (now_ms > proposer->used_ms + IDLE_MS)
             grpc_close(&proposer->link.channel);
         proposer->used_ms = now_ms;
 
-        /* Requests count as sent once they are taken, so they stay queued until a member is
-         * reached: if none is, their clients learn that nothing was written. */
+        /* Connect first, because requests count as sent once they are taken. If no member can be
+         * reached, they time out in the queue, and their clients learn that nothing was written. */
         const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
         enum varve_status status = link_connect(&proposer->link, wait_ms);
         if (status != VARVE_OK) {
-            attempt_failed(proposer, status, wait_ms);
+            handle_failed_attempt(proposer, status, wait_ms);
             continue;
         }
 
-        status = take_if_due(proposer);
+        status = take_requests_if_due(proposer);
         if (status == VARVE_OK)
             return true;
         if (status == VARVE_NO_MEMORY)
@@ -516,18 +575,23 @@ static bool take_entry(struct proposer *proposer)
     return false;
 }
 
+/* Returns whether the present entry is in the log: the last attempt or an earlier one has written
+ * the channel's record. */
 static bool has_taken_effect(const struct proposer *proposer, const struct log_fence *fence)
 {
     return fence->is_new || (fence->revision != 0 && fence->boot == proposer->cluster->boot &&
                              fence->number == proposer->number);
 }
 
-/* Frees the channel. `revision` is that of its entry, or 0 if that can never get into the log. */
-static void note_settled(struct proposer *proposer, uint64_t revision)
+/* Records the outcome of the channel's entry, so that the channel can take another. `revision` is
+ * the entry's revision in etcd, or 0 if it can never get into the log. */
+static void release_channel(struct proposer *proposer, uint64_t revision)
 {
     struct cluster *cluster = proposer->cluster;
     link_succeeded(&proposer->link);
     mutex_lock(&cluster->mu.lock);
+
+    /* Channels finish in any order, and `committed` is the newest entry of all of them. */
     if (revision > cluster->mu.committed.revision) {
         cluster->mu.committed.number = proposer->number;
         cluster->mu.committed.revision = revision;
@@ -537,18 +601,19 @@ static void note_settled(struct proposer *proposer, uint64_t revision)
         cluster->mu.stats.entries_proposed++;
     cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
 
-    queue_settled(&cluster->mu.queue, proposer->channel);
+    queue_mark_resolved(&cluster->mu.queue, proposer->channel);
     node_wake_channel_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
 }
 
-/* Waits until etcd lists this machine's member. A successor claims the name only after it has
+/* Waits until etcd lists this machine's member. Returns false if the node stops. This keeps a
+ * replaced machine from taking its name back: its successor claims the name only after it has
  * removed that member. So a fence that was read before this call is older than any successor's
- * claim, and cannot replace it. False: the node stops. */
+ * claim, and etcd refuses it. */
 static bool await_membership(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
-    if (!cluster->options.runs_etcd)
+    if (!cluster->options.runs_etcd) /* the node has no member of its own */
         return true;
 
     do {
@@ -557,7 +622,7 @@ static bool await_membership(struct proposer *proposer)
         if (status == VARVE_OK)
             status = admin_list(&proposer->link.channel, monotonic_ms() + NODE_CALL_MS, &list);
         if (status != VARVE_OK)
-            link_failed(&proposer->link, status);
+            link_fail_over(&proposer->link, status);
         else if (member_list_find(&list, members_own_id(cluster->options.members)) != NULL)
             return true;
         else
@@ -566,7 +631,10 @@ static bool await_membership(struct proposer *proposer)
     return false;
 }
 
-static bool claim(struct proposer *proposer)
+/* Claims the node's name with a first entry. That rewrites the node's records in etcd, so that no
+ * entry of an earlier process with this name can follow. Then lets the node catch up, or fetch a
+ * store. Returns false if the node stops. */
+static bool claim_name(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     struct varve_db *db = atomic_load(&cluster->db);
@@ -574,17 +642,19 @@ static bool claim(struct proposer *proposer)
     if (db != NULL)
         varve_replica_position(db, &position, NULL);
 
-    /* An entry of the previous process may still arrive, and move the fence. */
+    /* The claim requires the record to be at the revision `fence`. A late entry of the previous
+     * process may change that; then try again with the new revision. */
     proposer->is_claim = true;
     while (proposer->is_claim) {
         struct log_fence fence;
-        if (!await_membership(proposer) || !take_entry(proposer) || !send_entry(proposer, &fence))
+        if (!await_membership(proposer) || !begin_entry(proposer) || !send_entry(proposer, &fence))
             return false;
         proposer->fence = fence.revision;
         proposer->is_claim = !has_taken_effect(proposer, &fence);
-        note_settled(proposer, proposer->is_claim ? 0 : fence.revision);
+        release_channel(proposer, proposer->is_claim ? 0 : fence.revision);
     }
 
+    /* The claim is the newest entry, so it must come after all that the store has applied. */
     if (proposer->fence <= position.log_revision) {
         node_end(cluster, VARVE_CORRUPT,
                  "etcd is at revision %" PRIu64 ", but this store has applied revision %" PRIu64
@@ -607,59 +677,74 @@ static bool may_join_anew(struct cluster *cluster)
            (atomic_load(&cluster->db) == NULL || atomic_load(&cluster->transferred_bytes) > 0);
 }
 
-/* Handles a member that has refused the entry because the channel's record is at `fence`. Fails
- * like link_end_if_confirmed. */
-static enum varve_status end_for_refusal(struct proposer *proposer, const struct log_fence *fence)
+/* Handles a member that has refused the entry, by the record that it has shown as `fence`. Stops
+ * the node with the likely cause if most members say so, and otherwise moves to the next member.
+ * Returns the failure of link_end_if_confirmed. */
+static enum varve_status handle_refusal(struct proposer *proposer, const struct log_fence *fence)
 {
     struct cluster *cluster = proposer->cluster;
     struct link *link = &proposer->link;
     const char *name = cluster->options.node_name;
+
+    /* The record has been deleted. A node that was only joining can begin again: VARVE_HISTORY_GONE
+     * makes the server discard its store and restart it. */
     if (fence->revision == 0 && may_join_anew(cluster))
         return link_end_if_confirmed(link, VARVE_HISTORY_GONE,
                                      "the others have given up this node's join");
     if (fence->revision == 0)
         return link_end_if_confirmed(link, VARVE_INVALID,
                                      "the node %s has been removed from the cluster", name);
+
+    /* Another process has written the record since this one did. */
     if (!fence->is_new && fence->boot != cluster->boot && fence->revision > proposer->fence)
         return link_end_if_confirmed(link, VARVE_INVALID,
                                      "another process has claimed the node_name %s", name);
+
+    /* Otherwise the record has gone back to an earlier state. */
     return link_end_if_confirmed(link, VARVE_CORRUPT,
                                  "etcd has lost entries that it had confirmed");
 }
 
-/* Sends the present entry until it is in the log. False: the node stops. */
+/* Sends the present entry until it is in the log. Returns false if the node stops. */
 static bool commit_entry(struct proposer *proposer)
 {
     struct log_fence fence;
     while (send_entry(proposer, &fence)) {
+        /* A revision that has not grown would mean that the member has lost entries. */
         if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence) {
             proposer->fence = fence.revision;
-            note_settled(proposer, fence.revision);
+            release_channel(proposer, fence.revision);
             return true;
         }
 
         /* If only this member has refused it, the next one shows that the entry is in the log. */
-        attempt_failed(proposer, end_for_refusal(proposer, &fence),
-                       atomic_load(&proposer->cluster->wait_ms));
+        const enum varve_status status = handle_refusal(proposer, &fence);
+        handle_failed_attempt(proposer, status, atomic_load(&proposer->cluster->wait_ms));
     }
     return false;
 }
 
-static void propose(struct proposer *proposer)
+/* Makes the node a part of its cluster. Returns false if the node stops. */
+static bool enter_cluster(struct proposer *proposer)
 {
-    while (take_entry(proposer) && commit_entry(proposer))
-        continue;
+    if (check_origin(proposer) != VARVE_OK || find_fence(proposer) != VARVE_OK)
+        return false;
+    return claim_name(proposer);
 }
 
+/* Runs one proposal channel: sends its entries to etcd, one at a time, until the node stops. */
 static void run_channel(struct cluster *cluster, size_t channel)
 {
     struct proposer proposer = {.cluster = cluster, .channel = channel};
     link_init(&proposer.link, cluster);
 
-    /* The other channels send only requests, and a node takes none before its claim. */
-    if (channel > 0 || (check_origin(&proposer) == VARVE_OK && find_fence(&proposer) == VARVE_OK &&
-                        claim(&proposer)))
-        propose(&proposer);
+    /* Channel 0 first claims the node's name. The others need not wait for that: they send only
+     * requests, and the node takes none before its claim. */
+    bool is_running = true;
+    if (channel == 0)
+        is_running = enter_cluster(&proposer);
+    while (is_running && begin_entry(&proposer))
+        is_running = commit_entry(&proposer);
 
     grpc_close(&proposer.link.channel);
     payload_deinit(&proposer.payload);

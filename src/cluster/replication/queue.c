@@ -33,7 +33,10 @@ static struct waiting *waiting_of(struct varve_write_request *request)
 static void push(struct requests *list, struct varve_write_request *request)
 {
     request->next = NULL;
-    *(list->first == NULL ? &list->first : &list->last->next) = request;
+    if (list->first == NULL)
+        list->first = request;
+    else
+        list->last->next = request;
     list->last = request;
 }
 
@@ -102,18 +105,19 @@ static bool exceeds_write_quota(const struct queue *queue, struct varve_write_re
     return put_bytes_of(request) > queue->write_quota_bytes;
 }
 
-static void refuse(struct queue *queue, struct varve_write_request *request,
-                   struct requests *finished)
+static void refuse_put(struct queue *queue, struct varve_write_request *request,
+                       struct requests *finished)
 {
     queue->refused_bytes = max_u64(queue->refused_bytes, put_bytes_of(request));
     requests_finish(finished, request, status_raise(VARVE_NO_SPACE));
 }
 
+/* Queues a write as a small or a large batch, or refuses it if its puts exceed the write quota. */
 static void add_write(struct queue *queue, struct varve_write_request *request,
                       struct requests *finished)
 {
     if (exceeds_write_quota(queue, request)) {
-        refuse(queue, request, finished);
+        refuse_put(queue, request, finished);
     } else if (bytes_of(request).size > queue->entry_bytes) {
         push(&queue->large, request);
     } else {
@@ -122,6 +126,8 @@ static void add_write(struct queue *queue, struct varve_write_request *request,
     }
 }
 
+/* True if a client has been told that its write has an unknown outcome, and that may still
+ * commit. */
 static bool is_in_doubt(const struct queue *queue)
 {
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++) {
@@ -131,8 +137,9 @@ static bool is_in_doubt(const struct queue *queue)
     return false;
 }
 
-/* A read must not overtake a write of unknown outcome, and only an entry waits for that. Beside
- * writes that wait, an entry costs nothing more. */
+/* Returns whether the reader thread may serve a barrier, without an entry. A read must not overtake
+ * a write of unknown outcome, and only an entry waits for that. If writes are waiting for an entry
+ * anyway, the barrier joins them at no cost. */
 static bool goes_to_reader(const struct queue *queue, const struct varve_write_request *barrier)
 {
     return barrier->sync == VARVE_SYNC_OFF && queue->has_reader && !is_in_doubt(queue) &&
@@ -153,6 +160,7 @@ void queue_add(struct queue *queue, struct varve_write_request *request, uint64_
 
 void queue_refuse_puts(struct queue *queue, struct requests *finished)
 {
+    /* Empty both lists and add their writes anew, which sorts them or refuses them. */
     struct requests lists[] = {queue->writes, queue->large};
     queue->writes = queue->large = (struct requests){0};
     queue->writes_bytes = 0;
@@ -161,10 +169,11 @@ void queue_refuse_puts(struct queue *queue, struct requests *finished)
             add_write(queue, pop(&lists[i]), finished);
     }
 
+    /* Also abandon large batches that are partly sent. */
     for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
         struct upload *upload = &queue->uploads[i];
         if (upload->request != NULL && exceeds_write_quota(queue, upload->request)) {
-            refuse(queue, upload->request, finished);
+            refuse_put(queue, upload->request, finished);
             upload->request = NULL;
         }
     }
@@ -189,7 +198,7 @@ size_t queue_finish_reads(struct queue *queue, struct requests *finished)
 }
 
 /* Moves all of `from` into `to`, and keeps the order of their deadlines. */
-static void merge(struct requests *to, struct requests *from)
+static void merge_by_deadline(struct requests *to, struct requests *from)
 {
     struct requests rest = *to;
     *to = (struct requests){0};
@@ -203,20 +212,24 @@ static void merge(struct requests *to, struct requests *from)
 void queue_lose_reader(struct queue *queue)
 {
     queue->has_reader = false;
-    merge(&queue->barriers, &queue->reads);
-    merge(&queue->barriers, &queue->taken_reads);
+    merge_by_deadline(&queue->barriers, &queue->reads);
+    merge_by_deadline(&queue->barriers, &queue->taken_reads);
 }
 
 /* What may go */
 
-/* All nodes rank batches alike, so two nodes never give way to each other. */
+/* Returns whether a batch has priority over another: it has lost more conflicts, or as many and its
+ * node's name comes first. All nodes rank alike, so two never give way to each other. */
 static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_conflicts,
                         const char *other_node)
 {
-    return conflicts != other_conflicts ? conflicts > other_conflicts
-                                        : strcmp(node, other_node) < 0;
+    if (conflicts != other_conflicts)
+        return conflicts > other_conflicts;
+    return strcmp(node, other_node) < 0;
 }
 
+/* Returns whether a write is held back for the contender, a batch that keeps losing conflicts. That
+ * applies to sums, and to transactions of a lower rank. */
 static bool gives_way(const struct queue *queue, struct varve_write_request *request,
                       uint64_t now_ms)
 {
@@ -228,8 +241,8 @@ static bool gives_way(const struct queue *queue, struct varve_write_request *req
                                              request->tries - 1, queue->node);
 }
 
-/* What is left of the write quota. */
-static uint64_t spare_bytes(const struct queue *queue)
+/* Returns the write quota less the puts that are sent but not yet applied. */
+static uint64_t spare_quota_bytes(const struct queue *queue)
 {
     uint64_t in_flight_bytes = 0;
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
@@ -237,8 +250,8 @@ static uint64_t spare_bytes(const struct queue *queue)
     return left_of(queue->write_quota_bytes, in_flight_bytes);
 }
 
-/* When writes may be taken: `now_ms`, or in a queue that is slowed, the start of the next period.
- */
+/* Returns when writes may be taken: at `now_ms`, or, while a slowed queue pauses, at the start of
+ * the next period. */
 static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
 {
     const uint64_t into_ms = now_ms % QUEUE_SLOW_PERIOD_MS;
@@ -246,20 +259,21 @@ static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
     return pauses ? now_ms - into_ms + QUEUE_SLOW_PERIOD_MS : now_ms;
 }
 
-/* How many of an upload's first parts are known to be in etcd. */
-static size_t settled_parts(const struct queue *queue, const struct upload *upload)
+/* Returns how many of an upload's first parts are known to be in etcd. */
+static size_t stored_parts(const struct queue *queue, const struct upload *upload)
 {
     size_t count = upload->taken_parts;
     for (const struct proposal_channel *channel = queue->channels;
          channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
-        if (channel->is_unsettled && channel->part_id == upload->id)
+        if (channel->is_unresolved && channel->part_id == upload->id)
             count = min_u64(count, channel->part_index);
     }
     return count;
 }
 
-/* The place of the upload that the next entry would work on; QUEUE_UPLOADS_MAX: none. That is one
- * which can end, else the one that has parts left, else a free place for the next large batch. */
+/* Chooses the large batch that the next entry works on. Returns its index in `uploads`, or
+ * QUEUE_UPLOADS_MAX for none. The first choice is an upload that can be completed, the second one
+ * that has parts left to send, and the third a free slot for the next waiting large batch. */
 static size_t next_upload(const struct queue *queue)
 {
     size_t unfinished = QUEUE_UPLOADS_MAX, free = QUEUE_UPLOADS_MAX;
@@ -267,13 +281,14 @@ static size_t next_upload(const struct queue *queue)
         const struct upload *upload = &queue->uploads[i];
         if (upload->id == 0)
             free = i;
-        if (upload->request == NULL)
+        if (upload->request == NULL) /* free or abandoned */
             continue;
 
+        /* It can be completed once etcd has all its parts, and its puts fit the write quota. */
         if (upload->taken_parts < upload->part_count)
             unfinished = i;
-        else if (settled_parts(queue, upload) == upload->part_count &&
-                 put_bytes_of(upload->request) <= spare_bytes(queue))
+        else if (stored_parts(queue, upload) == upload->part_count &&
+                 put_bytes_of(upload->request) <= spare_quota_bytes(queue))
             return i;
     }
     return unfinished == QUEUE_UPLOADS_MAX && queue->large.first != NULL ? free : unfinished;
@@ -281,7 +296,7 @@ static size_t next_upload(const struct queue *queue)
 
 static bool channel_is_busy(const struct proposal_channel *channel)
 {
-    return channel->is_unsettled || channel->is_unapplied || channel_is_awaited(channel);
+    return channel->is_unresolved || channel->is_unapplied || channel_is_awaited(channel);
 }
 
 size_t queue_next_channel(const struct queue *queue)
@@ -293,10 +308,11 @@ size_t queue_next_channel(const struct queue *queue)
     return LOG_PROPOSAL_CHANNELS;
 }
 
-/* When one of the writes that fit an entry may go; UINT64_MAX: not by waiting alone. */
+/* Returns when one of the waiting writes, other than large batches, may go. UINT64_MAX: there is
+ * none, or all need more write quota. */
 static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
 {
-    const uint64_t spare = spare_bytes(queue);
+    const uint64_t spare = spare_quota_bytes(queue);
     uint64_t due_ms = UINT64_MAX;
     for (struct varve_write_request *r = queue->writes.first; r != NULL; r = r->next) {
         if (gives_way(queue, r, now_ms))
@@ -309,16 +325,19 @@ static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
 
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 {
+    /* Nothing can go without a free channel, or past a write whose outcome is unknown. */
     const size_t channel = queue_next_channel(queue);
     if (channel == LOG_PROPOSAL_CHANNELS || is_in_doubt(queue))
         return UINT64_MAX;
 
     uint64_t due_ms = queue->barriers.first != NULL ? now_ms : small_writes_due_ms(queue, now_ms);
 
-    /* Beside another entry, one that is not full gathers requests for a moment. */
+    /* While another entry is in flight, one that would not be full waits a moment for more
+     * requests. */
     if (channel > 0 && queue->writes_bytes < queue->entry_bytes)
         due_ms = max_u64(due_ms, queue->taken_ms + QUEUE_GATHER_MS);
 
+    /* A part of a large batch fills an entry, so it need not wait for that. */
     if (next_upload(queue) < QUEUE_UPLOADS_MAX)
         due_ms = min_u64(due_ms, writes_due_ms(queue, now_ms));
     return due_ms;
@@ -351,7 +370,8 @@ static struct varve_slice copy_bytes(struct filling *entry, struct varve_slice b
     return copy;
 }
 
-/* Adds a write to the entry. `bytes` are those of its batch that are not in parts. */
+/* Adds a write to the entry, and returns its batch there. `bytes` is the encoded batch, or for a
+ * large one the rest that is not in its parts. queue_take has reserved the memory. */
 static Record__Batch *add_batch(struct filling *entry, struct varve_write_request *request,
                                 struct varve_slice bytes)
 {
@@ -364,6 +384,7 @@ static Record__Batch *add_batch(struct filling *entry, struct varve_write_reques
     batch->encoded.len = bytes.size;
     batch->encoded.data = (uint8_t *)copy_bytes(entry, bytes).data;
 
+    /* The channel keeps the request, to give it its result when the entry is applied. */
     struct proposal_channel *channel = entry->channel;
     size_t count = 0;
     writes_of(channel, &count)[channel->write_count++] = request;
@@ -375,11 +396,16 @@ static Record__Batch *add_batch(struct filling *entry, struct varve_write_reques
     return batch;
 }
 
-/* Takes the next part of a large batch, or the rest of it once etcd has all its parts. */
+/* Puts the next piece of a large batch into the entry. Such a batch is uploaded in parts, one
+ * beside each entry. Once etcd has them all, a last entry carries the rest, and commits the
+ * batch. */
 static void take_upload(struct filling *entry, struct upload *upload, uint64_t now_ms)
 {
     struct queue *queue = entry->queue;
     struct payload *payload = entry->payload;
+
+    /* A free slot: begin the next large batch. Its parts leave an eighth of an entry for small
+     * writes. */
     if (upload->id == 0) {
         *upload = (struct upload){.id = entry->channel->number, .request = pop(&queue->large)};
         upload->part_bytes = queue->entry_bytes - queue->entry_bytes / 8;
@@ -393,8 +419,9 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
     record__parts__init(&payload->parts);
     payload->parts.id = upload->id;
     payload->parts.part_bytes = (uint32_t)part_bytes;
-    payload->parts.count = (uint32_t)settled_parts(queue, upload);
+    payload->parts.count = (uint32_t)stored_parts(queue, upload);
 
+    /* The last entry: it also deletes the parts from etcd, and the request gets a new deadline. */
     if (upload->taken_parts == upload->part_count) {
         waiting_of(upload->request)->until_ms = now_ms + queue->timeout_ms;
         add_batch(entry, upload->request, rest)->parts = &payload->parts;
@@ -404,7 +431,8 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
         return;
     }
 
-    /* This part arrives together with its entry, so it counts if none before it is in flight. */
+    /* `parts.count` tells the appliers how many leading parts etcd has. This part is put together
+     * with its entry, so it counts too, unless an earlier one is still in flight. */
     if (payload->parts.count == upload->taken_parts)
         payload->parts.count++;
     payload->part = copy_bytes(entry, varve_slice_of(rest.data, part_bytes));
@@ -413,7 +441,9 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
     upload->hash = log_hash_part(upload->hash, payload->part);
 }
 
-static bool fits(const struct filling *entry, const struct varve_proposal *proposal)
+/* Returns whether the batch can be added to the entry. Only the first one may be of any unpacked
+ * size. */
+static bool fits_entry(const struct filling *entry, const struct varve_proposal *proposal)
 {
     if (entry->used_bytes + proposal->bytes.size > entry->queue->entry_bytes)
         return false;
@@ -422,18 +452,20 @@ static bool fits(const struct filling *entry, const struct varve_proposal *propo
             entry->unpacked_bytes + proposal->unpacked_bytes <= QUEUE_UNPACKED_BYTES_MAX);
 }
 
-/* Returns true if it has left out a write for lack of space in the entry. */
+/* Moves waiting writes into the entry, in their order. Skips those that do not fit it, exceed the
+ * write quota, or give way to a batch that keeps losing conflicts. Returns true if it has left out
+ * a write for lack of space in the entry. */
 static bool take_writes(struct filling *entry, uint64_t now_ms)
 {
     struct queue *queue = entry->queue;
     struct requests held = {0};
-    uint64_t spare = spare_bytes(queue);
-    size_t passed = 0;
+    uint64_t spare = spare_quota_bytes(queue);
+    size_t passed = 0; /* writes that did not fit the entry */
     while (!entry->is_closed && passed < PASSED_MAX && queue->writes.first != NULL) {
         struct varve_write_request *request = pop(&queue->writes);
         if (gives_way(queue, request, now_ms) || put_bytes_of(request) > spare) {
             push(&held, request);
-        } else if (!fits(entry, &waiting_of(request)->proposal)) {
+        } else if (!fits_entry(entry, &waiting_of(request)->proposal)) {
             push(&held, request);
             passed++;
         } else {
@@ -444,7 +476,7 @@ static bool take_writes(struct filling *entry, uint64_t now_ms)
     }
     const bool has_left_out = passed > 0 || queue->writes.first != NULL;
 
-    /* Those that were held keep their place at the front. */
+    /* Put the skipped writes back at the front of the queue. */
     if (held.first != NULL) {
         held.last->next = queue->writes.first;
         if (queue->writes.first == NULL)
@@ -454,7 +486,8 @@ static bool take_writes(struct filling *entry, uint64_t now_ms)
     return has_left_out;
 }
 
-/* Large batches and the writes that do not fit beside them take turns. */
+/* Fills the entry with a piece of a large batch, and with the writes that fit beside it. If some do
+ * not fit, the next entry is for writes alone, so that neither kind starves. */
 static void take_batches(struct filling *entry, uint64_t now_ms)
 {
     struct queue *queue = entry->queue;
@@ -465,14 +498,16 @@ static void take_batches(struct filling *entry, uint64_t now_ms)
     queue->writes_go_first = upload < QUEUE_UPLOADS_MAX && has_left_out;
 }
 
-/* Returns the id of an abandoned upload and forgets it, or 0. A part that is still in flight would
- * arrive after the deletion, and stay. */
+/* Finds a large batch whose request has ended and whose parts can be deleted from etcd. Frees its
+ * slot and returns its id, or 0 if there is none. */
 static uint64_t take_abandoned(struct queue *queue)
 {
     for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
         const struct upload upload = queue->uploads[i];
+
+        /* A part that is still in flight would arrive after the deletion, and stay for ever. */
         if (upload.id != 0 && upload.request == NULL &&
-            settled_parts(queue, &upload) == upload.taken_parts) {
+            stored_parts(queue, &upload) == upload.taken_parts) {
             queue->uploads[i] = (struct upload){0};
             return upload.id;
         }
@@ -484,7 +519,7 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
                              struct payload *payload)
 {
     struct proposal_channel *channel = &queue->channels[index];
-    assert(!channel->is_unsettled && !channel_is_awaited(channel));
+    assert(!channel->is_unresolved && !channel_is_awaited(channel));
 
     /* Reuse the buffers, and reserve their full size now, so that filling the entry cannot fail. */
     *payload = (struct payload){.bytes = payload->bytes, .batches = payload->batches};
@@ -504,16 +539,17 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
                                          .writes = channel->writes};
     for (struct proposal_channel *other = queue->channels;
          other < queue->channels + LOG_PROPOSAL_CHANNELS; other++) {
-        if (other->is_unsettled)
+        if (other->is_unresolved)
             channel->is_alone = other->is_alone = false;
     }
-    channel->is_unsettled = true;
+    channel->is_unresolved = true;
 
     /* Leave the entry empty while an earlier write has an unknown outcome: requests must not
      * overtake that write. */
     if (!is_in_doubt(queue)) {
         channel->barriers = queue->barriers;
         queue->barriers = (struct requests){0};
+        /* A slowed queue takes no writes during its pauses. */
         if (writes_due_ms(queue, now_ms) == now_ms)
             take_batches(&(struct filling){queue, channel, payload}, now_ms);
     }
@@ -530,13 +566,15 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
 
 void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms)
 {
-    /* A lone entry has waited for no other. If it is slow, etcd's leader may be further away now.
-     */
+    /* Track the fastest response. Let that figure rise only after an entry that was alone in
+     * flight: it has waited for no other, so etcd's leader may be further away now. */
     if (queue->fastest_ms == 0 || took_ms <= queue->fastest_ms)
         queue->fastest_ms = max_u64(took_ms, 1);
     else if (queue->channels[channel].is_alone)
         queue->fastest_ms += 1 + (took_ms - queue->fastest_ms) / 8;
 
+    /* Slow responses mean that entries queue behind each other, so close a channel. Open another if
+     * even the last open one gets a fast response. */
     const bool is_slow = took_ms > min_u64(2 * queue->fastest_ms + SLOW_RESPONSE_MS, wait_ms / 2);
     if (is_slow && queue->last_open_channel > 0)
         queue->last_open_channel--;
@@ -555,59 +593,76 @@ uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t
 {
     queue->timed_out_ms = 0;
 
-    /* An entry that is lost in an election costs a whole wait, so a long one is given up early. */
+    /* Halve the timeout after a response that took only a small part of it. A long timeout is
+     * halved more readily, because an entry that is lost in an election costs all of it. */
     const uint64_t long_ms = queue->timeout_ms / 4;
     if (took_ms < (wait_ms > long_ms ? wait_ms / 3 : wait_ms / 8))
         return max_u64(wait_ms / 2, QUEUE_WAIT_MS_MIN);
 
-    /* Only an entry that has queued behind no other shows the distance. */
+    /* Double it after a slow response, but only to an entry that was alone in flight: others may
+     * have been slow because they queued behind each other. */
     if (took_ms > wait_ms / 4 && queue->channels[channel].is_alone && 2 * wait_ms <= long_ms)
         return min_u64(2 * wait_ms, QUEUE_WAIT_MS_MAX);
     return wait_ms;
 }
 
-/* If no member responds for longer than an election takes, they are slow rather than gone. */
 uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms)
 {
+    /* If no member responds for longer than an election takes, they are slow rather than gone. */
     queue->timed_out_ms += wait_ms;
     return queue->timed_out_ms < ELECTION_MS ? wait_ms : min_u64(2 * wait_ms, QUEUE_WAIT_MS_MAX);
 }
 
 /* Ending */
 
-void queue_settled(struct queue *queue, size_t channel)
+void queue_mark_resolved(struct queue *queue, size_t channel)
 {
-    queue->channels[channel].is_unsettled = queue->channels[channel].is_in_doubt = false;
+    queue->channels[channel].is_unresolved = queue->channels[channel].is_in_doubt = false;
 }
 
-static void note_contender(struct queue *queue, const char *node, uint32_t tries,
-                           enum varve_status status, uint64_t now_ms)
+/* Updates the contender by the result of an applied batch of any node. The contender is a batch
+ * that keeps losing conflicts, and to which other batches give way for a while. `tries` counts this
+ * batch's attempts, and a `status` other than VARVE_OK means that it has lost again. */
+static void update_contender(struct queue *queue, const char *node, uint32_t tries,
+                             enum varve_status status, uint64_t now_ms)
 {
-    bool has_contender = now_ms < queue->contender.until_ms;
     if (status == VARVE_OK) {
+        /* A later attempt from the contender's node has won, so nobody needs to give way any
+         * more. */
         if (tries > queue->contender.conflicts && strcmp(node, queue->contender.node) == 0)
             queue->contender.until_ms = 0;
-    } else if (tries >= QUEUE_CONFLICTS_MAX &&
-               (!has_contender ||
-                ranks_above(tries, node, queue->contender.conflicts, queue->contender.node))) {
+        return;
+    }
+
+    /* A batch that has lost often enough becomes the contender, unless the present one outranks
+     * it. */
+    const bool has_contender = now_ms < queue->contender.until_ms;
+    if (tries >= QUEUE_CONFLICTS_MAX &&
+        (!has_contender ||
+         ranks_above(tries, node, queue->contender.conflicts, queue->contender.node))) {
         snprintf(queue->contender.node, sizeof queue->contender.node, "%s", node);
         queue->contender.conflicts = tries;
 
-        /* It needs a barrier and a commit, perhaps from twice as far away. */
+        /* Its next attempt needs a barrier and a commit, perhaps from twice as far away. */
         queue->contender.until_ms = now_ms + QUEUE_GIVE_WAY_MS + 4 * queue->fastest_ms;
     }
 }
 
+/* Finishes the writes and barriers of a channel whose entry has been applied, with the `results` of
+ * its batches. */
 static void finish_channel(struct proposal_channel *channel, size_t batch_count,
                            const struct varve_applied *results, struct requests *finished)
 {
     size_t count = 0;
     struct varve_write_request **writes = writes_of(channel, &count);
 
-    /* An entry with other batches than the in-flight one leaves their outcome unknown. */
+    /* Results match writes by position, so they count only if the entry has all the channel's
+     * batches. */
     for (size_t i = 0; count == batch_count && i < count; i++) {
-        if (writes[i] == NULL)
+        if (writes[i] == NULL) /* it has timed out */
             continue;
+
+        /* Tell the client which condition has failed, or what the sum has come to. */
         if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_sum)
             varve_batch_copy_results(writes[i]->batch, results[i].batch);
         requests_finish(finished, writes[i], results[i].status);
@@ -623,8 +678,9 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own
                    const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
 {
     for (size_t i = 0; i < entry->n_batches; i++)
-        note_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
+        update_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
 
+    /* If the entry is one of this process, find the channel that has sent it. */
     for (struct proposal_channel *channel = queue->channels;
          channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
         if (own_revision == 0 || entry->number != channel->number)
@@ -641,11 +697,15 @@ static bool first_is_overdue(const struct requests *list, uint64_t now_ms)
     return list->first != NULL && waiting_of(list->first)->until_ms <= now_ms;
 }
 
+/* Moves the overdue requests of a channel's entry to `expired`. Barriers get `status`. Writes get
+ * VARVE_OUTCOME_UNKNOWN, because they have been sent. */
 static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
                            enum varve_status status, struct requests *expired)
 {
+    /* An entry that is slow to be applied blocks its channel only for a while. */
     if (now_ms >= channel->taken_ms + QUEUE_APPLY_MS)
         channel->is_unapplied = false;
+
     while (first_is_overdue(&channel->barriers, now_ms))
         requests_finish(expired, pop(&channel->barriers), status);
 
@@ -657,10 +717,14 @@ static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
         requests_finish(expired, writes[i], VARVE_OUTCOME_UNKNOWN);
         writes[i] = NULL;
         channel->write_count--;
-        channel->is_in_doubt = channel->is_unsettled;
+
+        /* If the entry may still get into the log, later requests must not overtake it. */
+        channel->is_in_doubt = channel->is_unresolved;
     }
 }
 
+/* Moves overdue large batches to `expired`. Their time does not run out while any upload
+ * advances. */
 static void expire_large(struct queue *queue, uint64_t now_ms, enum varve_status status,
                          struct requests *expired)
 {
@@ -675,6 +739,7 @@ static void expire_large(struct queue *queue, uint64_t now_ms, enum varve_status
     }
 }
 
+/* Moves the overdue requests that no entry carries yet to `expired`, with `status`. */
 static void expire_waiting(struct queue *queue, uint64_t now_ms, enum varve_status status,
                            struct requests *expired)
 {

@@ -28,6 +28,7 @@
 struct requests {
     struct varve_write_request *first, *last;
 };
+/* Sets the status of a request, and adds it to a list for requests_deliver. */
 void requests_finish(struct requests *finished, struct varve_write_request *request,
                      enum varve_status status);
 /* Returns the requests to their receivers, and empties the list. Hold no lock. */
@@ -47,10 +48,10 @@ void payload_deinit(struct payload *payload);
 /* The last entry that a channel has taken. */
 struct proposal_channel {
     uint64_t number, taken_ms;
-    bool is_unsettled;         /* it is not known to be in the log yet */
+    bool is_unresolved;        /* it is not known to be in the log yet */
     bool is_in_doubt;          /* and a client has been told that its outcome is unknown */
     bool is_unapplied;         /* for at most QUEUE_APPLY_MS; the channel waits for that */
-    bool is_alone;             /* no other entry has been unsettled since it was taken */
+    bool is_alone;             /* no other entry has been unresolved since it was taken */
     uint64_t applied_revision; /* 0: it is not applied */
 
     struct buf writes;  /* a request for each batch of the entry; NULL once it has ended */
@@ -61,7 +62,7 @@ struct proposal_channel {
     size_t part_index;
 };
 
-/* A large batch of which etcd may have parts. */
+/* A batch that is larger than an entry, and is being sent to etcd in parts. */
 struct upload {
     uint64_t id;                         /* 0: this place is free */
     struct varve_write_request *request; /* NULL: it is abandoned */
@@ -109,8 +110,9 @@ void queue_prepare(struct varve_write_request *request, const struct varve_propo
  * write quota. */
 void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
                struct requests *finished);
-/* Does the same to waiting requests, after the write quota has shrunk. Also call it right after a
- * change of `entry_bytes`, which decides what is a large batch. */
+/* Finishes the waiting writes whose puts exceed the write quota with VARVE_NO_SPACE. Call it after
+ * the quota has shrunk, and right after a change of `entry_bytes`, which decides what is a large
+ * batch. */
 void queue_refuse_puts(struct queue *queue, struct requests *finished);
 
 /* For the reader (reader.c). It takes the reads that wait, or returns false if there are none. Then
@@ -119,9 +121,10 @@ bool queue_take_reads(struct queue *queue);
 size_t queue_finish_reads(struct queue *queue, struct requests *finished);
 void queue_lose_reader(struct queue *queue);
 
-/* The channel whose turn it is to take requests; LOG_PROPOSAL_CHANNELS: none. */
+/* Returns the first open channel that is free to take requests; LOG_PROPOSAL_CHANNELS: none. */
 size_t queue_next_channel(const struct queue *queue);
-/* When that channel would have something to carry: `now_ms`, a later time, or UINT64_MAX. */
+/* Returns when the next free channel should send an entry with requests: `now_ms`, a later time, or
+ * UINT64_MAX if nothing can go. */
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms);
 
 static inline bool channel_is_awaited(const struct proposal_channel *channel)
@@ -130,23 +133,26 @@ static inline bool channel_is_awaited(const struct proposal_channel *channel)
 }
 
 /* Starts the channel's next entry, and moves the requests into it that may go now. They count as
- * sent from now on. The channel's previous entry must be settled, and nobody may await it.
+ * sent from now on. The channel's previous entry must be resolved, and nobody may await it.
  * VARVE_NO_MEMORY changes nothing. */
 MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t channel, uint64_t now_ms,
                                         struct payload *payload);
 
-/* Notes that etcd has responded to a channel after `took_ms` of the `wait_ms` that it had, or that
- * an attempt has failed. These open and close channels. */
+/* Adapts the number of open channels, and so of entries in flight, to a response of etcd. That has
+ * taken `took_ms`, with a timeout of `wait_ms`. */
 void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms);
+/* Closes all channels but the first, after an attempt to send has failed. */
 void queue_failed(struct queue *queue);
 
-/* These return the wait in milliseconds for the attempts that follow one which had `wait_ms`. */
+/* Returns the timeout for the next attempts to send an entry, after etcd has responded to one in
+ * `took_ms`, with a timeout of `wait_ms`. */
 uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t took_ms,
                                    uint64_t wait_ms);
+/* Returns the timeout for the next attempts, after one has had no response for `wait_ms`. */
 uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms);
 
 /* Notes that the channel's entry is in the log, or can never get there. */
-void queue_settled(struct queue *queue, size_t channel);
+void queue_mark_resolved(struct queue *queue, size_t channel);
 
 /* Notes that an entry has been applied with these results. `own_revision` is its revision if it is
  * this process's, and otherwise 0. Finishes its requests if they still wait. */
@@ -158,9 +164,11 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own
 size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
                     struct requests *finished);
 
-/* These finish requests with VARVE_MOVED, because the list of tokens has changed: all that no entry
- * has taken, or those of a channel's entry that cannot get into the log as it is. */
+/* Finishes all requests that no entry has taken with VARVE_MOVED: the list of tokens has
+ * changed. */
 void queue_reject_waiting(struct queue *queue, struct requests *finished);
+/* Finishes the requests of a channel's entry with VARVE_MOVED: etcd has refused that entry, because
+ * the list of tokens has changed. */
 void queue_reject_taken(struct queue *queue, size_t channel, struct requests *finished);
 
 #endif

@@ -41,7 +41,9 @@ static bool forms_majority(const struct member_status *member, const struct memb
            member_list_find(list, member->leader_id) != NULL;
 }
 
-/* Only the leader's machine asks another one, and only if an entry would not be faster. */
+/* Returns whether a read through `member` is faster than an entry. That holds for this machine's
+ * own member. Another one is used only if the own member is the leader, and the round trips of a
+ * read take no longer than an entry. */
 static bool is_near(struct cluster *cluster, const struct member_status *member,
                     uint64_t round_trip_us)
 {
@@ -55,7 +57,8 @@ static bool is_near(struct cluster *cluster, const struct member_status *member,
     return member->leader_id == own_id && REMOTE_ROUND_TRIPS * round_trip_us / 1000 <= entry_ms;
 }
 
-/* During a rolling upgrade all nodes read alike. The argument does not depend on that. */
+/* Returns whether no node runs 0.1.0 any more. Until then all nodes read through entries, so that
+ * they behave alike during a rolling upgrade; correctness does not depend on that. */
 static bool is_upgraded(struct cluster *cluster)
 {
     mutex_lock(&cluster->mu.lock);
@@ -64,18 +67,23 @@ static bool is_upgraded(struct cluster *cluster)
     return !has_old_node;
 }
 
-/* Returns whether reads may go through the connected member. The order of the calls matters: the
- * index comes before the revision, so that their difference cannot be too high, and both come
- * before what they vouch for. */
-static bool inspect_member(struct reader *reader)
+/* Returns whether reads may go through the connected member of etcd: it is near, and is a follower
+ * that forms a majority with its leader. Also sets `other_entries`, by which read_version notices a
+ * later election or change of members. */
+static bool qualify_member(struct reader *reader)
 {
     struct grpc_channel *channel = &reader->link.channel;
     const uint64_t until_ms = call_deadline_ms(reader);
     struct member_status first, second;
     struct member_list list;
+
+    /* Raft's index minus etcd's revision counts the entries that are not writes. The index is read
+     * by an earlier call than the revision, so that the count cannot be too high. Both come before
+     * the member's role and list, for which they vouch. */
     if (admin_status(channel, until_ms, &first) != VARVE_OK)
         return false;
 
+    /* The second call also measures the round trip. */
     const uint64_t began_us = monotonic_us();
     if (admin_status(channel, until_ms, &second) != VARVE_OK ||
         !is_near(reader->cluster, &second, monotonic_us() - began_us))
@@ -88,27 +96,33 @@ static bool inspect_member(struct reader *reader)
     return admin_list(channel, until_ms, &list) == VARVE_OK && forms_majority(&second, &list);
 }
 
-/* Connects to a member that reads may go through. The node's own one comes first in the list. */
+/* Connects to a member of etcd through which reads may go, and returns whether there is one. The
+ * node's own member is tried first. */
 static bool find_follower(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
     const size_t count = atomic_load(&cluster->member_count);
+
+    /* A follower exists only among two or more voters, and forms a majority with its leader only
+     * among at most three. */
     if (cluster_state(cluster) != CLUSTER_READY || count < 2 || count > VOTERS_MAX ||
         !is_upgraded(cluster))
         return false;
 
+    /* The link's calls are interrupted unless it has the node's present index. */
     reader->link.member_index = atomic_load(&cluster->member_index);
     for (size_t i = 0; i < count; i++) {
         reader->other_entries = INT64_MIN;
         if (link_connect_to(&reader->link, i, atomic_load(&cluster->wait_ms)) == VARVE_OK &&
-            inspect_member(reader))
+            qualify_member(reader))
             return true;
     }
     return false;
 }
 
-/* Reads a version of the log that has all acknowledged writes. VARVE_CONFLICT: something else than
- * writes may have been committed since inspect_member, so the version proves nothing. */
+/* Reads from the follower the version of the log's newest entry, which includes all acknowledged
+ * writes. VARVE_CONFLICT: there may have been an election or a change of members since
+ * qualify_member, so the version proves nothing. */
 static enum varve_status read_version(struct reader *reader, uint64_t *ret_version)
 {
     struct grpc_channel *channel = &reader->link.channel;
@@ -120,19 +134,19 @@ static enum varve_status read_version(struct reader *reader, uint64_t *ret_versi
     mutex_unlock(&reader->cluster->mu.lock);
 
     /* A member that has less than the node has applied already is damaged. */
-    enum varve_status status = log_version(channel, until_ms, ret_version);
-    if (status == VARVE_OK && *ret_version < applied)
+    RETURN_UNLESS_OK(log_version(channel, until_ms, ret_version));
+    if (*ret_version < applied)
         return VARVE_CORRUPT;
-    if (status == VARVE_OK)
-        status = admin_status(channel, until_ms, &after);
-    if (status != VARVE_OK)
-        return status;
 
+    /* A write raises both Raft's index and etcd's revision. Anything else raises only the index. */
+    RETURN_UNLESS_OK(admin_status(channel, until_ms, &after));
     const int64_t other_entries = (int64_t)(after.committed_index - after.revision);
     return other_entries <= reader->other_entries ? VARVE_OK : VARVE_CONFLICT;
 }
 
-/* Returns false if the applier takes too long. An entry then shows whether its watch is broken. */
+/* Waits until the node has applied the entry `version`. Returns false if that takes too long or the
+ * node stops. The reads then wait for an entry, which also shows whether the applier's watch is
+ * broken. */
 static bool await_applier_locked(struct reader *reader, uint64_t version)
 {
     struct cluster *cluster = reader->cluster;
@@ -157,16 +171,24 @@ static bool take_reads(struct cluster *cluster)
     return !node_stop_requested(cluster);
 }
 
-/* Serves the reads that were taken, or leaves them to an entry. False: the member is of no use. */
+/* Completes the read barriers that the reader has taken: asks the follower for the newest entry,
+ * and waits until the node has applied it. If that fails, hands them to the proposer, whose next
+ * entry serves them. Returns false if the member is of no further use. */
 static bool serve_reads(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
     uint64_t version = 0;
-    enum varve_status status = is_upgraded(cluster) ? read_version(reader, &version) : VARVE_END;
+    enum varve_status status = VARVE_END; /* reads must not go through this member */
+    if (is_upgraded(cluster))
+        status = read_version(reader, &version);
 
-    /* The usual cause is harmless: a node has trimmed the log. */
-    if (status == VARVE_CONFLICT)
-        status = inspect_member(reader) ? read_version(reader, &version) : VARVE_END;
+    /* VARVE_CONFLICT: the member may no longer be a follower. But the usual cause is harmless, a
+     * trimming of the log, so check the member and try once more. */
+    if (status == VARVE_CONFLICT) {
+        status = VARVE_END;
+        if (qualify_member(reader))
+            status = read_version(reader, &version);
+    }
 
     struct requests finished = {0};
     mutex_lock(&cluster->mu.lock);
@@ -181,13 +203,16 @@ static bool serve_reads(struct reader *reader)
     return status == VARVE_OK || status == VARVE_CONFLICT;
 }
 
+/* The reader thread: serves read barriers through a follower of etcd, whenever it finds a suitable
+ * one. */
 void *reader_main(void *context)
 {
     struct cluster *cluster = context;
     struct reader reader = {.cluster = cluster};
     link_init(&reader.link, cluster);
 
-    /* An operator's endpoint may be a proxy, which sends each call to another member. */
+    /* This does not work with the operator's etcd: an endpoint may be a proxy, which sends each
+     * call to another member. */
     while (cluster->options.runs_etcd && node_sleep(cluster, PAUSE_MS)) {
         bool has_follower = find_follower(&reader);
         while (has_follower && take_reads(cluster))

@@ -38,6 +38,8 @@ static const char *fault_text(enum fault fault)
                                   : "this node has no space to apply the log";
 }
 
+/* Returns the fault for which the node would replace its store by a peer's, or FAULT_NONE. Also
+ * reads the store's statistics into `ret_stats`. */
 static enum fault find_fault(struct resync *resync, struct varve_stats *ret_stats)
 {
     struct cluster *cluster = resync->cluster;
@@ -47,6 +49,7 @@ static enum fault find_fault(struct resync *resync, struct varve_stats *ret_stat
     const enum varve_status failure = cluster->mu.apply_failure;
     mutex_unlock(&cluster->mu.lock);
 
+    /* A full disk counts only after NO_SPACE_MS, since a compaction often ends it sooner. */
     if (failure != VARVE_NO_SPACE)
         resync->no_space_ms = 0;
     else if (resync->no_space_ms == 0)
@@ -80,10 +83,10 @@ bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, u
     return revision != 0 && witnesses >= 2;
 }
 
-/* The next three functions return NULL, or why the node keeps its store for now. */
-
-/* Waits until two other nodes have synced an entry that is sent from now on. An older one would
- * prove too little, because a node with a damaged table may have applied much since. */
+/* Waits until two other nodes, the witnesses, are known to have all of this node's data: they have
+ * synced an entry that it sends from now on. An older entry would prove too little, because a node
+ * with a damaged table may have applied much since. Returns NULL then, or else why the node has to
+ * keep its store. */
 static const char *await_witnesses(struct resync *resync)
 {
     struct cluster *cluster = resync->cluster;
@@ -96,6 +99,7 @@ static const char *await_witnesses(struct resync *resync)
 
     do {
         mutex_lock(&cluster->mu.lock);
+        /* `revision` stays 0 until such an entry is in the log. */
         if (revision == 0 && cluster->mu.committed.number > last_number)
             revision = cluster->mu.committed.revision;
         resync->nodes = cluster->mu.nodes;
@@ -103,13 +107,17 @@ static const char *await_witnesses(struct resync *resync)
 
         if (resync_has_witnesses(&resync->nodes, name, revision))
             return NULL;
-        if (!resync_has_witnesses(&resync->nodes, name, 1)) /* there is nobody to wait for */
+
+        /* Waiting is of no use unless two running nodes have synced anything at all. */
+        if (!resync_has_witnesses(&resync->nodes, name, 1))
             break;
     } while (monotonic_ms() < until_ms && node_sleep(cluster, ROUND_MS));
     return "fewer than two other nodes are known to have all its data";
 }
 
-static const char *take_key(struct resync *resync)
+/* Acquires the key `healing` in etcd, a lock that lets only one node at a time discard its store.
+ * Returns NULL, or why that has failed. */
+static const char *acquire_healing_key(struct resync *resync)
 {
     struct grpc_channel *channel = &resync->link.channel;
     enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
@@ -119,9 +127,11 @@ static const char *take_key(struct resync *resync)
     grpc_close(channel);
     if (status == VARVE_CONFLICT)
         return "another node is healing";
-    return status == VARVE_OK ? NULL : channel->error;
+    return status != VARVE_OK ? channel->error : NULL;
 }
 
+/* Checks that a peer can provide its store, and that this fits on the disk once the own store is
+ * gone. Returns NULL if so, or else why the node has to keep its store. */
 static const char *check_replacement(struct resync *resync, const struct varve_stats *stats)
 {
     struct cluster *cluster = resync->cluster;
@@ -139,8 +149,9 @@ static const char *check_replacement(struct resync *resync, const struct varve_s
     return "a peer's store would not fit on its disk";
 }
 
-/* An attempt that has timed out may still put the key, so this is repeated from time to time. */
-static void release_key(struct resync *resync)
+/* Deletes the key `healing` if this node holds it. That is repeated from time to time, because an
+ * attempt to acquire it that has timed out may still take effect. */
+static void release_healing_key(struct resync *resync)
 {
     struct grpc_channel *channel = &resync->link.channel;
     enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
@@ -151,21 +162,27 @@ static void release_key(struct resync *resync)
     resync->release_ms = monotonic_ms() + (status == VARVE_OK ? RELEASE_EVERY_MS : NODE_CALL_MS);
 }
 
+/* Stops the node with VARVE_HISTORY_GONE, after which the server discards the store and fetches a
+ * peer's, but only if that is safe. Otherwise logs the obstacle. */
 static void try_to_resync(struct resync *resync, enum fault fault, struct varve_stats *stats)
 {
     struct cluster *cluster = resync->cluster;
 
-    /* What has been trimmed away is on other disks already. */
+    /* A node that is behind the trimmed log has nothing that others lack. Any other may have one of
+     * the last copies, so it needs two witnesses that have its data, and a lock in etcd (the key)
+     * against nodes that would discard their stores at the same time. */
     const bool needs_key = fault != FAULT_TRIMMED;
-    const char *obstacle = needs_key ? await_witnesses(resync) : NULL;
+    const char *obstacle = NULL;
+    if (needs_key)
+        obstacle = await_witnesses(resync);
     const bool asks_for_key = needs_key && obstacle == NULL;
     if (asks_for_key)
-        obstacle = take_key(resync);
+        obstacle = acquire_healing_key(resync);
     if (obstacle == NULL)
         obstacle = check_replacement(resync, stats);
 
-    /* The checkpoint may have taken long. A witness may be gone or behind by now, and the fault may
-     * have passed. */
+    /* That check made a peer write a checkpoint, which may have taken long. A witness may be gone
+     * or behind by now, and the fault may have passed. */
     if (obstacle == NULL && needs_key)
         obstacle = await_witnesses(resync);
     if (obstacle == NULL && find_fault(resync, stats) != fault)
@@ -178,12 +195,14 @@ static void try_to_resync(struct resync *resync, enum fault fault, struct varve_
     if (!node_stop_requested(cluster))
         node_warn(cluster, "%s; it cannot heal itself yet, because %s", fault_text(fault),
                   obstacle);
-    if (asks_for_key) {
-        release_key(resync);
+    if (asks_for_key) { /* even a failed attempt may have acquired it */
+        release_healing_key(resync);
         resync->attempt_ms = max_u64(resync->attempt_ms, monotonic_ms() + KEY_PAUSE_MS);
     }
 }
 
+/* The resync thread: watches for a fault that the store cannot recover from, and then tries to have
+ * it replaced by a peer's. */
 void *resync_main(void *context)
 {
     struct cluster *cluster = context;
@@ -194,11 +213,13 @@ void *resync_main(void *context)
         const enum fault fault = find_fault(&resync, &stats);
         publish_fault(cluster, fault);
 
+        /* A resync takes a lock in etcd, the healing key, and restarts the node. So a node that is
+         * ready makes sure from time to time that it no longer holds that lock. */
         const uint64_t now_ms = monotonic_ms();
         if (fault != FAULT_NONE && now_ms >= resync.attempt_ms)
             try_to_resync(&resync, fault, &stats);
         else if (cluster_state(cluster) == CLUSTER_READY && now_ms >= resync.release_ms)
-            release_key(&resync);
+            release_healing_key(&resync);
     }
     return NULL;
 }

@@ -20,8 +20,8 @@ json_t *served_files_describe(const struct backup_list *list, struct varve_slice
     json_t *files = json_array();
     for (size_t i = 0; i < list->count; i++) {
         const struct backup_file *file = &list->files[i];
-        (void)!filename_path(path, "", file->kind, file->id); /* a name alone always fits */
-        file_describe(&files, path + 1, file->bytes, file->crc);
+        (void)!filename_path(path, "", file->kind, file->id);    /* a name alone always fits */
+        file_describe(&files, path + 1, file->bytes, file->crc); /* without the slash */
     }
     if (list_text.size > 0)
         file_describe(&files, BACKUP_LIST_NAME, list_text.size,
@@ -33,6 +33,8 @@ const struct backup_file *served_files_find(const struct backup_list *list, stru
 {
     char text[32] = "";
     struct backup_file file = {0};
+
+    /* A name that is too long or contains a NUL fails the comparison of the lengths. */
     if (name.size < sizeof text)
         slice_copy((uint8_t *)text, name);
     if (strlen(text) != name.size || !filename_parse(text, &file.kind, &file.id))

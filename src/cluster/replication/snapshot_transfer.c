@@ -1,7 +1,6 @@
 /*
  * 1. CURRENT is replaced by a placeholder, so that the directory holds no store.
- * 2. Files that the peer does not list, or with another size, are removed; missing ones are
- * fetched.
+ * 2. Files that the peer does not list with that size are removed; missing ones are fetched.
  * 3. The others are compared with their checksums. That comes last because it may take longer than
  *    the peer keeps an unused checkpoint; the next attempt then begins with what was wrong.
  * 4. If the checkpoint is too old by now, 2 and 3 are repeated with a new one. Files that both list
@@ -37,17 +36,19 @@ struct job {
     struct store_dir dir;
 };
 
-static enum varve_status disk_failed(struct varve_error *ret_error, enum varve_status status,
-                                     const char *path)
+/* Returns the `status` of an operation on `path`. If that is a failure, also sets `ret_error`. */
+static enum varve_status explain_disk_status(struct varve_error *ret_error,
+                                             enum varve_status status, const char *path)
 {
-    return status == VARVE_OK
-               ? status
-               : error_set_path(ret_error, status, path, "%s: %s", path, status_reason(status));
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return error_set_path(ret_error, status, path, "%s: %s", path, status_reason(status));
 }
 
 /* The peer */
 
-/* No failure of a peer is VARVE_INVALID or VARVE_LOCKED, which are about the directory. */
+/* Sets the job's error for a failure of the peer, and returns its status. That is never
+ * VARVE_INVALID or VARVE_LOCKED, which tell the caller that the own directory is unusable. */
 static enum varve_status peer_failed(struct job *job, enum varve_status status, const char *text)
 {
     if (atomic_load(job->transfer->stop_requested))
@@ -59,11 +60,11 @@ static enum varve_status peer_failed(struct job *job, enum varve_status status, 
 
 static enum varve_status request_failed(struct job *job, enum varve_status status)
 {
-    return status == VARVE_OK
-               ? status
-               : peer_failed(job, status, varve_client_failure(job->download.client)->text);
+    return peer_failed(job, status, varve_client_failure(job->download.client)->text);
 }
 
+/* Returns whether a peer's list names only files of a store, among them CURRENT and exactly one
+ * manifest. */
 static bool list_is_of_store(const struct download_list *list)
 {
     size_t manifests = 0;
@@ -80,7 +81,8 @@ static bool list_is_of_store(const struct download_list *list)
     return manifests == 1 && download_list_find(list, "CURRENT") != NULL;
 }
 
-static enum varve_status client_open(struct job *job)
+/* Creates the HTTP client for the peer, and sets up the job's download. */
+static enum varve_status open_client(struct job *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     struct varve_client_options options;
@@ -99,12 +101,13 @@ static enum varve_status client_open(struct job *job)
     const enum varve_status status = varve_client_open(&options, &job->download.client, &error);
     if (status != VARVE_OK)
         return peer_failed(job, status, error.text);
-    job->download.client->is_direct = true;
+    job->download.client->is_direct = true; /* ignore http_proxy */
     return VARVE_OK;
 }
 
-/* Sends one request. `*ret_timed_out` says whether the peer has not responded in time. */
-static enum varve_status checkpoint_request(struct job *job, bool *ret_timed_out)
+/* Asks the peer once to make a checkpoint, and puts the list of its files into the job.
+ * `*ret_timed_out` says whether the request has failed for lack of time. */
+static enum varve_status request_checkpoint(struct job *job, bool *ret_timed_out)
 {
     struct snapshot_transfer *transfer = job->transfer;
     if (transfer->before_request != NULL)
@@ -115,15 +118,17 @@ static enum varve_status checkpoint_request(struct job *job, bool *ret_timed_out
     const enum varve_status status = download_list(&job->download, "POST", wait_ms, &job->list);
     const uint64_t waited_ms = monotonic_ms() - began_ms;
 
+    /* A large store takes long, so give a slow peer twice as much time with the next request. */
     if (waited_ms > wait_ms / 2)
         transfer->wait_ms = (uint32_t)min_u64(2 * wait_ms, WAIT_MS_MAX);
     *ret_timed_out = status != VARVE_OK && waited_ms >= wait_ms;
     return status;
 }
 
-/* Asks until the peer has made a checkpoint, for as long as it is at work on one. Another peer
- * would have to read its whole store too. */
-static enum varve_status checkpoint_await(struct job *job)
+/* Asks the peer for a checkpoint until it has made one, for as long as it seems to be working on
+ * one. Changing to another peer would not help, since that would have to read its whole store
+ * too. */
+static enum varve_status await_checkpoint(struct job *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     const uint64_t until_ms = monotonic_ms() + WAIT_MS_MAX;
@@ -131,7 +136,7 @@ static enum varve_status checkpoint_await(struct job *job)
 
     for (;;) {
         bool timed_out = false;
-        const enum varve_status status = checkpoint_request(job, &timed_out);
+        const enum varve_status status = request_checkpoint(job, &timed_out);
         if (status == VARVE_OK)
             return status;
 
@@ -152,12 +157,12 @@ static enum varve_status checkpoint_await(struct job *job)
     }
 }
 
-static enum varve_status checkpoint_ask(struct job *job)
+static enum varve_status get_file_list(struct job *job)
 {
-    const enum varve_status status = checkpoint_await(job);
-    if (status == VARVE_OK && !list_is_of_store(&job->list))
+    RETURN_UNLESS_OK(await_checkpoint(job));
+    if (!list_is_of_store(&job->list))
         return peer_failed(job, VARVE_CORRUPT, "its list of files is not that of a store");
-    return status;
+    return VARVE_OK;
 }
 
 static void job_deinit(struct job *job)
@@ -172,10 +177,11 @@ enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
                                           struct varve_error *ret_error)
 {
     struct job job = {.transfer = transfer, .error = ret_error};
-    enum varve_status status = client_open(&job);
+    enum varve_status status = open_client(&job);
     if (status == VARVE_OK)
-        status = checkpoint_ask(&job);
+        status = get_file_list(&job);
 
+    /* The peer's sizes are not trusted, so the sum saturates instead of overflowing. */
     uint64_t bytes = 0;
     for (size_t i = 0; status == VARVE_OK && i < job.list.count; i++)
         bytes += min_u64(job.list.files[i].bytes, UINT64_MAX - bytes);
@@ -186,54 +192,69 @@ enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
 
 /* The directory */
 
-static enum varve_status placeholder_write(const struct store_dir *dir,
+/* Replaces CURRENT by a placeholder, so that the directory counts as an unfinished transfer, and no
+ * longer as a store. */
+static enum varve_status write_placeholder(const struct store_dir *dir,
                                            struct varve_error *ret_error)
 {
     char path[FILENAME_BYTES_MAX] = "";
+
+    /* The disk may be full, so first remove the checkpoints and the reserve file, if there is
+     * one. */
     enum varve_status status = checkpoints_clear(dir->path);
     if (status == VARVE_OK)
         status = filename_path(path, dir->path, FILE_RESERVE, 0);
-    if (status == VARVE_OK) /* the disk may be full */
+    if (status == VARVE_OK)
         status = env_remove(dir->env, path);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         status = filename_path(path, dir->path, FILE_CURRENT, 0);
     if (status == VARVE_OK)
         status = env_replace_file(dir->env, dir->path, path, varve_slice_str(CURRENT_IN_TRANSFER));
-    return disk_failed(ret_error, status, dir->path);
+    return explain_disk_status(ret_error, status, dir->path);
 }
 
 enum varve_status snapshot_transfer_discard_store(const char *data_dir,
                                                   struct varve_error *ret_error)
 {
     struct store_dir dir = {0};
-    enum varve_status status = store_dir_open(&dir, env_posix(), data_dir, false, ret_error);
+    enum varve_status status =
+        store_dir_open(&dir, env_posix(), data_dir, /* create */ false, ret_error);
     if (status == VARVE_OK)
-        status = placeholder_write(&dir, ret_error);
+        status = write_placeholder(&dir, ret_error);
     store_dir_close(&dir);
     return status;
 }
 
-/* Locks the directory, and makes sure that it has the placeholder. */
-static enum varve_status dir_take(struct job *job)
+/* Creates and locks the data directory, and marks it as an unfinished transfer. VARVE_INVALID: it
+ * cannot be used, for example because it holds a store. */
+static enum varve_status prepare_dir(struct job *job)
 {
     uint64_t manifest_id = 0;
-    enum varve_status status =
-        store_dir_open(&job->dir, env_posix(), job->transfer->data_dir, true, job->error);
-    if (status != VARVE_OK)
-        return status == VARVE_NOT_FOUND ? VARVE_INVALID : status;
+    enum varve_status status = store_dir_open(&job->dir, env_posix(), job->transfer->data_dir,
+                                              /* create */ true, job->error);
+    if (status == VARVE_NOT_FOUND) /* it cannot be created */
+        return VARVE_INVALID;
+    RETURN_UNLESS_OK(status);
+
     struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
-    status = disk_failed(job->error, store_scan_read(files.env, files.dir, &files.scan), files.dir);
+    status = explain_disk_status(job->error, store_scan_read(files.env, files.dir, &files.scan),
+                                 files.dir);
     if (status == VARVE_OK)
         status = store_check_current(&files, &manifest_id, job->error);
     store_scan_deinit(&files.scan);
-    if (status == VARVE_NOT_FOUND || status == VARVE_INVALID) /* nothing, or the placeholder */
-        return placeholder_write(&job->dir, job->error);
+
+    /* There is no store (VARVE_NOT_FOUND), or only an earlier transfer (VARVE_INVALID). */
+    if (status == VARVE_NOT_FOUND || status == VARVE_INVALID)
+        return write_placeholder(&job->dir, job->error);
+
+    /* Never overwrite a store, not even one that is damaged or of a newer release. */
     if (status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
         return error_set_path(job->error, VARVE_INVALID, job->dir.path, "it holds a store already");
     return status;
 }
 
-/* Where a listed file goes. CURRENT gets its name last. */
+/* Writes the path to which a listed file is downloaded. CURRENT gets a temporary name until the
+ * end. */
 static enum varve_status path_of(const struct job *job, const char *name,
                                  char ret_path[FILENAME_BYTES_MAX])
 {
@@ -244,7 +265,9 @@ static enum varve_status path_of(const struct job *job, const char *name,
                          kind == FILE_CURRENT ? FILE_CURRENT_TEMPORARY : kind, id);
 }
 
-static enum varve_status stale_remove(void *context, const char *name)
+/* Removes the file `name` from the data directory, unless the peer lists it with the same size. A
+ * callback of env_list. */
+static enum varve_status remove_if_stale(void *context, const char *name)
 {
     const struct job *job = context;
     const struct download_file *file = download_list_find(&job->list, name);
@@ -253,6 +276,7 @@ static enum varve_status stale_remove(void *context, const char *name)
     enum file_kind kind = FILE_CURRENT;
     uint64_t id = 0;
 
+    /* Keep what is not ours, the placeholder in CURRENT, the lock, and the folder of lost files. */
     if (!filename_parse(name, &kind, &id) || kind == FILE_CURRENT || kind == FILE_LOCK ||
         kind == FILE_LOST_DIR)
         return VARVE_OK;
@@ -264,12 +288,17 @@ static enum varve_status stale_remove(void *context, const char *name)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-static enum varve_status file_download(struct job *job, const struct download_file *file,
-                                       const char *path)
+/* Downloads a listed file to `path`, unless a file with the right checksum is there. */
+static enum varve_status fetch_file(struct job *job, const struct download_file *file,
+                                    const char *path)
 {
-    return request_failed(job, download_file(&job->download, &job->list, file, path));
+    const enum varve_status status = download_file(&job->download, &job->list, file, path);
+    if (status != VARVE_OK)
+        return request_failed(job, status);
+    return VARVE_OK;
 }
 
+/* True if the previous round has already downloaded or verified this very file. */
 static bool is_in_place(const struct job *job, const struct download_file *file)
 {
     const struct download_file *same =
@@ -277,43 +306,48 @@ static bool is_in_place(const struct job *job, const struct download_file *file)
     return same != NULL && same->bytes == file->bytes && same->crc == file->crc;
 }
 
-static enum varve_status files_download(struct job *job)
+/* Makes the files in the data directory equal to those in the peer's list. */
+static enum varve_status fetch_files(struct job *job)
 {
     char path[FILENAME_BYTES_MAX] = "";
     struct env_file_info info = {0};
     bool *was_here = calloc(job->list.count, sizeof *was_here);
     if (was_here == NULL)
-        return disk_failed(job->error, status_raise(VARVE_NO_MEMORY), job->dir.path);
+        return explain_disk_status(job->error, status_raise(VARVE_NO_MEMORY), job->dir.path);
 
-    enum varve_status status = env_list(job->dir.env, job->dir.path, stale_remove, job);
-    status = disk_failed(job->error, status, job->dir.path);
+    /* Remove the files that cannot be right, and download the missing ones. */
+    enum varve_status status = env_list(job->dir.env, job->dir.path, remove_if_stale, job);
+    status = explain_disk_status(job->error, status, job->dir.path);
     for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
-        status = disk_failed(job->error, path_of(job, job->list.files[i].name, path), path);
+        status = explain_disk_status(job->error, path_of(job, job->list.files[i].name, path), path);
         was_here[i] = status == VARVE_OK && env_info(job->dir.env, path, &info) == VARVE_OK;
         if (status == VARVE_OK && !was_here[i])
-            status = file_download(job, &job->list.files[i], path);
+            status = fetch_file(job, &job->list.files[i], path);
     }
+
+    /* Verify the files that were here before, and replace those that differ. This comes last,
+     * because it may take longer than the peer keeps an unused checkpoint. */
     for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
         if (!was_here[i] || is_in_place(job, &job->list.files[i]))
             continue;
         status = path_of(job, job->list.files[i].name, path);
         if (status == VARVE_OK)
-            status = file_download(job, &job->list.files[i], path);
+            status = fetch_file(job, &job->list.files[i], path);
     }
     free(was_here);
     return status;
 }
 
-static enum varve_status rounds_download(struct job *job)
+/* Downloads a checkpoint of the peer. If by then the log has been trimmed beyond it, repeats that
+ * with a new one, of which only the changed files are needed. */
+static enum varve_status fetch_in_rounds(struct job *job)
 {
     const struct snapshot_transfer *transfer = job->transfer;
     for (;;) {
-        enum varve_status status = checkpoint_ask(job);
-        if (status == VARVE_OK)
-            status = files_download(job);
-        if (status != VARVE_OK || transfer->is_too_old == NULL ||
-            !transfer->is_too_old(transfer->context))
-            return status;
+        RETURN_UNLESS_OK(get_file_list(job));
+        RETURN_UNLESS_OK(fetch_files(job));
+        if (transfer->is_too_old == NULL || !transfer->is_too_old(transfer->context))
+            return VARVE_OK;
 
         download_list_deinit(&job->previous);
         job->previous = job->list;
@@ -321,8 +355,9 @@ static enum varve_status rounds_download(struct job *job)
     }
 }
 
-/* Checks what an open would, so that a bad copy never becomes this node's store. */
-static enum varve_status replica_check(struct job *job, const struct store_files *files,
+/* Checks the downloaded manifest, tables and WAL as opening them would, so that a bad copy never
+ * becomes this node's store. */
+static enum varve_status check_replica(struct job *job, const struct store_files *files,
                                        uint64_t manifest_id)
 {
     struct manifest_state state = {0};
@@ -334,6 +369,9 @@ static enum varve_status replica_check(struct job *job, const struct store_files
     enum varve_status status = manifest_state_init(&state);
     if (status == VARVE_OK)
         status = store_check_manifest(files, manifest_id, &manifest, &torn_offset, &error);
+
+    /* A checkpoint is a cleanly closed replica with a whole manifest, and with the cluster's
+     * history. */
     if (status == VARVE_OK &&
         (!state.replica || state.copy || !state.clean_shutdown || torn_offset != UINT64_MAX ||
          state.history != job->transfer->history))
@@ -345,16 +383,21 @@ static enum varve_status replica_check(struct job *job, const struct store_files
         status = log_replay_all(&log, files, NULL, &error);
     manifest_replay_deinit(&manifest);
     manifest_state_deinit(&state);
-    return status == VARVE_OK ? status : peer_failed(job, status, error.text);
+    if (status != VARVE_OK)
+        return peer_failed(job, status, error.text);
+    return VARVE_OK;
 }
 
-static enum varve_status current_install(struct job *job)
+/* Checks the downloaded files, and makes them this node's store by renaming the peer's CURRENT over
+ * the placeholder. */
+static enum varve_status install_current(struct job *job)
 {
     char temporary[FILENAME_BYTES_MAX], current[FILENAME_BYTES_MAX];
     struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
     struct buf text = {0};
     uint64_t manifest_id = 0;
 
+    /* The peer's CURRENT, which still has a temporary name, names the manifest. */
     enum varve_status status = path_of(job, "CURRENT", temporary);
     if (status == VARVE_OK)
         status = env_read_file(files.env, temporary, CURRENT_BYTES_MAX, &text);
@@ -364,11 +407,13 @@ static enum varve_status current_install(struct job *job)
     if (status == VARVE_OK)
         status = store_scan_read(files.env, files.dir, &files.scan);
     if (status != VARVE_OK)
-        return disk_failed(job->error, status, temporary);
-    status = replica_check(job, &files, manifest_id);
+        return explain_disk_status(job->error, status, temporary);
+
+    status = check_replica(job, &files, manifest_id);
     store_scan_deinit(&files.scan);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(status);
+
+    /* The names of all other files must be durable before CURRENT makes them a store. */
     status = filename_path(current, files.dir, FILE_CURRENT, 0);
     if (status == VARVE_OK)
         status = env_sync_dir(files.env, files.dir);
@@ -376,20 +421,20 @@ static enum varve_status current_install(struct job *job)
         status = env_rename(files.env, temporary, current);
     if (status == VARVE_OK)
         status = env_sync_dir(files.env, files.dir);
-    return disk_failed(job->error, status, files.dir);
+    return explain_disk_status(job->error, status, files.dir);
 }
 
 enum varve_status snapshot_transfer_run(struct snapshot_transfer *transfer,
                                         struct varve_error *ret_error)
 {
     struct job job = {.transfer = transfer, .error = ret_error};
-    enum varve_status status = dir_take(&job);
+    enum varve_status status = prepare_dir(&job);
     if (status == VARVE_OK)
-        status = client_open(&job);
+        status = open_client(&job);
     if (status == VARVE_OK)
-        status = rounds_download(&job);
+        status = fetch_in_rounds(&job);
     if (status == VARVE_OK)
-        status = current_install(&job);
+        status = install_current(&job);
     job_deinit(&job);
     return status;
 }

@@ -31,7 +31,7 @@ struct snapshot_transfer {
     uint64_t checkpoint_bytes; /* the result of snapshot_transfer_probe */
 };
 
-/* Succeeds if the peer has made a checkpoint. Sets `checkpoint_bytes`, and changes nothing here. */
+/* Has the peer make a checkpoint, and sets `checkpoint_bytes` to its size. Downloads nothing. */
 MUST_CHECK enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
                                                      struct varve_error *ret_error);
 

@@ -16,14 +16,16 @@ struct cluster;
 
 const char *cluster_state_name(enum cluster_state state);
 enum cluster_state cluster_state(struct cluster *cluster);
-/* These return a static text with the cause and the operator's next step, or NULL if the node is
- * ready, or takes puts. A node whose etcd does not vote is not ready, even in CLUSTER_READY. */
+/* Returns NULL if the node is ready, and otherwise a static text with the cause and the operator's
+ * next step. A node whose etcd does not vote is not ready, even in CLUSTER_READY. */
 const char *cluster_why_not_ready(struct cluster *cluster);
+/* Returns NULL if the node takes puts, and otherwise a static text with the cause and the next
+ * step. */
 const char *cluster_why_no_puts(struct cluster *cluster);
 /* Since when, by monotonic_ms, a full disk keeps the node from applying the log; 0: it does not. */
 uint64_t cluster_out_of_space_ms(struct cluster *cluster);
 
-/* Copies the nodes, sorted by name, from memory. Returns their number. */
+/* Copies the nodes of the cluster as last read from etcd, sorted by name. Returns their number. */
 size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUSTER_NODES_MAX]);
 
 #endif

@@ -11,9 +11,10 @@
 
 /* Taking */
 
-/* The server gets the list first, so that the rejected requests meet it when they run again. */
-static enum varve_status take_list(struct cluster *cluster, const struct log_tokens *list,
-                                   struct requests *finished)
+/* Makes the server use `list`, unless it has that one or a newer one. Moves the waiting requests to
+ * `finished`, since the old list has authorized them. The caller holds `tokens_lock`. */
+static enum varve_status adopt_list(struct cluster *cluster, const struct log_tokens *list,
+                                    struct requests *finished)
 {
     /* Another thread may have read the same list, or a newer one. */
     const uint64_t generation = cluster->mu.tokens.generation;
@@ -21,10 +22,9 @@ static enum varve_status take_list(struct cluster *cluster, const struct log_tok
         (list->revision == cluster->mu.tokens.revision || list->read_revision <= generation))
         return VARVE_OK;
 
-    const enum varve_status status = cluster->options.tokens.take(
-        cluster->options.tokens.context, buf_slice(&list->text), list->read_revision);
-    if (status != VARVE_OK)
-        return status;
+    /* The server gets the list first, so that the rejected requests meet it when they run again. */
+    RETURN_UNLESS_OK(cluster->options.tokens.take(cluster->options.tokens.context,
+                                                  buf_slice(&list->text), list->read_revision));
 
     mutex_lock(&cluster->mu.lock);
     cluster->mu.tokens.revision = list->revision;
@@ -43,13 +43,26 @@ enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision)
         log_read_tokens(&link->channel, monotonic_ms() + NODE_CALL_MS, &list);
 
     mutex_lock(&cluster->tokens_lock);
-    if (status == VARVE_OK && take_list(cluster, &list, &finished) != VARVE_OK)
-        status = grpc_no_memory(&link->channel);
+    if (status == VARVE_OK && adopt_list(cluster, &list, &finished) != VARVE_OK)
+        status = grpc_no_memory(&link->channel); /* nothing else can fail there */
     mutex_unlock(&cluster->tokens_lock);
 
     requests_deliver(&finished);
     buf_deinit(&list.text);
     *ret_revision = list.revision;
+    return status;
+}
+
+enum varve_status link_read_nodes_and_tokens(struct link *link, struct log_nodes *ret_nodes,
+                                             uint64_t *ret_revision)
+{
+    enum varve_status status = link_connect(link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_read_nodes(&link->channel, monotonic_ms() + NODE_CALL_MS, ret_nodes);
+    if (status == VARVE_OK)
+        status = link_refresh_tokens(link, ret_revision);
+    if (status != VARVE_OK)
+        grpc_close(&link->channel);
     return status;
 }
 
@@ -62,19 +75,6 @@ struct change {
     uint64_t revision; /* of the list that was read, and at the end of the new one */
 };
 
-static enum varve_status read_nodes_and_list(struct change *change, uint64_t *ret_revision)
-{
-    struct link *link = &change->link;
-    enum varve_status status = link_connect(link, NODE_CALL_MS);
-    if (status == VARVE_OK)
-        status = log_read_nodes(&link->channel, monotonic_ms() + NODE_CALL_MS, &change->nodes);
-    if (status == VARVE_OK)
-        status = link_refresh_tokens(link, ret_revision);
-    if (status != VARVE_OK)
-        grpc_close(&link->channel);
-    return status;
-}
-
 /* Returns the name of a node that does not know the scope metrics, or NULL. */
 static const char *find_0_2_0(const struct log_nodes *nodes)
 {
@@ -85,15 +85,19 @@ static const char *find_0_2_0(const struct log_nodes *nodes)
     return NULL;
 }
 
-static enum varve_status replace_list(struct change *change, cluster_edit_fn *edit, void *context,
-                                      struct varve_error *ret_error)
+/* Reads the list of tokens from etcd, lets `edit` change it, and writes it back by compare-and-set.
+ * Repeats that after a conflict or a failure of etcd, until cluster_timeout has passed. Fails like
+ * cluster_change_tokens. */
+static enum varve_status edit_list(struct change *change, cluster_edit_fn *edit, void *context,
+                                   struct varve_error *ret_error)
 {
     struct cluster *cluster = change->link.cluster;
     struct grpc_channel *channel = &change->link.channel;
     const uint64_t until_ms = monotonic_ms() + cluster->options.timeout_ms;
     bool may_be_done = false;
     do {
-        if (read_nodes_and_list(change, &change->revision) != VARVE_OK)
+        if (link_read_nodes_and_tokens(&change->link, &change->nodes, &change->revision) !=
+            VARVE_OK)
             continue;
         const char *old_node = log_nodes_find_0_1_0(&change->nodes);
         if (old_node != NULL)
@@ -102,16 +106,14 @@ static enum varve_status replace_list(struct change *change, cluster_edit_fn *ed
                              "remove it",
                              old_node);
 
-        enum varve_status status =
-            edit(context, may_be_done, find_0_2_0(&change->nodes), &change->text);
-        if (status != VARVE_OK)
-            return status;
-        status = log_replace_tokens(channel, buf_slice(&change->text),
-                                    monotonic_ms() + NODE_CALL_MS, &change->revision);
+        RETURN_UNLESS_OK(edit(context, may_be_done, find_0_2_0(&change->nodes), &change->text));
+        const enum varve_status status = log_replace_tokens(
+            channel, buf_slice(&change->text), monotonic_ms() + NODE_CALL_MS, &change->revision);
         if (status == VARVE_OK)
             return status;
 
-        /* Without a response, the put may have taken effect. */
+        /* VARVE_CONFLICT: the list has changed since it was read. After any other failure the put
+         * may have taken effect, which the next edit has to know. */
         if (status != VARVE_CONFLICT) {
             may_be_done = true;
             grpc_close(channel);
@@ -123,8 +125,9 @@ static enum varve_status replace_list(struct change *change, cluster_edit_fn *ed
                      may_be_done ? ", which may or may not have happened" : "", channel->error);
 }
 
-/* Lists the nodes that may still use an older list. etcd takes a record only from a node that has
- * the present list, so a record that is newer than the change confirms it. */
+/* Writes the names of the nodes that may still use an older list into `names`, which has room for
+ * all. etcd takes a record only from a node that has the present list, so a record that is newer
+ * than the change confirms it. */
 static void list_unconfirmed(const struct change *change, struct buf *names)
 {
     const struct log_nodes *nodes = &change->nodes;
@@ -138,6 +141,8 @@ static void list_unconfirmed(const struct change *change, struct buf *names)
     }
 }
 
+/* Waits up to CONFIRM_MS for all nodes to use the new list. Leaves the names of the others in
+ * `unconfirmed`. */
 static void wait_for_nodes(struct change *change, struct buf *unconfirmed)
 {
     const uint64_t until_ms = monotonic_ms() + CONFIRM_MS;
@@ -145,7 +150,7 @@ static void wait_for_nodes(struct change *change, struct buf *unconfirmed)
     list_unconfirmed(change, unconfirmed);
     while (unconfirmed->size > 0 && monotonic_ms() < until_ms &&
            node_sleep(change->link.cluster, POLL_MS)) {
-        if (read_nodes_and_list(change, &newest) == VARVE_OK)
+        if (link_read_nodes_and_tokens(&change->link, &change->nodes, &newest) == VARVE_OK)
             list_unconfirmed(change, unconfirmed);
     }
 }
@@ -160,7 +165,7 @@ enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn
 
     struct change change = {0};
     link_init(&change.link, cluster);
-    const enum varve_status status = replace_list(&change, edit, context, ret_error);
+    const enum varve_status status = edit_list(&change, edit, context, ret_error);
     if (status == VARVE_OK)
         wait_for_nodes(&change, unconfirmed);
     grpc_close(&change.link.channel);

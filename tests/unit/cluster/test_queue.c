@@ -65,7 +65,7 @@ static size_t take_in(size_t channel)
 static size_t take(void)
 {
     const size_t count = take_in(0);
-    queue_settled(&queue, 0);
+    queue_mark_resolved(&queue, 0);
     return count;
 }
 
@@ -157,7 +157,7 @@ TEST(a_read_waits_for_a_write_of_unknown_outcome)
 
     struct varve_write_request *read = add_read();
     ck_assert(!queue_take_reads(&queue));
-    queue_settled(&queue, 0);
+    queue_mark_resolved(&queue, 0);
     commit();
     ck_ok(status_of(read));
 }
@@ -290,13 +290,13 @@ TEST(a_large_batch_ends_only_when_etcd_has_all_its_parts)
     take_in(1);
     take_in(2);
     ck_assert(payload.part_index == 1 && payload.parts.count == 0);
-    queue_settled(&queue, 1);
+    queue_mark_resolved(&queue, 1);
     commit();
     ck_assert(payload.part_index == 2 && payload.parts.count == 1);
 
     ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
     ck_assert_uint_eq(commit(), 0);
-    queue_settled(&queue, 2);
+    queue_mark_resolved(&queue, 2);
     ck_assert_uint_eq(commit(), 1);
     ck_ok(status_of(large));
 }
@@ -311,7 +311,7 @@ TEST(abandoned_parts_are_dropped_once_none_is_in_flight)
     commit();
     ck_assert_uint_eq(payload.dropped_id, 0);
 
-    queue_settled(&queue, 1);
+    queue_mark_resolved(&queue, 1);
     commit();
     ck_assert_uint_eq(payload.dropped_id, id);
     commit();
@@ -357,7 +357,7 @@ TEST(no_request_can_overtake_a_write_of_unknown_outcome)
     commit(); /* a heartbeat */
     ck_assert(status_of(write) == WAITS && status_of(barrier) == WAITS);
 
-    queue_settled(&queue, 1);
+    queue_mark_resolved(&queue, 1);
     commit();
     ck_assert(status_of(write) == VARVE_OK && status_of(barrier) == VARVE_OK);
 }

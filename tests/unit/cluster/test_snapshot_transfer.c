@@ -84,7 +84,7 @@ static void *serve(void *unused)
         }
         if (request_delay(fd))
             continue;
-        checkpoints_tend(&peer.checkpoints, UINT64_MAX);
+        checkpoints_expire(&peer.checkpoints, UINT64_MAX);
         must_ok(peer.list != NULL ? buf_append_slice(&json, S(peer.list))
                                   : checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
         dprintf(fd, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n%.*s", (int)json.size, json.data);
@@ -232,7 +232,7 @@ TEST(a_checkpoint_does_not_read_the_tables_of_one_that_is_still_there)
     ck_assert_uint_eq(peer.checkpoints.mu.all[1].list.files[0].crc,
                       peer.checkpoints.mu.all[0].list.files[0].crc);
 
-    checkpoints_tend(&peer.checkpoints, UINT64_MAX);
+    checkpoints_expire(&peer.checkpoints, UINT64_MAX);
     ck_status(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL), VARVE_CORRUPT);
     buf_deinit(&json);
 }
@@ -310,10 +310,10 @@ TEST(checkpoints_are_few_and_do_not_last)
     strcpy(id, all->mu.all[0].id);
     ck_status(checkpoints_open_file(all, S(id), S("LOCK"), &fd, &bytes), VARVE_NOT_FOUND);
     ck_status(checkpoints_open_file(all, S(""), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
-    checkpoints_tend(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS);
+    checkpoints_expire(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS);
     ck_ok(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes));
     close(fd);
-    checkpoints_tend(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS + 1);
+    checkpoints_expire(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS + 1);
     ck_status(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
     ck_ok(checkpoints_clear(peer.data_dir)); /* as the next process would */
     ck_assert_int_ne(access(tmpdir_path(&peer.dir, "peer/checkpoints"), F_OK), 0);
