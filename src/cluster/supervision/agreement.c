@@ -6,6 +6,7 @@
 
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "cluster/etcd/log.h"
 
 struct voter {
@@ -15,19 +16,22 @@ struct voter {
     size_t agreeing;        /* voters with the same data, itself included; 0: not known */
 };
 
-static enum varve_status state_read(struct contact *contact, struct log_state *state)
+/* Reads a digest of the contact's data. Fails like log_read_state. VARVE_NOT_FOUND is a regular
+ * response, so the connection stays open then. */
+static enum varve_status read_state(struct contact *contact, struct log_state *state)
 {
     if (!contact_is_open(contact))
         return VARVE_IO;
     const enum varve_status status =
         log_read_state(&contact->channel, monotonic_ms() + ROUND_CALL_MS, state);
     if (status != VARVE_NOT_FOUND)
-        (void)contact_note(contact, status);
+        (void)contact_call_ok(contact, status);
     return status;
 }
 
-/* Reads the present state of each voter in `list`. Returns their number. */
-static size_t voters_read(struct members *members, const struct member_list *list,
+/* Reads the present revision and digest of each voter in `list`. Returns the number of voters,
+ * including those that do not respond. */
+static size_t read_voters(struct members *members, const struct member_list *list,
                           struct voter ret_voters[CLUSTER_MEMBERS_MAX])
 {
     size_t count = 0;
@@ -38,22 +42,26 @@ static size_t voters_read(struct members *members, const struct member_list *lis
         *voter = (struct voter){.listed = one, .contact = contact_open_member(members, one)};
 
         /* The etcd at its address may be a successor, or belong to another cluster. */
-        if (state_read(voter->contact, &voter->state) != VARVE_OK ||
+        if (read_state(voter->contact, &voter->state) != VARVE_OK ||
             voter->state.member_id != one->id)
             voter->state.revision = 0;
     }
     return count;
 }
 
-/* Returns whether `voter` has the same data as `reference`, at that one's revision. The read is
- * linearizable, so a slow member responds late or not at all, but never differs. */
-static bool has_same_data(struct voter *voter, const struct voter *reference)
+/* Returns whether `voter` has the same data as `reference` at that one's revision, as of which it
+ * is read again if needed. The read is linearizable, so a slow member responds late or not at all,
+ * but never differs. */
+static bool compare_data(struct voter *voter, const struct voter *reference)
 {
     if (voter->state.revision == reference->state.revision)
         return voter->state.digest == reference->state.digest;
 
     struct log_state then = {.revision = reference->state.revision};
-    const enum varve_status status = state_read(voter->contact, &then);
+    const enum varve_status status = read_state(voter->contact, &then);
+
+    /* A voter that lacks the revision (VARVE_NOT_FOUND) differs. After any other failure it counts
+     * as not responding. */
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         voter->state.revision = 0;
     return status == VARVE_OK && then.digest == reference->state.digest;
@@ -64,21 +72,25 @@ static bool awaits_group(const struct voter *voter)
     return voter->state.revision != 0 && voter->agreeing == 0;
 }
 
-/* Forms the next group of voters that have the same data, and returns its size, or 0 if no voter is
- * left. It compares at the highest revision, because a member that has stopped applying writes
- * agrees with the others about all earlier ones. */
-static size_t group_form(struct voter *voters, size_t count)
+/* Forms the next group of voters that have the same data, out of those that respond and are in no
+ * group yet. Sets `agreeing` of each to the group's size, and returns that, or 0 if no voter is
+ * left. */
+static size_t form_group(struct voter *voters, size_t count)
 {
+    /* Compare with the voter at the highest revision, because a member that has stopped applying
+     * writes agrees with the others about all earlier ones. */
     struct voter *reference = NULL, *group[CLUSTER_MEMBERS_MAX];
     for (struct voter *voter = voters; voter < voters + count; voter++) {
         if (awaits_group(voter) &&
             (reference == NULL || voter->state.revision > reference->state.revision))
             reference = voter;
     }
+    if (reference == NULL)
+        return 0;
 
     size_t size = 0;
-    for (struct voter *voter = voters; reference != NULL && voter < voters + count; voter++) {
-        if (awaits_group(voter) && has_same_data(voter, reference))
+    for (struct voter *voter = voters; voter < voters + count; voter++) {
+        if (awaits_group(voter) && compare_data(voter, reference))
             group[size++] = voter;
     }
     for (size_t i = 0; i < size; i++)
@@ -86,24 +98,27 @@ static size_t group_form(struct voter *voters, size_t count)
     return size;
 }
 
-/* `largest` is the size of the largest group, and `responding` that of all groups together. */
+/* Returns how a voter's data compares with that of all `count` voters. Voters with the same data
+ * form a group. `largest` is the size of the largest group, and `responding` that of all
+ * together. */
 static enum agreement agreement_of(const struct voter *voter, size_t count, size_t largest,
                                    size_t responding)
 {
-    if (voter->agreeing == 0)
+    if (voter->agreeing == 0) /* it does not respond */
         return AGREEMENT_UNKNOWN;
-    if (2 * largest > count)
+    if (2 * largest > count) /* a majority agrees */
         return voter->agreeing == largest ? AGREEMENT_FOUND : AGREEMENT_OUTVOTED;
-    if (voter->agreeing < responding)
+    if (voter->agreeing < responding) /* some differ from it, and there is no majority */
         return AGREEMENT_DISPUTED;
 
     /* Most voters are out of reach. Two that agree still rule out a single damaged one. */
     return voter->agreeing >= 2 ? AGREEMENT_FOUND : AGREEMENT_UNKNOWN;
 }
 
-/* Returns whether the node keeps its own member in a dispute. Damage mostly happens while a machine
- * is off, so it does if all others have been away since they last agreed. One damaged machine then
- * does not stop the other. If two members differ that have run side by side, both nodes stop. */
+/* Returns whether the node keeps using its own member of etcd when the members differ and no
+ * majority decides. It does if all the others have been away since they last agreed, because damage
+ * mostly happens while a machine is off. One damaged machine then does not stop the other. If two
+ * members differ that have run side by side, neither node trusts its own. */
 static bool own_is_trusted(const struct members *members, const struct voter *voters, size_t count)
 {
     for (const struct voter *voter = voters; voter < voters + count; voter++) {
@@ -117,10 +132,12 @@ static bool own_is_trusted(const struct members *members, const struct voter *vo
 void agreement_check(struct members *members, const struct member_list *list)
 {
     struct voter voters[CLUSTER_MEMBERS_MAX];
-    const size_t count = voters_read(members, list, voters);
+    const size_t count = read_voters(members, list, voters);
+
+    /* Divide the voters that respond into groups with the same data. */
     size_t largest = 0, responding = 0;
-    for (size_t size; (size = group_form(voters, count)) > 0; responding += size)
-        largest = size > largest ? size : largest;
+    for (size_t size; (size = form_group(voters, count)) > 0; responding += size)
+        largest = max_u64(largest, size);
 
     enum agreement own = AGREEMENT_UNKNOWN;
     struct verified_members verified = {0};
@@ -132,6 +149,7 @@ void agreement_check(struct members *members, const struct member_list *list)
         if (agreement == AGREEMENT_FOUND)
             voter->contact->is_reconnected = false;
 
+        /* Without a result, a voter stays verified if it was. In a dispute only the own one may. */
         const bool stays =
             agreement == AGREEMENT_UNKNOWN ||
             (agreement == AGREEMENT_DISPUTED && is_own && own_is_trusted(members, voters, count));

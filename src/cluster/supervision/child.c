@@ -26,7 +26,7 @@
 #define QUOTA_BYTES_MIN ((uint64_t)1 << 30)
 #define ELECTION_MS_MIN 500u
 #define ELECTION_MS_MAX 50000u /* etcd's limit */
-#define STOP_MS 4000u          /* a leader first hands its office over */
+#define STOP_MS 4000u          /* a leader first transfers its leadership */
 #define STOP_POLL_US 10000u
 #define LINE_BYTES 4096u
 #define LINES_PER_MINUTE 12u
@@ -56,7 +56,7 @@ uint64_t child_quota_bytes(const struct cluster_options *node)
     return max_u64(QUOTA_FACTOR * node->keep_bytes, QUOTA_BYTES_MIN);
 }
 
-/* Appends lines of NAME=VALUE. */
+/* Appends etcd's settings to `out` as environment variables, in lines of NAME=VALUE. */
 static enum varve_status write_variables(const struct child_options *options, uint64_t token,
                                          struct buf *out)
 {
@@ -66,7 +66,7 @@ static enum varve_status write_variables(const struct child_options *options, ui
     char urls[4][CLUSTER_URL_BYTES];
 
     /* The token makes the ids of a new cluster differ from those of any earlier one. */
-    enum varve_status status = buf_append_format(
+    RETURN_UNLESS_OK(buf_append_format(
         out,
         "ETCD_NAME=%s\nETCD_DATA_DIR=%s\n"
         "ETCD_LISTEN_CLIENT_URLS=%s\nETCD_LISTEN_PEER_URLS=%s\n"
@@ -77,18 +77,16 @@ static enum varve_status write_variables(const struct child_options *options, ui
         host_url(&bound, HOST_ETCD_PEER, urls[1]),
         host_url(options->own, HOST_ETCD_CLIENT, urls[2]),
         host_url(options->own, HOST_ETCD_PEER, urls[3]), options->initial_cluster,
-        options->is_new ? "new" : "existing", token);
+        options->is_new ? "new" : "existing", token));
 
     /* Clients and other members must both show a certificate of this cluster's CA. */
     static const char *const prefixes[] = {"ETCD_", "ETCD_PEER_"};
-    for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(prefixes); i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(prefixes); i++) {
         const char *prefix = prefixes[i];
-        status = buf_append_format(
+        RETURN_UNLESS_OK(buf_append_format(
             out, "%sCLIENT_CERT_AUTH=true\n%sTRUSTED_CA_FILE=%s\n%sCERT_FILE=%s\n%sKEY_FILE=%s\n",
-            prefix, prefix, node->ca_file, prefix, node->cert_file, prefix, node->key_file);
+            prefix, prefix, node->ca_file, prefix, node->cert_file, prefix, node->key_file));
     }
-    if (status != VARVE_OK)
-        return status;
 
     /* An operator who raises the timeout for a slow link thereby slows elections too. */
     const uint64_t election_ms =
@@ -123,7 +121,7 @@ static void split_variables(struct buf *text, char *ret_variables[VARIABLES_MAX]
 
 /* Output */
 
-/* Warnings that etcd writes at each start, and that concern nobody here. */
+/* Returns whether `message` is one of the harmless warnings that etcd writes at each start. */
 static bool is_noise(const char *message)
 {
     static const char *const beginnings[] = {
@@ -134,13 +132,13 @@ static bool is_noise(const char *message)
             return true;
     }
 
-    /* etcd 3.4 reports each of its variables, before it has read the one that sets its log level.
-     */
+    /* etcd 3.4 reports each of its variables, before it has read the one for its log level. */
     return strstr(message, " | pkg/flags: ") != NULL;
 }
 
-/* Damaged data makes etcd fail in too many ways to list them. So each fatal line counts as damage,
- * unless it names a cause that new data would not remove. */
+/* Returns why etcd has exited, by the fatal line that it has written. Damaged data makes it fail in
+ * too many ways to list them. So each fatal line counts as damage, unless it names a cause that new
+ * data would not remove. */
 static enum child_failure classify_fatal_line(const char *line)
 {
     static const char *const other_causes[] = {"bind: ",
@@ -164,15 +162,17 @@ static enum child_failure classify_fatal_line(const char *line)
     return CHILD_DAMAGED;
 }
 
-/* etcd's own lines are JSON. Those of Go's runtime, such as a panic, are not, and give NULL. */
+/* Parses a line of etcd's output, which is JSON. Returns NULL for other lines, such as a panic of
+ * Go's runtime. The caller releases the result. */
 static json_t *parse_line(const char *line)
 {
-    /* etcd's numbers have 64 bits without a sign, and its texts quote keys. */
+    /* etcd's numbers may exceed a signed 64-bit integer, and its texts quote keys, which may have
+     * NULs. */
     const size_t flags = JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
     json_t *object = json_loads(line, flags, NULL);
 
-    /* A long line has been truncated, mostly within a request or a stack trace. Level and message
-     * come first, so parse the longest beginning that ends within a string. */
+    /* A long line has been truncated, mostly within a string. Level and message come first, so find
+     * the longest beginning that is valid once its string and the object are closed. */
     for (int size = (int)strlen(line); object == NULL && line[0] == '{' && size > 0; size--) {
         char closed[LINE_BYTES + 2];
         snprintf(closed, sizeof closed, "%.*s\"}", size, line);
@@ -181,7 +181,9 @@ static json_t *parse_line(const char *line)
     return object;
 }
 
-static void copy_line(struct child *child, const char *line)
+/* Copies a line of etcd's output into varved's log, and remembers it as the likely reason if etcd
+ * exits. */
+static void handle_output_line(struct child *child, const char *line)
 {
     char text[CHILD_WORDS_BYTES];
     json_t *object = parse_line(line);
@@ -189,28 +191,36 @@ static void copy_line(struct child *child, const char *line)
     snprintf(text, sizeof text, "%.150s%s%.160s",
              object != NULL ? tree_text_at(object, "msg") : line, error[0] != '\0' ? ": " : "",
              error);
+
+    /* Lines that are not JSON come from Go's runtime, or from etcd 3.4's old logger (C:
+     * critical). */
     const bool is_fatal = strcmp(level, "fatal") == 0 || strcmp(level, "panic") == 0 ||
                           strncmp(line, "panic", 5) == 0 || strncmp(line, "fatal", 5) == 0 ||
                           (object == NULL && strstr(line, " C | ") != NULL);
     const bool is_minor = strcmp(level, "info") == 0 || text[0] == '\0' || is_noise(text);
     json_decref(object);
 
-    /* A stack trace follows the line that says why. */
+    /* Keep the last important line, but none after a fatal one: only a stack trace follows that. */
     if (!is_minor && child->failure == CHILD_NO_FAILURE) {
         memcpy(child->last_words, text, sizeof text);
-        child->failure = is_fatal ? classify_fatal_line(line) : CHILD_NO_FAILURE;
+        if (is_fatal)
+            child->failure = classify_fatal_line(line);
     }
 
-    /* While a member is down, etcd complains many times a second. */
+    /* Limit the rate of warnings: while a member is down, etcd complains many times a second. */
     const uint64_t now_ms = monotonic_ms();
     if (now_ms >= child->minute_ms + 60000) {
         child->minute_ms = now_ms;
         child->lines = 0;
     }
-    const bool is_shown = !is_minor && child->lines++ < LINES_PER_MINUTE;
+    const bool is_shown = !is_minor && child->lines < LINES_PER_MINUTE;
+    if (!is_minor)
+        child->lines++;
     log_write(child->log, is_shown ? VARVE_LOG_WARNING : VARVE_LOG_DEBUG, "etcd: %s", text);
 }
 
+/* The thread that reads etcd's output and splits it into lines, truncating long ones. The end of
+ * the output shows that etcd has exited. */
 static void *output_reader_main(void *context)
 {
     struct child *child = context;
@@ -224,7 +234,7 @@ static void *output_reader_main(void *context)
         for (ssize_t i = 0; i < count; i++) {
             if (piece[i] == '\n') {
                 line[size] = '\0';
-                copy_line(child, line);
+                handle_output_line(child, line);
                 size = 0;
             } else if (size < sizeof line - 1) {
                 line[size++] = piece[i];
@@ -237,22 +247,26 @@ static void *output_reader_main(void *context)
 
 /* The process */
 
-/* Runs between fork and exec, so it makes only calls that are safe in a signal handler. */
-static _Noreturn void execute(const struct child_options *options, char **variables, pid_t parent,
-                              int output_fd)
+/* Turns the forked process into etcd, with its output going to `output_fd`. Runs between fork and
+ * exec, so it makes only calls that are safe in a signal handler. */
+static _Noreturn void exec_etcd(const struct child_options *options, char **variables, pid_t parent,
+                                int output_fd)
 {
     static const char failure[] = "fatal: the program cannot be executed\n";
 
-    /* If varved has been killed before the first call, no signal will come. */
+    /* Have the kernel kill etcd when varved dies. If that has happened already, no signal will
+     * come. */
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent)
         _exit(EXIT_CANNOT_EXECUTE);
 
-    /* Ctrl-C is for varved, which needs its etcd while it finishes its requests. */
     sigset_t none;
     sigemptyset(&none);
-    sigprocmask(SIG_SETMASK, &none, NULL);
+    sigprocmask(SIG_SETMASK, &none, NULL); /* exec would keep the signals blocked */
+
+    /* A process group of its own keeps Ctrl-C from etcd: varved needs it to finish its requests. */
     setpgid(0, 0);
 
+    /* etcd inherits only its output, and the descriptors of its certificates and key. */
     dup2(output_fd, STDOUT_FILENO);
     dup2(output_fd, STDERR_FILENO);
     close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC); /* varved's own have it already */
@@ -273,6 +287,8 @@ static void kill_and_wait(struct child *child)
     child->pid = 0;
 }
 
+/* Forks and executes etcd with the environment `variables`, and starts the thread that reads its
+ * output from a pipe. After a failure no process is left. */
 static enum varve_status spawn(struct child *child, const struct child_options *options,
                                char **variables)
 {
@@ -282,11 +298,14 @@ static enum varve_status spawn(struct child *child, const struct child_options *
 
     const pid_t parent = getpid(), pid = fork();
     if (pid == 0)
-        execute(options, variables, parent, fds[1]);
-    enum varve_status status = pid > 0 ? VARVE_OK : status_of_errno(errno);
+        exec_etcd(options, variables, parent, fds[1]);
+    enum varve_status status = VARVE_OK;
+    if (pid < 0)
+        status = status_of_errno(errno);
     close(fds[1]);
 
     if (status == VARVE_OK) {
+        /* Only the rate limit of the log carries over from the previous process. */
         *child = (struct child){child->log, pid, .output_fd = fds[0], .minute_ms = child->minute_ms,
                                 .lines = child->lines};
         status = thread_start(&child->reader, output_reader_main, child);
@@ -306,9 +325,11 @@ enum varve_status child_start(struct child *child, const struct child_options *o
     struct buf text = {0};
     char *variables[VARIABLES_MAX];
     uint64_t token = 0;
-    enum varve_status status = getrandom(&token, sizeof token, 0) == sizeof token
-                                   ? write_variables(options, token, &text)
-                                   : status_of_errno(errno);
+    enum varve_status status;
+    if (getrandom(&token, sizeof token, 0) == sizeof token)
+        status = write_variables(options, token, &text);
+    else
+        status = status_of_errno(errno);
     if (status == VARVE_OK) {
         split_variables(&text, variables);
         status = spawn(child, options, variables);

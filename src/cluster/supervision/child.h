@@ -48,8 +48,8 @@ MUST_CHECK enum varve_status child_find_program(char ret_path[PATH_MAX],
 /* How large etcd's database may get before it raises its alarm NOSPACE. */
 uint64_t child_quota_bytes(const struct cluster_options *node);
 
-/* VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_NO_THREADS, VARVE_IO. If the program cannot be executed,
- * the child exits at once. */
+/* Starts etcd. VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_NO_THREADS, VARVE_IO. If the program cannot
+ * be executed, this succeeds, and the child exits at once. */
 MUST_CHECK enum varve_status child_start(struct child *child, const struct child_options *options,
                                          struct varve_error *ret_error);
 

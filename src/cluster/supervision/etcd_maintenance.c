@@ -8,8 +8,9 @@
 #define DEFRAGMENT_MS 120000u
 #define DEFRAGMENT_PAUSE_MS 5000u
 
-/* etcd takes one learner at a time, so a dead one blocks all joins. One that receives a large
- * snapshot shows no progress for long, so its varved is asked, and not its etcd. */
+/* Removes a learner (a member of etcd that is joining) whose machine has been silent for long. etcd
+ * takes one learner at a time, so a dead one blocks all joins. `source` is a member with a
+ * quorum. */
 static void remove_dead_learner(struct members *members, struct contact *source)
 {
     const struct member_list *list = &members->membership.list;
@@ -21,8 +22,9 @@ static void remove_dead_learner(struct members *members, struct contact *source)
     if (learner == NULL)
         return;
 
-    /* Asking may take seconds, and the learner waits for this node's next round. So that begins
-     * only when half of its time is up. */
+    /* Restart the clock for a new learner, and for one that is alive. Its varved is asked, because
+     * an etcd that receives a large snapshot shows no progress for long. Asking may take seconds
+     * and delay the join, so it begins only when half of the time is up. */
     struct suspect *suspect = &members->learner;
     const uint64_t limit_ms = LEARNER_TIMEOUTS * members->options.timeout_ms;
     const uint64_t now_ms = monotonic_ms();
@@ -33,15 +35,16 @@ static void remove_dead_learner(struct members *members, struct contact *source)
         return;
 
     /* If this fails, the next round tries again. */
-    if (contact_note(source,
-                     admin_remove(&source->channel, learner->id, monotonic_ms() + ROUND_CALL_MS)))
+    if (contact_call_ok(
+            source, admin_remove(&source->channel, learner->id, monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_WARNING,
                   "removed the learner at %s, which has stopped responding while it joined",
                   learner->peer_url);
 }
 
-/* Trimming frees space inside etcd's file, but the quota counts the whole file. The nodes take no
- * turns, because under this alarm no lock can be written, and nothing is served anyway. */
+/* If etcd has reached its quota, defragments this machine's member and clears the alarm. Trimming
+ * frees space only inside etcd's file, and the quota counts the whole file. The nodes take no
+ * turns: under this alarm no lock can be written, and nothing is served anyway. */
 static void clear_space_alarm(struct members *members)
 {
     if (!members->view.has_space_alarm || monotonic_ms() < members->defragment_due_ms)
@@ -60,10 +63,12 @@ static void clear_space_alarm(struct members *members)
         status = admin_clear_space_alarms(channel, monotonic_ms() + ROUND_CALL_MS);
 
     members->defragment_due_ms = monotonic_ms() + DEFRAGMENT_PAUSE_MS;
-    log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has reached its quota; %s%s",
-              contact_note(own, status) ? "defragmented it, and cleared its alarm"
-                                        : "cannot clear its alarm yet: ",
-              status == VARVE_OK ? "" : channel->error);
+    if (contact_call_ok(own, status))
+        log_write(&members->options.log, VARVE_LOG_WARNING,
+                  "etcd has reached its quota; defragmented it, and cleared its alarm");
+    else
+        log_write(&members->options.log, VARVE_LOG_WARNING,
+                  "etcd has reached its quota; cannot clear its alarm yet: %s", channel->error);
 }
 
 static bool has_healthy_member(const struct members_view *view, const struct host *host)
@@ -77,8 +82,9 @@ static bool has_healthy_member(const struct members_view *view, const struct hos
     return false;
 }
 
-/* Two machines that have missed a restore have a quorum of their own. Nothing says which of the two
- * clusters is the right one, so this only reports. */
+/* Looks for known hosts that are in another cluster of the same name, and records them in the view.
+ * That happens if machines have missed a restore, and have a quorum of their own. Nothing says
+ * which of the two clusters is the right one, so this only reports it. */
 static void find_foreign_hosts(struct members *members)
 {
     struct members_view *view = &members->view;
@@ -90,12 +96,15 @@ static void find_foreign_hosts(struct members *members)
     view->foreign_count = 0;
     for (size_t i = 0; i < hosts.count; i++) {
         struct host_answer answer;
+
+        /* A host with a working member of this cluster need not be asked. */
         if (has_healthy_member(view, &hosts.at[i]) ||
             host_ask(&members->options, &hosts.at[i], &members->stop_requested, &answer, NULL) !=
                 VARVE_OK)
             continue;
 
-        /* A machine that was removed may have joined another group since. */
+        /* A cluster of another name is no conflict: a machine that was removed may have joined it
+         * since. */
         if (answer.cluster_id != 0 && answer.cluster_id != view->cluster_id &&
             strcmp(tree_text_at(answer.view, "cluster"), members->options.name) == 0) {
             view->foreign_count++;

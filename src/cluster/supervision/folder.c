@@ -21,7 +21,8 @@
 #define ID_BYTES 17u
 #define WALK_FDS 8
 
-static enum varve_status fail(const char *path, const char *what, struct varve_error *ret_error)
+static enum varve_status fail_with_errno(const char *path, const char *what,
+                                         struct varve_error *ret_error)
 {
     return error_set_path(ret_error, status_of_errno(errno), path, "cannot %s: %s", what,
                           strerror(errno));
@@ -46,15 +47,15 @@ void folder_locate(struct folder *folder, const char *data_dir)
 enum varve_status folder_open(struct folder *folder, struct varve_error *ret_error)
 {
     if (mkdir(folder->path, 0700) != 0 && errno != EEXIST)
-        return fail(folder->path, "create the folder for etcd", ret_error);
+        return fail_with_errno(folder->path, "create the folder for etcd", ret_error);
     folder->fd = env_posix_open_dir(folder->path);
     if (folder->fd < 0)
-        return fail(folder->path, "open the folder for etcd", ret_error);
+        return fail_with_errno(folder->path, "open the folder for etcd", ret_error);
     if (flock(folder->fd, LOCK_EX | LOCK_NB) != 0)
         return error_set_path(ret_error, VARVE_LOCKED, folder->path,
                               "another process uses the folder for etcd: %s", strerror(errno));
 
-    /* etcd syncs what it creates, but not the entry of this folder. */
+    /* Sync the parent directory. etcd syncs what it creates, but not the entry of this folder. */
     char parent[PATH_MAX];
     const enum varve_status status = env_sync_dir(env_posix(), path_of(folder, "..", parent));
     if (status != VARVE_OK)
@@ -72,13 +73,14 @@ void folder_close(struct folder *folder)
 
 bool folder_has_data(const struct folder *folder)
 {
-    /* etcd creates this folder under another name, and renames it when it is complete. */
+    /* etcd creates the folder of its WAL under another name, and renames it when it is complete. */
     char path[PATH_MAX];
     DIR *wal = opendir(path_of(folder, "data/member/wal", path));
     if (wal == NULL)
         return errno != ENOENT;
 
-    /* Without a file in it, etcd would start under its old id, having forgotten its votes. */
+    /* An empty folder does not count: etcd would start under its old id, having forgotten its
+     * votes. */
     const struct dirent *entry = NULL;
     errno = 0;
     do
@@ -98,7 +100,9 @@ bool folder_shares_disk(const struct folder *folder, const char *data_dir)
 
 /* The membership */
 
-static bool decode(const json_t *root, struct membership *ret_membership)
+/* Fills the zeroed `ret_membership` from the JSON of MEMBERS_FILE. Returns false if that is
+ * malformed. */
+static bool decode_membership(const json_t *root, struct membership *ret_membership)
 {
     const json_t *members = json_object_get(root, "members");
     struct member_list *list = &ret_membership->list;
@@ -132,7 +136,7 @@ enum varve_status folder_read(const struct folder *folder, struct membership *re
                                                 SECRET_FILE_ANY, FILE_BYTES_MAX, &text, ret_error);
     if (status == VARVE_OK) {
         json_t *root = json_loadb((const char *)text.data, text.size, 0, NULL);
-        if (!decode(root, ret_membership))
+        if (!decode_membership(root, ret_membership))
             status = error_set_path(ret_error, VARVE_CORRUPT, path, "is damaged");
         json_decref(root);
     }
@@ -147,8 +151,8 @@ static json_t *encode_id(uint64_t id)
     return json_string(text);
 }
 
-/* Returns NULL if memory is short. */
-static json_t *encode(const struct membership *membership)
+/* Returns the JSON for MEMBERS_FILE, or NULL if memory is short. */
+static json_t *encode_membership(const struct membership *membership)
 {
     const struct member_list *list = &membership->list;
     json_t *members = json_array();
@@ -170,7 +174,7 @@ static json_t *encode(const struct membership *membership)
 enum varve_status folder_write(const struct folder *folder, const struct membership *membership,
                                struct varve_error *ret_error)
 {
-    json_t *root = encode(membership);
+    json_t *root = encode_membership(membership);
     char *text = json_dumps(root, JSON_INDENT(2));
     json_decref(root);
     if (text == NULL)
@@ -197,7 +201,7 @@ enum varve_status folder_discard_data(const struct folder *folder, struct varve_
 {
     if (nftw(folder->data_path, remove_entry, WALK_FDS, FTW_DEPTH | FTW_PHYS) != 0 &&
         errno != ENOENT)
-        return fail(folder->data_path, "remove it", ret_error);
+        return fail_with_errno(folder->data_path, "remove it", ret_error);
     return VARVE_OK;
 }
 
@@ -210,9 +214,14 @@ enum varve_status folder_put_data_aside(const struct folder *folder, struct varv
         snprintf(name, sizeof name, "data.old-%u", number++);
     while (fstatat(folder->fd, name, &info, AT_SYMLINK_NOFOLLOW) == 0);
 
-    if (renameat(folder->fd, "data", folder->fd, name) != 0)
-        return errno == ENOENT ? VARVE_OK : fail(folder->data_path, "put it aside", ret_error);
-    return fsync(folder->fd) == 0 ? VARVE_OK : fail(folder->path, "sync it", ret_error);
+    if (renameat(folder->fd, "data", folder->fd, name) != 0) {
+        if (errno == ENOENT) /* there is no data */
+            return VARVE_OK;
+        return fail_with_errno(folder->data_path, "put it aside", ret_error);
+    }
+    if (fsync(folder->fd) != 0)
+        return fail_with_errno(folder->path, "sync it", ret_error);
+    return VARVE_OK;
 }
 
 enum varve_status folder_clear(const struct folder *folder, struct varve_error *ret_error)
@@ -221,10 +230,8 @@ enum varve_status folder_clear(const struct folder *folder, struct varve_error *
     path_of(folder, MEMBERS_FILE, file);
 
     /* The data goes first. A membership without data counts for nothing, so a crash is harmless. */
-    const enum varve_status status = folder_put_data_aside(folder, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(folder_put_data_aside(folder, ret_error));
     if ((unlinkat(folder->fd, MEMBERS_FILE, 0) != 0 && errno != ENOENT) || fsync(folder->fd) != 0)
-        return fail(file, "remove it", ret_error);
+        return fail_with_errno(file, "remove it", ret_error);
     return VARVE_OK;
 }

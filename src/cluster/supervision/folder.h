@@ -34,18 +34,19 @@ void folder_locate(struct folder *folder, const char *data_dir);
 MUST_CHECK enum varve_status folder_open(struct folder *folder, struct varve_error *ret_error);
 void folder_close(struct folder *folder);
 
-/* True once etcd has written its identity there. Also true if that cannot be found out. */
+/* Returns whether the folder has the data of a member of etcd, by a file of its WAL. Also true if
+ * that cannot be found out. */
 bool folder_has_data(const struct folder *folder);
 
-/* True if the open folder is on the disk of this store, or that cannot be found out. Thread safe.
- */
+/* True if the open folder is on the disk of this store, or if that is unknown. Thread safe. */
 bool folder_shares_disk(const struct folder *folder, const char *data_dir);
 
-/* Without a file, the membership is zeroed. So it is after VARVE_CORRUPT: the file is malformed. */
+/* Reads the saved membership. Zeroes it if there is no file, and if the file is malformed, which
+ * gives VARVE_CORRUPT. */
 MUST_CHECK enum varve_status folder_read(const struct folder *folder,
                                          struct membership *ret_membership,
                                          struct varve_error *ret_error);
-/* Atomic and durable. */
+/* Saves the membership, atomically and durably. */
 MUST_CHECK enum varve_status folder_write(const struct folder *folder,
                                           const struct membership *membership,
                                           struct varve_error *ret_error);

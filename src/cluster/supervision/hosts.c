@@ -12,6 +12,9 @@
 #define PORT_DEFAULT "7070"
 #define ASK_MS 3000u
 
+/* Parses the URL of one of a machine's ports; `port` says which, as an offset from that of varved.
+ * `ret_host` gets the port of varved. Returns false if the URL is malformed, or not all three ports
+ * would be valid. */
 static bool parse_url(const char *url, enum host_port port, struct host *ret_host)
 {
     struct grpc_address address;
@@ -40,6 +43,7 @@ bool host_parse(struct varve_slice text, struct host *ret_host)
     if (parse_url(url, HOST_VARVED, ret_host))
         return true;
 
+    /* The text may lack a port, so try again with the default. */
     snprintf(url + size, sizeof url - (size_t)size, ":" PORT_DEFAULT);
     return parse_url(url, HOST_VARVED, ret_host);
 }
@@ -100,14 +104,12 @@ uint64_t tree_id_at(const json_t *object, const char *name)
     return strtoull(tree_text_at(object, name), NULL, 16);
 }
 
+/* Requests GET /cluster, and parses the response. On success the caller releases `*ret_view`. */
 static enum varve_status read_view(struct varve_client *client, json_t **ret_view)
 {
     struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
-    enum varve_status status = target_begin(client, "/cluster");
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(target_begin(client, "/cluster"));
+    RETURN_UNLESS_OK(request_perform(client, &request));
 
     *ret_view = json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
     if (json_is_object(json_object_get(*ret_view, "etcd")))
@@ -117,9 +119,12 @@ static enum varve_status read_view(struct varve_client *client, json_t **ret_vie
     return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
 }
 
-static enum varve_status ask(const struct cluster_options *options, const struct host *host,
-                             struct curl_slist *connect_to, const atomic_bool *stop_requested,
-                             struct host_answer *ret_answer, struct varve_error *ret_error)
+/* Does the work of host_ask. `connect_to` is NULL, or a rule of libcurl that redirects the
+ * connection to another address than that of `host`. */
+static enum varve_status ask_varved(const struct cluster_options *options, const struct host *host,
+                                    struct curl_slist *connect_to,
+                                    const atomic_bool *stop_requested,
+                                    struct host_answer *ret_answer, struct varve_error *ret_error)
 {
     /* All nodes of a cluster speak TLS, or none does. */
     char url[CLUSTER_URL_BYTES];
@@ -133,18 +138,17 @@ static enum varve_status ask(const struct cluster_options *options, const struct
                                                         .insecure = options->insecure};
     struct varve_client *client = NULL;
     *ret_answer = (struct host_answer){0};
-    enum varve_status status = varve_client_open(&client_options, &client, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(varve_client_open(&client_options, &client, ret_error));
 
-    client->is_direct = true;
+    client->is_direct = true; /* ignore http_proxy */
     client->connect_to = connect_to;
     client->stop_requested = stop_requested;
-    status = read_view(client, &ret_answer->view);
+    const enum varve_status status = read_view(client, &ret_answer->view);
     if (status != VARVE_OK)
         (void)error_set(ret_error, status, "%s", client->failure.text);
     varve_client_close(client);
 
+    /* After a failure the view is NULL, and both ids stay 0. */
     const json_t *etcd = json_object_get(ret_answer->view, "etcd");
     ret_answer->cluster_id = tree_id_at(etcd, "cluster_id");
     ret_answer->member_id = tree_id_at(etcd, "member_id");
@@ -155,7 +159,7 @@ enum varve_status host_ask(const struct cluster_options *options, const struct h
                            const atomic_bool *stop_requested, struct host_answer *ret_answer,
                            struct varve_error *ret_error)
 {
-    return ask(options, host, NULL, stop_requested, ret_answer, ret_error);
+    return ask_varved(options, host, NULL, stop_requested, ret_answer, ret_error);
 }
 
 enum varve_status host_ask_moved(const struct cluster_options *options, const struct host *host,
@@ -165,7 +169,7 @@ enum varve_status host_ask_moved(const struct cluster_options *options, const st
     snprintf(rule, sizeof rule, "::%s:%u", host->name, host->port);
     struct curl_slist connect_to = {.data = rule};
     const struct host any = {"localhost", host->port};
-    return ask(options, &any, &connect_to, NULL, ret_answer, NULL);
+    return ask_varved(options, &any, &connect_to, NULL, ret_answer, NULL);
 }
 
 bool host_error_is_distrust(const char *text)

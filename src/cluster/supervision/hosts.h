@@ -25,7 +25,7 @@ enum host_port { HOST_VARVED = 0, HOST_ETCD_CLIENT = 100, HOST_ETCD_PEER = 200 }
 
 /* Parses HOST, HOST:PORT or a URL. The port is 7070 by default, and must leave room for etcd's. */
 bool host_parse(struct varve_slice text, struct host *ret_host);
-/* False if the member's URL is not one that host_url writes. */
+/* Finds a member's host by its peer URL. False if that is not one that host_url writes. */
 bool host_of_member(const struct cluster_member *member, struct host *ret_host);
 /* Sets the name to an IP address, which has no brackets. */
 void host_set_address(struct host *host, const char *address);
@@ -48,8 +48,9 @@ struct host_answer {
     uint64_t cluster_id, member_id; /* etcd's; 0: it is in no cluster */
 };
 
-/* Asks as the node of `options` would, for at most a few seconds. `stop_requested` may be NULL.
- * Fails like a request of the client library; the answer is then zeroed. */
+/* Requests GET /cluster from the varved at `host`, with the credentials in `options`, and waits at
+ * most a few seconds. `stop_requested` may be NULL. Fails like a request of the client library; the
+ * answer is then zeroed. */
 MUST_CHECK enum varve_status host_ask(const struct cluster_options *options,
                                       const struct host *host, const atomic_bool *stop_requested,
                                       struct host_answer *ret_answer,

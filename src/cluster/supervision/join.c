@@ -263,15 +263,7 @@ static bool check_space(struct members *members, struct contact *source, bool ne
 
 /* A machine without etcd's data */
 
-/* Asks a host's etcd for its members, which succeeds only if that etcd has a quorum. */
-static bool ask_for_members(struct contact *contact, struct member_list *ret_list)
-{
-    const uint64_t until_ms = monotonic_ms() + ROUND_CALL_MS;
-    return contact_is_open(contact) &&
-           contact_note(contact, admin_list(&contact->channel, until_ms, ret_list));
-}
-
-/* Returns what a node has to wait for after ask_for_members has failed. */
+/* Returns what a node has to wait for after contact_read_list has failed. */
 static const char *explain_failure(struct contact *contact)
 {
     if (admin_lacks_leader(&contact->channel))
@@ -310,7 +302,7 @@ static struct contact *find_cluster(struct members *members, struct member_list 
         struct contact *contact =
             contact_open(members, host_url(&hosts.at[i], HOST_ETCD_CLIENT, url));
 
-        if (!ask_for_members(contact, &list)) {
+        if (!contact_read_list(contact, &list)) {
             /* Keep the first specific reason. A host that is off gives only the general one. */
             if (reason == waits_for_cluster) {
                 failed = contact;
@@ -353,8 +345,8 @@ static bool watch_record(struct contact *source, const char *name, struct suspec
     struct log_nodes *nodes = malloc(sizeof *nodes);
     const bool is_read =
         nodes != NULL &&
-        contact_note(source,
-                     log_read_nodes(&source->channel, monotonic_ms() + ROUND_CALL_MS, nodes));
+        contact_call_ok(source,
+                        log_read_nodes(&source->channel, monotonic_ms() + ROUND_CALL_MS, nodes));
     for (size_t i = 0; is_read && i < nodes->count; i++) {
         const struct log_node *node = &nodes->at[i];
         if (strcmp(node->listed.name, name) != 0)
@@ -399,8 +391,8 @@ static void replace_namesake(struct members *members, struct contact *source,
         return;
     }
 
-    if (contact_note(source,
-                     admin_remove(&source->channel, namesake->id, monotonic_ms() + ROUND_CALL_MS)))
+    if (contact_call_ok(
+            source, admin_remove(&source->channel, namesake->id, monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_INFO, "removed the earlier member at %s",
                   namesake->peer_url);
     else
@@ -412,9 +404,9 @@ static void add_self(struct members *members, struct contact *source)
 {
     char url[CLUSTER_URL_BYTES];
     struct membership added = {0};
-    if (!contact_note(source, admin_add_learner(
-                                  &source->channel, host_url(&members->own, HOST_ETCD_PEER, url),
-                                  monotonic_ms() + ROUND_CALL_MS, &added.own_id, &added.list))) {
+    if (!contact_call_ok(source, admin_add_learner(
+                                     &source->channel, host_url(&members->own, HOST_ETCD_PEER, url),
+                                     monotonic_ms() + ROUND_CALL_MS, &added.own_id, &added.list))) {
         report_contact_failure(members, waits_for_change, source);
         return;
     }
@@ -449,8 +441,8 @@ static bool check_history(struct members *members, struct contact *source, uint6
 {
     Record__Origin *origin = NULL;
     uint64_t revision = 0;
-    if (!contact_note(source, log_origin(&source->channel, NULL, (struct varve_slice){0},
-                                         monotonic_ms() + ROUND_CALL_MS, &origin, &revision))) {
+    if (!contact_call_ok(source, log_origin(&source->channel, NULL, (struct varve_slice){0},
+                                            monotonic_ms() + ROUND_CALL_MS, &origin, &revision))) {
         report_contact_failure(members, waits_for_cluster, source);
         return false;
     }
@@ -567,8 +559,8 @@ static void remove_damaged_member(struct members *members, struct contact *sourc
         return;
 
     const uint64_t own_id = members->membership.own_id;
-    if (contact_note(source,
-                     admin_remove(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
+    if (contact_call_ok(source,
+                        admin_remove(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_WARNING,
                   "removed the damaged member %" PRIx64 "; its data is put aside in %s, and this "
                   "node joins as a new member",
@@ -588,8 +580,8 @@ static void move_member(struct members *members, struct contact *source,
 
     if (probe_is_alive(members, own))
         stop_as_copy(members, own);
-    else if (contact_note(source, admin_move(&source->channel, own->id, peer_url,
-                                             monotonic_ms() + ROUND_CALL_MS)))
+    else if (contact_call_ok(source, admin_move(&source->channel, own->id, peer_url,
+                                                monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_INFO, "moved this member from %s to %s",
                   own->peer_url, peer_url);
     else
@@ -597,8 +589,7 @@ static void move_member(struct members *members, struct contact *source,
 }
 
 /* Asks the voters' nodes whether one of them reaches this machine's learner. etcd would also
- * promote a learner that nobody can connect to, and two such members could not talk to each other.
- */
+ * promote a learner that nobody can connect to, and two such members could not communicate. */
 static bool is_reached_by_voter(struct members *members, const struct member_list *list)
 {
     bool is_reached = false;
@@ -649,12 +640,12 @@ static void report_unreached(struct members *members, const struct member_list *
 }
 
 /* Asks etcd to remove the own learner. Its data is cleared only once a list lacks the member,
- * because an earlier request for promotion may still take effect. The next round repeats a failure.
- */
+ * because an earlier request for promotion may still take effect. The next round repeats a
+ * failure. */
 static void remove_failed_learner(struct members *members, struct contact *source)
 {
-    contact_note(source, admin_remove(&source->channel, members->membership.own_id,
-                                      monotonic_ms() + ROUND_CALL_MS));
+    contact_call_ok(source, admin_remove(&source->channel, members->membership.own_id,
+                                         monotonic_ms() + ROUND_CALL_MS));
 }
 
 /* Lets the node of a learner fetch the store, once the others have reached that learner. */
@@ -678,8 +669,8 @@ static void seek_promotion(struct members *members, struct contact *source,
     }
 
     /* etcd refuses until the learner has caught up. */
-    if (!contact_note(source, admin_promote(&source->channel, members->membership.own_id,
-                                            monotonic_ms() + ROUND_CALL_MS)))
+    if (!contact_call_ok(source, admin_promote(&source->channel, members->membership.own_id,
+                                               monotonic_ms() + ROUND_CALL_MS)))
         report_contact_failure(members, waits_to_catch_up, source);
 }
 

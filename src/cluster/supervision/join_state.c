@@ -44,7 +44,7 @@ const struct cluster_member *join_find_learner(const struct member_list *list)
     return NULL;
 }
 
-/* One voter more raises the quorum if their number is odd: from 1 to 2, or from 2 to 3. */
+/* Returns whether one more voter would raise the quorum, as it does if their number is odd. */
 static bool raises_quorum(const struct member_list *list)
 {
     size_t voters = 0;
@@ -57,8 +57,7 @@ static bool raises_quorum(const struct member_list *list)
 
 enum join_state join_state_without_child(const struct members *members, bool has_data)
 {
-    /* A start needs nobody's consent: after a power outage of all machines, nobody could respond.
-     */
+    /* A start needs nobody's consent: after an outage of all machines, nobody could respond. */
     if (has_data)
         return JOIN_STARTING;
 
@@ -104,9 +103,12 @@ enum join_state join_state_of_unlisted(const struct members *members,
     return JOIN_REJOINING;
 }
 
+/* Returns the state of this machine's member, which the list shows as a learner: it has no vote
+ * yet. */
 static enum join_state state_of_learner(const struct members *members,
                                         const struct member_list *list)
 {
+    /* Another member has this machine's name or address. */
     if (join_find_namesake(members, list) != NULL)
         return JOIN_NAME_TAKEN;
 
@@ -164,8 +166,7 @@ void join_count_exit(struct members *members, enum child_failure failure, uint64
 {
     members->has_exited = true;
 
-    /* Another cause ends a series of damaged exits, and so does a child that has worked for long.
-     */
+    /* Another cause ends a series of damaged exits, and so does a child that has run for long. */
     if (failure != CHILD_DAMAGED || now_ms > members->started_ms + ROUND_STEADY_MS)
         members->damaged_exits = 0;
 

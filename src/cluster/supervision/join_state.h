@@ -12,8 +12,8 @@
 #define JOIN_START_PAUSE_MS_MAX 10000u
 
 /* No state is kept from one round to the next: a crash, a call that has timed out, or the operator
- * may change the folder and the list at any time. README.md has conditions and actions in a table.
- */
+ * may change the folder and the list at any time. README.md has conditions and actions in a
+ * table. */
 enum join_state {
     JOIN_IDLE, /* nothing more is to be done for now */
 
@@ -60,8 +60,8 @@ enum join_state join_state_without_child(const struct members *members, bool has
 /* JOIN_CREATING or JOIN_SEARCHING. `bootstrap`: members_bootstrap is waiting for a new cluster. */
 enum join_state join_state_without_member(const struct members *members, enum members_store store,
                                           bool bootstrap);
-/* JOIN_NAMESAKE_FOUND, JOIN_QUEUED or JOIN_ADDING_SELF, for a machine that may join this cluster.
- */
+/* JOIN_NAMESAKE_FOUND, JOIN_QUEUED or JOIN_ADDING_SELF, for a machine that may join this
+ * cluster. */
 enum join_state join_state_of_candidate(const struct members *members,
                                         const struct member_list *list);
 /* JOIN_UNLISTED, JOIN_REMOVED or JOIN_REJOINING, for a list that lacks the own member. */

@@ -17,7 +17,7 @@
 
 /* The thread */
 
-static void publish(struct members *members)
+static void publish_view(struct members *members)
 {
     mutex_lock(&members->mu.lock);
     members->mu.view = members->view;
@@ -25,29 +25,30 @@ static void publish(struct members *members)
     mutex_unlock(&members->mu.lock);
 }
 
-/* A round if the operator runs etcd: only finds out how its members are. */
+/* Runs a round for an etcd that the operator runs: only finds out how its members are. */
 static void run_watching_round(struct members *members)
 {
     struct member_list list;
     if (probe_list(members, &list) != NULL)
         members->membership.list = list;
     probe_members(members);
-    publish(members);
+    publish_view(members);
 }
 
-/* A round if etcd is a child: also lets it join, and looks after it. */
+/* Runs a round for an etcd that is a child: also lets it join, and looks after it. */
 static void run_supervising_round(struct members *members)
 {
     struct contact *source = join_run_round(members);
     probe_members(members);
-    publish(members); /* now, because the next two calls may take long */
+    publish_view(members); /* now, because the next two calls may take long */
 
     watchdog_check(members, /* has_list */ source != NULL);
     maintain_etcd(members, source);
-    publish(members);
+    publish_view(members);
 }
 
-/* Rounds are short while this node starts, and while another one joins. */
+/* Returns the pause until the next round. It is short while this node starts, and while a learner
+ * joins. `began_ms` is when the thread started. */
 static uint64_t pause_ms(const struct members *members, uint64_t began_ms)
 {
     const struct members_view *view = &members->view;
@@ -57,6 +58,8 @@ static uint64_t pause_ms(const struct members *members, uint64_t began_ms)
     return is_up && view->voters == view->count ? ROUND_MS : WAITING_ROUND_MS;
 }
 
+/* The thread "cluster-members": checks the members of etcd in rounds, and supervises the child, if
+ * there is one. Stops the child at the end. */
 static void *members_main(void *context)
 {
     struct members *members = context;
@@ -86,7 +89,7 @@ static void *members_main(void *context)
 enum varve_status members_check(const struct cluster_options *options,
                                 struct varve_error *ret_error)
 {
-    struct hosts hosts = {0};
+    struct hosts hosts = {0}; /* this and `program` are only filled to check them */
     char program[PATH_MAX];
     if (!host_parse(varve_slice_str(options->peer_url), &hosts.at[0]))
         return error_set(
@@ -100,7 +103,7 @@ enum varve_status members_check(const struct cluster_options *options,
     return child_find_program(program, ret_error);
 }
 
-static void take_endpoints(struct members *members)
+static void copy_endpoints(struct members *members)
 {
     struct varve_slice rest = varve_slice_str(members->options.endpoints), url = {0};
     while (members->nearest_count < CLUSTER_MEMBERS_MAX && slice_take_part(&rest, ',', &url))
@@ -108,12 +111,12 @@ static void take_endpoints(struct members *members)
                  (int)url.size, (const char *)url.data);
 }
 
+/* Prepares this machine to run its own etcd: finds its addresses and the program, locks etcd's
+ * folder, and loads the membership that an earlier run has saved there. */
 static enum varve_status prepare_child(struct members *members, struct varve_error *ret_error)
 {
     const struct cluster_options *options = &members->options;
-    enum varve_status status = members_check(options, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(members_check(options, ret_error)); /* so the next two cannot fail */
     (void)host_parse(varve_slice_str(options->peer_url), &members->own);
     (void)hosts_parse(&members->hosts, options->hosts);
 
@@ -125,7 +128,7 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     host_url(&members->local, HOST_ETCD_CLIENT, members->nearest[members->nearest_count++]);
 
     struct membership *membership = &members->membership;
-    status = child_find_program(members->program, ret_error);
+    enum varve_status status = child_find_program(members->program, ret_error);
     if (status == VARVE_OK)
         status = folder_open(&members->folder, ret_error);
     if (status == VARVE_OK)
@@ -135,8 +138,9 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
                   "%s is damaged, so this node asks its etcd again", ret_error->path);
         status = VARVE_OK;
     }
-    if (status != VARVE_OK || !folder_has_data(&members->folder))
-        return status;
+    RETURN_UNLESS_OK(status);
+    if (!folder_has_data(&members->folder)) /* a saved membership is void without etcd's data */
+        return VARVE_OK;
 
     /* Refuse a changed node_name: the new name could belong to another node. */
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
@@ -171,14 +175,14 @@ enum varve_status members_new(const struct cluster_options *options, struct memb
     if (options->runs_etcd)
         status = prepare_child(members, ret_error);
     else
-        take_endpoints(members);
+        copy_endpoints(members);
     if (status != VARVE_OK) {
         members_free(members);
         return status;
     }
 
     probe_certificates(members);
-    publish(members);
+    publish_view(members);
     *ret_members = members;
     return VARVE_OK;
 }
@@ -247,8 +251,9 @@ uint64_t members_own_id(struct members *members)
 bool members_share_disk(const struct members *members)
 {
     const struct cluster_options *options = &members->options;
-    return options->runs_etcd ? folder_shares_disk(&members->folder, options->data_dir)
-                              : options->shares_disk;
+    if (options->runs_etcd)
+        return folder_shares_disk(&members->folder, options->data_dir);
+    return options->shares_disk;
 }
 
 const char *members_why_waiting(struct members *members)
@@ -308,8 +313,9 @@ size_t members_endpoints(struct members *members,
 
 /* The operator's requests */
 
-/* A repeated request must not make a second cluster, also after this machine was wiped. So only one
- * host takes it, and only once all others have said that they are in none. */
+/* Checks by the setting cluster_join that this machine may create the cluster: it is the first
+ * host, and all others respond that they are in no cluster. That keeps a repeated request from
+ * making a second cluster, also after this machine was wiped. */
 static enum varve_status check_hosts(struct members *members, struct varve_error *ret_error)
 {
     const struct hosts *hosts = &members->hosts;
@@ -337,7 +343,10 @@ static enum varve_status check_hosts(struct members *members, struct varve_error
     return VARVE_OK;
 }
 
-static enum varve_status check_self_locked(struct members *members, struct varve_error *ret_error)
+/* Checks that this machine's own state allows it to create a cluster. Fails like
+ * members_bootstrap. */
+static enum varve_status check_may_create_locked(struct members *members,
+                                                 struct varve_error *ret_error)
 {
     if (!members->options.runs_etcd)
         return error_set(ret_error, VARVE_CONFLICT,
@@ -357,14 +366,13 @@ static enum varve_status check_self_locked(struct members *members, struct varve
 enum varve_status members_bootstrap(struct members *members, struct varve_error *ret_error)
 {
     mutex_lock(&members->mu.lock);
-    enum varve_status status = check_self_locked(members, ret_error);
+    enum varve_status status = check_may_create_locked(members, ret_error);
     mutex_unlock(&members->mu.lock);
-    if (status == VARVE_OK)
-        status = check_hosts(members, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(check_hosts(members, ret_error));
 
-    /* The child must be started by the thread that lives as long as it does. */
+    /* Ask the supervising thread to start etcd, and wait until it has cleared the flag. This thread
+     * cannot do that: the kernel kills the child when the thread that has started it exits. */
     const uint64_t until_ms = monotonic_ms() + REQUEST_MS;
     mutex_lock(&members->mu.lock);
     members->mu.bootstrap = !members->mu.is_member;
@@ -373,7 +381,7 @@ enum varve_status members_bootstrap(struct members *members, struct varve_error 
            monotonic_ms() < until_ms)
         cond_wait_for(&members->mu.changed, &members->mu.lock, left_of(until_ms, monotonic_ms()));
 
-    /* What the hosts have said will be out of date later on. */
+    /* Withdraw the request after a timeout, since what the hosts have said will be out of date. */
     members->mu.bootstrap = false;
     if (!members->mu.is_member)
         status = error_set(ret_error, VARVE_BUSY, "etcd has not started; see /cluster");
@@ -391,8 +399,9 @@ static bool is_shown_locked(const struct members *members, uint64_t id)
     return false;
 }
 
-/* The operator's next command reads this node's view or its saved list. So they should lack a
- * removed member by the time of the response. */
+/* Waits up to REQUEST_MS until this node's view no longer shows the removed member `id`. The
+ * operator's next command reads that view or the saved list, and should not find the member
+ * there. */
 static void await_removal(struct members *members, uint64_t id)
 {
     const uint64_t until_ms = monotonic_ms() + REQUEST_MS;
@@ -411,9 +420,7 @@ enum varve_status members_remove(struct members *members, const char *name,
     struct members_view view;
     if (!members->options.runs_etcd)
         return VARVE_NOT_FOUND;
-    enum varve_status status = admin_list(channel, until_ms, &list);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(admin_list(channel, until_ms, &list));
 
     const struct cluster_member *named = list.at;
     while (named < list.at + list.count && strcmp(named->name, name) != 0)
@@ -421,10 +428,12 @@ enum varve_status members_remove(struct members *members, const char *name,
     if (named == list.at + list.count)
         return VARVE_NOT_FOUND;
 
-    /* etcd checks this too, but its refusal looks like one that passes after some seconds. */
+    /* Refuse if the remaining voters that are up would not be a majority. etcd checks this too, but
+     * its refusal looks like one that passes after some seconds. */
     members_read(members, &view);
     size_t voters = 0, failed = 0;
     for (const struct member_view *one = view.at; one < view.at + view.count; one++) {
+        /* Count the other voters. The view may still have some that have been removed. */
         if (one->listed.id == named->id || one->listed.is_learner ||
             member_list_find(&list, one->listed.id) == NULL)
             continue;
@@ -435,8 +444,7 @@ enum varve_status members_remove(struct members *members, const char *name,
     if (!named->is_learner && 2 * failed >= voters)
         return VARVE_CONFLICT;
 
-    status = admin_remove(channel, named->id, until_ms);
-    if (status == VARVE_OK)
-        await_removal(members, named->id);
-    return status;
+    RETURN_UNLESS_OK(admin_remove(channel, named->id, until_ms));
+    await_removal(members, named->id);
+    return VARVE_OK;
 }

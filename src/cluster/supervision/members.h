@@ -17,19 +17,20 @@ struct grpc_channel;
 MUST_CHECK enum varve_status members_check(const struct cluster_options *options,
                                            struct varve_error *ret_error);
 
-/* Starts nothing yet. `options` have passed cluster_check; their texts are borrowed until
- * members_free. Fails like members_check and folder_open. Caller frees with members_free. */
+/* Creates the supervisor of etcd's members, but starts nothing yet. `options` have passed
+ * cluster_check; their texts are borrowed until members_free. Fails like members_check and
+ * folder_open. Caller frees with members_free. */
 MUST_CHECK enum varve_status members_new(const struct cluster_options *options,
                                          struct members **ret_members,
                                          struct varve_error *ret_error);
-/* Does nothing the second time. For one thread. VARVE_NO_THREADS. */
+/* Starts the thread, unless it runs already. For one thread. VARVE_NO_THREADS. */
 MUST_CHECK enum varve_status members_start(struct members *members, struct varve_error *ret_error);
 /* Stops the thread and the child. Accepts NULL. */
 void members_free(struct members *members);
 
 /* Returns why this machine cannot be a member, and sets `ret_error`: VARVE_INVALID, or any other
- * status if a new start may help. `changed` of the options has been called then. VARVE_OK: it can.
- */
+ * status if a new start may help. `changed` of the options has been called then. VARVE_OK: it
+ * can. */
 MUST_CHECK enum varve_status members_end_reason(struct members *members,
                                                 struct varve_error *ret_error);
 
@@ -42,12 +43,13 @@ size_t members_view_spare_votes(const struct members_view *view);
 uint64_t members_own_id(struct members *members);
 /* True if a member has its data on the disk of the store. May wait for that disk. */
 bool members_share_disk(const struct members *members);
-/* Like cluster_why_not_ready: `problem`, without names and addresses. */
+/* Returns what the own member waits for, as a static text without names and addresses, or NULL. */
 const char *members_why_waiting(struct members *members);
 
 /* For the node, if etcd is its child. */
 
-/* A machine without etcd's data does nothing until this is known. */
+/* Reports what kind of store the node has. A machine without etcd's data does nothing until
+ * then. */
 void members_set_store(struct members *members, enum members_store store, uint64_t history);
 
 /* Says whether the node has caught up with the log, and has room for puts. A learner whose vote
@@ -72,14 +74,14 @@ size_t members_endpoints(struct members *members,
 
 /* For the operator. These wait for other machines. */
 
-/* Creates a cluster whose only member is this machine's. VARVE_EXISTS: it is a member already.
- * VARVE_CONFLICT: it must not. VARVE_BUSY: not yet. */
+/* Creates a cluster whose only member is this machine's. VARVE_EXISTS: the machine is a member
+ * already. VARVE_CONFLICT: it must not create one. VARVE_BUSY: it cannot yet. */
 MUST_CHECK enum varve_status members_bootstrap(struct members *members,
                                                struct varve_error *ret_error);
 
-/* Removes the member with this name, through `channel`, and waits some seconds for the view to lack
- * it. VARVE_NOT_FOUND: there is none, or etcd is the operator's. VARVE_CONFLICT: the others would
- * have no quorum. Also fails like admin_remove. */
+/* Removes the member with this name from etcd, through `channel`, and waits some seconds until this
+ * node's view no longer shows it. VARVE_NOT_FOUND: there is none, or etcd is the operator's.
+ * VARVE_CONFLICT: the others would have no quorum. Also fails like admin_remove. */
 MUST_CHECK enum varve_status members_remove(struct members *members, const char *name,
                                             struct grpc_channel *channel, uint64_t until_ms);
 

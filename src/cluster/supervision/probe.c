@@ -18,12 +18,13 @@
 
 /* Certificates */
 
-static uint64_t earlier(uint64_t at, uint64_t other)
+/* Returns the earlier of two times, of which 0 means none. */
+static uint64_t earlier_expiry(uint64_t at, uint64_t other)
 {
-    return at == 0 || other == 0 ? at + other : min_u64(at, other);
+    return at == 0 || other == 0 ? max_u64(at, other) : min_u64(at, other);
 }
 
-/* Returns when the first certificate in `bytes` expires; 0: there is none. */
+/* Returns the earliest expiry of the certificates in `bytes`, in unix seconds; 0: there is none. */
 static uint64_t find_expiry(gnutls_datum_t bytes, gnutls_x509_crt_fmt_t format)
 {
     gnutls_x509_crt_t *list = NULL;
@@ -34,7 +35,7 @@ static uint64_t find_expiry(gnutls_datum_t bytes, gnutls_x509_crt_fmt_t format)
     uint64_t at = 0;
     for (unsigned i = 0; i < count; i++) {
         const time_t one = gnutls_x509_crt_get_expiration_time(list[i]);
-        at = earlier(at, one > 0 ? (uint64_t)one : 0);
+        at = earlier_expiry(at, one > 0 ? (uint64_t)one : 0);
         gnutls_x509_crt_deinit(list[i]);
     }
     gnutls_free(list);
@@ -45,10 +46,11 @@ static uint64_t find_expiry_of_peer(const struct grpc_channel *channel)
 {
     unsigned count = 0;
     uint64_t at = 0;
-    const gnutls_datum_t *chain =
-        channel->tls != NULL ? gnutls_certificate_get_peers(channel->tls, &count) : NULL;
+    if (channel->tls == NULL)
+        return 0;
+    const gnutls_datum_t *chain = gnutls_certificate_get_peers(channel->tls, &count);
     for (unsigned i = 0; i < count; i++)
-        at = earlier(at, find_expiry(chain[i], GNUTLS_X509_FMT_DER));
+        at = earlier_expiry(at, find_expiry(chain[i], GNUTLS_X509_FMT_DER));
     return at;
 }
 
@@ -86,8 +88,8 @@ static bool is_interrupted(void *context)
     return atomic_load(&members->stop_requested);
 }
 
-/* There are enough contacts for all URLs of a round. If the previous round has left too many of
- * other URLs, one of those is taken over. */
+/* Returns the contact for `url`. If there is none yet, takes a free slot, or else one that this
+ * round has not used. There are enough for all URLs of a round. */
 static struct contact *find_contact(struct members *members, const char *url)
 {
     struct contact *spare = members->contacts;
@@ -104,6 +106,7 @@ static struct contact *find_contact(struct members *members, const char *url)
     return spare;
 }
 
+/* Connects the contact to its URL, and records when the certificates of that etcd expire. */
 static enum varve_status connect_contact(struct members *members, struct contact *contact)
 {
     struct grpc_channel *channel = &contact->channel;
@@ -134,12 +137,12 @@ struct contact *contact_open(struct members *members, const char *url)
     return contact;
 }
 
-bool contact_note(struct contact *contact, enum varve_status status)
+bool contact_call_ok(struct contact *contact, enum varve_status status)
 {
     /* After a refusal by etcd itself, the connection is still good. */
     if (status != VARVE_OK && strncmp(contact->channel.error, "etcdserver:", 11) != 0) {
         grpc_close(&contact->channel);
-        contact->has_failed |= status == VARVE_BUSY;
+        contact->has_failed |= status == VARVE_BUSY; /* a timeout: do not wait again this round */
     }
     return status == VARVE_OK;
 }
@@ -159,11 +162,18 @@ void contacts_end_round(struct members *members)
 static bool read_status(struct contact *contact)
 {
     return contact_is_open(contact) &&
-           contact_note(contact, admin_status(&contact->channel, monotonic_ms() + ROUND_CALL_MS,
-                                              &contact->status));
+           contact_call_ok(contact, admin_status(&contact->channel, monotonic_ms() + ROUND_CALL_MS,
+                                                 &contact->status));
 }
 
 /* The list */
+
+bool contact_read_list(struct contact *contact, struct member_list *ret_list)
+{
+    return contact_is_open(contact) &&
+           contact_call_ok(contact,
+                           admin_list(&contact->channel, monotonic_ms() + ROUND_CALL_MS, ret_list));
+}
 
 void probe_other_hosts(const struct members *members, struct hosts *ret_hosts)
 {
@@ -180,23 +190,24 @@ void probe_other_hosts(const struct members *members, struct hosts *ret_hosts)
     }
 }
 
+/* Reads the list of members from the etcd at `url`. Returns its contact, or NULL if that fails or
+ * it belongs to another cluster. */
 static struct contact *read_list(struct members *members, const char *url,
                                  struct member_list *ret_list)
 {
     const uint64_t cluster_id = members->membership.list.cluster_id;
     struct contact *contact = contact_open(members, url);
-    const bool has_list =
-        contact_is_open(contact) &&
-        contact_note(contact,
-                     admin_list(&contact->channel, monotonic_ms() + ROUND_CALL_MS, ret_list));
-    return has_list && (cluster_id == 0 || ret_list->cluster_id == cluster_id) ? contact : NULL;
+    if (!contact_read_list(contact, ret_list))
+        return NULL;
+    return (cluster_id == 0 || ret_list->cluster_id == cluster_id) ? contact : NULL;
 }
 
 struct contact *probe_list(struct members *members, struct member_list *ret_list)
 {
     struct membership *membership = &members->membership;
 
-    /* A founder learns its ids from its child. So does a node whose file is lost. */
+    /* The node that has created the cluster learns its ids from its own etcd. So does a node whose
+     * saved membership is lost. */
     if (members->options.runs_etcd && membership->own_id == 0) {
         struct contact *own = contact_open(members, members->nearest[0]);
         if (!read_status(own))
@@ -205,13 +216,14 @@ struct contact *probe_list(struct members *members, struct member_list *ret_list
         membership->list.cluster_id = own->status.cluster_id;
     }
 
+    /* Ask the nearest first: this machine's own etcd, or the operator's endpoints. */
     struct contact *source = NULL;
     for (size_t i = 0; source == NULL && i < members->nearest_count; i++)
         source = read_list(members, members->nearest[i], ret_list);
     if (source != NULL || !members->options.runs_etcd)
         return source;
 
-    /* The child is down, a learner, or has been removed. */
+    /* The own etcd is down, a learner, or has been removed, so ask the other machines. */
     struct hosts hosts;
     char url[CLUSTER_URL_BYTES];
     probe_other_hosts(members, &hosts);
@@ -234,25 +246,32 @@ static void identify_endpoints(struct members *members)
     }
 }
 
-/* A member's own URL may be of a network that this machine is not in, so that comes last. */
 struct contact *contact_open_member(struct members *members, const struct cluster_member *member)
 {
     char url[CLUSTER_URL_BYTES];
     struct host host;
+
+    /* If the nodes run etcd, the own member is at a local address, and the others at their
+     * hosts. */
     if (members->options.runs_etcd && member->id == members->membership.own_id)
         return contact_open(members, members->nearest[0]);
     if (members->options.runs_etcd && host_of_member(member, &host))
         return contact_open(members, host_url(&host, HOST_ETCD_CLIENT, url));
 
+    /* Otherwise prefer a configured endpoint that leads to the member. The URL that it advertises
+     * may be in a network that this machine is not in. */
     for (size_t i = 0; i < members->nearest_count; i++) {
         struct contact *contact = contact_open(members, members->nearest[i]);
         if (contact->status.member_id == member->id)
             return contact;
     }
+
+    /* A member that has never started has no URL. The contact for "none" fails to connect. */
     return contact_open(members, member->client_url[0] != '\0' ? member->client_url : "none");
 }
 
-/* `seen` has the member's last state, which one failure does not change. */
+/* Asks a member of etcd for its status, and updates `seen`, its entry in the view. That keeps its
+ * last state after a single failure. */
 static void probe_member(struct members *members, struct member_view *seen)
 {
     struct members_view *view = &members->view;
@@ -260,8 +279,9 @@ static void probe_member(struct members *members, struct member_view *seen)
     const struct member_status *status = &contact->status;
     const bool has_status = read_status(contact);
     view->expires_at[CERTIFICATE_ETCD_SERVER] =
-        earlier(view->expires_at[CERTIFICATE_ETCD_SERVER], contact->expires_at);
+        earlier_expiry(view->expires_at[CERTIFICATE_ETCD_SERVER], contact->expires_at);
 
+    /* Another etcd that responds at the member's address counts as a failure. */
     if (has_status && status->member_id == seen->listed.id &&
         status->cluster_id == view->cluster_id) {
         contact->failures = 0;
@@ -271,7 +291,11 @@ static void probe_member(struct members *members, struct member_view *seen)
         memcpy(seen->release, status->release, sizeof seen->release);
         view->has_space_alarm |= status->has_space_alarm;
         view->has_corrupt_alarm |= status->has_corrupt_alarm;
-    } else if (++contact->failures >= FAILURES_UNTIL_DOWN) {
+        return;
+    }
+
+    contact->failures++;
+    if (contact->failures >= FAILURES_UNTIL_DOWN) {
         const bool answers =
             !has_status && contact_is_open(contact) && admin_lacks_leader(&contact->channel);
         seen->state = answers ? MEMBER_NO_LEADER : MEMBER_DOWN;
@@ -296,6 +320,8 @@ void probe_members(struct members *members)
     view->expires_at[CERTIFICATE_ETCD_SERVER] = 0;
 
     for (size_t i = 0; i < view->count; i++) {
+        /* Begin with the member's state of the last round, which one failed probe does not
+         * change. */
         struct member_view *seen = &view->at[i];
         *seen = (struct member_view){0};
         for (size_t old = 0; old < before_count; old++) {
@@ -325,8 +351,8 @@ bool probe_runs_member(struct members *members, const struct cluster_member *mem
 
 bool probe_is_deaf(struct members *members, const struct host *host)
 {
-    /* The kernel accepts connections even for a process that hangs, so the handshake is the test.
-     */
+    /* The kernel accepts connections even for a process that hangs, so the TLS handshake is the
+     * test. */
     char url[CLUSTER_URL_BYTES];
     struct contact *contact = contact_open(members, host_url(host, HOST_ETCD_PEER, url));
     if (contact_is_open(contact)) {
@@ -334,7 +360,8 @@ bool probe_is_deaf(struct members *members, const struct host *host)
         return false;
     }
 
-    /* Other failures may be this process's own, such as a lack of file descriptors. */
+    /* Only a timeout or a refusal counts. Other failures may be this process's own, such as a lack
+     * of file descriptors. */
     const char *error = contact->channel.error;
     return strstr(error, "no response") != NULL || strstr(error, strerror(ECONNREFUSED)) != NULL;
 }
@@ -366,7 +393,8 @@ bool probe_is_alive(struct members *members, const struct cluster_member *member
         host_ask(&members->options, &host, &members->stop_requested, &answer, NULL) != VARVE_OK)
         return false;
 
-    /* An earlier address of this machine may still lead to it. */
+    /* The member's address may be an earlier one of this machine, and still lead here. This node's
+     * own response does not count. */
     const bool is_self = strcmp(tree_text_at(answer.view, "url"), members->options.peer_url) == 0 &&
                          answer.member_id == members->membership.own_id;
     json_decref(answer.view);

@@ -134,29 +134,32 @@ struct members {
 /* Finds or begins the contact for a URL, and connects it if that is needed. If that fails, so does
  * each call on its channel, and `channel.error` says why. */
 struct contact *contact_open(struct members *members, const char *url);
-/* The same for a listed member. */
+/* Like contact_open, for a listed member of etcd: chooses the URL at which to reach it. */
 struct contact *contact_open_member(struct members *members, const struct cluster_member *member);
 static inline bool contact_is_open(const struct contact *contact)
 {
     return contact->channel.session != NULL;
 }
-/* Call it with the result of each call. Returns whether that has succeeded. */
-bool contact_note(struct contact *contact, enum varve_status status);
+/* Returns whether a call on the contact has succeeded, by its `status`. After a failure, closes the
+ * connection unless it is still good. Pass it the result of each call. */
+bool contact_call_ok(struct contact *contact, enum varve_status status);
+/* Asks the contact's etcd for its members, which succeeds only if that etcd has a quorum. */
+bool contact_read_list(struct contact *contact, struct member_list *ret_list);
 /* Closes the contacts that this round has not used. */
 void contacts_end_round(struct members *members);
 
-/* The hosts of the last list and of the settings, without this one. */
+/* Collects the hosts of the last list of members and of the settings, without this machine. */
 void probe_other_hosts(const struct members *members, struct hosts *ret_hosts);
 /* Reads the list from the first member of the own cluster that has a quorum. Returns the contact of
  * that member, or NULL. */
 struct contact *probe_list(struct members *members, struct member_list *ret_list);
 /* Asks each member of the last list how it is, and fills the view. */
 void probe_members(struct members *members);
-/* Reads the certificates' files, if that is due. */
+/* Reads when the configured certificates expire into the view, at most once a minute. */
 void probe_certificates(struct members *members);
 /* Returns whether an etcd at the member's address says that it is this member. */
 bool probe_runs_member(struct members *members, const struct cluster_member *member);
-/* Returns a contact of this round that has failed over a certificate, or NULL. */
+/* Returns a contact of this round that has failed because a certificate was refused, or NULL. */
 struct contact *probe_find_distrust(struct members *members);
 /* Returns whether the varved at the member's address answers, and runs this member. */
 bool probe_is_alive(struct members *members, const struct cluster_member *member);
@@ -170,14 +173,16 @@ enum member_state probe_own_state(const struct members *members);
 
 /* True if etcd's disk has no room for the next file of its WAL. */
 bool space_is_short(const struct members *members);
-/* Checks that a new member fits, and with `needs_store` also a store like that at `source`.
- * VARVE_NO_SPACE; the error has the folder and the figures. */
+/* Checks that this machine's disks have room for a new member of etcd, as large as `source`, and
+ * with `needs_store` also for a copy of the store on that machine. VARVE_NO_SPACE; the error has
+ * the folder and the figures. */
 MUST_CHECK enum varve_status space_check(struct members *members, struct contact *source,
                                          bool needs_store, struct varve_error *ret_error);
 
 /* agreement.c: which members have the same data. */
 
-/* Compares the voters in `list`. Updates which of them are verified, and sets `agreement`. */
+/* Compares the data of the voters in `list`, to find a damaged member of etcd. Updates which of
+ * them are verified, so that the node may use them, and sets `agreement` for the own member. */
 void agreement_check(struct members *members, const struct member_list *list);
 /* Does the work of members_is_verified. Thread safe. */
 bool agreement_is_verified(struct members *members, const char *url);

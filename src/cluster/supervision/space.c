@@ -15,8 +15,9 @@
 static uint64_t free_bytes_at(const char *path)
 {
     uint64_t free_bytes = 0, total_bytes = 0;
-    return env_space(env_posix(), path, &free_bytes, &total_bytes) == VARVE_OK ? free_bytes
-                                                                               : UINT64_MAX;
+    if (env_space(env_posix(), path, &free_bytes, &total_bytes) != VARVE_OK)
+        return UINT64_MAX;
+    return free_bytes;
 }
 
 bool space_is_short(const struct members *members)
@@ -40,13 +41,15 @@ static enum varve_status add_file_size(void *context, const char *name)
     return VARVE_OK;
 }
 
+/* Returns how much more disk space a copy of the store on the machine of `source` would need here.
+ * Returns 0 if that machine does not say. */
 static uint64_t store_bytes_needed(struct members *members, const struct contact *source)
 {
     struct host host;
     struct host_answer answer;
     if (!host_parse(varve_slice_str(source->url), &host))
         return 0;
-    host.port -= HOST_ETCD_CLIENT;
+    host.port -= HOST_ETCD_CLIENT; /* from the port of etcd to that of its varved */
     if (host_ask(&members->options, &host, &members->stop_requested, &answer, NULL) != VARVE_OK)
         return 0;
     const uint64_t bytes =
@@ -73,14 +76,14 @@ static enum varve_status check_disk(const char *path, uint64_t bytes, struct var
 enum varve_status space_check(struct members *members, struct contact *source, bool needs_store,
                               struct varve_error *ret_error)
 {
-    contact_note(source,
-                 admin_status(&source->channel, monotonic_ms() + ROUND_CALL_MS, &source->status));
+    /* Refresh the size of the source's database. If that fails, the last known size counts. */
+    contact_call_ok(
+        source, admin_status(&source->channel, monotonic_ms() + ROUND_CALL_MS, &source->status));
     const uint64_t store_bytes = needs_store ? store_bytes_needed(members, source) : 0;
     uint64_t etcd_bytes = 2 * WAL_FILE_BYTES + source->status.file_bytes;
     if (folder_shares_disk(&members->folder, members->options.data_dir))
         etcd_bytes += store_bytes;
 
-    const enum varve_status status = check_disk(members->folder.path, etcd_bytes, ret_error);
-    return status == VARVE_OK ? check_disk(members->options.data_dir, store_bytes, ret_error)
-                              : status;
+    RETURN_UNLESS_OK(check_disk(members->folder.path, etcd_bytes, ret_error));
+    return check_disk(members->options.data_dir, store_bytes, ret_error);
 }

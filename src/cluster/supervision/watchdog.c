@@ -98,8 +98,8 @@ static bool can_spare_vote(struct members *members, bool has_list)
             continue;
 
         /* Of several deaf voters, that with the lowest id is restarted first. The other's port is
-         * tested before its status, so that one which is just being stopped fails one of the two.
-         */
+         * tested before its status, so that one which is just being stopped fails one of the
+         * two. */
         const bool goes_first =
             is_working && one->listed.id < view->own_id && probe_is_deaf(members, &host);
         if (!probe_runs_member(members, &one->listed))

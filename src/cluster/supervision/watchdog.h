@@ -25,8 +25,8 @@ uint64_t watchdog_limit_ms(const struct watchdog *watchdog, uint64_t timeout_ms)
 /* Records the result of a check. Returns true if all checks have failed for the limit. */
 bool watchdog_record_check(struct watchdog *watchdog, bool has_failed, uint64_t timeout_ms,
                            uint64_t now_ms);
-/* Doubles the limit after a restart, so that an etcd which is only slow gets its time in the end.
- */
+/* Doubles the limit after a restart, so that an etcd which is only slow gets its time in the
+ * end. */
 void watchdog_record_restart(struct watchdog *watchdog);
 
 #endif
