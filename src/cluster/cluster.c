@@ -24,9 +24,11 @@
 
 /* Options */
 
-static enum varve_status parse_members(const struct cluster_options *options,
-                                       struct node_member ret_members[CLUSTER_MEMBERS_MAX],
-                                       size_t *ret_count, struct varve_error *ret_error)
+/* Parses the setting etcd_endpoints, a list of URLs with commas, into `ret_members`. Also checks
+ * the TLS files that those URLs need. VARVE_INVALID. */
+static enum varve_status parse_endpoints(const struct cluster_options *options,
+                                         struct node_member ret_members[CLUSTER_MEMBERS_MAX],
+                                         size_t *ret_count, struct varve_error *ret_error)
 {
     struct varve_slice rest = varve_slice_str(options->endpoints), url = {0};
     bool has_tls = false;
@@ -40,6 +42,7 @@ static enum varve_status parse_members(const struct cluster_options *options,
                              "etcd_endpoints: \"%.*s\" is not like https://HOST:PORT",
                              (int)url.size, (const char *)url.data);
 
+        /* Plain HTTP is allowed only to this machine, unless `insecure` is set. */
         char text[sizeof member->authority]; /* grpc_address_parse has checked the size */
         *slice_copy((uint8_t *)text, url) = '\0';
         if (!url_may_carry_secret(text, options->insecure))
@@ -54,7 +57,9 @@ static enum varve_status parse_members(const struct cluster_options *options,
         return error_set(ret_error, VARVE_INVALID,
                          "etcd_cert_file and etcd_key_file belong together");
     const struct grpc_tls_files files = {options->ca_file, options->cert_file, options->key_file};
-    return has_tls ? grpc_tls_check(&files, ret_error) : VARVE_OK;
+    if (has_tls)
+        return grpc_tls_check(&files, ret_error);
+    return VARVE_OK;
 }
 
 enum varve_status cluster_check(const struct cluster_options *options,
@@ -82,18 +87,20 @@ enum varve_status cluster_check(const struct cluster_options *options,
             return error_set_path(ret_error, VARVE_INVALID, peer_files[i], "cannot read it: %s",
                                   strerror(errno));
     }
-    return options->runs_etcd ? members_check(options, ret_error)
-                              : parse_members(options, members, &count, ret_error);
+
+    /* etcd is either a child of this process, or the operator runs it at `endpoints`. */
+    if (options->runs_etcd)
+        return members_check(options, ret_error);
+    return parse_endpoints(options, members, &count, ret_error);
 }
 
 enum varve_status cluster_new(const struct cluster_options *options, struct cluster **ret_cluster,
                               struct varve_error *ret_error)
 {
-    enum varve_status status = cluster_check(options, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(cluster_check(options, ret_error));
 
     /* All steps that can fail come first, so that a failure has little to undo. */
+    enum varve_status status = VARVE_OK;
     size_t member_count = 0;
     struct cluster *cluster = calloc(1, sizeof *cluster);
     uint64_t *hashes = calloc(NODE_HASHES, sizeof *hashes);
@@ -102,7 +109,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     else if (getrandom(&cluster->boot, sizeof cluster->boot, 0) != sizeof cluster->boot)
         status = error_set(ret_error, VARVE_IO, "cannot get random numbers: %s", strerror(errno));
     else if (!options->runs_etcd)
-        status = parse_members(options, cluster->mu.members, &member_count, ret_error);
+        status = parse_endpoints(options, cluster->mu.members, &member_count, ret_error);
     if (status != VARVE_OK) {
         free(cluster);
         free(hashes);
@@ -121,9 +128,12 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
         cond_init(&cluster->mu.channels[i].wake);
     cond_init(&cluster->mu.changed);
     cond_init(&cluster->mu.reader_wake);
-    cluster->mu.queue =
-        (struct queue){options->node_name, options->timeout_ms,
-                       options->adapts_entries ? CLUSTER_ENTRY_BYTES_MIN : options->entry_bytes};
+
+    /* A node that adapts its entries to the other nodes keeps them small until it knows those. */
+    cluster->mu.queue = (struct queue){
+        .node = options->node_name,
+        .timeout_ms = options->timeout_ms,
+        .entry_bytes = options->adapts_entries ? CLUSTER_ENTRY_BYTES_MIN : options->entry_bytes};
     cluster->mu.hashes = hashes;
     checkpoints_init(&cluster->checkpoints, options->data_dir, &cluster->options.log);
     *ret_cluster = cluster;
@@ -142,8 +152,9 @@ const atomic_bool *cluster_stop_flag(const struct cluster *cluster)
 
 /* Threads */
 
-/* Ends the requests whose time is up, and tells the own member how the node is. It never waits for
- * etcd, a name server or the disk. */
+/* The timer thread: fails the requests whose deadline has passed, notices when the node is cut off
+ * from the log, and reports the node's health to the thread that supervises etcd. It never waits
+ * for etcd, a name server or the disk. */
 static void *timer_main(void *context)
 {
     struct cluster *cluster = context;
@@ -154,12 +165,16 @@ static void *timer_main(void *context)
         cluster->mu.stats.timeouts +=
             queue_expire(&cluster->mu.queue, now_ms, VARVE_NO_QUORUM, &finished);
         node_wake_channel_locked(cluster);
+
+        /* A ready node is cut off if none of the entries that it has sent within the timeout has
+         * come back through the log. */
         if (cluster_state(cluster) == CLUSTER_READY &&
             now_ms > cluster->mu.applied_sent_ms + cluster->options.timeout_ms)
             node_set_state_locked(cluster, CLUSTER_CUT_OFF);
         mutex_unlock(&cluster->mu.lock);
         requests_deliver(&finished);
 
+        /* A joining member of etcd may have to wait for its vote until its node is fit. */
         members_set_fit(cluster->options.members,
                         cluster_state(cluster) == CLUSTER_READY &&
                             atomic_load(&cluster->refusal) != NODE_DISK_IS_FULL);
@@ -168,6 +183,7 @@ static void *timer_main(void *context)
     return NULL;
 }
 
+/* Starts one of the node's threads, unless it runs already. If that fails, stops the node. */
 static void start_thread(struct cluster *cluster, enum node_thread which)
 {
     static const struct {
@@ -182,7 +198,7 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
                                    [NODE_RESOLVER] = {resolver_main, "cluster-resolve"},
                                    [NODE_TIMER] = {timer_main, "cluster-timer"},
                                    [NODE_CHANNEL] = {channel_main, "cluster-propose"}};
-    const size_t kind = min_u64(which, NODE_CHANNEL);
+    const size_t kind = min_u64(which, NODE_CHANNEL); /* all further channels share the last row */
     if (cluster->thread_runs[which])
         return;
     enum varve_status status = thread_start(&cluster->threads[which], threads[kind].main, cluster);
@@ -238,6 +254,8 @@ void cluster_free(struct cluster *cluster)
 
 /* Opening */
 
+/* Opens the store in the data directory as a replica. Fails like varve_open, but after damage the
+ * error advises to fetch a peer's store. */
 static enum varve_status open_store(struct cluster *cluster, const struct varve_options *given,
                                     bool may_create, struct varve_db **ret_db,
                                     struct varve_error *ret_error)
@@ -248,7 +266,9 @@ static enum varve_status open_store(struct cluster *cluster, const struct varve_
     enum varve_status status = varve_open(cluster->options.data_dir, &options, ret_db, ret_error);
     if (status != VARVE_CORRUPT)
         return status;
-    /* What follows a semicolon is the engine's advice, and a repaired store cannot rejoin. */
+
+    /* The engine's own advice follows a semicolon. Replace it, because a repaired store cannot
+     * rejoin the cluster. */
     static const char advice[] = "; " CLUSTER_DAMAGE_ADVICE;
     char *text = ret_error->text;
     memcpy(text + min_u64(strcspn(text, ";"), sizeof ret_error->text - sizeof advice), advice,
@@ -256,34 +276,42 @@ static enum varve_status open_store(struct cluster *cluster, const struct varve_
     return status;
 }
 
-/* Decides what becomes of a directory without a replica: `*db` is its plain store, or NULL. Leaves
- * a replica in `*db` if the node is to create the cluster, and NULL if it is to fetch. */
+/* Makes the plain store `*db` the first replica of a new cluster. Creates a store if it is NULL. */
+static enum varve_status make_first_replica(struct cluster *cluster,
+                                            const struct varve_options *options,
+                                            struct varve_db **db, struct varve_error *ret_error)
+{
+    if (*db == NULL)
+        RETURN_UNLESS_OK(open_store(cluster, options, /* may_create */ true, db, ret_error));
+    const enum varve_status status = varve_replica_begin(*db);
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, cluster->options.data_dir,
+                              "cannot make the store a replica: %s", status_reason(status));
+    return VARVE_OK;
+}
+
+/* Prepares a data directory that has no replica, for creating the cluster or for joining it. On
+ * entry, `*db` is the directory's plain store, or NULL. On success it is a replica if the node
+ * creates the cluster, and NULL if the node has to download a peer's store. */
 static enum varve_status prepare_store(struct cluster *cluster, const struct varve_options *options,
                                        struct varve_db **db, struct varve_error *ret_error)
 {
     const char *dir = cluster->options.data_dir;
-    enum varve_status status = node_wait_for_members(cluster) ? VARVE_OK : VARVE_CANCELLED;
-    if (status == VARVE_OK && node_may_create(cluster)) {
+    if (!node_wait_for_members(cluster))
+        return VARVE_CANCELLED;
+
+    if (node_may_create(cluster)) {
         struct link link;
         uint64_t history = 0, revision = 0;
         link_init(&link, cluster);
-        status = link_read_origin(&link, 0, &history, &revision);
+        const enum varve_status status = link_read_origin(&link, 0, &history, &revision);
         grpc_close(&link.channel);
+        if (status == VARVE_NOT_FOUND) /* etcd holds no cluster yet */
+            return make_first_replica(cluster, options, db, ret_error);
+        RETURN_UNLESS_OK(status);
     }
-
-    /* etcd holds no cluster, so this store becomes the first replica. */
-    if (status == VARVE_NOT_FOUND) {
-        status = *db == NULL ? open_store(cluster, options, true, db, ret_error) : VARVE_OK;
-        if (status != VARVE_OK)
-            return status;
-        status = varve_replica_begin(*db);
-        if (status != VARVE_OK)
-            return error_set_path(ret_error, status, dir, "cannot make the store a replica: %s",
-                                  status_reason(status));
-        return status;
-    }
-    if (status != VARVE_OK || *db == NULL)
-        return status;
+    if (*db == NULL)
+        return VARVE_OK;
 
     /* The node joins, and a peer's store is going to replace its own. Refuse if that would lose
      * data. */
@@ -294,18 +322,23 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
             ret_error, VARVE_INVALID, dir,
             "this store has data of its own, so it can create a cluster, but not join "
             "one; to join, move its files elsewhere");
-    status = varve_close(*db);
+    const enum varve_status status = varve_close(*db);
     *db = NULL;
-    return status == VARVE_OK ? snapshot_transfer_discard_store(dir, ret_error)
-                              : error_set_path(ret_error, status, dir, "cannot close the store: %s",
-                                               status_reason(status));
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, dir, "cannot close the store: %s",
+                              status_reason(status));
+    return snapshot_transfer_discard_store(dir, ret_error);
 }
 
-/* The claim comes first: from then on the log is kept for the checkpoint. */
+/* Downloads a ready peer's store into the data directory, and opens it. Retries until the download
+ * succeeds, or until the node stops: VARVE_CANCELLED. */
 static enum varve_status download_and_open(struct cluster *cluster,
                                            const struct varve_options *options,
                                            struct varve_db **ret_db, struct varve_error *ret_error)
 {
+    /* First wait until the proposer has claimed the node's name in etcd. From then on the peers
+     * keep the part of the log that follows the downloaded store. The maintenance thread finds the
+     * peers. */
     start_thread(cluster, NODE_PROPOSER);
     start_thread(cluster, NODE_MAINTENANCE);
     mutex_lock(&cluster->mu.lock);
@@ -315,17 +348,20 @@ static enum varve_status download_and_open(struct cluster *cluster,
 
     const uint64_t began_ms = monotonic_ms();
     uint32_t wait_ms = 0;
-    while (!node_stop_requested(cluster) && !node_download_snapshot(cluster, &wait_ms)) {
+    while (!node_stop_requested(cluster)) {
+        if (node_download_snapshot(cluster, &wait_ms))
+            break;
         if (node_sleep(cluster, TRANSFER_PAUSE_MS) && monotonic_ms() > began_ms + TRANSFER_QUIET_MS)
             node_warn(cluster, "waiting for a ready node that can give this one its store");
     }
     if (node_stop_requested(cluster))
         return VARVE_CANCELLED;
-    return open_store(cluster, options, false, ret_db, ret_error);
+    return open_store(cluster, options, /* may_create */ false, ret_db, ret_error);
 }
 
-/* `db` is NULL if there is no store. */
-static void describe_store(struct members *members, struct varve_db *db)
+/* Tells the thread that supervises etcd whether the store is empty, has data of its own, or is a
+ * replica. That decides whether this machine may create or join a cluster. `db` may be NULL. */
+static void report_store_kind(struct members *members, struct varve_db *db)
 {
     struct varve_position position = {0};
     struct varve_stats stats = {0};
@@ -343,17 +379,18 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
 {
     struct varve_db *db = NULL;
     start_thread(cluster, NODE_RESOLVER);
-    enum varve_status status = open_store(cluster, options, false, &db, ret_error);
+    enum varve_status status = open_store(cluster, options, /* may_create */ false, &db, ret_error);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
-        describe_store(cluster->options.members, db);
+        report_store_kind(cluster->options.members, db);
 
-    /* A node without a replica either creates the cluster, or downloads a peer's store. */
+    /* A node without a store (VARVE_NOT_FOUND), or whose store is no replica, either creates the
+     * cluster or downloads a peer's store. */
     if (status == VARVE_NOT_FOUND ||
         (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
         status = prepare_store(cluster, options, &db, ret_error);
     if (status == VARVE_OK && db == NULL) {
         status = download_and_open(cluster, options, &db, ret_error);
-        describe_store(cluster->options.members, db);
+        report_store_kind(cluster->options.members, db);
     }
 
     /* If the node has stopped by itself, its reason says more than a cancellation. */
@@ -383,7 +420,10 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
 
 /* Requests */
 
-static enum varve_status prepare(struct cluster *cluster, struct varve_write_request *request)
+/* Checks that the node takes requests, and encodes the request's batch for the log. A read barrier
+ * has no batch. */
+static enum varve_status prepare_request(struct cluster *cluster,
+                                         struct varve_write_request *request)
 {
     struct varve_proposal proposal = {0};
     if (node_stop_requested(cluster))
@@ -405,13 +445,16 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
 
     /* Encoding a batch takes time, so it happens before the lock is taken. */
     for (struct varve_write_request *request = list; request != NULL; request = request->next)
-        request->status = prepare(cluster, request);
+        request->status = prepare_request(cluster, request);
 
     mutex_lock(&cluster->mu.lock);
     uint64_t now_ms = monotonic_ms();
     while (list != NULL) {
         struct varve_write_request *request = list;
         list = list->next;
+
+        /* A request that was authorized by an outdated list of tokens has to be authorized
+         * again. */
         if (request->status == VARVE_OK && token_generation < cluster->mu.tokens.generation)
             request->status = VARVE_MOVED;
         if (request->status != VARVE_OK || node_stop_requested(cluster)) {
@@ -424,6 +467,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
         queue_add(&cluster->mu.queue, request, now_ms, &finished);
     }
 
+    /* Wake the threads that now have work: the reader for barriers, a proposer for the rest. */
     if (cluster->mu.queue.reads.first != NULL)
         cond_signal(&cluster->mu.reader_wake);
     node_wake_channel_locked(cluster);
@@ -455,8 +499,9 @@ enum varve_status cluster_submit_and_wait(struct cluster *cluster,
     cond_init_untimed(&waiter.wake);
     request->receiver = &waiter.receiver;
 
-    /* A new list of tokens rejects all requests. Only a barrier is repeated here, because a batch
-     * gets the same status from a new map. */
+    /* VARVE_MOVED means that the list of tokens has changed, which rejects all waiting requests. A
+     * barrier is simply submitted again. A batch is not, because it also gets that status when the
+     * map of shards has changed, which the caller has to handle. */
     do {
         request->next = NULL;
         cluster_submit(cluster, request, CLUSTER_NO_TOKEN);
@@ -509,6 +554,7 @@ unsigned cluster_node_differences(struct cluster *cluster, const struct cluster_
     return differences;
 }
 
+/* Adds the figures about the members of etcd to `stats`, whose `nodes_ready` must be set. */
 static void read_member_stats(struct cluster *cluster, struct cluster_stats *stats)
 {
     struct members_view view;
@@ -519,7 +565,8 @@ static void read_member_stats(struct cluster *cluster, struct cluster_stats *sta
     stats->etcd_restarts = view.restarts;
     stats->foreign_hosts = view.foreign_count;
 
-    /* A node votes long before it has fetched the data, so both count. */
+    /* The cluster needs both a quorum of etcd and one node with the data. The two differ, because a
+     * member may vote long before its node has fetched the store. */
     stats->can_lose = min_u64(members_view_spare_votes(&view), left_of(stats->nodes_ready, 1));
 }
 
@@ -555,17 +602,16 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
 
 /* The operator's requests */
 
-/* A running node renews its record all the time, so that is read again after a conflict. */
+/* Deletes the record in etcd of the node `name`. VARVE_NOT_FOUND: it has none. */
 static enum varve_status remove_record(struct grpc_channel *channel, const char *name,
                                        uint64_t until_ms)
 {
     struct log_nodes nodes;
     enum varve_status status = VARVE_CONFLICT;
-    while (status == VARVE_CONFLICT) {
-        status = log_read_nodes(channel, until_ms, &nodes);
-        if (status != VARVE_OK)
-            return status;
 
+    /* VARVE_CONFLICT: the node is running, and has renewed its record since it was read. */
+    while (status == VARVE_CONFLICT) {
+        RETURN_UNLESS_OK(log_read_nodes(channel, until_ms, &nodes));
         status = VARVE_NOT_FOUND;
         for (size_t i = 0; i < nodes.count; i++) {
             if (strcmp(nodes.at[i].listed.name, name) == 0)
@@ -575,7 +621,8 @@ static enum varve_status remove_record(struct grpc_channel *channel, const char 
     return status;
 }
 
-/* The member goes first. Without it the node cannot claim its name again. */
+/* Removes a node's member of etcd, and then its record. In this order the node cannot claim its
+ * name again. VARVE_NOT_FOUND: neither of the two exists. */
 static enum varve_status remove_member_and_record(struct link *link, const char *name)
 {
     const struct cluster_options *options = &link->cluster->options;
@@ -598,15 +645,16 @@ enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slic
     if (log_name_is_valid(name))
         slice_copy((uint8_t *)text, name);
 
-    /* This node is ready and stays, so no removal takes the last ready store. */
+    /* Because this node is ready and stays, a removal never takes the last ready store. */
     if (strcmp(text, cluster->options.node_name) == 0)
         return error_set(ret_error, VARVE_CONFLICT,
                          "a node does not remove itself; ask another one that is ready");
 
     struct link link;
     link_init(&link, cluster);
-    enum varve_status status =
-        text[0] != '\0' ? link_connect(&link, NODE_CALL_MS) : VARVE_NOT_FOUND;
+    enum varve_status status = VARVE_NOT_FOUND; /* no node has an invalid name */
+    if (text[0] != '\0')
+        status = link_connect(&link, NODE_CALL_MS);
     if (status == VARVE_OK)
         status = remove_member_and_record(&link, text);
     grpc_close(&link.channel);
@@ -626,7 +674,8 @@ enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slic
     return VARVE_OK;
 }
 
-/* Reads the records as they are now, since a node may just have gone back to an older version. */
+/* Checks that all nodes can read `format`; VARVE_CONFLICT if one cannot. Reads their records afresh
+ * from etcd, since a node may just have been downgraded. */
 static enum varve_status check_formats(struct cluster *cluster, uint32_t format,
                                        struct varve_error *ret_error)
 {
@@ -651,7 +700,8 @@ static enum varve_status check_formats(struct cluster *cluster, uint32_t format,
     return VARVE_OK;
 }
 
-/* True once a node's record in etcd has the format. Each node that starts finds it there. */
+/* Returns whether some node's record in etcd shows `format` as in use. From then on, every node
+ * that starts finds it there. */
 static bool is_format_recorded(struct cluster *cluster, uint32_t format)
 {
     bool is_recorded = false;
@@ -667,15 +717,15 @@ enum varve_status cluster_raise_format(struct cluster *cluster, struct varve_err
     const uint32_t format = format_version_newest();
     if (cluster_state(cluster) != CLUSTER_READY)
         return error_set(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
-    const enum varve_status status = check_formats(cluster, format, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(check_formats(cluster, format, ret_error));
 
+    /* Raise this node's format, and wait until its next heartbeat has put that into etcd. The other
+     * nodes follow when they see it. */
     const uint64_t until_ms = monotonic_ms() + cluster->options.timeout_ms + NODE_CALL_MS;
-    bool goes_on = node_raise_format(cluster, format) == VARVE_OK;
-    while (goes_on && !is_format_recorded(cluster, format))
-        goes_on = monotonic_ms() < until_ms && node_sleep(cluster, TICK_MS);
-    if (!goes_on)
+    bool may_succeed = node_raise_format(cluster, format) == VARVE_OK;
+    while (may_succeed && !is_format_recorded(cluster, format))
+        may_succeed = monotonic_ms() < until_ms && node_sleep(cluster, TICK_MS);
+    if (!may_succeed) /* the time is up, or the node stops */
         return error_set(ret_error, VARVE_NO_QUORUM, "etcd has not confirmed it; try again");
     log_write(&cluster->options.log, VARVE_LOG_INFO, "the cluster uses the format %" PRIu32,
               format);

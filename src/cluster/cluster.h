@@ -21,8 +21,8 @@ struct checkpoints;
 MUST_CHECK enum varve_status cluster_check(const struct cluster_options *options,
                                            struct varve_error *ret_error);
 
-/* Starts nothing yet. Fails like cluster_check, or with VARVE_NO_MEMORY. Caller frees with
- * cluster_free. */
+/* Creates a node, but starts nothing yet. Fails like cluster_check, or with VARVE_NO_MEMORY. Caller
+ * frees with cluster_free. */
 MUST_CHECK enum varve_status cluster_new(const struct cluster_options *options,
                                          struct cluster **ret_cluster,
                                          struct varve_error *ret_error);
@@ -61,8 +61,9 @@ MUST_CHECK enum varve_status cluster_end_reason(struct cluster *cluster,
                                                 struct varve_error *ret_error);
 
 /*
- * Like varve_write_async_list, through the log: each request is delivered to its receiver exactly
- * once, after this node has applied it. Never waits, and never delivers VARVE_WOULD_BLOCK.
+ * Queues a list of requests for the replicated log. As with varve_write_async_list, each request is
+ * delivered to its receiver exactly once: after this node has applied it, or when it has failed.
+ * Never waits, and never delivers VARVE_WOULD_BLOCK.
  *
  * A request without a batch is a read barrier: when it is delivered with VARVE_OK, the store has
  * every write that was acknowledged, by any node, before this call. Log time has also reached this
@@ -85,27 +86,31 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
 enum varve_status cluster_submit_and_wait(struct cluster *cluster,
                                           struct varve_write_request *request);
 
-/* What this node offers to peers that fetch (replication/checkpoints.h);
- * borrowed until cluster_free. */
+/* Returns the copies of its store that this node offers to peers (replication/checkpoints.h).
+ * Borrowed until cluster_free. */
 struct checkpoints *cluster_checkpoints(struct cluster *cluster);
 
 /* Sets what this node tells the others of its settings. Call it before cluster_open, and after each
  * change. `count` must not be 0. */
 void cluster_set_settings(struct cluster *cluster, struct cluster_settings settings);
 
+/* Collects the statistics of this node, and what it knows of its peers and of etcd. Does not use
+ * the network. */
 void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats);
 
-/* Returns whether one of those nodes has been seen as ready within `timeout_ms`. */
+/* Returns whether `node`, one of cluster_nodes, is ready and has renewed its record lately. */
 bool cluster_node_is_ready(const struct cluster *cluster, const struct cluster_node *node);
 
-/* Returns a bit for each digest in which one of those nodes differs from this node. */
+/* Compares the settings of `node`, one of cluster_nodes, with this node's. Returns a mask with bit
+ * i set if their digests i differ. */
 unsigned cluster_node_differences(struct cluster *cluster, const struct cluster_node *node);
 
 /* The next two wait for etcd, and set `ret_error`. VARVE_CONFLICT: it is refused. VARVE_NO_QUORUM:
  * it may or may not have happened, and can be repeated. */
 
-/* Removes another node: its record, so that no log is kept for it, and its member if etcd is a
- * child. The node exits if it is running. VARVE_NOT_FOUND. */
+/* Removes another node from the cluster: its record, so that no log is kept for it, and its member
+ * of etcd, unless the operator runs etcd. The node exits if it is running. VARVE_NOT_FOUND: no node
+ * has that name. */
 MUST_CHECK enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slice name,
                                                  struct varve_error *ret_error);
 

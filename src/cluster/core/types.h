@@ -52,7 +52,8 @@ struct cluster_node {
     struct cluster_settings settings;
 };
 
-/* `release` cannot tell that, because builds between two releases have the older one's number. */
+/* Returns whether the node runs release 0.1.0, which reports no settings. `release` cannot tell
+ * that, because builds between two releases have the older one's number. */
 static inline bool cluster_node_runs_0_1_0(const struct cluster_node *node)
 {
     return node->settings.count == 0;
