@@ -40,23 +40,25 @@ void varve_write_async_list(struct varve_db *db, struct varve_write_request *lis
         commit_submit_list(&db->commit, list);
 }
 
-/* Other writers may take the room that a range deletion has waited for. It tries this often. */
+/* A range deletion is submitted at most this many times. Once may not be enough, because other
+ * writers can take the room that it has waited for. */
 #define RANGE_ATTEMPTS_MAX 16u
 
-/* Commits the request and waits for its result. If the list of range tombstones is full, the caller
- * waits for room outside the commit queue, so that other writes go on. */
+/* Commits the request and waits for its result. A store has room for a limited number of range
+ * tombstones. If those of the batch do not fit, this function waits for room and tries again. It
+ * waits outside the commit queue, so that other writes continue. */
 static enum varve_status request_commit(struct varve_db *db, struct varve_write_request *request)
 {
     for (unsigned attempts = 1;; attempts++) {
         enum varve_status status = commit_submit(&db->commit, request);
         if (status == VARVE_OK)
             status = request->status;
-        if (status != VARVE_BUSY || request->batch->ranges == 0 || attempts == RANGE_ATTEMPTS_MAX)
+        const bool ranges_may_not_fit = status == VARVE_BUSY && request->batch->ranges > 0;
+        if (!ranges_may_not_fit || attempts == RANGE_ATTEMPTS_MAX)
             return status;
 
-        status = write_room_await_ranges(&db->room, request->batch->ranges);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(write_room_await_ranges(&db->room, request->batch->ranges));
+        /* Clear what the last attempt has left in the request. */
         *request = (struct varve_write_request){.batch = request->batch, .sync = request->sync};
     }
 }
@@ -66,22 +68,22 @@ enum varve_status varve_write(struct varve_db *db, struct varve_batch *batch, en
 {
     struct varve_write_request request = {.batch = batch, .sync = sync};
     uint64_t revision = 0;
-    enum varve_status status = VARVE_OK;
 
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
     if (varve_batch_count(batch) == 0) {
-        status = conditions_observe(&db->lookups, batch, false);
+        /* Nothing is written, so the conditions are checked like a read, without a commit. */
+        RETURN_UNLESS_OK(conditions_observe(&db->lookups, batch, /* must_not_wait */ false));
+        if (!conditions_hold_observed(batch, core_store_time_ms(&db->core)))
+            return VARVE_CONFLICT;
         revision = batch->conditions.sequence;
-        if (status == VARVE_OK && !conditions_hold_observed(batch, core_store_time_ms(&db->core)))
-            status = VARVE_CONFLICT;
     } else {
-        status = request_commit(db, &request);
+        RETURN_UNLESS_OK(request_commit(db, &request));
         revision = request.revision;
     }
-    if (status == VARVE_OK && ret_revision != NULL)
+    if (ret_revision != NULL)
         *ret_revision = revision;
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status varve_put(struct varve_db *db, struct varve_slice key, struct varve_slice value,
@@ -118,7 +120,8 @@ uint64_t varve_store_time_ms(struct varve_db *db)
 
 uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
 {
-    /* A replica's clock may have stood still, so only the log knows when the time begins. */
+    /* A replica's clock may have stood still. So the expiry stays a duration, which counts from the
+     * time of its entry in the replicated log. */
     if (core_is_replica(&db->core))
         return expiry_mark_duration(ms);
     const uint64_t now_ms = core_store_time_ms(&db->core);
@@ -128,10 +131,9 @@ uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
 uint64_t varve_expiry_unix_ms(struct varve_db *db, uint64_t expires_at_ms)
 {
     const int64_t clock_offset_ms = core_clock_offset_ms(&db->core);
-    const uint64_t store_ms =
-        expiry_is_duration(expires_at_ms)
-            ? expiry_end_of_duration(expires_at_ms, core_store_time_ms(&db->core))
-            : expiry_to_store(expires_at_ms, clock_offset_ms);
+    uint64_t store_ms = expiry_to_store(expires_at_ms, clock_offset_ms);
+    if (expiry_is_duration(expires_at_ms))
+        store_ms = expiry_end_of_duration(expires_at_ms, core_store_time_ms(&db->core));
     return expiry_to_unix(store_ms, clock_offset_ms);
 }
 
@@ -145,7 +147,9 @@ void varve_interrupt(struct varve_db *db)
 
 enum varve_status varve_flush(struct varve_db *db, bool wait)
 {
-    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED) : manual_flush(&db->manual, wait);
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return manual_flush(&db->manual, wait);
 }
 
 enum varve_status varve_compact(struct varve_db *db, bool wait)
@@ -170,8 +174,14 @@ enum varve_status varve_discard_damaged(struct varve_db *db, bool accept_data_lo
     struct buf losses = {0};
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
-    enum varve_status status = accept_data_loss ? manual_discard(&db->manual, &losses)
-                                                : discard_preview(&db->compactions, &losses);
+
+    enum varve_status status;
+    if (accept_data_loss)
+        status = manual_discard(&db->manual, &losses);
+    else
+        status = discard_preview(&db->compactions, &losses); /* changes nothing */
+
+    /* The losses that were found are reported even after a failure. */
     if (each != NULL)
         discard_losses_each(buf_slice(&losses), each, context);
     buf_deinit(&losses);
@@ -180,8 +190,9 @@ enum varve_status varve_discard_damaged(struct varve_db *db, bool accept_data_lo
 
 enum varve_status varve_checkpoint(struct varve_db *db, const char *path, uint64_t *ret_revision)
 {
-    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED)
-                                     : checkpoint_create(&db->copies, path, ret_revision);
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return checkpoint_create(&db->copies, path, ret_revision);
 }
 
 enum varve_status varve_backup_create(struct varve_db *db, const char *path, unsigned flags,
@@ -200,7 +211,7 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
 }
 
 /*
- * Following.
+ * The change feed.
  */
 
 void varve_history_read(struct varve_db *db, struct varve_history *ret_history)
@@ -218,16 +229,17 @@ enum varve_status varve_changes_open(struct varve_db *db,
                                      const struct varve_changes_options *options,
                                      struct varve_changes **ret_changes)
 {
-    return core_is_forked(&db->core)
-               ? status_raise(VARVE_CLOSED)
-               : changes_open(&db->feed, &db->iterators, options, ret_changes);
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return changes_open(&db->feed, &db->iterators, options, ret_changes);
 }
 
 enum varve_status varve_watch_open(struct varve_db *db, const struct varve_interest *interest,
                                    struct varve_watch **ret_watch)
 {
-    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED)
-                                     : watch_open(&db->feed, interest, ret_watch);
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return watch_open(&db->feed, interest, ret_watch);
 }
 
 /*
@@ -236,7 +248,9 @@ enum varve_status varve_watch_open(struct varve_db *db, const struct varve_inter
 
 enum varve_status varve_replica_begin(struct varve_db *db)
 {
-    return core_is_forked(&db->core) ? status_raise(VARVE_CLOSED) : replica_begin(&db->replica);
+    if (core_is_forked(&db->core))
+        return status_raise(VARVE_CLOSED);
+    return replica_begin(&db->replica);
 }
 
 bool varve_replica_position(struct varve_db *db, struct varve_position *ret_applied,
@@ -245,7 +259,8 @@ bool varve_replica_position(struct varve_db *db, struct varve_position *ret_appl
     struct positions *positions = &db->core.positions;
     if (core_is_forked(&db->core) || !core_is_replica(&db->core))
         return false;
-    if (ret_synced != NULL) { /* first, so that it is never ahead */
+    /* Read the synced position first, so that it is never ahead of the applied one. */
+    if (ret_synced != NULL) {
         mutex_lock(&positions->mu.lock);
         *ret_synced = positions->mu.synced;
         mutex_unlock(&positions->mu.lock);
@@ -259,24 +274,28 @@ static enum varve_status replica_check(const struct varve_db *db)
 {
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
-    return core_is_replica(&db->core) ? VARVE_OK : status_raise(VARVE_INVALID);
+    if (!core_is_replica(&db->core))
+        return status_raise(VARVE_INVALID);
+    return VARVE_OK;
 }
 
 enum varve_status varve_replica_sync(struct varve_db *db)
 {
-    enum varve_status status = replica_check(db);
-    return status == VARVE_OK ? replica_sync(&db->replica) : status;
+    RETURN_UNLESS_OK(replica_check(db));
+    return replica_sync(&db->replica);
 }
 
 uint64_t varve_replica_headroom_bytes(struct varve_db *db)
 {
-    return replica_check(db) == VARVE_OK ? write_space_room_bytes(&db->space) : 0;
+    if (replica_check(db) != VARVE_OK)
+        return 0;
+    return write_space_room_bytes(&db->space);
 }
 
 enum varve_status varve_replica_reclaim(struct varve_db *db)
 {
-    enum varve_status status = replica_check(db);
-    return status == VARVE_OK ? replica_reclaim(&db->replica) : status;
+    RETURN_UNLESS_OK(replica_check(db));
+    return replica_reclaim(&db->replica);
 }
 
 enum varve_status varve_replica_copy(struct varve_db *db, const char *path,
@@ -291,12 +310,11 @@ enum varve_status varve_replica_copy(struct varve_db *db, const char *path,
 
 enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned format)
 {
-    const enum varve_status status = replica_check(db);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(replica_check(db));
     if (!format_version_is_known(format))
         return status_raise(VARVE_UNSUPPORTED);
 
+    /* Raise the format, but never lower it. */
     uint32_t before = atomic_load(&db->core.format);
     while (before < format && !atomic_compare_exchange_weak(&db->core.format, &before, format))
         continue;
@@ -358,13 +376,13 @@ void varve_metadata_release(const struct varve_metadata *metadata)
 enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
                                      struct varve_proposal *ret_proposal)
 {
-    enum varve_status status = replica_check(db);
-    return status == VARVE_OK ? replica_encode(&db->replica, batch, ret_proposal) : status;
+    RETURN_UNLESS_OK(replica_check(db));
+    return replica_encode(&db->replica, batch, ret_proposal);
 }
 
 enum varve_status varve_apply(struct varve_db *db, struct varve_position *position,
                               struct varve_applied *batches, size_t count)
 {
-    enum varve_status status = replica_check(db);
-    return status == VARVE_OK ? replica_apply(&db->replica, position, batches, count) : status;
+    RETURN_UNLESS_OK(replica_check(db));
+    return replica_apply(&db->replica, position, batches, count);
 }

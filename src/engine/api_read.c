@@ -16,32 +16,32 @@
 /* Records what a varve_value pins. Stored in the value's `reserved` field. */
 struct value_pin {
     struct varve_db *db;
-    void *pinned;       /* a block, as in block_ref, or a read state's stripe */
+    void *pinned;       /* a block, as in block_ref, or a reference to a read state (its stripe) */
     size_t block_bytes; /* 0 if `pinned` is a stripe */
 };
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
                "the pin must fit into a value's reserved words");
 
-/* Decodes the entry that was found. VARVE_NOT_FOUND: it is a tombstone or has expired. `now_ms` is
- * 0 for the current time. */
-static enum varve_status lookup_resolve(const struct lookup *lookup, uint64_t now_ms,
-                                        struct put *ret_put)
+/* Decodes the entry that the lookup has found into `ret_put`. Returns VARVE_NOT_FOUND if it is a
+ * tombstone, or has expired by `now_ms`, where 0 stands for the current time. */
+static enum varve_status found_entry_decode(const struct lookup *lookup, uint64_t now_ms,
+                                            struct put *ret_put)
 {
     if (entry_tag_kind(lookup->tag) == ENTRY_DELETE)
         return VARVE_NOT_FOUND;
-    enum varve_status status = put_decode(lookup->value, ret_put);
-    if (status != VARVE_OK || ret_put->attributes.expires_at_ms == 0)
-        return status;
+    RETURN_UNLESS_OK(put_decode(lookup->value, ret_put));
 
-    /* Only keys that expire pay for reading the clock. */
     const uint64_t expires_ms = ret_put->attributes.expires_at_ms;
+    if (expires_ms == 0) /* it never expires, which saves reading the clock */
+        return VARVE_OK;
     if (now_ms == 0)
         now_ms = core_store_time_ms(lookup->env->core);
     if (!expiry_has_passed(expires_ms, now_ms))
         return VARVE_OK;
 
-    status = core_expiry_seen(lookup->env->core, expires_ms, !lookup->must_not_wait);
-    return status == VARVE_OK ? VARVE_NOT_FOUND : status;
+    /* The key must stay expired after a crash, so the store may have to save its time first. */
+    RETURN_UNLESS_OK(core_expiry_seen(lookup->env->core, expires_ms, !lookup->must_not_wait));
+    return VARVE_NOT_FOUND;
 }
 
 /* Describes the value that was found, without its data. */
@@ -57,16 +57,17 @@ static struct varve_value value_describe(struct varve_db *db, const struct looku
     };
 }
 
-/* Gives `value` its data. It takes over the lookup's pin of a block, or else *stripe. */
+/* Points `value` to the data of `put`, and keeps that memory alive until varve_value_release. The
+ * value takes over a reference that the get holds, so the get no longer releases it. */
 static void value_pin(struct varve_db *db, struct lookup *lookup, const struct put *put,
                       struct read_state_stripe **stripe, struct varve_value *value)
 {
     struct value_pin pin = {.db = db};
-    if (lookup->ref.pin != NULL) {
+    if (lookup->ref.pin != NULL) { /* the data is in a block of a table */
         pin.pinned = lookup->ref.pin;
         pin.block_bytes = lookup->ref.data.size;
         lookup->ref = (struct block_ref){0};
-    } else {
+    } else { /* it is in a memtable, which the reference to the read state keeps alive */
         pin.pinned = *stripe;
         *stripe = NULL;
     }
@@ -74,7 +75,9 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, const struct p
     value->data = put->value;
 }
 
-static void get_account(const struct lookup *lookup, enum varve_status status)
+/* Adds a get that ended with `status` to this processor's statistics. Adding 0 is skipped, because
+ * each addition is an atomic operation. */
+static void get_counters_add(const struct lookup *lookup, enum varve_status status)
 {
     struct read_counters *counters = &lookup->env->core->counters.reads[processor_stripe()];
     if (status == VARVE_WOULD_BLOCK) /* not counted, because the caller repeats the get */
@@ -94,10 +97,11 @@ static void get_account(const struct lookup *lookup, enum varve_status status)
         COUNT(counters->get_blocks, lookup->blocks);
 }
 
-/* Also returns a replica's time at that sequence, and 0 for any other store. Log time moves in
- * steps, and a later one could expire an entry that has been replaced in time. */
-static struct read_state_stripe *
-read_state_acquire_timed(struct varve_db *db, uint64_t *ret_sequence, uint64_t *ret_time_ms)
+/* Returns a reference (a stripe) to the current memtables and tables, and their visible sequence.
+ * For a replica, *ret_time_ms is the time of the replicated log at that sequence; for any other
+ * store it is 0. */
+static struct read_state_stripe *stripe_acquire_timed(struct varve_db *db, uint64_t *ret_sequence,
+                                                      uint64_t *ret_time_ms)
 {
     const _Atomic uint64_t *time_ms = &db->core.positions.applied_ms;
     for (;;) {
@@ -106,10 +110,16 @@ read_state_acquire_timed(struct varve_db *db, uint64_t *ret_sequence, uint64_t *
             read_state_slot_stripe(&db->versions.read_state, ret_sequence);
         if (*ret_time_ms == atomic_load(time_ms))
             return stripe;
+
+        /* The time has advanced meanwhile, so it may not belong to this sequence. With a later
+         * time, an entry could seem expired although a later write has replaced it in time. */
         read_state_stripe_unref(stripe);
     }
 }
 
+/* Looks up the newest value of `key`, or the one that `snapshot` sees. VARVE_NOT_FOUND: the key is
+ * absent, deleted or expired. With VARVE_GET_CACHED, returns VARVE_WOULD_BLOCK instead of waiting
+ * for the disk. With VARVE_GET_NO_VALUE, `ret_value` describes the value but has no data. */
 enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
                                  const struct varve_snapshot *snapshot, unsigned flags,
                                  struct varve_value *ret_value)
@@ -129,29 +139,35 @@ enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
                             .user_key = key,
                             .hash = hash_slice(key),
                             .must_not_wait = (flags & VARVE_GET_CACHED) != 0};
-    struct read_state_stripe *stripe = read_state_acquire_timed(db, &sequence, &time_ms);
+
+    /* `stripe` is a reference to the current memtables and tables. A snapshot reads them too, but
+     * at its own sequence and time. */
+    struct read_state_stripe *stripe = stripe_acquire_timed(db, &sequence, &time_ms);
     lookup.read_state = stripe->read_state;
-    if (snapshot != NULL)
+    if (snapshot != NULL) {
         sequence = snapshot->sequence;
+        time_ms = snapshot->time_ms;
+    }
     lookup.target = lookup_target(target, key, sequence);
 
     enum varve_status status = lookup_find(&lookup);
     if (status == VARVE_OK)
-        status = lookup_resolve(&lookup, snapshot != NULL ? snapshot->time_ms : time_ms, &put);
+        status = found_entry_decode(&lookup, time_ms, &put);
     if (status == VARVE_OK && wants_value)
-        status = lookup_read_value(&lookup, &put);
+        status = lookup_read_value(&lookup, &put); /* a large value has a block of its own */
 
     if (status == VARVE_OK)
         *ret_value = value_describe(db, &lookup, &put);
     if (status == VARVE_OK && wants_value)
         value_pin(db, &lookup, &put, &stripe, ret_value);
-    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND) /* a miss has a cost too */
         ret_value->read_bytes = lookup.read_bytes;
 
+    /* Release the block and the read state, except for the one that the value has taken over. */
     struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
     fetcher->release(fetcher, &lookup.ref);
     read_state_stripe_unref(stripe);
-    get_account(&lookup, status);
+    get_counters_add(&lookup, status);
     return status;
 }
 
@@ -167,6 +183,8 @@ size_t varve_value_pinned_bytes(const struct varve_value *value)
     memcpy(&pin, value->reserved, sizeof pin);
     if (pin.pinned == NULL || pin.block_bytes > 0)
         return pin.block_bytes;
+
+    /* The value is in a memtable, so it pins all memtables of its read state. */
     const struct read_state *read_state = ((struct read_state_stripe *)pin.pinned)->read_state;
     size_t bytes = memtable_used_bytes(read_state->active);
     for (size_t i = 0; i < read_state->waiting_count; i++)
@@ -212,8 +230,8 @@ enum varve_status varve_iterator_new(struct varve_db *db,
                                      const struct varve_iterator_options *options,
                                      struct varve_iterator **ret_iterator)
 {
-    const struct varve_iterator_options standard = {.fill_cache = true};
+    const struct varve_iterator_options defaults = {.fill_cache = true};
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
-    return iterators_open(&db->iterators, options != NULL ? options : &standard, ret_iterator);
+    return iterators_open(&db->iterators, options != NULL ? options : &defaults, ret_iterator);
 }

@@ -9,7 +9,7 @@
 
 /* Like varve_open, but uses `env` instead of the POSIX environment. With `stepped` the store has no
  * threads: a call that would wait for background jobs runs them itself, and db_step runs one job at
- * a time. With another environment than the POSIX one, the caches may be of any size. */
+ * a time. If `env` is not the POSIX environment, the caches may be of any size. */
 MUST_CHECK enum varve_status db_open(const char *path, const struct varve_options *options,
                                      struct env *env, bool stepped, struct varve_db **ret_db,
                                      struct varve_error *ret_error);
@@ -24,7 +24,8 @@ void db_idle(struct varve_db *db);
 /* Frees a store without flushing or sealing anything, to simulate a process crash in tests. */
 void db_abandon(struct varve_db *db);
 
-/* varve_replica_leave with an environment as an argument. */
+/* Turns the closed replica at `path` into a plain store that belongs to no cluster. This is
+ * varve_replica_leave with an environment as an argument. */
 MUST_CHECK enum varve_status db_replica_leave(const char *path, struct env *env,
                                               struct varve_error *ret_error);
 

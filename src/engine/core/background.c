@@ -12,11 +12,13 @@
  */
 #include "engine/core/background.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "engine/core/core.h"
 
-/* If work has no job, the jobs are started after this delay, which also spaces the log lines. */
+/* If work is found that no job is scheduled for, the jobs are started after this delay. It also
+ * limits how often that is logged. */
 #define STUCK_RETRY_US ((uint64_t)1000000)
 
 void background_deinit(struct background *background)
@@ -27,10 +29,13 @@ void background_deinit(struct background *background)
 
 void background_signal_locked(struct background *background)
 {
+    assert(mutex_is_held(&background->mu.lock));
     background->mu.progress_count++;
     cond_broadcast(&background->mu.progress);
 }
 
+/* Submits the job to the worker pool. If it is queued or running already, marks it to run once more
+ * instead. */
 static void job_schedule(struct background *background, struct background_job_state *state,
                          struct thread_job *job)
 {
@@ -80,9 +85,9 @@ bool background_has_manual(struct background *background)
 
 bool background_manual_is_ready_locked(const struct background *background)
 {
-    const struct manual_compaction *merge = background->mu.manual;
-    return merge != NULL &&
-           atomic_load(&background->core->figures.first_live_segment) > merge->segment_id;
+    const struct manual_compaction *first = background->mu.manual;
+    return first != NULL &&
+           atomic_load(&background->core->figures.first_live_segment) > first->segment_id;
 }
 
 bool background_pick_is_requested_locked(const struct background *background)
@@ -93,13 +98,15 @@ bool background_pick_is_requested_locked(const struct background *background)
 
 struct compaction_slot *background_queue_pick_locked(struct background *background)
 {
-    struct compaction_slot *idle = NULL;
+    assert(mutex_is_held(&background->mu.lock));
     if (!background_pick_is_requested_locked(background))
         return NULL;
+
+    struct compaction_slot *idle = NULL;
     for (size_t i = 0; i < background->slot_count; i++) {
         struct compaction_slot *slot = &background->mu.compactions[i];
         if (slot->state == COMPACTION_SLOT_QUEUED)
-            return NULL;
+            return NULL; /* that job has not begun yet, so it will serve the request */
         if (slot->state == COMPACTION_SLOT_IDLE)
             idle = slot;
     }
@@ -147,32 +154,34 @@ bool background_is_compacting_locked(const struct background *background)
 
 /* True if memtables that wait for a flush need no further job: one is on its way, or the store is
  * closing or read-only. */
-static bool flush_is_provided_locked(const struct background *background)
+static bool flush_is_taken_care_of_locked(const struct background *background)
 {
     return background->mu.flush.queued || background->mu.retry_at_us != 0 ||
            background->mu.closing || core_state(background->core) == VARVE_STATE_READ_ONLY;
 }
 
-/* The same for a full level 0. A flush requests a pick when it ends. So does a sweep, to which a
- * pick may have yielded. */
-static bool compaction_is_provided_locked(const struct background *background)
+/* True if a full level 0 needs no further job. A flush or a sweep is enough, because each requests
+ * a compaction when it ends. */
+static bool level0_is_taken_care_of_locked(const struct background *background)
 {
     return background_is_compacting_locked(background) || background->mu.sweep.queued ||
-           flush_is_provided_locked(background);
+           flush_is_taken_care_of_locked(background);
 }
 
-/* Work without a job is a bug, but it endangers no data, and a retry finds the work. */
-static void progress_check(struct background *background, bool with_memtables)
+/* Looks for work that writers may wait for, but that no job will do: a full level 0 and, with
+ * `with_memtables`, a memtable that waits for its flush. That would be a bug, but one that
+ * endangers no data. So this function logs it and schedules a retry, which finds the work. */
+static void retry_if_stuck(struct background *background, bool with_memtables)
 {
     const struct core *core = background->core;
     const char *stuck = NULL;
 
     mutex_lock(&background->mu.lock);
     if (with_memtables && atomic_load(&core->figures.waiting_memtables) > 0 &&
-        !flush_is_provided_locked(background))
+        !flush_is_taken_care_of_locked(background))
         stuck = "a memtable waits for its flush";
     else if (atomic_load(&core->figures.level0_runs) >= core->options.level0_stop &&
-             !compaction_is_provided_locked(background))
+             !level0_is_taken_care_of_locked(background))
         stuck = "level 0 is full";
     if (stuck != NULL)
         background_retry_later_locked(background, STUCK_RETRY_US);
@@ -182,23 +191,24 @@ static void progress_check(struct background *background, bool with_memtables)
 
     log_write(&core->log, VARVE_LOG_ERROR,
               "%s, but no job is scheduled; scheduling one now. Please report this bug", stuck);
-    if (getenv(BACKGROUND_ABORT_VARIABLE) != NULL)
+    if (getenv(BACKGROUND_ABORT_VARIABLE) != NULL) /* tests set it */
         abort();
-    background->core->wake(background->core);
+    background->core->wake(background->core); /* the commit thread starts the retry */
 }
 
 void background_check_level0(struct background *background)
 {
-    progress_check(background, false);
+    retry_if_stuck(background, /* with_memtables */ false);
 }
 
 void background_check_progress(struct background *background)
 {
-    progress_check(background, true);
+    retry_if_stuck(background, /* with_memtables */ true);
 }
 
 void background_retry_later_locked(struct background *background, uint64_t delay_us)
 {
+    assert(mutex_is_held(&background->mu.lock));
     uint64_t at_us = env_mono_us(background->core->env) + delay_us;
     if (background->mu.retry_at_us == 0 || at_us < background->mu.retry_at_us)
         background->mu.retry_at_us = at_us;
@@ -206,26 +216,28 @@ void background_retry_later_locked(struct background *background, uint64_t delay
 
 bool background_retry_due(struct background *background)
 {
-    struct compaction_slot *slot = NULL;
-    bool flush = false;
     mutex_lock(&background->mu.lock);
-    bool waits = background->mu.retry_at_us != 0;
-    bool due = waits && env_mono_us(background->core->env) >= background->mu.retry_at_us;
-    if (due) {
-        /* Clear the retry time and queue the jobs atomically: a stalled writer must always find
-         * either a pending retry or a queued job. */
-        background->mu.retry_at_us = 0;
-        const bool has_work = background->mu.flush_failure != VARVE_OK ||
-                              atomic_load(&background->core->figures.waiting_memtables) > 0;
-        flush = has_work && !background->mu.flush.queued && !background->mu.closing;
-        background->mu.flush.queued = background->mu.flush.queued || flush;
-        slot = background_request_pick_locked(background);
+    const bool is_pending = background->mu.retry_at_us != 0;
+    if (!is_pending || env_mono_us(background->core->env) < background->mu.retry_at_us) {
+        mutex_unlock(&background->mu.lock);
+        return is_pending;
     }
+
+    /* Clear the retry time and queue the jobs under one lock: a stalled writer must always find
+     * either a pending retry or a queued job. */
+    background->mu.retry_at_us = 0;
+    const bool needs_flush = background->mu.flush_failure != VARVE_OK ||
+                             atomic_load(&background->core->figures.waiting_memtables) > 0;
+    const bool submit_flush =
+        needs_flush && !background->mu.flush.queued && !background->mu.closing;
+    background->mu.flush.queued |= submit_flush;
+    struct compaction_slot *slot = background_request_pick_locked(background);
     mutex_unlock(&background->mu.lock);
-    if (flush)
+
+    if (submit_flush)
         thread_pool_submit(background->core->pool, &background->flush_job);
     background_submit_pick(background, slot);
-    return waits && !due;
+    return false;
 }
 
 bool background_wait(struct background *background, uint64_t *seen, uint64_t timeout_ms)

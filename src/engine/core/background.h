@@ -34,7 +34,7 @@ struct manual_compaction {
     /* The visible sequence and the store time of the request. The compaction need not cover later
      * writes; otherwise it might never finish. */
     uint64_t sequence, time_ms;
-    uint64_t segment_id;  /* the log must be flushed up to this segment first */
+    uint64_t segment_id;  /* the WAL must be flushed up to this segment first */
     bool for_reads;       /* requested by housekeeping, to drop garbage */
     bool discard_damaged; /* only gives up the damage in quarantined tables (discard.h) */
     struct buf losses;    /* what that has lost so far */
@@ -90,8 +90,8 @@ void background_schedule_compaction(struct background *background);
  * store is busy again. */
 void background_request_idle_compactions(struct background *background);
 
-/* Retries failed jobs whose delay has passed. True if a retry is still pending. wal.lock may be
- * held. */
+/* Schedules the flush and a compaction again if the delay after a failed job has passed. Returns
+ * true if a retry is still waiting for its time. wal.lock may be held. */
 bool background_retry_due(struct background *background);
 
 /* Checks that a job or a retry is pending if memtables wait for a flush or level 0 stalls writes.
@@ -128,12 +128,14 @@ void background_signal_locked(struct background *background);
 
 /* The following are for jobs/jobs.c. */
 
-/* background_request_pick_locked requests both kinds of pick (due and manual) after a change
- * that may affect either. background_queue_pick_locked only queues a slot for an existing
- * request. The caller submits the returned slot after unlocking. NULL means that no slot is needed,
- * or that all are busy and the first to finish will queue the pick. */
+/* Requests both kinds of pick, for due and for manual compactions, after a change that may affect
+ * either. Then calls background_queue_pick_locked. */
 struct compaction_slot *background_request_pick_locked(struct background *background);
+/* Marks an idle compaction slot as queued if a pick is requested, and returns it. A pick is a job
+ * that chooses a compaction and runs it. The caller submits the slot after unlocking. Returns NULL
+ * if no slot is needed, or if all are busy: the first to finish then queues the pick. */
 struct compaction_slot *background_queue_pick_locked(struct background *background);
+/* Hands the slot to the worker pool. Does nothing for NULL. */
 void background_submit_pick(struct background *background, struct compaction_slot *slot);
 
 /* True if the first queued manual compaction can start, because all writes that it covers are

@@ -7,8 +7,8 @@
 #include "base/minmax.h"
 #include "format/version.h"
 
-#define DISK_SPACE_BYTES ((uint64_t)64 << 20)
-#define PLENTY_BYTES ((uint64_t)1 << 60)
+#define DISK_SPACE_BYTES ((uint64_t)64 << 20) /* see core_disk_has_space */
+#define PLENTY_BYTES ((uint64_t)1 << 60)      /* assumed if the free space is unknown */
 
 /* A store is at rest once it has been quiet for this long. */
 #define REST_US ((uint64_t)15000000)
@@ -19,8 +19,8 @@
 
 /* Outputs can be a little larger than their inputs, because each file takes whole blocks. */
 #define OUTPUT_GROWTH_FRACTION 16u
-/* Writes go on beside a compaction, about as fast. It leaves them as much as it takes, up to this.
- */
+/* Writes continue during a compaction, at about its speed. So a compaction leaves them as much
+ * space as its input has, up to this limit. */
 #define WRITES_BESIDE_BYTES_MAX ((uint64_t)1 << 30)
 
 enum varve_status core_init(struct core *core, const char *path,
@@ -40,8 +40,13 @@ enum varve_status core_init(struct core *core, const char *path,
     core->options = *options;
     core->log = (struct log){.write = options->log, .context = options->log_context};
     core->stepped = stepped;
-    core->figures.last_busy_us = env_mono_us(core->env); /* the load before is unknown */
+
+    /* The load before the open is unknown, so the store begins as one that was just busy. */
+    core->figures.last_busy_us = env_mono_us(core->env);
+    /* A replica's peers may run an older release. So it writes the oldest format, until
+     * varve_replica_raise_format is called. */
     core->format = options->replica ? FORMAT_VERSION_OLDEST : format_version_newest();
+
     store_clock_init(&core->clock, env, &core->log);
     mutex_init(&core->state_mu.lock);
     mutex_init(&core->positions.mu.lock);
@@ -60,14 +65,14 @@ void core_no_space(struct core *core, enum core_no_space_cause cause, const char
 {
     const char *reason = status_reason(VARVE_NO_SPACE);
     mutex_lock(&core->state_mu.lock);
-    bool first = (core->state_mu.no_space_causes & cause) == 0;
+    const bool is_new_cause = (core->state_mu.no_space_causes & cause) == 0;
     core->state_mu.no_space_causes |= cause;
-    if (core_state(core) == VARVE_STATE_OK) {
+    if (core_state(core) == VARVE_STATE_OK) { /* an earlier reason, or READ_ONLY, stays */
         atomic_store_explicit(&core->state, VARVE_STATE_NO_SPACE, memory_order_release);
         snprintf(core->state_mu.reason, sizeof core->state_mu.reason, "%s: %s", what, reason);
     }
     mutex_unlock(&core->state_mu.lock);
-    if (first)
+    if (is_new_cause) /* retries fail again and again, and must not fill the log */
         log_write(&core->log, VARVE_LOG_ERROR, "%s: %s; trying again", what, reason);
 }
 
@@ -77,13 +82,15 @@ void core_space_back(struct core *core, enum core_no_space_cause cause)
         return;
     mutex_lock(&core->state_mu.lock);
     core->state_mu.no_space_causes &= ~(unsigned)cause;
-    bool over = core->state_mu.no_space_causes == 0 && core_state(core) == VARVE_STATE_NO_SPACE;
-    if (over) {
+    /* Check the state again under the lock: it may have changed to READ_ONLY, or to OK. */
+    const bool recovers =
+        core->state_mu.no_space_causes == 0 && core_state(core) == VARVE_STATE_NO_SPACE;
+    if (recovers) {
         atomic_store_explicit(&core->state, VARVE_STATE_OK, memory_order_release);
         core->state_mu.reason[0] = '\0';
     }
     mutex_unlock(&core->state_mu.lock);
-    if (over)
+    if (recovers)
         log_write(&core->log, VARVE_LOG_WARNING, "there is free space again");
 }
 
@@ -163,8 +170,9 @@ bool core_remove_file(struct core *core, enum file_kind kind, uint64_t id)
 
 enum varve_status core_check_interrupted(struct core *core)
 {
-    return atomic_load_explicit(&core->interrupted, memory_order_relaxed) ? VARVE_CANCELLED
-                                                                          : VARVE_OK;
+    if (atomic_load_explicit(&core->interrupted, memory_order_relaxed))
+        return VARVE_CANCELLED;
+    return VARVE_OK;
 }
 
 void core_replica_start(struct core *core, const struct varve_position *position)
@@ -206,8 +214,9 @@ void core_position_synced(struct core *core, const struct varve_position *positi
 
 uint64_t core_durable_time_ms(struct core *core)
 {
-    return core_is_replica(core) ? atomic_load(&core->positions.synced_ms)
-                                 : core_store_time_ms(core);
+    if (core_is_replica(core))
+        return atomic_load(&core->positions.synced_ms);
+    return core_store_time_ms(core);
 }
 
 uint64_t core_store_time_ms(struct core *core)
@@ -223,17 +232,29 @@ uint64_t core_store_time_ms(struct core *core)
 
 enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool may_wait)
 {
+    /* Nothing needs saving if the time in the manifest has passed the expiry. A full or failed disk
+     * cannot save the time, and a replica takes its time from the replicated log. */
     const uint64_t saved_ms =
         atomic_load_explicit(&core->figures.saved_time_ms, memory_order_relaxed);
     if (expires_ms <= saved_ms || core_state(core) != VARVE_STATE_OK || core_is_replica(core))
         return VARVE_OK;
+
+    /* The saved time is a lease: it also covers expiries up to STORE_CLOCK_LEASE_MS later, which
+     * recovery allows for. Beyond that, the read has to save the time itself. */
     if (expires_ms > saved_ms + STORE_CLOCK_LEASE_MS) {
         if (!may_wait)
             return VARVE_WOULD_BLOCK;
         core->save_time(core);
-    } else if (core_store_time_ms(core) >= saved_ms + STORE_CLOCK_LEASE_MS / 2 &&
-               !atomic_exchange_explicit(&core->clock.unsaved, true, memory_order_relaxed)) {
-        core->wake(core); /* the lease is renewed in the background, before a read has to wait */
+        return VARVE_OK;
+    }
+
+    /* Once half of the lease is over, request a renewal in the background, so that no read has to
+     * wait. Only the first request wakes the commit thread. */
+    if (core_store_time_ms(core) >= saved_ms + STORE_CLOCK_LEASE_MS / 2) {
+        const bool was_requested =
+            atomic_exchange_explicit(&core->clock.unsaved, true, memory_order_relaxed);
+        if (!was_requested)
+            core->wake(core);
     }
     return VARVE_OK;
 }

@@ -7,18 +7,21 @@
 #include "base/crc32c.h"
 #include "base/minmax.h"
 
-#define PIECE_BYTES ((size_t)1 << 20)
+#define CHUNK_BYTES ((size_t)1 << 20)
 #define PAGE_BYTES ((size_t)4096) /* the kernel fails reads of a bad sector in this unit */
 
 typedef enum varve_status read_fn(struct env_file *from, uint64_t offset, uint8_t *ret_data,
                                   size_t size);
 
+/* Reads exactly `size` bytes. VARVE_CORRUPT: the file is shorter. */
 static enum varve_status read_whole(struct env_file *from, uint64_t offset, uint8_t *ret_data,
                                     size_t size)
 {
     size_t got = 0;
-    enum varve_status status = env_file_read(from, offset, ret_data, size, &got);
-    return status == VARVE_OK && got < size ? status_raise(VARVE_CORRUPT) : status;
+    RETURN_UNLESS_OK(env_file_read(from, offset, ret_data, size, &got));
+    if (got < size)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
 /* Reads page by page, and returns zeros for whatever is unreadable or beyond the file's end. */
@@ -37,29 +40,30 @@ static enum varve_status read_or_zero(struct env_file *from, uint64_t offset, ui
     return VARVE_OK;
 }
 
-/* Computes the CRC-32C of the first `bytes` of `from`. Also copies them, unless `to` is NULL. */
-static enum varve_status bytes_pass(struct env_file *from, read_fn *read, struct env_file *to,
-                                    uint64_t bytes, const struct file_watch *watch,
-                                    uint32_t *ret_crc)
+/* Computes the CRC-32C of the first `bytes` of `from`, which it reads in chunks with `read`. Also
+ * copies them, unless `to` is NULL. `watch`, if not NULL, learns of each chunk and may cancel. */
+static enum varve_status checksum_and_copy(struct env_file *from, read_fn *read,
+                                           struct env_file *to, uint64_t bytes,
+                                           const struct file_watch *watch, uint32_t *ret_crc)
 {
-    uint32_t crc = 0;
-    uint8_t *piece = malloc(PIECE_BYTES);
-    if (piece == NULL)
+    uint8_t *chunk = malloc(CHUNK_BYTES);
+    if (chunk == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
+    uint32_t crc = 0;
     enum varve_status status = VARVE_OK;
-    for (uint64_t offset = 0; status == VARVE_OK && offset < bytes;) {
-        const size_t size = min_u64(bytes - offset, PIECE_BYTES);
-        status = read(from, offset, piece, size);
+    for (uint64_t offset = 0; status == VARVE_OK && offset < bytes; offset += CHUNK_BYTES) {
+        const size_t size = min_u64(bytes - offset, CHUNK_BYTES);
+        status = read(from, offset, chunk, size);
+        if (status == VARVE_OK && to != NULL)
+            status = env_file_write(to, offset, varve_slice_of(chunk, size));
         if (status != VARVE_OK)
             break;
-        if (to != NULL)
-            status = env_file_write(to, offset, varve_slice_of(piece, size));
-        crc = crc32c_extend(crc, piece, size);
-        offset += size;
-        if (status == VARVE_OK && watch != NULL)
+        crc = crc32c_extend(crc, chunk, size);
+        if (watch != NULL)
             status = watch->piece(watch->context, size);
     }
-    free(piece);
+    free(chunk);
     if (status == VARVE_OK)
         *ret_crc = crc;
     return status;
@@ -69,25 +73,23 @@ enum varve_status file_checksum(struct env *env, const char *path, uint64_t byte
                                 const struct file_watch *watch, uint32_t *ret_crc)
 {
     struct env_file *file = NULL;
-    enum varve_status status = env_open(env, path, ENV_OPEN_READ, &file);
-    if (status != VARVE_OK)
-        return status;
-    status = bytes_pass(file, read_whole, NULL, bytes, watch, ret_crc);
+    RETURN_UNLESS_OK(env_open(env, path, ENV_OPEN_READ, &file));
+    enum varve_status status = checksum_and_copy(file, read_whole, NULL, bytes, watch, ret_crc);
     (void)env_file_close(file); /* the file is read-only, so a failed close loses nothing */
     return status;
 }
 
+/* Creates the file `to`, copies the first `bytes` of `from` into it with `read`, and syncs it. Sets
+ * *ret_crc to the CRC-32C of those bytes. A failure leaves the incomplete file to the caller. */
 static enum varve_status copy_with(struct env *env, struct env_file *from, read_fn *read,
                                    const char *to, uint64_t bytes, const struct file_watch *watch,
                                    uint32_t *ret_crc)
 {
     struct env_file *target = NULL;
     uint32_t crc = 0;
-    enum varve_status status =
-        env_open(env, to, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &target);
-    if (status != VARVE_OK)
-        return status;
-    status = bytes_pass(from, read, target, bytes, watch, &crc);
+    RETURN_UNLESS_OK(
+        env_open(env, to, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &target));
+    enum varve_status status = checksum_and_copy(from, read, target, bytes, watch, &crc);
     if (status == VARVE_OK)
         status = env_file_sync(target);
     enum varve_status closed = env_file_close(target);
@@ -115,10 +117,8 @@ enum varve_status file_copy(struct env *env, const char *from, const char *to, u
                             const struct file_watch *watch, uint32_t *ret_crc)
 {
     struct env_file *source = NULL;
-    enum varve_status status = env_open(env, from, ENV_OPEN_READ, &source);
-    if (status != VARVE_OK)
-        return status;
-    status = file_copy_open(env, source, to, bytes, watch, ret_crc);
+    RETURN_UNLESS_OK(env_open(env, from, ENV_OPEN_READ, &source));
+    enum varve_status status = file_copy_open(env, source, to, bytes, watch, ret_crc);
     (void)env_file_close(source); /* the file is read-only, so a failed close loses nothing */
     return status;
 }

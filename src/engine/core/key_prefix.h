@@ -10,14 +10,15 @@
 
 #include <varve/slice.h>
 
+#include "base/minmax.h"
 #include "format/entry.h"
 
 #define KEY_PREFIX_BYTES 8u
 
-/* Big-endian, padded with zeros. If two keys have different prefixes, the key with the smaller
- * prefix is smaller: at the first byte that differs, either both keys have a byte, or one has ended
- * and its padding is less than the other's byte. Equal prefixes decide nothing ("a" and "a\0"): use
- * key_compare_behind_prefix. */
+/* Returns the key's first 8 bytes as a big-endian number, padded with zeros. If two keys have
+ * different prefixes, the key with the smaller prefix is smaller: at the first byte that differs,
+ * either both keys have a byte, or one has ended and its padding is less than the other's byte.
+ * Equal prefixes decide nothing ("a" and "a\0"): use key_compare_behind_prefix. */
 static inline uint64_t key_prefix(struct varve_slice user_key)
 {
     uint64_t bytes = 0;
@@ -34,7 +35,7 @@ static inline uint64_t key_prefix(struct varve_slice user_key)
  * compare the whole keys. */
 static inline uint64_t key_prefix_behind(struct varve_slice common, struct varve_slice user_key)
 {
-    size_t shorter = common.size < user_key.size ? common.size : user_key.size;
+    size_t shorter = min_u64(common.size, user_key.size);
     int order = shorter > 0 ? memcmp(user_key.data, common.data, shorter) : 0;
     if (order != 0)
         return order < 0 ? 0 : UINT64_MAX;
@@ -47,15 +48,14 @@ static inline uint64_t key_prefix_behind(struct varve_slice common, struct varve
  * shorter prefix, key_prefix_behind distinguishes keys equally well, and more keys match it. */
 static inline struct varve_slice key_prefix_expect(struct varve_slice common, size_t shortest_bytes)
 {
-    size_t most = shortest_bytes > KEY_PREFIX_BYTES ? shortest_bytes - KEY_PREFIX_BYTES : 0;
-    return varve_slice_of(common.data, common.size < most ? common.size : most);
+    const size_t most = left_of(shortest_bytes, KEY_PREFIX_BYTES);
+    return varve_slice_of(common.data, min_u64(common.size, most));
 }
 
 /* The length of the common prefix of two keys, at most `most`. */
 static inline size_t key_common_bytes(struct varve_slice a, struct varve_slice b, size_t most)
 {
-    most = most < a.size ? most : a.size;
-    most = most < b.size ? most : b.size;
+    most = min_u64(min_u64(most, a.size), b.size);
     size_t same = 0;
     while (same < most && a.data[same] == b.data[same])
         same++;

@@ -4,6 +4,7 @@
  */
 #include "engine/core/lineage.h"
 
+#include "base/minmax.h"
 #include "format/entry.h"
 
 /* The minimum skip after a crash. It exceeds the commits that can be lost: two segments may be
@@ -19,14 +20,12 @@ static uint64_t left_after(uint64_t last_sequence)
 {
     if (last_sequence < LINEAGE_REVISION_LIMIT)
         return LINEAGE_REVISION_LIMIT - last_sequence;
-    return last_sequence < ENTRY_SEQUENCE_MAX ? ENTRY_SEQUENCE_MAX - last_sequence : 0;
+    return left_of(ENTRY_SEQUENCE_MAX, last_sequence);
 }
 
 uint64_t lineage_after_crash(uint64_t last_sequence, uint64_t random)
 {
-    uint64_t leap = left_after(last_sequence) / CRASH_LEAP_FRACTION;
-    if (leap > CRASH_LEAP)
-        leap = CRASH_LEAP;
+    const uint64_t leap = min_u64(left_after(last_sequence) / CRASH_LEAP_FRACTION, CRASH_LEAP);
     /* Skip between `leap` and twice `leap`. The distance is random because the files may be a copy
      * of a store that is still in use. */
     return last_sequence + leap + (leap > 0 ? random % leap : 0);

@@ -21,10 +21,11 @@ struct finding {
     struct varve_slice first_key, last_key; /* user keys; empty: no bound */
 };
 
-/* Appends a line for people, without a line break; a NUL follows it. VARVE_NO_MEMORY. */
+/* Appends one line for the operator that says which file is damaged, where and how, and what is
+ * lost. It ends with a NUL, but no line break. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status finding_describe(const struct finding *finding, struct buf *line);
 
-/* Makes `text` the durable content of lost/NAME-ID.txt. */
+/* Writes `text` to the file lost/NAME-ID.txt in the store's directory, and makes it durable. */
 MUST_CHECK enum varve_status lost_report_write(const struct store_dir *home, const char *name,
                                                uint64_t id, struct varve_slice text);
 

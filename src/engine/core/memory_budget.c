@@ -7,8 +7,10 @@
 
 #include <assert.h>
 
-/* Above this percentage of the limit, caches are trimmed. The rest is for flushes and compactions.
- */
+#include "base/minmax.h"
+
+/* Caches are trimmed above this percentage of the limit. The rest is left for flushes and
+ * compactions. */
 #define NEAR_PERCENT 90u
 
 static void counter_charge(struct memory_meter *meter, int64_t bytes)
@@ -81,9 +83,8 @@ bool memory_budget_is_over(const struct memory_budget *budget, size_t more_bytes
 
 size_t memory_budget_cache_room(const struct memory_budget *budget, size_t more_bytes)
 {
-    size_t others = memory_budget_used(budget), near = near_bytes(budget);
-    size_t cached =
+    const size_t used = memory_budget_used(budget);
+    const size_t cached =
         memory_budget_used_by(budget, MEMORY_CACHE) + memory_budget_used_by(budget, MEMORY_TABLES);
-    others = (others > cached ? others - cached : 0) + more_bytes;
-    return near > others ? near - others : 0;
+    return left_of(near_bytes(budget), left_of(used, cached) + more_bytes);
 }

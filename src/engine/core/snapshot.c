@@ -35,10 +35,12 @@ void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                    struct varve_snapshot *snapshot)
 {
     *snapshot = (struct varve_snapshot){.stripe = processor_stripe()};
-    struct snapshot_list *list = &snapshots->lists[snapshot->stripe];
+    struct snapshot_list *list = &snapshots->lists[snapshot->stripe]; /* one for each processor */
     mutex_lock(&list->lock);
     snapshot->time_ms = list->latest_ms = max_u64(list->latest_ms, time_ms);
     snapshot->sequence = atomic_load_explicit(visible, memory_order_acquire);
+
+    /* Sequences and times never decrease, so appending keeps the list sorted by both. */
     snapshot->older = list->newest;
     if (list->newest != NULL)
         list->newest->newer = snapshot;
@@ -92,7 +94,8 @@ uint64_t snapshots_horizon(const struct snapshots *snapshots)
     return horizon;
 }
 
-/* Takes the snapshot with the lowest sequence from the fronts of the lists; NULL at their ends. */
+/* Does one step of a merge of the sorted lists: returns the snapshot with the lowest sequence among
+ * `fronts`, and advances that front. Returns NULL at the end of all lists. */
 static struct varve_snapshot *oldest_take(struct varve_snapshot *fronts[PROCESSOR_STRIPES])
 {
     struct varve_snapshot *oldest = NULL;
@@ -109,6 +112,8 @@ struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic 
 {
     struct snapshots_keep keep = {.time_ms = now_ms};
     struct varve_snapshot *fronts[PROCESSOR_STRIPES];
+
+    /* Each processor has a list of snapshots, sorted by sequence and by time. */
     all_lock(snapshots);
     for (size_t i = 0; i < PROCESSOR_STRIPES; i++) {
         fronts[i] = snapshots->lists[i].oldest;
@@ -117,23 +122,31 @@ struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic 
         keep.time_ms = min_u64(keep.time_ms, fronts[i]->time_ms);
         keep.newest = max_u64(keep.newest, snapshots->lists[i].newest->sequence);
     }
+
     struct varve_snapshot *const oldest = oldest_take(fronts);
     keep.visible = atomic_load_explicit(visible, memory_order_acquire);
     keep.sequence = oldest != NULL ? oldest->sequence : keep.visible;
+
+    /* Merge the lists to collect the lowest sequences, each once. */
     for (const struct varve_snapshot *s = oldest; s != NULL && keep.count < SNAPSHOTS_KEPT_MAX;
          s = oldest_take(fronts))
         if (keep.count == 0 || s->sequence > keep.sequences[keep.count - 1])
             keep.sequences[keep.count++] = s->sequence;
+
+    /* The caller may drop what has expired by this time, so no later snapshot gets an earlier
+     * one. */
     all_raise_and_unlock(snapshots, keep.time_ms);
     return keep;
 }
 
 bool snapshots_keep_needs(const struct snapshots_keep *keep, uint64_t sequence, uint64_t newer)
 {
-    if (newer > keep->visible)
+    if (newer > keep->visible) /* a future snapshot may be older than the newer entry */
         return true;
+
+    /* The entry is needed if the first snapshot that sees it does not see the newer one. */
     for (size_t i = 0; i < keep->count; i++)
         if (keep->sequences[i] >= sequence)
             return keep->sequences[i] < newer;
-    return sequence <= keep->newest;
+    return sequence <= keep->newest; /* a snapshot that did not fit into the array may see it */
 }

@@ -36,9 +36,9 @@ struct snapshots {
 void snapshots_init(struct snapshots *snapshots);
 void snapshots_deinit(struct snapshots *snapshots); /* no snapshot may be left */
 
-/* Reads `visible` and registers the caller's snapshot under one lock. The snapshot's time is
- * `time_ms`, but no earlier than any time returned by snapshots_keep:
- * a compaction may already have dropped entries that expired before then. */
+/* Registers `snapshot` at the sequence `*visible`, which it reads under the list's lock. The
+ * snapshot's time is `time_ms`, but no earlier than any time that snapshots_keep has returned: a
+ * compaction may already have dropped entries that expired before then. */
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot);
 /* Gives all later snapshots at least this time. A replica calls it before it publishes an entry, so
@@ -64,6 +64,10 @@ struct snapshots_keep {
     size_t count;
     uint64_t sequences[SNAPSHOTS_KEPT_MAX];
 };
+
+/* Returns what a flush or compaction must keep for readers: the sequences of the registered
+ * snapshots, the oldest of which is the GC horizon, and the time up to which expired entries may be
+ * dropped. `*visible` is the sequence that a new reader would get. */
 struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                                      uint64_t now_ms);
 /* For a store that has no readers yet. */

@@ -17,7 +17,8 @@
 #define STEP_PASSED_MS_MAX ((int64_t)24 * 3600 * 1000)
 /* Smaller differences between the clocks are ignored. */
 #define STEP_MS_MIN 100
-#define STEP_TOLD_MS_MIN 1000
+/* Smaller jumps of the wall clock are neither logged nor counted. */
+#define STEP_REPORTED_MS_MIN 1000
 /* The year 2020. A clock before that has not been set since the machine started. */
 #define CLOCK_SET_MS ((int64_t)1577836800000)
 /* A replica's clock offset may be off by this much: entries bring the time with a delay. */
@@ -31,7 +32,7 @@
 
 static int64_t clamp_ms(uint64_t time_ms)
 {
-    return time_ms < (uint64_t)STORE_CLOCK_MS_MAX ? (int64_t)time_ms : STORE_CLOCK_MS_MAX;
+    return (int64_t)min_u64(time_ms, STORE_CLOCK_MS_MAX);
 }
 
 static int64_t read_wall_ms(const struct store_clock *clock)
@@ -86,26 +87,35 @@ struct clock_step {
     int64_t set_ms;    /* the wall clock was set (negative: back); store time did not follow */
 };
 
-static struct clock_step step_look_locked(struct store_clock *clock)
+/* Compares store time, which runs by uptime, with the wall clock, and handles a jump of the wall
+ * clock. Either store time follows the jump, or the clock offset (store time minus the wall clock)
+ * changes by it. Returns the size of the jump, for the log. */
+static struct clock_step step_handle_locked(struct store_clock *clock)
 {
     struct clock_step step = {0};
     int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
     int64_t base_ms = atomic_load_explicit(&clock->base_ms, memory_order_relaxed);
     int64_t clock_offset_ms = atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
+
+    /* The thread may be preempted between two readings, so the wall clock is read twice. */
     int64_t before_ms = read_wall_ms(clock);
     int64_t now_us = read_store_us(clock);
     int64_t after_ms = read_wall_ms(clock);
 
-    if (now_us / 1000 < latest_ms) { /* the uptime went back: a virtual machine was migrated */
+    /* The uptime has gone back, as when a virtual machine is migrated. Store time must not. */
+    if (now_us / 1000 < latest_ms) {
         time_advance_locked(clock, latest_ms * 1000 - now_us);
         now_us = latest_ms * 1000;
     }
 
-    /* The wall clock has jumped ahead. Up to a day counts as time that has passed, as in a
-     * suspended virtual machine. More does not, nor does a clock that is set for the first time. */
+    /* If the wall clock has jumped ahead by up to a day, that time has probably passed, as in a
+     * suspended virtual machine, so store time follows. It does not follow a larger jump, or a
+     * clock that is set for the first time after a boot. `base_ms` cancels out such a jump, so that
+     * later calls do not see it again. */
     int64_t ahead_us = (before_ms + base_ms) * 1000 - now_us;
-    bool is_set_now = now_us / 1000 - clock_offset_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
-    if (ahead_us > 0 && ahead_us <= STEP_PASSED_MS_MAX * 1000 && !is_set_now) {
+    bool is_first_setting =
+        now_us / 1000 - clock_offset_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
+    if (ahead_us > 0 && ahead_us <= STEP_PASSED_MS_MAX * 1000 && !is_first_setting) {
         time_advance_locked(clock, ahead_us);
         now_us += ahead_us;
         step.passed_ms = ahead_us / 1000;
@@ -113,7 +123,8 @@ static struct clock_step step_look_locked(struct store_clock *clock)
         atomic_store_explicit(&clock->base_ms, now_us / 1000 - before_ms, memory_order_relaxed);
     }
 
-    /* When store time was read, the wall clock was between `before_ms` and `after_ms`. */
+    /* The two readings give bounds for the true clock offset. If the recorded one is clearly
+     * outside them, the wall clock was set, so record the new one. */
     int64_t min_ms = now_us / 1000 - after_ms, max_ms = now_us / 1000 - before_ms;
     if (clock_offset_ms < min_ms - STEP_MS_MIN || clock_offset_ms > max_ms + STEP_MS_MIN) {
         step.set_ms = clock_offset_ms - min_ms;
@@ -122,14 +133,15 @@ static struct clock_step step_look_locked(struct store_clock *clock)
     return step;
 }
 
-/* If the jump is large enough, logs and counts it, sets `unsaved`, and returns true. */
-static bool step_tell(struct store_clock *clock, struct clock_step step)
+/* Logs and counts a jump of the wall clock, and requests that the manifest gets the new time
+ * (`unsaved`). Returns false, and does nothing, if the jump is too small for that. */
+static bool step_report(struct store_clock *clock, struct clock_step step)
 {
-    if (step.passed_ms < STEP_TOLD_MS_MIN && llabs(step.set_ms) < STEP_TOLD_MS_MIN)
+    if (step.passed_ms < STEP_REPORTED_MS_MIN && llabs(step.set_ms) < STEP_REPORTED_MS_MIN)
         return false;
     atomic_fetch_add_explicit(&clock->steps, 1, memory_order_relaxed);
     atomic_store_explicit(&clock->unsaved, true, memory_order_relaxed);
-    if (step.passed_ms >= STEP_TOLD_MS_MIN)
+    if (step.passed_ms >= STEP_REPORTED_MS_MIN)
         log_write(clock->log, VARVE_LOG_WARNING,
                   "the wall clock jumped forward by %" PRId64 ".%03" PRId64
                   " s: keys due to expire in that interval have expired",
@@ -144,7 +156,7 @@ static bool step_tell(struct store_clock *clock, struct clock_step step)
 }
 
 /* Raises `latest_ms` to at least `now_ms` and returns it, so that store time never goes back. */
-static uint64_t time_give(struct store_clock *clock, int64_t now_ms)
+static uint64_t latest_time_raise(struct store_clock *clock, int64_t now_ms)
 {
     int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
     while (latest_ms < now_ms &&
@@ -157,33 +169,38 @@ static uint64_t time_give(struct store_clock *clock, int64_t now_ms)
 uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped)
 {
     int64_t latest_ms = atomic_load_explicit(&clock->latest_ms, memory_order_relaxed);
+    /* Usually the wall clock plus the known offset is right, which needs no lock. */
     int64_t now_ms =
         read_wall_ms(clock) + atomic_load_explicit(&clock->clock_offset_ms, memory_order_relaxed);
 
+    /* If that is far from the last time that was returned, the wall clock may have jumped, or just
+     * no thread has asked for a while. The uptime tells which. */
     *ret_stepped = false;
-    if (now_ms < latest_ms - STEP_MS_MIN || now_ms > latest_ms + STEP_TOLD_MS_MIN) {
+    if (now_ms < latest_ms - STEP_MS_MIN || now_ms > latest_ms + STEP_REPORTED_MS_MIN) {
         mutex_lock(&clock->lock);
-        struct clock_step step = step_look_locked(clock);
+        struct clock_step step = step_handle_locked(clock);
         now_ms = read_store_us(clock) / 1000;
         mutex_unlock(&clock->lock);
-        *ret_stepped = step_tell(clock, step);
+        *ret_stepped = step_report(clock, step);
     }
-    return time_give(clock, now_ms);
+    return latest_time_raise(clock, now_ms);
 }
 
 void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
 {
     mutex_lock(&clock->lock);
     int64_t behind_us = clamp_ms(time_ms) * 1000 - read_store_us(clock);
+    /* store_clock_pass_lease needs to know if the clock was clearly behind a saved time. */
     clock->was_behind = clock->was_behind || behind_us > STEP_MS_MIN * 1000;
     if (behind_us > 0) {
         time_advance_locked(clock, behind_us);
         set_offset_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
     }
     mutex_unlock(&clock->lock);
-    /* A clock offset below STEP_MS_MIN is ignored, so the wall clock may still be that far behind.
-     */
-    (void)time_give(clock, clamp_ms(time_ms));
+
+    /* A clock offset below STEP_MS_MIN is ignored, so store_clock_ms could still return a time that
+     * is that much too early. Raising the latest time prevents that. */
+    (void)latest_time_raise(clock, clamp_ms(time_ms));
 }
 
 /* Returns the time that passed between the wall clock readings `then_ms` and `wall_ms`, or 0 if the
@@ -192,7 +209,8 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
 static int64_t passed_since(int64_t then_ms, int64_t clock_offset_ms, int64_t wall_ms)
 {
     int64_t passed_ms = wall_ms - then_ms;
-    if (passed_ms < 0 || (then_ms < CLOCK_SET_MS && wall_ms >= CLOCK_SET_MS))
+    const bool is_first_setting = then_ms < CLOCK_SET_MS && wall_ms >= CLOCK_SET_MS;
+    if (passed_ms < 0 || is_first_setting)
         return 0;
     /* If the wall clock was behind store time, ignore a large jump: it may be a correction. */
     return clock_offset_ms > 0 && passed_ms > STEP_PASSED_MS_MAX ? 0 : passed_ms;
@@ -203,8 +221,13 @@ static int64_t time_resumed(int64_t store_ms, int64_t then_ms, int64_t now_ms)
 {
     const int64_t clock_offset_ms = store_ms - then_ms;
     store_ms += passed_since(then_ms, clock_offset_ms, now_ms);
-    bool was_set = store_ms >= CLOCK_SET_MS || now_ms < CLOCK_SET_MS;
-    return clock_offset_ms >= 0 && store_ms < now_ms && was_set ? now_ms : store_ms;
+
+    /* Store time that was not behind the wall clock catches up with it, unless that clock has been
+     * set for the first time meanwhile. */
+    const bool is_first_setting = store_ms < CLOCK_SET_MS && now_ms >= CLOCK_SET_MS;
+    if (clock_offset_ms >= 0 && store_ms < now_ms && !is_first_setting)
+        return now_ms;
+    return store_ms;
 }
 
 void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms)
@@ -214,14 +237,20 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
     const int64_t store_ms = time_resumed(clamp_ms(time_ms), then_ms, now_ms);
     int64_t clock_offset_ms = clamp_ms(time_ms) - then_ms;
 
+    /* If the wall clock seems to have been set while the store was closed, it does not show how
+     * much time has passed. store_clock_pass_lease needs to know that. */
     clock->was_behind =
         llabs(now_ms - then_ms - passed_since(then_ms, clock_offset_ms, now_ms)) > STEP_MS_MIN;
+
+    /* Let store time run from `store_ms`. If that is behind the wall clock, a negative `base_ms`
+     * keeps the difference from being taken for a jump. */
     atomic_store(&clock->uptime_offset_us, store_ms * 1000 - read_uptime_us(clock));
     atomic_store(&clock->base_ms, store_ms < now_ms ? store_ms - now_ms : 0);
     set_offset_locked(clock, store_ms - now_ms);
     clock_offset_ms = atomic_load(&clock->clock_offset_ms);
     mutex_unlock(&clock->lock);
-    if (llabs(clock_offset_ms) >= STEP_TOLD_MS_MIN)
+
+    if (llabs(clock_offset_ms) >= STEP_REPORTED_MS_MIN)
         log_write(clock->log, VARVE_LOG_WARNING,
                   "store time is %lld s %s the wall clock: keys keep their remaining time to live",
                   llabs(clock_offset_ms) / 1000, clock_offset_ms > 0 ? "ahead of" : "behind");
@@ -259,14 +288,14 @@ uint64_t replica_clock_ms(struct store_clock *clock)
 {
     /* Without the lock, this could raise `latest_ms` again just after replica_clock_set. */
     mutex_lock(&clock->lock);
-    const uint64_t now_ms = time_give(clock, read_store_us(clock) / 1000);
+    const uint64_t now_ms = latest_time_raise(clock, read_store_us(clock) / 1000);
     mutex_unlock(&clock->lock);
     return now_ms;
 }
 
 /* True if the clock is about `clock_offset_ms` ahead of the wall clock, however long reading them
  * takes. */
-static bool offset_fits(const struct store_clock *clock, int64_t clock_offset_ms)
+static bool offset_matches_clocks(const struct store_clock *clock, int64_t clock_offset_ms)
 {
     const int64_t before_ms = read_wall_ms(clock), now_ms = read_store_us(clock) / 1000;
     return clock_offset_ms <= now_ms - before_ms + REPLICA_SKEW_MS &&
@@ -280,9 +309,11 @@ void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t c
     if (behind_us > 0)
         time_advance_locked(clock, behind_us);
 
+    /* Prefer the offset that is nearer to 0, so that replicas whose wall clocks agree end up with
+     * the same one. */
     const int64_t own_ms = store_clock_offset_ms(clock);
-    if (clock_offset_ms != own_ms && offset_fits(clock, clock_offset_ms) &&
-        (llabs(clock_offset_ms) < llabs(own_ms) || !offset_fits(clock, own_ms)))
+    if (clock_offset_ms != own_ms && offset_matches_clocks(clock, clock_offset_ms) &&
+        (llabs(clock_offset_ms) < llabs(own_ms) || !offset_matches_clocks(clock, own_ms)))
         atomic_store(&clock->clock_offset_ms, clock_offset_ms);
     mutex_unlock(&clock->lock);
 }
@@ -296,9 +327,11 @@ uint64_t replica_clock_estimate_ms(struct store_clock *clock, uint64_t time_ms)
 int64_t replica_clock_measure(struct store_clock *clock)
 {
     mutex_lock(&clock->lock);
-    if (!offset_fits(clock, store_clock_offset_ms(clock))) {
-        atomic_store(&clock->clock_offset_ms,
-                     offset_fits(clock, 0) ? 0 : read_store_us(clock) / 1000 - read_wall_ms(clock));
+    if (!offset_matches_clocks(clock, store_clock_offset_ms(clock))) {
+        int64_t measured_ms = 0;
+        if (!offset_matches_clocks(clock, 0))
+            measured_ms = read_store_us(clock) / 1000 - read_wall_ms(clock);
+        atomic_store(&clock->clock_offset_ms, measured_ms);
         atomic_fetch_add_explicit(&clock->steps, 1, memory_order_relaxed);
     }
     mutex_unlock(&clock->lock);
@@ -330,8 +363,8 @@ uint64_t expiry_end_of_duration(uint64_t given_ms, uint64_t begin_ms)
 static uint64_t time_add(uint64_t time_ms, int64_t by_ms)
 {
     if (by_ms < 0)
-        return time_ms > (uint64_t)-by_ms ? time_ms - (uint64_t)-by_ms : 1;
-    return time_ms < UINT64_MAX - (uint64_t)by_ms ? time_ms + (uint64_t)by_ms : UINT64_MAX;
+        return max_u64(left_of(time_ms, (uint64_t)-by_ms), 1);
+    return time_ms + min_u64((uint64_t)by_ms, UINT64_MAX - time_ms);
 }
 
 uint64_t expiry_to_store(uint64_t given_ms, int64_t clock_offset_ms)

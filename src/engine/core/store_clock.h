@@ -34,17 +34,20 @@ struct store_clock {
 void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log);
 void store_clock_deinit(struct store_clock *clock);
 
-/* Returns the current store time. Sets *ret_stepped if the wall clock has jumped; `unsaved` is then
- * true. */
+/* Returns the current store time, which decides expiry and never goes back. Sets *ret_stepped if
+ * the wall clock has jumped; `unsaved` is then true. */
 uint64_t store_clock_ms(struct store_clock *clock, bool *ret_stepped);
 
-/* Continues from persisted values: store time, and the wall clock at that moment. */
+/* Restarts store time when a store is opened. `time_ms` is the store time that was saved last, and
+ * `wall_ms` the wall clock at that moment. Adds the time that has passed since, as far as the wall
+ * clock can be trusted. */
 void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wall_ms);
 /* Makes sure that store time is never below `time_ms` again. */
 void store_clock_raise(struct store_clock *clock, uint64_t time_ms);
 
-/* After a crash: adds STORE_CLOCK_LEASE_MS, once, if the two calls above found the wall clock
- * behind. */
+/* Advances store time by STORE_CLOCK_LEASE_MS after a crash, because reads may have seen a time
+ * that far beyond the saved one. It does so only once, and only if the two calls above have found
+ * that the wall clock does not show how much time has passed. */
 void store_clock_pass_lease(struct store_clock *clock);
 
 /* Store time minus the wall clock; 0 while they agree. */
@@ -60,13 +63,13 @@ void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t cl
 /* Sets the clock, also back. */
 void replica_clock_set(struct store_clock *clock, uint64_t time_ms);
 uint64_t replica_clock_ms(struct store_clock *clock);
-/* Raises the clock to an entry's time. Adopts its clock offset, if that is smaller and fits the
- * wall clock.
- */
+/* Raises the clock to the time of an entry of the replicated log. Also adopts the entry's clock
+ * offset if it matches this machine's wall clock, and the current one is larger or no longer
+ * matches. */
 void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms);
 /* Returns `time_ms` plus what the wall clock says has passed since then. Changes nothing. */
 uint64_t replica_clock_estimate_ms(struct store_clock *clock, uint64_t time_ms);
-/* Returns the clock offset, after correcting it if it does not fit the wall clock any more. */
+/* Returns the clock offset, after correcting it if it no longer matches the wall clock. */
 int64_t replica_clock_measure(struct store_clock *clock);
 
 /*
@@ -80,7 +83,7 @@ uint64_t expiry_mark_duration(uint64_t duration_ms);
 bool expiry_is_duration(uint64_t given_ms);
 /* The store time at which a duration ends, if it begins at `begin_ms`. */
 uint64_t expiry_end_of_duration(uint64_t given_ms, uint64_t begin_ms);
-/* Leaves a duration as it is. */
+/* Converts a given expiry to store time. Leaves a duration as it is. */
 uint64_t expiry_to_store(uint64_t given_ms, int64_t clock_offset_ms);
 uint64_t expiry_to_unix(uint64_t store_ms, int64_t clock_offset_ms);
 

@@ -50,6 +50,8 @@ static void id_list_sort(struct id_list *list)
         qsort(list->ids, list->count, sizeof list->ids[0], id_compare);
 }
 
+/* Records one file name of the directory in the struct store_scan at `context`. A callback for
+ * env_list. Names that are not the store's are ignored. */
 static enum varve_status scan_name(void *context, const char *name)
 {
     struct store_scan *scan = context;
@@ -119,7 +121,8 @@ void store_scan_deinit(struct store_scan *scan)
 
 #define CURRENT_OF_OURS "varve " /* how varve's CURRENT file begins */
 
-/* Returns the content of CURRENT, truncated if it is too long, or "" if it is missing. */
+/* Reads the file CURRENT into `ret` as a string, truncated if it is too long. A missing file is no
+ * error, and gives "". */
 static enum varve_status current_peek(const struct store_dir *dir, char ret[CURRENT_BYTES_MAX + 1])
 {
     char path[FILENAME_BYTES_MAX];
@@ -138,8 +141,8 @@ static enum varve_status current_peek(const struct store_dir *dir, char ret[CURR
 
 /* Reads the directory's backup list into `list`, and puts the file's path in `path`. The caller
  * frees both, even on failure. */
-static enum varve_status list_read(const struct store_dir *dir, struct buf *path,
-                                   struct backup_list *list)
+static enum varve_status backup_list_load(const struct store_dir *dir, struct buf *path,
+                                          struct backup_list *list)
 {
     struct buf text = {0};
     enum varve_status status = buf_append_format(path, "%s/" BACKUP_LIST_NAME, dir->path);
@@ -151,25 +154,30 @@ static enum varve_status list_read(const struct store_dir *dir, struct buf *path
     return status;
 }
 
-/* True for a backup that was never opened. Opening turns a backup into a store, whose CURRENT names
- * a newer manifest than the backup list does. */
-static bool backup_is_whole(const struct store_dir *dir, const char *current)
+/* True if the directory is a backup that was never opened: its backup list has the manifest that
+ * `current`, the content of CURRENT, names. Opening turns a backup into a store, which gets a newer
+ * manifest. False also if either file cannot be read. */
+static bool is_unopened_backup(const struct store_dir *dir, const char *current)
 {
+    uint64_t manifest_id = 0;
+    if (current_decode(current, strlen(current), &manifest_id) != VARVE_OK)
+        return false;
+
     struct buf path = {0};
     struct backup_list list = {0};
-    uint64_t manifest_id = 0;
-    bool whole = false;
-    enum varve_status status = current_decode(current, strlen(current), &manifest_id);
-    if (status == VARVE_OK)
-        status = list_read(dir, &path, &list);
-    for (size_t i = 0; status == VARVE_OK && i < list.count; i++)
-        whole = whole || (list.files[i].kind == FILE_MANIFEST && list.files[i].id == manifest_id);
+    bool is_listed = false;
+    if (backup_list_load(dir, &path, &list) == VARVE_OK)
+        for (size_t i = 0; i < list.count && !is_listed; i++)
+            is_listed = list.files[i].kind == FILE_MANIFEST && list.files[i].id == manifest_id;
     backup_list_deinit(&list);
     buf_deinit(&path);
-    return whole;
+    return is_listed;
 }
 
-static enum varve_status kind_check(const struct store_dir *dir, struct varve_error *ret_error)
+/* Fails if the directory must not be opened as a store: if it belongs to LevelDB or RocksDB, if its
+ * CURRENT marks it as unfinished, or if it is a backup. It changes no file. */
+static enum varve_status refuse_unless_store(const struct store_dir *dir,
+                                             struct varve_error *ret_error)
 {
     char current[CURRENT_BYTES_MAX + 1] = "";
     const char *text = NULL;
@@ -180,7 +188,7 @@ static enum varve_status kind_check(const struct store_dir *dir, struct varve_er
     status = current_recognize(current, strlen(current), &text);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir->path, "%s", text);
-    if (backup_is_whole(dir, current))
+    if (is_unopened_backup(dir, current))
         return error_set_path(
             ret_error, VARVE_INVALID, dir->path,
             "this is a backup, and opening it would change it: create a store from it "
@@ -188,30 +196,38 @@ static enum varve_status kind_check(const struct store_dir *dir, struct varve_er
     return VARVE_OK;
 }
 
-/* Syncs the parent directory of a new store, whose directory entry must be as durable as its first
- * write. If somebody else created the store's directory (`made` is false), a failed sync is
- * ignored, because we may lack the permission. */
-static enum varve_status name_sync(const struct store_dir *dir, struct env *env, bool made)
+/* Syncs the parent directory of a new store, so that the store's directory entry is as durable as
+ * its first write. `made`: this process has just created the directory. `env` is the environment in
+ * which it was opened. */
+static enum varve_status parent_dir_sync(const struct store_dir *dir, struct env *env, bool made)
 {
     char path[FILENAME_BYTES_MAX];
-    struct env_file_info info = {0};
-    enum varve_status status = VARVE_OK;
     if (!made) {
-        status = filename_path(path, dir->path, FILE_CURRENT, 0);
-        if (status != VARVE_OK || env_info(dir->env, path, &info) != VARVE_NOT_FOUND)
-            return status;
+        /* An existing directory gets a new store only if it has no file CURRENT. */
+        struct env_file_info info = {0};
+        RETURN_UNLESS_OK(filename_path(path, dir->path, FILE_CURRENT, 0));
+        if (env_info(dir->env, path, &info) != VARVE_NOT_FOUND)
+            return VARVE_OK;
     }
-    /* DIR/.. is the right parent even if the path is "." or a link. Environments without directory
-     * handles support neither "." nor links. */
+
+    /* DIR/.. is the right parent even if the path is "." or a link. An environment without
+     * directory handles supports neither, so there the last part of the path is cut off. */
+    const bool has_dir_handle = dir->env != env;
     int size = 0;
-    if (dir->env != env)
+    if (has_dir_handle)
         size = snprintf(path, sizeof path, "%s/..", dir->path);
     else
         filename_parent(path, dir->path);
-    status = (size_t)size < sizeof path ? env_sync_dir(dir->env, path) : VARVE_TOO_LARGE;
+
+    enum varve_status status = VARVE_TOO_LARGE;
+    if ((size_t)size < sizeof path)
+        status = env_sync_dir(dir->env, path);
+    /* If somebody else has created the directory, we may have no access to its parent. */
     return made ? status : VARVE_OK;
 }
 
+/* Checks that the store's path is a directory. With `create`, creates it if it is missing, and sets
+ * *ret_made if this call did so. */
 static enum varve_status dir_make(struct store_dir *dir, struct env *env, bool create,
                                   bool *ret_made, struct varve_error *ret_error)
 {
@@ -227,15 +243,18 @@ static enum varve_status dir_make(struct store_dir *dir, struct env *env, bool c
         if (status == VARVE_EXISTS) /* another process has just created it */
             status = VARVE_OK;
     }
+
+    if (status == VARVE_NOT_FOUND)
+        return error_set_path(ret_error, status, dir->path,
+                              "cannot be created: its parent directory does not exist");
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir->path,
-                              status == VARVE_NOT_FOUND
-                                  ? "cannot be created: its parent directory does not exist"
-                                  : "cannot create or read the directory: %s",
-                              status_reason(status));
+                              "cannot create or read the directory: %s", status_reason(status));
     return VARVE_OK;
 }
 
+/* Locks the store's file LOCK, creating it if needed, so that no other process opens the store.
+ * VARVE_LOCKED: one has it open. */
 static enum varve_status dir_lock(struct store_dir *dir, struct varve_error *ret_error)
 {
     char path[FILENAME_BYTES_MAX];
@@ -246,12 +265,13 @@ static enum varve_status dir_lock(struct store_dir *dir, struct varve_error *ret
                               "is a directory, not a lock file: remove it");
     if (status == VARVE_OK)
         status = env_lock_file(dir->env, path, &dir->lock);
-    if (status == VARVE_OK)
-        return VARVE_OK;
-    return error_set_path(ret_error, status, path,
-                          status == VARVE_LOCKED ? "another process has this store open"
-                                                 : "cannot be opened and locked: %s",
-                          status_reason(status));
+
+    if (status == VARVE_LOCKED)
+        return error_set_path(ret_error, status, path, "another process has this store open");
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, path, "cannot be opened and locked: %s",
+                              status_reason(status));
+    return VARVE_OK;
 }
 
 enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const char *path,
@@ -259,6 +279,8 @@ enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const c
 {
     bool made = false;
     *dir = (struct store_dir){.outer = env};
+
+    /* Keep the path without trailing slashes. */
     size_t size = strlen(path);
     while (size > 1 && path[size - 1] == '/')
         size--;
@@ -266,29 +288,28 @@ enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const c
         return error_set(ret_error, VARVE_INVALID, "the directory's name is empty or too long");
     memcpy(dir->path, path, size);
 
-    enum varve_status status = dir_make(dir, env, create, &made, ret_error);
-    if (status != VARVE_OK)
-        return status;
-    status = env_hold_dir(env, dir->path, 0, &dir->env);
+    RETURN_UNLESS_OK(dir_make(dir, env, create, &made, ret_error));
+    enum varve_status status = env_hold_dir(env, dir->path, 0, &dir->env);
     if (status == VARVE_OK)
-        status = name_sync(dir, env, made);
+        status = parent_dir_sync(dir, env, made);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir->path,
                               "cannot open the directory or sync its parent: %s",
                               status_reason(status));
-    status = kind_check(dir, ret_error);
-    return status == VARVE_OK ? dir_lock(dir, ret_error) : status;
+
+    /* Check first, because locking may create the file LOCK. */
+    RETURN_UNLESS_OK(refuse_unless_store(dir, ret_error));
+    return dir_lock(dir, ret_error);
 }
 
 enum varve_status store_dir_hold_lost(const struct store_dir *dir,
                                       char ret_path[FILENAME_BYTES_MAX], struct env **ret_env)
 {
-    enum varve_status status = filename_path(ret_path, dir->path, FILE_LOST_DIR, 0);
-    if (status == VARVE_OK)
-        status = env_make_dir(dir->env, ret_path);
-    if (status == VARVE_OK || status == VARVE_EXISTS)
-        status = env_hold_dir(dir->env, ret_path, ENV_HOLD_NO_LINKS, ret_env);
-    return status;
+    RETURN_UNLESS_OK(filename_path(ret_path, dir->path, FILE_LOST_DIR, 0));
+    const enum varve_status status = env_make_dir(dir->env, ret_path);
+    if (status != VARVE_OK && status != VARVE_EXISTS)
+        return status;
+    return env_hold_dir(dir->env, ret_path, ENV_HOLD_NO_LINKS, ret_env);
 }
 
 unsigned store_dir_changes(const struct store_dir *dir)
@@ -298,7 +319,10 @@ unsigned store_dir_changes(const struct store_dir *dir)
     unsigned changes = 0;
     if (env_info(dir->env, dir->path, &held) != VARVE_OK ||
         filename_path(lock, dir->path, FILE_LOCK, 0) != VARVE_OK)
-        return 0;
+        return 0; /* nothing can be compared, so no change is reported */
+
+    /* `dir->env` reaches the directory that was opened, and `dir->outer` whatever has its path
+     * now. */
     enum varve_status status = env_info(dir->outer, dir->path, &named);
     if (status == VARVE_NOT_FOUND ||
         (status == VARVE_OK && (held.inode != named.inode || held.device != named.device)))
@@ -332,12 +356,13 @@ static enum varve_status file_remove(const struct store_dir *dir, enum file_kind
 
 /* Removes the backup list, which a store that once was a backup may still have. A file of that name
  * that cannot be read as a list may be somebody else's, and stays. */
-static enum varve_status list_remove(const struct store_dir *dir, struct varve_error *ret_error)
+static enum varve_status backup_list_remove(const struct store_dir *dir,
+                                            struct varve_error *ret_error)
 {
     struct buf path = {0};
     struct backup_list list = {0};
     enum varve_status status = VARVE_OK;
-    if (list_read(dir, &path, &list) == VARVE_OK)
+    if (backup_list_load(dir, &path, &list) == VARVE_OK)
         status = env_remove(dir->env, (const char *)path.data);
     if (status != VARVE_OK)
         (void)error_set_path(ret_error, status, (const char *)path.data, "cannot remove: %s",
@@ -347,15 +372,43 @@ static enum varve_status list_remove(const struct store_dir *dir, struct varve_e
     return status;
 }
 
-static enum varve_status anything_refuse(void *context, const char *name)
+/* A callback for env_list that stops the listing at the first name other than LOCK. */
+static enum varve_status stop_unless_lock(void *context, const char *name)
 {
-    (void)context;
     return strcmp(name, "LOCK") == 0 ? VARVE_OK : VARVE_EXISTS;
 }
 
-/* CURRENT is removed first, so that an interrupted removal does not leave a store. The manifests
- * are removed last, because their names are unique to varve and so identify the remaining files as
- * varve's. */
+/* Removes the files of the store that `scan` has found. CURRENT goes first, so that an interrupted
+ * removal does not leave a store. The manifests go last, because their names are unique to varve,
+ * and so identify the remaining files as varve's. */
+static enum varve_status scanned_files_remove(const struct store_dir *dir,
+                                              const struct store_scan *scan,
+                                              struct varve_error *ret_error)
+{
+    if (scan->has_current)
+        RETURN_UNLESS_OK(file_remove(dir, FILE_CURRENT, 0, ret_error));
+    if (scan->has_current_temporary)
+        RETURN_UNLESS_OK(file_remove(dir, FILE_CURRENT_TEMPORARY, 0, ret_error));
+    if (scan->has_reserve)
+        RETURN_UNLESS_OK(file_remove(dir, FILE_RESERVE, 0, ret_error));
+    if (scan->has_live) {
+        RETURN_UNLESS_OK(file_remove(dir, FILE_LIVE, 0, ret_error));
+        RETURN_UNLESS_OK(file_remove(dir, FILE_LIVE_TEMPORARY, 0, ret_error));
+    }
+    RETURN_UNLESS_OK(backup_list_remove(dir, ret_error));
+
+    for (size_t i = 0; i < scan->tables.count; i++)
+        RETURN_UNLESS_OK(file_remove(dir, FILE_TABLE, scan->tables.ids[i], ret_error));
+    for (size_t i = 0; i < scan->segments.count; i++)
+        RETURN_UNLESS_OK(file_remove(dir, FILE_WAL, scan->segments.ids[i], ret_error));
+    for (size_t i = 0; i < scan->manifests.count; i++)
+        RETURN_UNLESS_OK(file_remove(dir, FILE_MANIFEST, scan->manifests.ids[i], ret_error));
+    return VARVE_OK;
+}
+
+/* Removes the store's files, except for LOCK. Other databases have files with the same names. So it
+ * removes nothing, and returns VARVE_NOT_FOUND, unless a manifest or the content of CURRENT shows
+ * that the store is varve's. */
 static enum varve_status files_remove(const struct store_dir *dir, struct varve_error *ret_error)
 {
     struct store_scan scan = {0};
@@ -364,38 +417,15 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
         return error_set_path(ret_error, status, dir->path, "listing failed: %s",
                               status_reason(status));
 
-    const struct {
-        enum file_kind kind;
-        const struct id_list *ids;
-    } lists[] = {
-        {FILE_TABLE, &scan.tables}, {FILE_WAL, &scan.segments}, {FILE_MANIFEST, &scan.manifests}};
-
     char current[CURRENT_BYTES_MAX + 1] = "";
-    /* Other stores have files with the same names. Remove nothing unless one is clearly varve's. */
-    if (current_peek(dir, current) != VARVE_OK ||
-        (scan.manifests.count == 0 &&
-         strncmp(current, CURRENT_OF_OURS, sizeof CURRENT_OF_OURS - 1) != 0))
+    status = current_peek(dir, current);
+    const bool is_ours = scan.manifests.count > 0 ||
+                         strncmp(current, CURRENT_OF_OURS, sizeof CURRENT_OF_OURS - 1) == 0;
+    if (status == VARVE_OK && is_ours)
+        status = scanned_files_remove(dir, &scan, ret_error);
+    else
         status = error_set_path(ret_error, VARVE_NOT_FOUND, dir->path,
                                 "there is no store here, so nothing was removed");
-
-    if (status == VARVE_OK && scan.has_current)
-        status = file_remove(dir, FILE_CURRENT, 0, ret_error);
-    if (status == VARVE_OK && scan.has_current_temporary)
-        status = file_remove(dir, FILE_CURRENT_TEMPORARY, 0, ret_error);
-    if (status == VARVE_OK && scan.has_reserve)
-        status = file_remove(dir, FILE_RESERVE, 0, ret_error);
-    if (status == VARVE_OK && scan.has_live)
-        status = file_remove(dir, FILE_LIVE, 0, ret_error);
-    if (status == VARVE_OK && scan.has_live)
-        status = file_remove(dir, FILE_LIVE_TEMPORARY, 0, ret_error);
-    if (status == VARVE_OK)
-        status = list_remove(dir, ret_error);
-
-    /* Then the numbered files, in the order of `lists`. */
-    for (size_t k = 0; k < ARRAY_COUNT(lists); k++)
-        for (size_t i = 0; status == VARVE_OK && i < lists[k].ids->count; i++)
-            status = file_remove(dir, lists[k].kind, lists[k].ids->ids[i], ret_error);
-
     store_scan_deinit(&scan);
     return status;
 }
@@ -409,16 +439,16 @@ enum varve_status store_dir_destroy(const char *path, struct env *env, bool keep
     bool had_lock = filename_path(lock, path, FILE_LOCK, 0) == VARVE_OK &&
                     env_info(env, lock, &info) == VARVE_OK;
 
-    enum varve_status status = store_dir_open(&dir, env, path, false, ret_error);
-    if (status == VARVE_OK && env_list(dir.env, dir.path, anything_refuse, NULL) != VARVE_OK)
+    /* Opening takes the lock, so a store in use is not touched. If the listing reaches its end, the
+     * directory has nothing but LOCK, and counts as destroyed already. */
+    enum varve_status status = store_dir_open(&dir, env, path, /* create */ false, ret_error);
+    if (status == VARVE_OK && env_list(dir.env, dir.path, stop_unless_lock, NULL) != VARVE_OK)
         status = files_remove(&dir, ret_error);
 
-    /* Opening creates LOCK. Even after a failure, do not leave one where there was none. */
-    if (status == VARVE_OK || (dir.lock != NULL && !had_lock)) {
-        enum varve_status removed =
-            file_remove(&dir, FILE_LOCK, 0, status == VARVE_OK ? ret_error : NULL);
-        status = status != VARVE_OK ? status : removed;
-    }
+    if (status == VARVE_OK)
+        status = file_remove(&dir, FILE_LOCK, 0, ret_error);
+    else if (dir.lock != NULL && !had_lock) /* opening has created LOCK: do not leave it behind */
+        (void)file_remove(&dir, FILE_LOCK, 0, NULL);
     store_dir_close(&dir);
 
     if (status != VARVE_OK || keeps_dir)
@@ -432,7 +462,7 @@ enum varve_status store_dir_destroy(const char *path, struct env *env, bool keep
 
 enum varve_status db_destroy(const char *path, struct env *env, struct varve_error *ret_error)
 {
-    return store_dir_destroy(path, env, false, ret_error);
+    return store_dir_destroy(path, env, /* keeps_dir */ false, ret_error);
 }
 
 enum varve_status varve_destroy(const char *path, struct varve_error *ret_error)

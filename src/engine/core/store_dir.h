@@ -47,9 +47,9 @@ struct store_dir {
     char path[FILENAME_BYTES_MAX]; /* as given, without trailing slashes */
 };
 
-/* Opens the directory; with `create`, creates it if needed. Changes nothing in a directory of
- * another engine or of a backup. Returns the same errors as varve_open. Call store_dir_close even
- * after a failure. */
+/* Opens and locks the directory; with `create`, creates it if needed. Refuses the directory of
+ * another engine or of a backup, and changes nothing in it. Returns the same errors as varve_open.
+ * Call store_dir_close even after a failure. */
 MUST_CHECK enum varve_status store_dir_open(struct store_dir *dir, struct env *env,
                                             const char *path, bool create,
                                             struct varve_error *ret_error);
@@ -67,13 +67,15 @@ enum store_dir_change {
     STORE_DIR_MOVED = 1 << 0,    /* its path names another directory, or nothing */
     STORE_DIR_UNLOCKED = 1 << 1, /* LOCK was removed */
 };
-/* Checks for these changes now. Returns a mask of enum store_dir_change. */
+/* Checks whether somebody has moved the directory of the open store, or removed its file LOCK.
+ * Returns a mask of enum store_dir_change. */
 unsigned store_dir_changes(const struct store_dir *dir);
 
 /* varve_destroy with an environment as an argument. */
 MUST_CHECK enum varve_status db_destroy(const char *path, struct env *env,
                                         struct varve_error *ret_error);
-/* As db_destroy, but with `keeps_dir` the directory stays even if it is empty. */
+/* Deletes the files of the closed store at `path`, like varve_destroy. Then removes the directory
+ * if it is empty, unless `keeps_dir` is set. */
 MUST_CHECK enum varve_status store_dir_destroy(const char *path, struct env *env, bool keeps_dir,
                                                struct varve_error *ret_error);
 
