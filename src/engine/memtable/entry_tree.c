@@ -42,6 +42,7 @@
 #include <assert.h>
 #include <string.h>
 
+#include "base/slice.h"
 #include "engine/core/key_prefix.h"
 
 #define FANOUT 32u
@@ -57,12 +58,12 @@ struct slot {
 struct tree_node {
     _Atomic uint32_t count;
     bool is_leaf;
-    uint16_t skipped; /* if not 0, its prefixes follow this many bytes, not the expected ones */
+    uint16_t skipped; /* if not 0, the prefixes begin at this offset in the keys */
     struct slot slots[FANOUT];
-    _Atomic(struct tree_entry *) names[]; /* inner nodes only: each child's first entry */
+    _Atomic(struct tree_entry *) first_entries[]; /* of the children; inner nodes only */
 };
 
-/* The target of a search, decoded once. */
+/* The key that is searched for, decoded once. */
 struct probe {
     uint64_t prefix;
     struct varve_slice user_key;
@@ -81,6 +82,7 @@ static struct probe probe_of_key(const struct tree_base *base, struct varve_slic
     return probe_of(base, entry_user_key(internal_key), entry_key_tag(internal_key));
 }
 
+/* True if the entry sorts before the probe. Of one user key, the greater tag (newer) is first. */
 static inline __attribute__((always_inline)) bool entry_is_before(const struct tree_entry *entry,
                                                                   const struct probe *probe)
 {
@@ -113,7 +115,7 @@ static inline uint64_t node_prefix(const struct tree_node *node, size_t at)
 
 static inline struct tree_entry *node_entry(const struct tree_node *node, size_t at)
 {
-    return atomic_load_explicit(node->is_leaf ? &node->slots[at].entry : &node->names[at],
+    return atomic_load_explicit(node->is_leaf ? &node->slots[at].entry : &node->first_entries[at],
                                 memory_order_acquire);
 }
 
@@ -139,26 +141,29 @@ static inline uint64_t probe_prefix(const struct probe *probe, const struct tree
     return node->skipped == 0 ? probe->prefix : user_key_number(probe->user_key, node->skipped);
 }
 
-/* Finishes node_rank when the slot at `rank` has the probe's prefix: searches from that slot on,
- * and compares whole keys where the prefixes are equal.
- *
- * Each comparison is likely to miss the cache. A run of equal prefixes that begins in this node
- * usually holds the versions of one key, and most probes sort before the newest. So the search
- * tries that run's first slot first. It also prefetches the preceding entry, which the caller
- * probably needs next. */
-static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *node, size_t rank,
-                                                     size_t count, const struct probe *probe)
+/* Returns the number of slots that sort before the probe, which is the key that is searched for. It
+ * finishes node_rank's binary search when the slot at `rank` has the same 8-byte prefix as the
+ * probe, by comparing whole keys where prefixes are equal. */
+static __attribute__((noinline)) size_t node_rank_among_ties(const struct tree_node *node,
+                                                             size_t rank, size_t count,
+                                                             const struct probe *probe)
 {
-    const uint64_t own = probe_prefix(probe, node);
+    const uint64_t target = probe_prefix(probe, node);
     size_t middle = rank + (count - rank) / 2;
-    if (node_prefix(node, rank - 1) != own) {
+
+    /* Each comparison of whole keys is likely to miss the CPU cache. Equal prefixes that begin
+     * within this node usually are the versions of one key, and most probes sort before the newest.
+     * So try their first slot first, and prefetch the entry before it, which the caller then
+     * needs. */
+    if (node_prefix(node, rank - 1) != target) {
         __builtin_prefetch(node_entry(node, rank - 1));
         middle = rank;
     }
+
     for (size_t end = count; rank < end; middle = rank + (end - rank) / 2) {
         uint64_t prefix = node_prefix(node, middle);
         bool is_before =
-            prefix != own ? prefix < own : entry_is_before(node_entry(node, middle), probe);
+            prefix != target ? prefix < target : entry_is_before(node_entry(node, middle), probe);
         if (is_before)
             rank = middle + 1;
         else
@@ -167,27 +172,32 @@ static __attribute__((noinline)) size_t rank_by_keys(const struct tree_node *nod
     return rank;
 }
 
-/* The number of slots that sort before the probe; at least 1. */
+/* Returns the number of slots that sort before the probe (the key searched for); at least 1. */
 static inline size_t node_rank(const struct tree_node *node, const struct probe *probe)
 {
     const size_t count = node_count(node);
-    const uint64_t own = probe_prefix(probe, node);
+    const uint64_t target = probe_prefix(probe, node);
+
+    /* A binary search by the slots' 8-byte key prefixes, without branches that could be
+     * mispredicted. The first slot always sorts before the probe. */
     size_t rank = 1;
-    for (size_t left = count - 1; left > 0;) { /* branchless, to avoid mispredictions */
-        size_t half = (left + 1) / 2;
-        rank += node_prefix(node, rank + half - 1) < own ? half : 0;
-        left -= half;
+    for (size_t remaining = count - 1; remaining > 0;) {
+        size_t half = (remaining + 1) / 2;
+        rank += node_prefix(node, rank + half - 1) < target ? half : 0;
+        remaining -= half;
     }
-    if (rank < count && node_prefix(node, rank) == own)
-        return rank_by_keys(node, rank, count, probe);
+
+    /* Equal prefixes decide nothing, so whole keys have to be compared. */
+    if (rank < count && node_prefix(node, rank) == target)
+        return node_rank_among_ties(node, rank, count, probe);
     return rank;
 }
 
-/* Returns the last entry before the probe (the head if none), and sets *ret_behind to the successor
- * that the search saw. Callers must not reload the returned entry's link, because the writer may
- * since have inserted another entry before the probe. */
+/* Returns the last entry before the probe (the key searched for), or the list head if there is
+ * none. Sets *ret_next to the successor that the search saw. Callers must not load the returned
+ * entry's link again, because the writer may since have inserted another entry before the probe. */
 static struct tree_entry *find_before(const struct tree_base *base, const struct probe *probe,
-                                      const struct tree_entry **ret_behind)
+                                      const struct tree_entry **ret_next)
 {
     const struct tree_node *node = base_root(base);
     while (!node->is_leaf) {
@@ -195,15 +205,18 @@ static struct tree_entry *find_before(const struct tree_base *base, const struct
         node_prefetch(node);
     }
     const size_t rank = node_rank(node, probe);
-    if (rank < node_count(node)) /* the likely result, loaded together with its predecessor */
+    if (rank < node_count(node)) /* prefetch the likely successor */
         tree_entry_prefetch(node_entry(node, rank));
+
+    /* The tree only gives a place to start. The linked list may have further entries before the
+     * probe, for example those that the writer has inserted meanwhile. */
     struct tree_entry *entry = node_entry(node, rank - 1);
     const struct tree_entry *next = tree_entry_next(entry);
     while (next != NULL && entry_is_before(next, probe)) {
         entry = (struct tree_entry *)next;
         next = tree_entry_next(entry);
     }
-    *ret_behind = next;
+    *ret_next = next;
     return entry;
 }
 
@@ -212,13 +225,17 @@ static size_t node_bytes(bool is_leaf)
     return sizeof(struct tree_node) + (is_leaf ? 0 : FANOUT * sizeof(struct tree_entry *));
 }
 
-/* Allocates a node from the memory reserved for nodes, or else from unreserved memory. NULL: out of
- * memory. */
+/* Allocates an empty node from the memory that was reserved for nodes, or else from unreserved
+ * memory. Returns NULL if there is no memory. */
 static struct tree_node *node_new(struct entry_tree *tree, bool is_leaf)
 {
     const size_t bytes = node_bytes(is_leaf);
     const bool is_reserved = bytes <= tree->reserved_bytes;
-    struct tree_node *node = (is_reserved ? arena_alloc : arena_alloc_beside)(tree->arena, bytes);
+    struct tree_node *node;
+    if (is_reserved)
+        node = arena_alloc(tree->arena, bytes);
+    else /* the rest of the arena's reservation is needed for entries */
+        node = arena_alloc_beside(tree->arena, bytes);
     if (node == NULL)
         return NULL;
     if (is_reserved)
@@ -229,8 +246,9 @@ static struct tree_node *node_new(struct entry_tree *tree, bool is_leaf)
     return node;
 }
 
-/* Writes a slot. Either no reader has seen it yet, or its new key is smaller than the old one.
- * `child` is NULL in a leaf. */
+/* Writes a slot while readers may be using the node. Either no reader has seen the slot yet, or its
+ * new key is smaller than the old one. The prefix is written last, so a reader that sees it also
+ * sees the new entry and child. `child` is NULL in a leaf. */
 static inline void slot_set(struct tree_node *node, size_t at, uint64_t prefix,
                             struct tree_entry *entry, struct tree_node *child)
 {
@@ -238,7 +256,7 @@ static inline void slot_set(struct tree_node *node, size_t at, uint64_t prefix,
         atomic_store_explicit(&node->slots[at].entry, entry, memory_order_release);
     } else {
         atomic_store_explicit(&node->slots[at].child, child, memory_order_release);
-        atomic_store_explicit(&node->names[at], entry, memory_order_release);
+        atomic_store_explicit(&node->first_entries[at], entry, memory_order_release);
     }
     atomic_store_explicit(&node->slots[at].prefix, prefix, memory_order_release);
 }
@@ -271,10 +289,11 @@ static struct varve_slice node_user_key(const struct tree_node *node, size_t at)
     return entry_user_key(tree_entry_key(node_entry(node, at)));
 }
 
-/* Replaces a child with many equal prefixes by a copy that skips more bytes, if there is memory.
- * `fence` is the first entry of the next node on the child's level. */
-static void child_refine(struct entry_tree *tree, struct tree_node *parent, size_t at,
-                         const struct tree_entry *fence)
+/* Speeds up searches in the child at `at`, if many of its slots have equal 8-byte key prefixes. It
+ * replaces the child by a copy whose prefixes are taken after the bytes that all its keys share.
+ * `fence` is the first entry of the next node on the child's level, or NULL if there is none. */
+static void child_refine_prefixes(struct entry_tree *tree, struct tree_node *parent, size_t at,
+                                  const struct tree_entry *fence)
 {
     const struct tree_node *child = node_child(parent, at);
     const size_t count = node_count(child);
@@ -283,15 +302,18 @@ static void child_refine(struct entry_tree *tree, struct tree_node *parent, size
         if (node_prefix(child, i) == node_prefix(child, i - 1))
             ties++;
 
-    /* The common bytes of a node at the tree's edge are unknown, since it may get any smaller or
-     * larger key. */
+    /* A node at the tree's edge may get any smaller or larger key, so its keys may share
+     * nothing. */
     if (ties < count / 2 || fence == NULL || node_entry(child, 0) == tree->head)
         return;
 
+    /* All keys that the node can ever get lie between its first one and the fence. */
     const size_t skipped =
         user_key_common(node_user_key(child, 0), entry_user_key(tree_entry_key(fence)));
-    struct tree_node *copy = skipped > child->skipped ? node_new(tree, child->is_leaf) : NULL;
-    if (copy == NULL)
+    if (skipped <= child->skipped)
+        return;
+    struct tree_node *copy = node_new(tree, child->is_leaf);
+    if (copy == NULL) /* no memory: the old node still works, only slower */
         return;
 
     copy->skipped = (uint16_t)skipped;
@@ -302,11 +324,15 @@ static void child_refine(struct entry_tree *tree, struct tree_node *parent, size
     atomic_store_explicit(&parent->slots[at].child, copy, memory_order_release);
 }
 
-/* Splits a full child: moves its last slots to a new right sibling. `fence` is as for child_refine,
- * or NULL at the right edge. The parent must not be full. Returns false if out of memory. */
+/* Splits the full child at `at`: moves its last slots to a new right sibling. `fence` is the first
+ * entry of the next node on the child's level, or NULL at the right edge of the tree. The parent
+ * must not be full. Returns false if there is no memory. */
 static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_t at,
                         const struct tree_entry *fence)
 {
+    assert(!node_is_full(parent));
+
+    /* Ascending keys arrive at the right edge. Moving only one slot there keeps the nodes full. */
     const size_t moved = fence == NULL ? 1 : FANOUT / 2;
     struct tree_node *child = node_child(parent, at);
     struct tree_node *upper = node_new(tree, child->is_leaf);
@@ -316,16 +342,23 @@ static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_
         slot_copy(upper, i, child, FANOUT - moved + i);
     node_set_count(upper, moved);
     upper->skipped = child->skipped;
+
+    /* The parent's slot needs a key prefix from the offset that the parent uses. */
     struct tree_entry *first = node_entry(upper, 0);
     uint64_t prefix = node_prefix(upper, 0);
     if (parent->skipped != upper->skipped) {
         const struct probe probe = probe_of_key(tree_base(tree), tree_entry_key(first));
         prefix = probe_prefix(&probe, parent);
     }
+
+    /* Publish the sibling before the child shrinks, so that readers find each slot in one of
+     * them. */
     node_insert(parent, at + 1, prefix, first, upper);
     node_set_count(child, FANOUT - moved);
-    child_refine(tree, parent, at, first);
-    child_refine(tree, parent, at + 1, fence);
+
+    /* The keys of each half may share more bytes than those of the whole node did. */
+    child_refine_prefixes(tree, parent, at, first);
+    child_refine_prefixes(tree, parent, at + 1, fence);
     return true;
 }
 
@@ -333,7 +366,9 @@ static bool child_split(struct entry_tree *tree, struct tree_node *parent, size_
 static struct tree_node *root_with_room(struct entry_tree *tree)
 {
     struct tree_node *root = base_root(tree_base(tree));
-    struct tree_node *higher = node_is_full(root) ? node_new(tree, false) : NULL;
+    if (!node_is_full(root))
+        return root;
+    struct tree_node *higher = node_new(tree, /* is_leaf */ false);
     if (higher == NULL)
         return root;
     node_insert(higher, 0, 0, tree->head, root);
@@ -342,18 +377,24 @@ static struct tree_node *root_with_room(struct entry_tree *tree)
     return higher;
 }
 
-/* Returns the leaf for the probe. It has a free slot unless a split ran out of memory. */
+/* Returns the leaf into which the probe's key is to be inserted. It splits full nodes on its way
+ * down, so the leaf has a free slot unless a split has found no memory. */
 static struct tree_node *find_leaf(struct entry_tree *tree, const struct probe *probe)
 {
     struct tree_node *node = root_with_room(tree);
-    const struct tree_entry *fence = NULL; /* NULL at the right edge */
+    /* The first entry of the next node on the child's level; NULL at the right edge of the tree. */
+    const struct tree_entry *fence = NULL;
     while (!node->is_leaf) {
         const size_t at = node_rank(node, probe) - 1;
         struct tree_node *child = node_child(node, at);
         node_prefetch(child);
         if (at + 1 < node_count(node))
             fence = node_entry(node, at + 1);
-        if (node_is_full(child) && !node_is_full(node) && child_split(tree, node, at, fence)) {
+
+        /* The parent is full only if its own split has found no memory. */
+        const bool must_split = node_is_full(child) && !node_is_full(node);
+        if (must_split && child_split(tree, node, at, fence)) {
+            /* Continue in the half in which the key belongs. */
             const bool is_upper = node_rank(node, probe) > at + 1;
             child = node_child(node, at + is_upper);
             if (!is_upper)
@@ -369,16 +410,19 @@ enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
 {
     *tree = (struct entry_tree){.arena = arena, .levels = 1};
     struct tree_entry *head = arena_alloc(arena, sizeof *head + expected.size);
-    struct tree_node *root = arena_alloc(arena, node_bytes(true));
+    struct tree_node *root = arena_alloc(arena, node_bytes(/* is_leaf */ true));
     if (head == NULL || root == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
+    /* The head of the list is a sentinel without a key. Its data holds the copy of `expected`. */
     atomic_init(&head->next, NULL);
     head->value_bytes = 0;
     head->user_key_bytes = 0;
-    if (expected.size > 0)
-        memcpy(head->data, expected.data, expected.size);
+    slice_copy(head->data, expected);
     tree->first.expected = varve_slice_of(head->data, expected.size);
     tree->head = head;
+
+    /* The root begins as a leaf whose only slot is the head, which sorts before all entries. */
     atomic_init(&root->count, 0);
     root->is_leaf = true;
     root->skipped = 0;
@@ -392,7 +436,7 @@ enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
  * first leaf. A series of inserts splits one leaf per FANOUT / 2 entries, and a few inner nodes. */
 static size_t reserve_bytes(const struct entry_tree *tree, size_t entries)
 {
-    return (tree->levels + 2 + entries / (FANOUT / 2)) * node_bytes(false);
+    return (tree->levels + 2 + entries / (FANOUT / 2)) * node_bytes(/* is_leaf */ false);
 }
 
 size_t entry_tree_room(const struct entry_tree *tree, size_t entries, size_t bytes)
@@ -408,6 +452,8 @@ enum varve_status entry_tree_reserve(struct entry_tree *tree, size_t entries, si
     return arena_reserve(tree->arena, entry_tree_room(tree, entries, bytes));
 }
 
+/* Allocates an entry from reserved memory, and fills it with the probe's key and with `header`
+ * followed by `value`. The caller links it. */
 static struct tree_entry *entry_new(struct arena *arena, const struct probe *probe,
                                     struct varve_slice header, struct varve_slice value)
 {
@@ -424,7 +470,9 @@ static struct tree_entry *entry_new(struct arena *arena, const struct probe *pro
     return entry;
 }
 
-/* True if the probe is known to belong directly after the last inserted slot. */
+/* True if the probe's key is sure to belong right after the slot of the last insert, and that leaf
+ * has room. Keys that arrive in order then need no search. False only means that a search is
+ * needed. */
 static bool follows_last(const struct entry_tree *tree, const struct probe *probe)
 {
     const struct tree_node *leaf = tree->last_leaf;
@@ -432,24 +480,32 @@ static bool follows_last(const struct entry_tree *tree, const struct probe *prob
         return false;
     const size_t at = tree->last_at;
     if (at + 1 < node_count(leaf)) {
-        const uint64_t own = probe_prefix(probe, leaf);
-        return node_prefix(leaf, at) < own && own < node_prefix(leaf, at + 1) &&
+        /* The probe's key prefix must lie strictly between those of the two slots. Prefixes are
+         * comparable only if the probe also has the leading bytes that this leaf skips. */
+        const uint64_t target = probe_prefix(probe, leaf);
+        return node_prefix(leaf, at) < target && target < node_prefix(leaf, at + 1) &&
                key_common_bytes(node_user_key(leaf, at), probe->user_key, leaf->skipped) ==
                    leaf->skipped;
     }
+
+    /* It was the leaf's last slot. A greater key may belong in the next leaf, unless the list ends
+     * here. */
     const struct tree_entry *last = node_entry(leaf, at);
     return tree_entry_next(last) == NULL && entry_is_before(last, probe);
 }
 
-/* Follows the list to the last entry before the probe. Starts at `entry`, or at the last inserted
- * entry if that lies between `entry` and the probe. */
+/* Follows the linked list from `entry` to the last entry before the probe's key, and returns it.
+ * That is needed once some entries are only in the list, because the tree had no memory for
+ * them. */
 static struct tree_entry *skip_gap(const struct entry_tree *tree, struct tree_entry *entry,
                                    const struct probe *probe)
 {
+    /* The last inserted entry is a shortcut, if it lies between `entry` and the probe. */
     if (entry_is_before(tree->last, probe) &&
         (entry == tree->head ||
          entry_key_compare(tree_entry_key(entry), tree_entry_key(tree->last)) < 0))
         entry = tree->last;
+
     for (;;) {
         struct tree_entry *next = atomic_load_explicit(&entry->next, memory_order_relaxed);
         if (next == NULL || !entry_is_before(next, probe))
@@ -458,7 +514,8 @@ static struct tree_entry *skip_gap(const struct entry_tree *tree, struct tree_en
     }
 }
 
-static void note_key(struct entry_tree *tree, const struct tree_entry *entry)
+/* Updates the prefix that all user keys share, and the length of the shortest, for a new entry. */
+static void common_prefix_update(struct entry_tree *tree, const struct tree_entry *entry)
 {
     const struct varve_slice user_key = entry_user_key(tree_entry_key(entry));
     if (tree->shortest_bytes == 0)
@@ -485,23 +542,28 @@ static bool prefixes_are_useless(const struct entry_tree *tree, const struct tre
            node_prefix(leaf, 1) == node_prefix(leaf, FANOUT - 1);
 }
 
-/* If the first leaf is full and the expected common bytes do not fit its keys, rebuilds the leaf
- * with the bytes that they do share. Readers of the old leaf still get correct results. */
-static void learn(struct entry_tree *tree)
+/* Corrects a wrong guess of the bytes that all keys begin with. Slots compare the 8 key bytes after
+ * those, so a wrong guess makes searches slow. It acts at most once, when the tree is a single full
+ * leaf: it rebuilds that leaf with the bytes that its keys do share. Readers of the old leaf still
+ * get correct results. */
+static void common_prefix_relearn(struct entry_tree *tree)
 {
     const struct tree_node *old = base_root(&tree->first);
-    if (tree->levels > 1 || tree_base(tree) != &tree->first || !node_is_full(old) ||
-        !prefixes_are_useless(tree, old))
+    if (tree->levels > 1 || tree_base(tree) != &tree->first) /* too late, or done already */
         return;
-    struct tree_node *leaf = node_new(tree, true);
+    if (!node_is_full(old) || !prefixes_are_useless(tree, old))
+        return;
+    struct tree_node *leaf = node_new(tree, /* is_leaf */ true);
     if (leaf == NULL)
         return;
+
     tree->learned.expected = entry_tree_expected(tree);
     for (size_t at = 0; at < FANOUT; at++) {
         struct tree_entry *entry = node_entry(old, at);
         struct varve_slice user_key = entry_user_key(tree_entry_key(entry));
-        node_insert(leaf, at, at > 0 ? key_prefix_behind(tree->learned.expected, user_key) : 0,
-                    entry, NULL);
+        /* The first slot is the list head, which sorts before all keys. */
+        const uint64_t prefix = at > 0 ? key_prefix_behind(tree->learned.expected, user_key) : 0;
+        node_insert(leaf, at, prefix, entry, NULL);
     }
     atomic_init(&tree->learned.root, leaf);
     atomic_store_explicit(&tree->base, &tree->learned, memory_order_release);
@@ -512,7 +574,9 @@ void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uin
 {
     assert(user_key.size > 0 && user_key.size <= VARVE_KEY_BYTES_MAX);
     assert(header.size + value.size <= UINT32_MAX);
-    learn(tree);
+    common_prefix_relearn(tree);
+
+    /* Find the slot. If keys arrive in order, it is the one after that of the last insert. */
     const struct probe probe = probe_of(tree_base(tree), user_key, tag);
     if (follows_last(tree, &probe)) {
         tree->last_at++;
@@ -523,14 +587,19 @@ void entry_tree_insert(struct entry_tree *tree, struct varve_slice user_key, uin
     struct tree_node *leaf = tree->last_leaf;
     const size_t at = tree->last_at;
     struct tree_entry *before = node_entry(leaf, at - 1);
-    __builtin_prefetch(before, 1);
+    __builtin_prefetch(before, /* for writing */ 1);
 
+    /* Link the entry into the sorted list. That makes it visible to readers. */
     struct tree_entry *entry = entry_new(tree->arena, &probe, header, value);
-    note_key(tree, entry);
-    if (tree->has_gaps)
+    common_prefix_update(tree, entry);
+    if (tree->has_gaps) /* the list has entries that no leaf has */
         before = skip_gap(tree, before, &probe);
     atomic_init(&entry->next, atomic_load_explicit(&before->next, memory_order_relaxed));
     atomic_store_explicit(&before->next, entry, memory_order_release);
+
+    /* Add it to the tree, which is only an index over the list. The leaf is full only if there was
+     * no memory to split it. The entry then stays in the list alone, where searches still find
+     * it. */
     if (!node_is_full(leaf)) {
         node_insert(leaf, at, probe_prefix(&probe, leaf), entry, NULL);
     } else {
@@ -551,6 +620,7 @@ const struct tree_entry *entry_tree_last(const struct entry_tree *tree)
     while (!node->is_leaf)
         node = node_child(node, node_count(node) - 1);
     const struct tree_entry *entry = node_entry(node, node_count(node) - 1);
+    /* The list may have later entries than the tree. */
     for (const struct tree_entry *next = entry; next != NULL; next = tree_entry_next(next))
         entry = next;
     return entry != tree->head ? entry : NULL;
@@ -561,9 +631,9 @@ const struct tree_entry *entry_tree_seek(const struct entry_tree *tree,
 {
     const struct tree_base *base = tree_base(tree);
     const struct probe probe = probe_of_key(base, internal_key);
-    const struct tree_entry *behind = NULL;
-    find_before(base, &probe, &behind);
-    return behind;
+    const struct tree_entry *next = NULL;
+    find_before(base, &probe, &next);
+    return next;
 }
 
 const struct tree_entry *entry_tree_prev(const struct entry_tree *tree,
@@ -571,7 +641,7 @@ const struct tree_entry *entry_tree_prev(const struct entry_tree *tree,
 {
     const struct tree_base *base = tree_base(tree);
     const struct probe probe = probe_of_key(base, tree_entry_key(entry));
-    const struct tree_entry *behind = NULL;
-    const struct tree_entry *before = find_before(base, &probe, &behind);
+    const struct tree_entry *next = NULL;
+    const struct tree_entry *before = find_before(base, &probe, &next);
     return before != tree->head ? before : NULL;
 }

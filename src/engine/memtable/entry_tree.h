@@ -34,8 +34,8 @@ struct tree_base {
 
 struct entry_tree {
     struct arena *arena;
-    struct tree_entry *head; /* a sentinel that links to the first entry */
-    struct tree_base first, learned;
+    struct tree_entry *head;          /* a sentinel that links to the first entry */
+    struct tree_base first, learned;  /* `learned` replaces `first` if that guessed wrong */
     _Atomic(struct tree_base *) base; /* the base in use */
     struct cache_line_pad pad;
     /* Only the writer uses the following fields. */
@@ -49,8 +49,9 @@ struct entry_tree {
     bool has_gaps;           /* some entries are in no leaf, because memory ran out */
 };
 
-/* The arena is borrowed, and freeing it frees the tree. `expected` is the likely common prefix of
- * the user keys, if known. It is copied, and only speeds up comparisons. VARVE_NO_MEMORY. */
+/* Initializes an empty tree. The arena is borrowed, and freeing it frees the tree. `expected` is
+ * the likely common prefix of the user keys, if known. It is copied, and only speeds up
+ * comparisons. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status entry_tree_init(struct entry_tree *tree, struct arena *arena,
                                              struct varve_slice expected);
 

@@ -53,6 +53,7 @@ static size_t starts_count(const struct range_list *list, struct varve_slice use
     return low;
 }
 
+/* Returns the item that has the same range and sequence as `wanted`, or NULL. */
 static struct range_item *item_find(struct range_list *list, const struct range_tombstone *wanted)
 {
     for (size_t at = starts_count(list, wanted->start); at-- > 0;) {
@@ -66,17 +67,21 @@ static struct range_item *item_find(struct range_list *list, const struct range_
     return NULL;
 }
 
-/* The list must have room for one more item. */
+/* Inserts a copy of the tombstone in the order of start keys, unless the list has it already. The
+ * list must have room for one more item. */
 static enum varve_status item_add(struct range_list *list, const struct range_tombstone *tombstone)
 {
     const struct varve_slice start = tombstone->start, end = tombstone->end;
     if (item_find(list, tombstone) != NULL)
         return VARVE_OK;
+
+    /* One allocation holds both keys: the start, and the end right after it. */
     struct range_bounds *bounds = malloc(sizeof *bounds + start.size + end.size);
     if (bounds == NULL)
         return status_raise(VARVE_NO_MEMORY);
     atomic_init(&bounds->references, 1);
     slice_copy(slice_copy(bounds->bytes, start), end);
+
     struct range_item *item = &list->items[starts_count(list, start)];
     memmove(item + 1, item, (size_t)(list->items + list->count - item) * sizeof *item);
     list->count++;
@@ -98,6 +103,7 @@ static enum varve_status item_remove(struct range_list *list,
     return VARVE_OK;
 }
 
+/* Computes each item's `wider`, which lets searches skip items, and the list's `sequence_max`. */
 static void list_index(struct range_list *list)
 {
     for (size_t i = 0; i < list->count; i++) {
@@ -114,7 +120,7 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
                                    struct varve_slice retired, struct range_list **ret_list)
 {
     struct range_tombstone tombstone;
-    size_t room = range_list_count(base);
+    size_t capacity = range_list_count(base);
 
     /* Lists are immutable, so an unchanged one can be used again. */
     if (added.size == 0 && retired.size == 0) {
@@ -122,13 +128,14 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
         return VARVE_OK;
     }
 
-    /* Copy the items of `base`, which share their keys with it. */
     for (struct varve_slice rest = added; range_tombstone_take(&rest, &tombstone);)
-        room++;
-    struct range_list *list = calloc(1, sizeof *list + room * sizeof *list->items);
+        capacity++;
+    struct range_list *list = calloc(1, sizeof *list + capacity * sizeof *list->items);
     if (list == NULL)
         return status_raise(VARVE_NO_MEMORY);
     atomic_init(&list->references, 1);
+
+    /* Copy the items of `base`. Their keys are shared, not copied. */
     for (; list->count < range_list_count(base); list->count++) {
         list->items[list->count] = base->items[list->count];
         atomic_fetch_add_explicit(&base->items[list->count].bounds->references, 1,
@@ -151,11 +158,15 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
     return status;
 }
 
-/* Marks the tombstones that the one at `index` covers. They begin within its range. */
+/* Sets `is_covered` for each tombstone that the one at `index` makes unnecessary: it is older, its
+ * range lies within the other's, and no reader in `keep` sees it without seeing the other. */
 static void covered_mark(const struct range_list *list, size_t index,
                          const struct snapshots_keep *keep, bool *is_covered)
 {
     const struct range_tombstone *cover = &list->items[index].tombstone;
+
+    /* The list is sorted by start, so the candidates reach from the first one with the cover's
+     * start to the last one that starts before the cover's end. */
     size_t at = index;
     while (at > 0 && varve_slice_compare(list->items[at - 1].tombstone.start, cover->start) == 0)
         at--;
@@ -179,7 +190,8 @@ enum varve_status range_list_covered(const struct range_list *list, uint64_t sin
     if (is_covered == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
-    /* Of equal starts, the newest is last. What a covered tombstone covers is marked already. */
+    /* Go backwards, because among tombstones with the same start, the newest is last. A covered
+     * tombstone need not be tried as a cover: whatever it covers is marked already. */
     for (size_t i = list->count; i-- > 0;)
         if (list->items[i].tombstone.sequence > since && !is_covered[i])
             covered_mark(list, i, keep, is_covered);
@@ -224,18 +236,22 @@ const struct range_tombstone *range_view_search(struct range_view view, struct v
     const struct range_tombstone *newest = NULL;
     for (size_t l = 0; l < view.count; l++) {
         const struct range_list *list = view.lists[l];
-        if (list->sequence_max <= sequence)
+        if (list->sequence_max <= sequence) /* a tombstone hides only older entries */
             continue;
+
+        /* Walk back through the tombstones that start at or before the key. */
         for (size_t at = starts_count(list, user_key); at > 0;) {
             const struct range_item *item = &list->items[--at];
             if (!range_ends_after(item->tombstone.end, user_key)) {
+                /* It ends too early, so jump to the nearest earlier one that ends later. */
                 at = item->wider;
             } else if (item->tombstone.sequence > sequence &&
                        item->tombstone.sequence <= view.sequence) {
+                /* It is newer than the entry, and the reader can see it. */
                 if (any)
                     return &item->tombstone;
                 newest = &item->tombstone;
-                sequence = newest->sequence;
+                sequence = newest->sequence; /* from here on, look only for newer ones */
             }
         }
     }
@@ -257,7 +273,7 @@ uint64_t range_view_newest(struct range_view view)
     uint64_t newest = 0;
     for (size_t l = 0; l < view.count; l++) {
         const struct range_list *list = view.lists[l];
-        if (list->sequence_max <= view.sequence)
+        if (list->sequence_max <= view.sequence) /* all are visible, which saves the loop below */
             newest = max_u64(newest, list->sequence_max);
         for (size_t i = 0; newest < list->sequence_max && i < list->count; i++)
             if (list->items[i].tombstone.sequence <= view.sequence)
@@ -266,16 +282,21 @@ uint64_t range_view_newest(struct range_view view)
     return newest;
 }
 
+/* Wraps the iterator of a table or memtable, and seeks past the ranges in which all its entries are
+ * deleted. */
 struct skip_iterator {
     struct entry_iterator base;
     struct entry_iterator *child;
     struct range_view view;
     uint64_t sequence; /* of the child's newest entry */
-    /* The last bound that was sought since a seek or a turn; empty: none. */
+    /* The bound of the range that was skipped last, since a seek or a change of direction; empty:
+     * none. */
     struct varve_slice passed;
     bool backward;
 };
 
+/* Returns the newest tombstone over the key that is newer than all entries of the child, or
+ * NULL. */
 static const struct range_tombstone *skip_range_at(const struct skip_iterator *it,
                                                    struct varve_slice internal_key)
 {
@@ -283,7 +304,7 @@ static const struct range_tombstone *skip_range_at(const struct skip_iterator *i
 }
 
 /* Moves to the first entry at or after the bound, or to the last one before it. */
-static void child_pass(struct entry_iterator *child, struct varve_slice bound, bool backward)
+static void child_seek_past(struct entry_iterator *child, struct varve_slice bound, bool backward)
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     child->ops->seek(child, entry_seek_key(target, bound));
@@ -293,32 +314,39 @@ static void child_pass(struct entry_iterator *child, struct varve_slice bound, b
         child->ops->prev(child); /* more than once if a memtable has grown */
 }
 
-/* Moves the child past `range`, if that is not NULL, and past all hidden ranges that it then meets.
- * A range that is open in the direction of the move ends the iteration. If the keys of a table are
- * out of order, seeks could go round in a circle, so each must get further. */
+/* Moves the child out of deleted ranges, and makes its entry the current one. It first skips
+ * `range`, unless that is NULL, and then each range that the child's entry lies in. */
 static void skip_ranges(struct skip_iterator *it, const struct range_tombstone *range,
                         bool backward)
 {
     struct entry_iterator *child = it->child;
-    if (backward != it->backward)
+    if (backward != it->backward) /* the last skip says nothing about the new direction */
         it->passed.size = 0;
     it->backward = backward;
 
     while (range != NULL || child->valid) {
         if (range == NULL)
             range = skip_range_at(it, child->key);
-        if (range == NULL)
+        if (range == NULL) /* the entry lies in no deleted range */
             break;
 
         const struct varve_slice bound = backward ? range->start : range->end;
-        const int order = user_key_compare(bound, it->passed);
-        if (bound.size == 0 || (it->passed.size > 0 && (backward ? order >= 0 : order <= 0))) {
+        if (bound.size == 0) { /* the range is open on this side, so no entry is left */
             it->base.valid = false;
-            it->base.status = bound.size == 0 ? VARVE_OK : status_raise(VARVE_CORRUPT);
+            it->base.status = VARVE_OK;
             return;
         }
 
-        child_pass(child, bound, backward);
+        /* Each skip must get further than the last. If a damaged table has keys out of order, the
+         * seeks could otherwise go round in a circle. */
+        const int order = user_key_compare(bound, it->passed);
+        if (it->passed.size > 0 && (backward ? order >= 0 : order <= 0)) {
+            it->base.valid = false;
+            it->base.status = status_raise(VARVE_CORRUPT);
+            return;
+        }
+
+        child_seek_past(child, bound, backward);
         it->passed = bound;
         range = NULL;
     }
@@ -336,7 +364,7 @@ static void skip_seek(struct entry_iterator *base, struct varve_slice internal_k
     it->passed.size = 0;
     if (range == NULL)
         it->child->ops->seek(it->child, internal_key);
-    skip_ranges(it, range, false);
+    skip_ranges(it, range, /* backward */ false);
 }
 
 static void skip_seek_first(struct entry_iterator *base)
@@ -344,7 +372,7 @@ static void skip_seek_first(struct entry_iterator *base)
     struct skip_iterator *it = container_of(base, struct skip_iterator, base);
     it->passed.size = 0;
     it->child->ops->seek_first(it->child);
-    skip_ranges(it, NULL, false);
+    skip_ranges(it, NULL, /* backward */ false);
 }
 
 static void skip_seek_last(struct entry_iterator *base)
@@ -352,21 +380,21 @@ static void skip_seek_last(struct entry_iterator *base)
     struct skip_iterator *it = container_of(base, struct skip_iterator, base);
     it->passed.size = 0;
     it->child->ops->seek_last(it->child);
-    skip_ranges(it, NULL, true);
+    skip_ranges(it, NULL, /* backward */ true);
 }
 
 static void skip_next(struct entry_iterator *base)
 {
     struct skip_iterator *it = container_of(base, struct skip_iterator, base);
     it->child->ops->next(it->child);
-    skip_ranges(it, NULL, false);
+    skip_ranges(it, NULL, /* backward */ false);
 }
 
 static void skip_prev(struct entry_iterator *base)
 {
     struct skip_iterator *it = container_of(base, struct skip_iterator, base);
     it->child->ops->prev(it->child);
-    skip_ranges(it, NULL, true);
+    skip_ranges(it, NULL, /* backward */ true);
 }
 
 static enum varve_status skip_read_value(struct entry_iterator *base, struct put *put)
@@ -394,11 +422,13 @@ static const struct entry_iterator_ops skip_ops = {
 enum varve_status range_view_skip(struct range_view view, uint64_t sequence,
                                   struct entry_iterator **it)
 {
+    /* Only a tombstone that is newer than all entries of the iterator lets it skip a range. */
     bool may_hide = false;
     for (size_t l = 0; l < view.count; l++)
         may_hide = may_hide || view.lists[l]->sequence_max > sequence;
     if (!may_hide)
         return VARVE_OK;
+
     struct skip_iterator *skip = malloc(sizeof *skip);
     if (skip == NULL) {
         entry_iterator_free(*it);

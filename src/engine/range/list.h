@@ -14,8 +14,9 @@
 
 /* Range deletions are refused if a store would have more tombstones than this. */
 #define RANGE_TOMBSTONES_MAX VARVE_RANGE_TOMBSTONES_MAX
-/* From here on the store works to shorten its lists. It is well below half, because a server may
- * give a client only half of the room, and such a client then waits for that work. */
+/* With this many tombstones, the store begins to shorten its lists. The number is well below half
+ * of the maximum, because a server may give a client only half of the room, and such a client then
+ * waits for that work. */
 #define RANGE_TOMBSTONES_MANY (RANGE_TOMBSTONES_MAX / 8 * 3)
 
 struct range_item {
@@ -38,13 +39,14 @@ struct range_list {
 MUST_CHECK enum varve_status range_list_apply(struct range_list *base, struct varve_slice added,
                                               struct varve_slice retired,
                                               struct range_list **ret_list);
-/* Appends the encodings of the tombstones that no reader needs, because a newer one of the list
- * covers them; see "Covered tombstones" in README.md. Only tombstones above `since` are tried as
- * covers. VARVE_NO_MEMORY. */
+/* Finds the tombstones that no reader needs, because a newer one in the list covers their whole
+ * range, and appends their encodings to `out`. Only tombstones with a sequence above `since` are
+ * tried as covers. See "Covered tombstones" in README.md. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status range_list_covered(const struct range_list *list, uint64_t since,
                                                 const struct snapshots_keep *keep, struct buf *out);
-/* Creates the list that has the tombstones of `base` and `added`, without those that
- * range_list_covered selects. The caller owns one reference. VARVE_NO_MEMORY. */
+/* Creates the list that has the tombstones of `base` and `added`, except those that a newer one
+ * makes unnecessary (range_list_covered, which gets `since` and `keep`). The caller owns one
+ * reference. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status range_list_add_pruned(struct range_list *base,
                                                    struct varve_slice added, uint64_t since,
                                                    const struct snapshots_keep *keep,
@@ -78,9 +80,9 @@ static inline struct range_view range_view_of(struct range_list *const *list, ui
     return (struct range_view){.lists = list, .count = *list != NULL, .sequence = sequence};
 }
 
-/* Returns a tombstone that hides an entry with this user key and sequence, or NULL if the entry is
- * not hidden. That is the newest one, unless `any` will do, which saves a walk through all ranges
- * over the key. All readers, flushes, compactions and repairs decide by this function. */
+/* Returns the newest tombstone that hides an entry with this user key and sequence, or NULL if the
+ * entry is not hidden. With `any`, returns the first one that it finds, which is faster. All
+ * readers, flushes, compactions and repairs decide by this function. */
 const struct range_tombstone *range_view_search(struct range_view view, struct varve_slice user_key,
                                                 uint64_t sequence, bool any);
 
@@ -88,14 +90,14 @@ const struct range_tombstone *range_view_search(struct range_view view, struct v
 static inline const struct range_tombstone *
 range_view_hiding(struct range_view view, struct varve_slice user_key, uint64_t sequence)
 {
-    return range_view_search(view, user_key, sequence, false);
+    return range_view_search(view, user_key, sequence, /* any */ false);
 }
 
 /* The same test, for loops over entries: it costs no call if there are no tombstones. */
 static inline bool range_view_hides(struct range_view view, struct varve_slice user_key,
                                     uint64_t sequence)
 {
-    return view.count > 0 && range_view_search(view, user_key, sequence, true) != NULL;
+    return view.count > 0 && range_view_search(view, user_key, sequence, /* any */ true) != NULL;
 }
 
 /* True if all entries from the user key `first` to `last`, inclusive, with sequences up to
@@ -105,9 +107,9 @@ bool range_view_hides_all(struct range_view view, struct varve_slice first, stru
 /* The greatest sequence of a tombstone in the view; 0 if there is none. */
 uint64_t range_view_newest(struct range_view view);
 
-/* Replaces `*it`, whose entries have sequences up to `sequence`, by an iterator that owns it and
- * seeks past each range that the view hides up to that sequence. Leaves `*it` as it is if no
- * tombstone is new enough. VARVE_NO_MEMORY: `*it` is freed and NULL. */
+/* Wraps `*it` in an iterator that seeks past deleted ranges, and that owns the old one. `sequence`
+ * is the highest one among the entries of `*it`; only tombstones above it are used. Leaves `*it` as
+ * it is if there is none. VARVE_NO_MEMORY: `*it` is freed and NULL. */
 MUST_CHECK enum varve_status range_view_skip(struct range_view view, uint64_t sequence,
                                              struct entry_iterator **it);
 
