@@ -22,18 +22,8 @@
 struct order_check {
     const struct version *base, *next;
     const struct table *added;
-    const struct table *passed; /* a table that is on the wrong side of `added` */
+    const struct table *misordered; /* a table that is on the wrong side of `added`, or NULL */
 };
-
-static struct varve_slice first_key(const struct table *table)
-{
-    return entry_user_key(table_smallest(table));
-}
-
-static struct varve_slice last_key(const struct table *table)
-{
-    return entry_user_key(table_largest(table));
-}
 
 static bool is_above(const struct table *a, const struct table *b)
 {
@@ -45,27 +35,30 @@ static bool is_above(const struct table *a, const struct table *b)
 static struct table_list run_overlap_both(const struct run *run, const struct table *a,
                                           const struct table *b)
 {
-    const bool a_begins_later = varve_slice_compare(first_key(a), first_key(b)) > 0;
-    const bool a_ends_earlier = varve_slice_compare(last_key(a), last_key(b)) < 0;
-    return run_overlap(run, first_key(a_begins_later ? a : b), last_key(a_ends_earlier ? a : b));
+    const bool a_begins_later = varve_slice_compare(table_first_key(a), table_first_key(b)) > 0;
+    const bool a_ends_earlier = varve_slice_compare(table_last_key(a), table_last_key(b)) < 0;
+    return run_overlap(run, table_first_key(a_begins_later ? a : b),
+                       table_last_key(a_ends_earlier ? a : b));
 }
 
-/* True if the added table can be what a merge left of one input, in that input's own run. */
+/* True if the added table can be the part of one merged table that stayed behind in its own run: it
+ * lies within that table's keys, and has no newer entries. */
 static bool is_remainder(const struct order_check *check)
 {
     const struct table *added = check->added;
     const struct level *level = &check->base->levels[added->meta.level];
     for (size_t r = 0; r < level->run_count; r++) {
-        const struct table *input = run_find(&level->runs[r], first_key(added));
+        const struct table *input = run_find(&level->runs[r], table_first_key(added));
         if (input != NULL && input->meta.run_id == added->meta.run_id)
-            return varve_slice_compare(last_key(added), last_key(input)) <= 0 &&
+            return varve_slice_compare(table_last_key(added), table_last_key(input)) <= 0 &&
                    added->meta.sequence_max <= input->meta.sequence_max;
     }
     return false;
 }
 
-/* True if only entries whose keys are not in `table` change sides: older ones that are merged into
- * a run above it. The others remain below it, apart from the newer inputs. */
+/* True if entries of `input` may change sides with `table`, because that is quarantined and a merge
+ * within its level has divided them by its Bloom filter. Older entries whose keys `table` lacks are
+ * merged into a run above it. The others remain below it. */
 static bool is_divided_by_filter(const struct order_check *check, const struct table *table,
                                  const struct table *input)
 {
@@ -75,8 +68,10 @@ static bool is_divided_by_filter(const struct order_check *check, const struct t
            (is_above(added, table) || is_remainder(check));
 }
 
-/* Checks the entries that the added table has from `input`, a table of the base version. */
-static bool input_keeps_order(struct order_check *check, const struct table *input)
+/* Checks the entries that the added table has taken from `input`, a table of the base version. Each
+ * table that overlaps them must be on the same side of them, above or below, as before the edit.
+ * Sets check->misordered to one that is not. */
+static void input_check(struct order_check *check, const struct table *input)
 {
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < check->next->levels[l].run_count; r++) {
@@ -84,41 +79,44 @@ static bool input_keeps_order(struct order_check *check, const struct table *inp
                 run_overlap_both(&check->next->levels[l].runs[r], check->added, input);
             for (size_t t = 0; t < others.count; t++) {
                 const struct table *table = others.tables[t];
-                const struct table *was = version_find(check->base, table->meta.file_id);
-                if (was == NULL || is_above(input, was) == is_above(check->added, table) ||
-                    is_divided_by_filter(check, table, input))
+                const struct table *before = version_find(check->base, table->meta.file_id);
+                if (before == NULL) /* this edit adds it too, so it has no earlier place */
                     continue;
-                check->passed = table;
-                return false;
+                const bool changes_sides = is_above(input, before) != is_above(check->added, table);
+                if (changes_sides && !is_divided_by_filter(check, table, input)) {
+                    check->misordered = table;
+                    return;
+                }
             }
         }
-    return true;
 }
 
-/* Checks all inputs of the added table. Returns false if it has none. */
-static bool inputs_check(struct order_check *check)
+/* Runs input_check for each table that the added one may have been merged from, until one sets
+ * check->misordered. Returns whether there is such an input, not whether the order is right. */
+static bool find_and_check_inputs(struct order_check *check)
 {
     const struct table *added = check->added;
     bool has_input = false;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < check->base->levels[l].run_count; r++) {
-            const struct table_list under =
-                run_overlap(&check->base->levels[l].runs[r], first_key(added), last_key(added));
-            for (size_t t = 0; t < under.count; t++) {
-                const struct table *input = under.tables[t];
+            const struct table_list overlapping = run_overlap(
+                &check->base->levels[l].runs[r], table_first_key(added), table_last_key(added));
+            for (size_t t = 0; t < overlapping.count && check->misordered == NULL; t++) {
+                /* An input is removed by the edit, and is not older than all added entries. */
+                const struct table *input = overlapping.tables[t];
                 if (version_find(check->next, input->meta.file_id) != NULL ||
                     input->meta.sequence_max < added->meta.sequence_min)
                     continue;
                 has_input = true;
-                if (!input_keeps_order(check, input))
-                    return true;
+                input_check(check, input);
             }
         }
     return has_input;
 }
 
-/* Checks a table whose sequences overlap those of no other, so that they show its place. Only the
- * same edit can add a table above it. */
+/* Checks an added table that has only new entries, such as that of a flush. Each table that
+ * overlaps its keys must be entirely older if it lies below, and entirely newer if it lies above.
+ * Sets check->misordered to one that is not. */
 static void new_table_check(struct order_check *check)
 {
     const struct table *added = check->added;
@@ -127,14 +125,16 @@ static void new_table_check(struct order_check *check)
             const struct run *run = &check->next->levels[l].runs[r];
             const bool is_below = is_above(added, run->tables[0]);
             if (is_below && run->totals.sequence_max < added->meta.sequence_min)
-                continue;
-            const struct table_list others = run_overlap(run, first_key(added), last_key(added));
+                continue; /* the whole run is older, which is the usual case */
+
+            const struct table_list others =
+                run_overlap(run, table_first_key(added), table_last_key(added));
             for (size_t t = 0; t < others.count; t++) {
-                const struct manifest_table *other = &others.tables[t]->meta;
-                if (others.tables[t] != added &&
-                    (is_below ? other->sequence_max >= added->meta.sequence_min
-                              : other->sequence_min <= added->meta.sequence_max))
-                    check->passed = others.tables[t];
+                const struct table *other = others.tables[t];
+                const bool is_older = other->meta.sequence_max < added->meta.sequence_min;
+                const bool is_newer = other->meta.sequence_min > added->meta.sequence_max;
+                if (other != added && (is_below ? !is_older : !is_newer))
+                    check->misordered = other;
             }
         }
 }
@@ -143,20 +143,25 @@ enum varve_status age_order_check(const struct version *base, const struct manif
                                   const struct version *next, struct varve_error *ret_error)
 {
     struct order_check check = {.base = base, .next = next};
-    for (size_t i = 0; i < edit->added_count && check.passed == NULL; i++) {
+    for (size_t i = 0; i < edit->added_count && check.misordered == NULL; i++) {
         const struct table *moved = version_find(base, edit->added[i].file_id);
         check.added = version_find(next, edit->added[i].file_id);
-        if (moved != NULL)
-            (void)input_keeps_order(&check, moved);
-        else if (edit->removed_count == 0 || !inputs_check(&check))
+        if (moved != NULL) { /* it is its own input */
+            input_check(&check, moved);
+            continue;
+        }
+
+        /* Otherwise it was merged from removed tables, or else has only new entries. */
+        const bool was_merged = edit->removed_count > 0 && find_and_check_inputs(&check);
+        if (!was_merged)
             new_table_check(&check);
     }
-    if (check.passed == NULL)
+    if (check.misordered == NULL)
         return VARVE_OK;
     return error_set(ret_error, VARVE_CORRUPT,
                      "table %" PRIu64 " would lie %s table %" PRIu64
                      ", although newer tables must lie above older ones",
                      check.added->meta.file_id,
-                     is_above(check.added, check.passed) ? "above" : "below",
-                     check.passed->meta.file_id);
+                     is_above(check.added, check.misordered) ? "above" : "below",
+                     check.misordered->meta.file_id);
 }

@@ -11,9 +11,9 @@
 
 #include "engine/table/version.h"
 
-/* Checks that `next` has the invariant, given that `base` has it and that version_apply made `next`
- * of `base` and `edit`. VARVE_CORRUPT: `ret_error`, which may be NULL, names two tables whose order
- * may be wrong. */
+/* Checks that newer entries still lie above older ones in `next`, which version_apply has made of
+ * `base` and `edit`. It assumes that they do in `base`, and so checks only the added tables.
+ * VARVE_CORRUPT: `ret_error`, which may be NULL, names two tables whose order may be wrong. */
 MUST_CHECK enum varve_status age_order_check(const struct version *base,
                                              const struct manifest_edit *edit,
                                              const struct version *next,

@@ -25,7 +25,8 @@ struct block_cache_stats {
 MUST_CHECK enum varve_status block_cache_new(size_t budget_bytes, size_t together_bytes,
                                              struct memory_budget *memory,
                                              struct block_cache **ret_cache);
-void block_cache_free(struct block_cache *cache); /* no block may be pinned; NULL is allowed */
+/* Frees the cache and all its blocks, none of which may be pinned. NULL is allowed. */
+void block_cache_free(struct block_cache *cache);
 
 /* Returns the fetcher through which table readers get blocks. Borrowed until the cache is freed. A
  * block that does not fit into the budget is still returned, and freed on release. */
@@ -59,6 +60,7 @@ void block_cache_reserve(struct block_cache *cache, int64_t bytes);
 /* Charges memory of open tables to the budget; a negative number gives it back. */
 void block_cache_charge(struct block_cache *cache, int64_t bytes);
 
+/* Adds up the statistics of all shards. */
 void block_cache_stats(struct block_cache *cache, struct block_cache_stats *ret_stats);
 
 #endif

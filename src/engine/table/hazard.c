@@ -10,15 +10,22 @@ void *hazards_pin(struct hazards *hazards, _Atomic(void *) *hint, bool counts)
     struct hazard_object *object = atomic_load_explicit(hint, memory_order_acquire);
     if (object == NULL)
         return NULL;
-    /* No load passes the exchange below, but a prefetch does. */
+    /* No load of the object can begin before the atomic exchange below, but a prefetch can. */
     __builtin_prefetch(object);
     __builtin_prefetch((const char *)object + CACHE_LINE_BYTES);
+
+    /* Announce the object in a free slot of this processor, where hazards_recall will see it. */
     struct hazard_stripe *stripe = &hazards->stripes[processor_stripe()];
     for (_Atomic uintptr_t *slot = stripe->slots; slot < stripe->slots + HAZARD_SLOTS; slot++) {
         uintptr_t held = atomic_load_explicit(slot, memory_order_relaxed);
         if (held != 0 || !atomic_compare_exchange_strong(slot, &held, (uintptr_t)object))
             continue;
+
+        /* The pin is the slot's address, tagged to tell it from a pointer to an object. */
         void *pin = (void *)((uintptr_t)slot + HAZARD_BIT);
+
+        /* The object may have been withdrawn or reused before the slot was written. It then no
+         * longer records this hint. */
         if (atomic_load(&object->hint) != hint) {
             hazards_unpin(hazards, pin);
             return NULL;
@@ -27,7 +34,7 @@ void *hazards_pin(struct hazards *hazards, _Atomic(void *) *hint, bool counts)
             atomic_fetch_add_explicit(&stripe->counted, 1, memory_order_relaxed);
         return pin;
     }
-    return NULL;
+    return NULL; /* all slots are in use */
 }
 
 uint64_t hazards_counted(const struct hazards *hazards)
@@ -38,7 +45,8 @@ uint64_t hazards_counted(const struct hazards *hazards)
     return sum;
 }
 
-/* The reference comes first, because the reader may drop it as soon as the bit is set. */
+/* Gives a reference to the slot, if it still pins the object. The reference is added first, because
+ * the reader may drop it as soon as the bit is set. */
 static void slot_convert(_Atomic uintptr_t *slot, struct hazard_object *object)
 {
     uintptr_t held = (uintptr_t)object;

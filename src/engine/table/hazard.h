@@ -65,15 +65,17 @@ static inline void hazards_unpin(struct hazards *hazards, void *pin)
         hazards->free(hazards, object);
 }
 
-/* Pins the object that is offered through `hint`. Returns NULL if there is none, or if the
- * processor has no free slot; the caller then asks the cache. A hint begins as NULL and serves one
- * key of one cache. With `counts`, hazards_counted includes this pin. */
+/* Pins the cached object that `hint` points to, without a lock, by a hazard pointer. Returns the
+ * pin for hazards_unpin. Returns NULL if no object is offered through the hint, or if the processor
+ * has no free slot; the caller then asks the cache. A hint begins as NULL and serves one key of one
+ * cache. With `counts`, hazards_counted includes this pin. */
 void *hazards_pin(struct hazards *hazards, _Atomic(void *) *hint, bool counts);
 uint64_t hazards_counted(const struct hazards *hazards);
 
 /* The next three functions need the lock under which the cache adds references to the object, and
  * the cache must hold a reference of its own. */
 
+/* Lets readers pin the object through `hint`. */
 static inline void hazard_offer(struct hazard_object *object, _Atomic(void *) *hint)
 {
     object->was_offered = true;

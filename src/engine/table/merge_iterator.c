@@ -59,8 +59,9 @@ static inline bool merge_wins(const struct merge_iterator *it, size_t a, size_t 
     return it->backward ? order > 0 : order < 0;
 }
 
-/* Updates the head of a child. If the child failed, fails the merged iterator and returns false. */
-static inline bool merge_take_head(struct merge_iterator *it, size_t child)
+/* Caches the current key of a child that has moved, for the comparisons. If the child has failed,
+ * fails the merged iterator and returns false. */
+static inline bool merge_head_update(struct merge_iterator *it, size_t child)
 {
     const struct entry_iterator *from = it->children[child];
     struct merge_head *head = &it->heads[child];
@@ -70,7 +71,7 @@ static inline bool merge_take_head(struct merge_iterator *it, size_t child)
         head->prefix = key_prefix(entry_user_key(from->key));
         return true;
     }
-    if (from->status == VARVE_OK)
+    if (from->status == VARVE_OK) /* the child is at its end */
         return true;
     it->base.valid = false;
     it->base.status = from->status;
@@ -78,7 +79,7 @@ static inline bool merge_take_head(struct merge_iterator *it, size_t child)
 }
 
 /* Makes the winner's entry the current entry. */
-static inline void merge_show(struct merge_iterator *it, size_t winner)
+static inline void merge_set_current(struct merge_iterator *it, size_t winner)
 {
     it->tree[0] = winner;
     it->base.valid = it->heads[winner].valid;
@@ -88,11 +89,13 @@ static inline void merge_show(struct merge_iterator *it, size_t winner)
     }
 }
 
-/* Repeats the comparisons of the winner after it has moved. */
+/* Finds the next entry after the winner, the child with the current entry, has moved. Each node of
+ * the loser tree holds the child that lost there, so only the comparisons on the path from the
+ * winner's leaf to the root are repeated. */
 static void merge_replay(struct merge_iterator *it)
 {
     size_t winner = it->tree[0];
-    if (!merge_take_head(it, winner))
+    if (!merge_head_update(it, winner))
         return;
     for (size_t node = (winner + it->count) / 2; node > 0; node /= 2) {
         size_t loser = it->tree[node];
@@ -101,11 +104,11 @@ static void merge_replay(struct merge_iterator *it)
             winner = loser;
         }
     }
-    merge_show(it, winner);
+    merge_set_current(it, winner);
 }
 
-/* Compares all children below `node` and returns the winner. The recursion is as deep as the tree.
- */
+/* Compares all children below `node`, stores the losers, and returns the winner. The recursion is
+ * as deep as the tree. */
 static size_t merge_play(struct merge_iterator *it, size_t node)
 {
     if (node >= it->count)
@@ -120,9 +123,9 @@ static size_t merge_play(struct merge_iterator *it, size_t node)
 static void merge_play_all(struct merge_iterator *it)
 {
     for (size_t i = 0; i < it->count; i++)
-        if (!merge_take_head(it, i))
+        if (!merge_head_update(it, i))
             return;
-    merge_show(it, merge_play(it, 1));
+    merge_set_current(it, merge_play(it, 1));
 }
 
 static void merge_begin(struct merge_iterator *it, bool backward)
@@ -135,7 +138,7 @@ static void merge_begin(struct merge_iterator *it, bool backward)
 static void merge_seek_first(struct entry_iterator *base)
 {
     struct merge_iterator *it = (struct merge_iterator *)base;
-    merge_begin(it, false);
+    merge_begin(it, /* backward */ false);
     for (size_t i = 0; i < it->count; i++)
         it->children[i]->ops->seek_first(it->children[i]);
     merge_play_all(it);
@@ -144,7 +147,7 @@ static void merge_seek_first(struct entry_iterator *base)
 static void merge_seek_last(struct entry_iterator *base)
 {
     struct merge_iterator *it = (struct merge_iterator *)base;
-    merge_begin(it, true);
+    merge_begin(it, /* backward */ true);
     for (size_t i = 0; i < it->count; i++)
         it->children[i]->ops->seek_last(it->children[i]);
     merge_play_all(it);
@@ -153,7 +156,7 @@ static void merge_seek_last(struct entry_iterator *base)
 static void merge_seek(struct entry_iterator *base, struct varve_slice internal_key)
 {
     struct merge_iterator *it = (struct merge_iterator *)base;
-    merge_begin(it, false);
+    merge_begin(it, /* backward */ false);
     for (size_t i = 0; i < it->count; i++)
         it->children[i]->ops->seek(it->children[i], internal_key);
     merge_play_all(it);
@@ -167,13 +170,14 @@ static void child_seek_before(struct entry_iterator *child, struct varve_slice k
         child->ops->prev(child);
     else if (child->status == VARVE_OK)
         child->ops->seek_last(child);
-    while (child->valid && entry_key_compare(child->key, key) >= 0)
+    while (child->valid && entry_key_compare(child->key, key) >= 0) /* a memtable has grown */
         child->ops->prev(child);
 }
 
-/* Changes the direction: moves each child except the winner to its nearest entry past the current
- * key, in the new direction. The winner does not move, so the current key remains valid. */
-static void merge_turn(struct merge_iterator *it, bool backward)
+/* Prepares a change of direction: moves each child except the winner (tree[0], which has the
+ * current entry) to its nearest entry past the current key, in the new direction. The winner does
+ * not move, so the current key remains valid. */
+static void merge_change_direction(struct merge_iterator *it, bool backward)
 {
     struct varve_slice key = it->base.key;
     for (size_t i = 0; i < it->count; i++) {
@@ -187,22 +191,26 @@ static void merge_turn(struct merge_iterator *it, bool backward)
     it->backward = backward;
 }
 
+/* Moves to the next entry. The winner is the child that has the current entry. */
 static void merge_next(struct entry_iterator *base)
 {
     struct merge_iterator *it = (struct merge_iterator *)base;
     assert(base->valid);
     struct entry_iterator *winner = it->children[it->tree[0]];
     if (!it->backward) {
-        if (!entry_iterator_step(winner))
+        if (!entry_iterator_step(winner)) /* a shortcut that works within a block */
             winner->ops->next(winner);
         merge_replay(it);
         return;
     }
-    merge_turn(it, false);
+
+    /* After a move backward, all children have to move, and all are compared again. */
+    merge_change_direction(it, /* backward */ false);
     winner->ops->next(winner);
     merge_play_all(it);
 }
 
+/* Moves to the previous entry. The winner is the child that has the current entry. */
 static void merge_prev(struct entry_iterator *base)
 {
     struct merge_iterator *it = (struct merge_iterator *)base;
@@ -213,7 +221,9 @@ static void merge_prev(struct entry_iterator *base)
         merge_replay(it);
         return;
     }
-    merge_turn(it, true);
+
+    /* After a move forward, all children have to move, and all are compared again. */
+    merge_change_direction(it, /* backward */ true);
     winner->ops->prev(winner);
     merge_play_all(it);
 }
@@ -286,6 +296,8 @@ enum varve_status merge_iterator_new(struct entry_iterator **children, size_t co
         *ret_iterator = children[0];
         return VARVE_OK;
     }
+
+    /* One allocation holds the iterator and its three arrays: `heads`, `children` and `tree`. */
     const size_t bytes_each = sizeof(struct merge_head) + sizeof *children + sizeof(size_t);
     struct merge_iterator *it = heap_zalloc(sizeof *it + count * bytes_each);
     if (it == NULL) {

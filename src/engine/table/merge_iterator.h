@@ -10,8 +10,9 @@
 
 #include "format/entry.h"
 
-/* Takes ownership of the children, even if it fails, but not of the array. If a child fails, so
- * does the merged iterator. A single child is returned as it is. VARVE_NO_MEMORY. */
+/* Creates an iterator that returns the entries of all children in order. Takes ownership of the
+ * children, even if it fails, but not of the array. If a child fails, so does the merged iterator.
+ * A single child is returned as it is. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status merge_iterator_new(struct entry_iterator **children, size_t count,
                                                 struct entry_iterator **ret_iterator);
 

@@ -40,11 +40,12 @@ enum varve_status table_open_within(struct env *env, const char *dir,
         return error_set_path(ret_error, status, dir, "the path is too long");
     status = sstable_reader_open_within(env, path, meta->file_id, meta->file_bytes, room_bytes,
                                         &reader, ret_error);
-    if (status == VARVE_NOT_FOUND)
+    if (status == VARVE_NOT_FOUND) /* a caller could take that for a missing key */
         return error_set_path(ret_error, VARVE_CORRUPT, path,
                               "the table is listed in the manifest but is missing");
     if (status != VARVE_OK)
         return status;
+
     if (!table_matches(sstable_reader_properties(reader), meta)) {
         sstable_reader_free(reader);
         return error_set_path(ret_error, VARVE_CORRUPT, path,
@@ -80,13 +81,14 @@ struct manifest_table table_describe(const struct sstable_properties *properties
  * Blocks are read from the file, not from the cache, because they may be damaged only on disk.
  */
 
+/* Reads a block from the file into memory of its own, which direct_release frees. Counts the block,
+ * or records its offset if the read fails. There is no cache, so `fill` is ignored. */
 static enum varve_status direct_fetch(struct block_fetcher *fetcher, struct sstable_reader *reader,
                                       struct block_handle handle, bool fill, struct block_ref *ret)
 {
     struct direct_fetcher *direct = (struct direct_fetcher *)(void *)fetcher;
     uint8_t *data = NULL;
     size_t size = 0;
-    (void)fill;
     enum varve_status status = sstable_reader_read_block(reader, handle, &data, &size);
     if (status != VARVE_OK) {
         direct->failed_offset = handle.offset;
@@ -99,7 +101,6 @@ static enum varve_status direct_fetch(struct block_fetcher *fetcher, struct ssta
 
 static void direct_release(struct block_fetcher *fetcher, struct block_ref *ref)
 {
-    (void)fetcher;
     buffer_free(ref->pin);
     *ref = (struct block_ref){0};
 }
@@ -110,7 +111,8 @@ struct direct_fetcher direct_fetcher_make(void)
                                    .failed_offset = STATUS_NO_OFFSET};
 }
 
-struct table_pass {
+/* The state of table_verify. The counts are those of the entries that it has read so far. */
+struct verification {
     const char *path;
     const struct manifest_table *meta;
     const struct sstable_reader *reader;
@@ -120,131 +122,126 @@ struct table_pass {
     uint64_t entries, tombstones, expiring;
 };
 
-static enum varve_status pass_damage(const struct table_pass *pass, const char *what)
+static enum varve_status entry_damage(const struct verification *check, const char *what)
 {
-    return error_set_path(pass->error, VARVE_CORRUPT, pass->path,
-                          "entry %" PRIu64 " of the table: %s", pass->entries, what);
+    return error_set_path(check->error, VARVE_CORRUPT, check->path,
+                          "entry %" PRIu64 " of the table: %s", check->entries, what);
 }
 
-/* Reads the value block of the current entry, and its prefix. */
-static enum varve_status value_check(struct table_pass *pass, struct entry_iterator *it,
+/* Verifies the current entry's large value, which has a block of its own: reads that block, and
+ * checks the prefix that precedes it in the file. A failure names the key and the damaged part. */
+static enum varve_status value_check(struct verification *check, struct entry_iterator *it,
                                      struct put *put)
 {
     const char *part = "the value";
     enum varve_status status = entry_iterator_read_value(it, put);
     if (status == VARVE_OK) {
         part = "the prefix of the value";
-        status = sstable_reader_verify_prefix(pass->reader, &put->reference);
+        status = sstable_reader_verify_prefix(check->reader, &put->reference);
     }
     if (status == VARVE_OK)
         return VARVE_OK;
 
     char key[256];
     const size_t key_size = escape_write(key, sizeof key, entry_user_key(it->key), ESCAPE_TEXT);
-    return error_set_at(pass->error, status, pass->path, put->reference.block_offset,
+    return error_set_at(check->error, status, check->path, put->reference.block_offset,
                         "%s of the key \"%.*s\": %s", part, (int)key_size, key,
                         status_reason(status));
 }
 
-static enum varve_status entry_check(struct table_pass *pass, struct entry_iterator *it)
+/* Verifies the iterator's current entry against the previous one, the table's record in the
+ * manifest, and the Bloom filter. Then counts it, and remembers its key for the next call. */
+static enum varve_status entry_check(struct verification *check, struct entry_iterator *it)
 {
     if (!entry_key_is_valid(it->key))
-        return pass_damage(pass, "its key is malformed");
-    struct varve_slice last = buf_slice(&pass->last_key);
+        return entry_damage(check, "its key is malformed");
+    struct varve_slice last = buf_slice(&check->last_key);
     uint64_t tag = entry_key_tag(it->key);
     uint64_t sequence = entry_tag_sequence(tag);
-    if (pass->entries == 0 && varve_slice_compare(it->key, buf_slice(&pass->meta->smallest)) != 0)
-        return pass_damage(pass, "the first key differs from the smallest key in the manifest");
-    if (pass->entries > 0 && entry_key_compare(last, it->key) >= 0)
-        return pass_damage(pass, "its key is out of order");
-    if (sequence < pass->meta->sequence_min || sequence > pass->meta->sequence_max)
-        return pass_damage(pass, "its sequence is outside the range in the manifest");
-    if (!sstable_reader_may_contain(pass->reader, hash_slice(entry_user_key(it->key))))
-        return pass_damage(pass, "its key is missing from the Bloom filter");
+    if (check->entries == 0 && varve_slice_compare(it->key, buf_slice(&check->meta->smallest)) != 0)
+        return entry_damage(check, "the first key differs from the smallest key in the manifest");
+    if (check->entries > 0 && entry_key_compare(last, it->key) >= 0)
+        return entry_damage(check, "its key is out of order");
+    if (sequence < check->meta->sequence_min || sequence > check->meta->sequence_max)
+        return entry_damage(check, "its sequence is outside the range in the manifest");
+    if (!sstable_reader_may_contain(check->reader, hash_slice(entry_user_key(it->key))))
+        return entry_damage(check, "its key is missing from the Bloom filter");
 
     struct put put;
     enum varve_status status = entry_decode(tag, it->value, &put);
     if (status != VARVE_OK)
-        return error_set_path(pass->error, status, pass->path,
-                              "entry %" PRIu64 " of the table: its attributes: %s", pass->entries,
+        return error_set_path(check->error, status, check->path,
+                              "entry %" PRIu64 " of the table: its attributes: %s", check->entries,
                               varve_status_text(status));
     if (put_has_value_block(&put))
-        status = value_check(pass, it, &put);
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(value_check(check, it, &put));
 
     if (entry_tag_kind(tag) == ENTRY_DELETE)
-        pass->tombstones++;
+        check->tombstones++;
     if (put.attributes.expires_at_ms != 0)
-        pass->expiring++;
-    pass->entries++;
-    return buf_assign(&pass->last_key, it->key);
+        check->expiring++;
+    check->entries++;
+    return buf_assign(&check->last_key, it->key);
 }
 
-static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator *it)
+/* Reads and verifies all entries of the table. Then checks that their numbers and the last key are
+ * those in the manifest. */
+static enum varve_status entries_check(struct verification *check, struct entry_iterator *it)
 {
-    enum varve_status status = VARVE_OK;
-    it->ops->seek_first(it);
-    while (status == VARVE_OK && it->valid) {
-        status = entry_check(pass, it);
-        if (status == VARVE_OK)
-            it->ops->next(it);
-    }
-    if (status != VARVE_OK)
-        return status;
+    for (it->ops->seek_first(it); it->valid; it->ops->next(it))
+        RETURN_UNLESS_OK(entry_check(check, it));
     if (it->status != VARVE_OK)
-        return error_set_at(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
-                            "the block after entry %" PRIu64 " of the table: %s", pass->entries,
+        return error_set_at(check->error, it->status, check->path, check->fetcher->failed_offset,
+                            "the block after entry %" PRIu64 " of the table: %s", check->entries,
                             status_reason(it->status));
 
-    bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
-    if (counted && (pass->entries != pass->meta->entry_count ||
-                    pass->tombstones != pass->meta->tombstone_count ||
-                    pass->expiring != pass->meta->expiring_count))
+    bool counted = check->meta->entry_count != 0; /* quarantined tables have no counts */
+    if (counted && (check->entries != check->meta->entry_count ||
+                    check->tombstones != check->meta->tombstone_count ||
+                    check->expiring != check->meta->expiring_count))
         return error_set_path(
-            pass->error, VARVE_CORRUPT, pass->path,
+            check->error, VARVE_CORRUPT, check->path,
             "the number or kinds of entries differ: the table has %" PRIu64 " entries "
             "(%" PRIu64 " tombstones, %" PRIu64 " expiring), but "
             "the manifest says %" PRIu64 " (%" PRIu64 ", %" PRIu64 ")",
-            pass->entries, pass->tombstones, pass->expiring, pass->meta->entry_count,
-            pass->meta->tombstone_count, pass->meta->expiring_count);
+            check->entries, check->tombstones, check->expiring, check->meta->entry_count,
+            check->meta->tombstone_count, check->meta->expiring_count);
 
-    if (varve_slice_compare(buf_slice(&pass->last_key), buf_slice(&pass->meta->largest)) != 0)
-        return pass_damage(pass, "the last key differs from the largest key in the manifest");
+    if (varve_slice_compare(buf_slice(&check->last_key), buf_slice(&check->meta->largest)) != 0)
+        return entry_damage(check, "the last key differs from the largest key in the manifest");
     return VARVE_OK;
 }
 
 enum varve_status table_verify(struct env *env, const char *dir, const struct manifest_table *meta,
                                uint64_t *ret_blocks, struct varve_error *ret_error)
 {
-    struct direct_fetcher direct = direct_fetcher_make();
+    struct direct_fetcher direct = direct_fetcher_make(); /* bypasses the block cache */
     struct sstable_reader *reader = NULL;
     struct entry_iterator *it = NULL;
 
-    /* If the path is too long, table_open says so. */
+    /* Check that the file's header and footer agree. If the path is too long, table_open says
+     * so. */
     char path[FILENAME_BYTES_MAX];
-    enum varve_status status = VARVE_OK;
     if (filename_path(path, dir, FILE_TABLE, meta->file_id) == VARVE_OK)
-        status = sstable_ends_check(env, path, ret_error);
+        RETURN_UNLESS_OK(sstable_ends_check(env, path, ret_error));
+    RETURN_UNLESS_OK(table_open(env, dir, meta, &reader, ret_error));
+
+    struct verification check = {.path = sstable_reader_path(reader),
+                                 .meta = meta,
+                                 .reader = reader,
+                                 .fetcher = &direct,
+                                 .error = ret_error};
+    enum varve_status status = sstable_reader_load_filter(reader, /* may_wait */ true, ret_error);
     if (status == VARVE_OK)
-        status = table_open(env, dir, meta, &reader, ret_error);
-    if (status != VARVE_OK)
-        return status;
-    struct table_pass pass = {.path = sstable_reader_path(reader),
-                              .meta = meta,
-                              .reader = reader,
-                              .fetcher = &direct,
-                              .error = ret_error};
-    status = sstable_reader_load_filter(reader, true, ret_error);
+        status = sstable_iterator_new(reader, &direct.base, /* fill */ false, &it);
     if (status == VARVE_OK)
-        status = sstable_iterator_new(reader, &direct.base, false, &it);
-    if (status == VARVE_OK)
-        status = pass_run(&pass, it);
+        status = entries_check(&check, it);
     if (status == VARVE_OK)
         status = sstable_reader_verify_map(reader, ret_error);
+
     *ret_blocks += direct.blocks;
     entry_iterator_free(it);
     sstable_reader_free(reader);
-    buf_deinit(&pass.last_key);
+    buf_deinit(&check.last_key);
     return status;
 }

@@ -15,8 +15,9 @@ MUST_CHECK enum varve_status table_open(struct env *env, const char *dir,
                                         const struct manifest_table *meta,
                                         struct sstable_reader **ret_reader,
                                         struct varve_error *ret_error);
-/* Like table_open, but may open a partitioned reader if a resident one might need more than
- * `room_bytes`; see sstable_reader_open_within. */
+/* Opens the table that `meta` describes, and fails like table_open. If its whole index and filter
+ * might need more memory than `room_bytes`, the reader may be partitioned: it then loads them on
+ * demand. See sstable_reader_open_within. */
 MUST_CHECK enum varve_status table_open_within(struct env *env, const char *dir,
                                                const struct manifest_table *meta, size_t room_bytes,
                                                struct sstable_reader **ret_reader,
@@ -42,10 +43,11 @@ struct direct_fetcher {
 };
 struct direct_fetcher direct_fetcher_make(void);
 
-/* Checks the header and the checksum of each block; the order, kinds and number of entries; that
- * the filter has no false negatives; and the ranges of keys and sequences. Adds the number of data
- * and value blocks read to *ret_blocks. Fails with VARVE_CORRUPT (the file is damaged or missing),
- * VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY or VARVE_NO_FILES; `ret_error` says where. */
+/* Reads a whole table to find damage. Checks the header and the checksum of each block; the order,
+ * kinds and number of entries; that the filter has no false negatives; and the ranges of keys and
+ * sequences. Adds the number of data and value blocks read to *ret_blocks. Fails with VARVE_CORRUPT
+ * (the file is damaged or missing), VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY or VARVE_NO_FILES;
+ * `ret_error` says where. */
 MUST_CHECK enum varve_status table_verify(struct env *env, const char *dir,
                                           const struct manifest_table *meta, uint64_t *ret_blocks,
                                           struct varve_error *ret_error);

@@ -20,9 +20,9 @@ struct run_iterator {
     bool fill;
     struct varve_slice start, end; /* internal keys; empty: no bound */
     struct range_view ranges;
-    size_t at;         /* index of the open table */
-    bool may_leave;    /* the open table has entries outside the bounds */
-    uint64_t *skipped; /* counts skipped damage; if NULL, damage is an error */
+    size_t at;           /* index of the open table */
+    bool crosses_bounds; /* the open table has entries outside the bounds */
+    uint64_t *skipped;   /* counts skipped damage; if NULL, damage is an error */
     bool skips_quarantined;
     struct table_handle *handle;
     struct entry_iterator *child; /* NULL if no table is open, as after a skipped one */
@@ -37,18 +37,18 @@ static void run_close_table(struct run_iterator *it)
     it->handle = NULL;
 }
 
-static bool run_is_before(const struct run_iterator *it, struct varve_slice key)
+static bool is_before_start(const struct run_iterator *it, struct varve_slice key)
 {
     return it->start.size > 0 && entry_key_compare(key, it->start) < 0;
 }
 
-static bool run_is_behind(const struct run_iterator *it, struct varve_slice key)
+static bool is_past_end(const struct run_iterator *it, struct varve_slice key)
 {
     return it->end.size > 0 && entry_key_compare(key, it->end) >= 0;
 }
 
-/* Opens table `at`, unless it is already open. If a deleted or damaged table is skipped, `child` is
- * NULL. */
+/* Makes table `at` of the run the current one, and creates its iterator `child`, unless it is open
+ * already. If the table is skipped, the result is VARVE_OK and `child` is NULL. */
 static enum varve_status run_open_table(struct run_iterator *it, size_t at)
 {
     if (it->child != NULL && it->at == at)
@@ -56,36 +56,42 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
 
     run_close_table(it);
     it->at = at;
-    if (table_is_hidden(it->run->tables[at], it->ranges) ||
-        (it->skips_quarantined && table_is_quarantined(it->run->tables[at])))
+    const struct table *table = it->run->tables[at];
+
+    /* Skip a table whose entries range tombstones have all deleted, and on request one that is
+     * known to be damaged. */
+    if (table_is_hidden(table, it->ranges) ||
+        (it->skips_quarantined && table_is_quarantined(table)))
         return VARVE_OK;
-    enum varve_status status =
-        table_cache_acquire(it->cache, it->run->tables[at], &it->handle, NULL);
+
+    enum varve_status status = table_cache_acquire(it->cache, table, &it->handle, NULL);
     if (status != VARVE_OK) {
-        table_cache_suspect(it->cache, it->run->tables[at], status);
+        table_cache_suspect(it->cache, table, status); /* a job will check it for damage */
         if (it->skipped == NULL || !status_is_damage(status))
             return status;
-        ++*it->skipped;
+        ++*it->skipped; /* the caller has asked to skip damage, and to count it */
         return VARVE_OK;
     }
 
-    it->may_leave = run_is_before(it, table_smallest(it->run->tables[at])) ||
-                    run_is_behind(it, table_largest(it->run->tables[at]));
+    /* Pass the bounds, the skipping of damage and the deleted ranges on to the table's iterator. */
+    it->crosses_bounds =
+        is_before_start(it, table_smallest(table)) || is_past_end(it, table_largest(table));
     status = sstable_iterator_new(table_handle_reader(it->handle), table_cache_fetcher(it->cache),
                                   it->fill, &it->child);
-    if (status == VARVE_OK && it->may_leave)
-        sstable_iterator_bound(it->child, it->start, it->end);
-    if (status == VARVE_OK && it->skipped != NULL)
-        sstable_iterator_skip_damage(it->child, it->skipped);
-    if (status == VARVE_OK)
-        status = range_view_skip(it->ranges, it->run->tables[at]->meta.sequence_max, &it->child);
+    if (status == VARVE_OK) {
+        if (it->crosses_bounds)
+            sstable_iterator_bound(it->child, it->start, it->end);
+        if (it->skipped != NULL)
+            sstable_iterator_skip_damage(it->child, it->skipped);
+        status = range_view_skip(it->ranges, table->meta.sequence_max, &it->child);
+    }
     if (status != VARVE_OK)
         run_close_table(it);
     return status;
 }
 
 /* True if the current table has no further entry, or was skipped. */
-static bool run_table_is_over(const struct run_iterator *it)
+static bool table_is_exhausted(const struct run_iterator *it)
 {
     return it->child == NULL || (!it->child->valid && it->child->status == VARVE_OK);
 }
@@ -97,65 +103,9 @@ static void run_end(struct run_iterator *it, enum varve_status status)
     it->base.status = status;
 }
 
-/* Makes the child's entry current, or ends the iteration if the entry is out of bounds. */
-static void run_show(struct run_iterator *it)
-{
-    const struct entry_iterator *child = it->child;
-    if (it->may_leave && child->valid &&
-        (run_is_before(it, child->key) || run_is_behind(it, child->key))) {
-        run_end(it, VARVE_OK);
-        return;
-    }
-    if (child->status != VARVE_OK)
-        table_cache_suspect(it->cache, it->run->tables[it->at], child->status);
-    it->base.valid = child->valid;
-    it->base.status = child->status;
-    it->base.key = child->key;
-    it->base.value = child->value;
-    it->base.block = child->block;
-}
-
-/* While the child is at its end, moves to the first entry of the next table. */
-static void run_skip_forward(struct run_iterator *it)
-{
-    while (run_table_is_over(it)) {
-        if (it->at + 1 == it->run->table_count ||
-            run_is_behind(it, table_smallest(it->run->tables[it->at + 1]))) {
-            run_end(it, VARVE_OK);
-            return;
-        }
-        enum varve_status status = run_open_table(it, it->at + 1);
-        if (status != VARVE_OK) {
-            run_end(it, status);
-            return;
-        }
-        if (it->child != NULL)
-            it->child->ops->seek_first(it->child);
-    }
-    run_show(it);
-}
-
-/* While the child is exhausted, moves to the last entry of the previous table. */
-static void run_skip_backward(struct run_iterator *it)
-{
-    while (run_table_is_over(it)) {
-        if (it->at == 0 || run_is_before(it, table_largest(it->run->tables[it->at - 1]))) {
-            run_end(it, VARVE_OK);
-            return;
-        }
-        enum varve_status status = run_open_table(it, it->at - 1);
-        if (status != VARVE_OK) {
-            run_end(it, status);
-            return;
-        }
-        if (it->child != NULL)
-            it->child->ops->seek_last(it->child);
-    }
-    run_show(it);
-}
-
-/* Opens table `at` for a seek. Returns false if there is no such table or opening fails. */
-static bool run_begin(struct run_iterator *it, size_t at)
+/* Opens table `at`. If there is no such table or opening fails, ends the iteration and returns
+ * false. */
+static bool run_open_or_end(struct run_iterator *it, size_t at)
 {
     enum varve_status status = VARVE_OK;
     if (at < it->run->table_count) {
@@ -167,17 +117,74 @@ static bool run_begin(struct run_iterator *it, size_t at)
     return false;
 }
 
+/* Makes the position of the table's iterator (`child`) that of the run's iterator. Ends the
+ * iteration instead if the entry is outside the bounds. */
+static void run_set_current(struct run_iterator *it)
+{
+    const struct entry_iterator *child = it->child;
+    if (it->crosses_bounds && child->valid &&
+        (is_before_start(it, child->key) || is_past_end(it, child->key))) {
+        run_end(it, VARVE_OK);
+        return;
+    }
+    if (child->status != VARVE_OK) /* let a job check the table for damage */
+        table_cache_suspect(it->cache, it->run->tables[it->at], child->status);
+    it->base.valid = child->valid;
+    it->base.status = child->status;
+    it->base.key = child->key;
+    it->base.value = child->value;
+    it->base.block = child->block;
+}
+
+/* Makes the child's entry the current one. While the child, which iterates over one table, is
+ * exhausted, first moves to the first entry of the next table. Ends the iteration at the end of the
+ * run or of the bounds, or if a table cannot be opened. */
+static void run_skip_forward(struct run_iterator *it)
+{
+    while (table_is_exhausted(it)) {
+        if (it->at + 1 == it->run->table_count ||
+            is_past_end(it, table_smallest(it->run->tables[it->at + 1]))) {
+            run_end(it, VARVE_OK);
+            return;
+        }
+        if (!run_open_or_end(it, it->at + 1))
+            return;
+        if (it->child != NULL) /* NULL: the table is skipped */
+            it->child->ops->seek_first(it->child);
+    }
+    run_set_current(it);
+}
+
+/* Makes the child's entry the current one. While the child, which iterates over one table, is
+ * exhausted, first moves to the last entry of the previous table. Ends the iteration at the start
+ * of the run or of the bounds, or if a table cannot be opened. */
+static void run_skip_backward(struct run_iterator *it)
+{
+    while (table_is_exhausted(it)) {
+        if (it->at == 0 || is_before_start(it, table_largest(it->run->tables[it->at - 1]))) {
+            run_end(it, VARVE_OK);
+            return;
+        }
+        if (!run_open_or_end(it, it->at - 1))
+            return;
+        if (it->child != NULL) /* NULL: the table is skipped */
+            it->child->ops->seek_last(it->child);
+    }
+    run_set_current(it);
+}
+
+/* Moves to the first entry within the bounds that is at or after `internal_key`. */
 static void run_seek(struct entry_iterator *base, struct varve_slice internal_key)
 {
     struct run_iterator *it = (struct run_iterator *)base;
-    if (run_is_before(it, internal_key))
+    if (is_before_start(it, internal_key))
         internal_key = it->start;
     size_t at = run_lower_bound(it->run, internal_key);
-    if (at < it->run->table_count && run_is_behind(it, table_smallest(it->run->tables[at])))
-        at = it->run->table_count;
-    if (!run_begin(it, at))
+    if (at < it->run->table_count && is_past_end(it, table_smallest(it->run->tables[at])))
+        at = it->run->table_count; /* the table is out of bounds, so open none */
+    if (!run_open_or_end(it, at))
         return;
-    if (it->child != NULL)
+    if (it->child != NULL) /* NULL: the table is skipped */
         it->child->ops->seek(it->child, internal_key);
     run_skip_forward(it);
 }
@@ -189,34 +196,37 @@ static void run_seek_first(struct entry_iterator *base)
         run_seek(base, it->start);
         return;
     }
-    if (!run_begin(it, 0))
+    if (!run_open_or_end(it, 0))
         return;
     if (it->child != NULL)
         it->child->ops->seek_first(it->child);
     run_skip_forward(it);
 }
 
-/* The last entry before the end bound is in the table that contains the bound, or in the one
- * before. */
+/* Moves to the last entry of the run that is before the end bound. */
 static void run_seek_last(struct entry_iterator *base)
 {
     struct run_iterator *it = (struct run_iterator *)base;
     const size_t count = it->run->table_count;
+
+    /* That entry is in the table that contains the bound, or else in the last one before it. */
     size_t at = it->end.size > 0 ? run_lower_bound(it->run, it->end) : count;
-    bool is_within = at < count && !run_is_behind(it, table_smallest(it->run->tables[at]));
-    if (!is_within)
-        at = at > 0 ? at - 1 : count;
-    if (!run_begin(it, at))
+    const bool contains_end = at < count && !is_past_end(it, table_smallest(it->run->tables[at]));
+    if (!contains_end)
+        at = at > 0 ? at - 1 : count; /* `count` stands for no table */
+    if (!run_open_or_end(it, at))
         return;
 
     struct entry_iterator *child = it->child;
-    if (child != NULL && is_within)
-        child->ops->seek(child, it->end);
-    /* The seek finds nothing if it skips damage, or if the bound lies between two blocks. */
-    if (child != NULL && (!is_within || run_table_is_over(it)))
-        child->ops->seek_last(child);
-    while (child != NULL && child->valid && run_is_behind(it, child->key))
-        child->ops->prev(child);
+    if (child != NULL) { /* NULL: the table is skipped */
+        if (contains_end)
+            child->ops->seek(child, it->end);
+        /* That seek finds nothing if it skips damage, or if the bound lies between two blocks. */
+        if (!contains_end || table_is_exhausted(it))
+            child->ops->seek_last(child);
+        while (child->valid && is_past_end(it, child->key))
+            child->ops->prev(child);
+    }
     run_skip_backward(it);
 }
 
@@ -226,7 +236,7 @@ static void run_next(struct entry_iterator *base)
     assert(base->valid);
     it->child->ops->next(it->child);
     if (it->child->valid)
-        run_show(it);
+        run_set_current(it);
     else
         run_skip_forward(it);
 }
@@ -237,7 +247,7 @@ static void run_prev(struct entry_iterator *base)
     assert(base->valid);
     it->child->ops->prev(it->child);
     if (it->child->valid)
-        run_show(it);
+        run_set_current(it);
     else
         run_skip_backward(it);
 }

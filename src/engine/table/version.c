@@ -25,6 +25,8 @@ enum varve_status table_new(const struct manifest_table *meta, struct table_owne
     struct table *table = calloc(1, sizeof *table);
     if (table == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
+    /* The two keys are buffers, so the table needs its own copies of them. */
     table->meta = *meta;
     table->meta.smallest = (struct buf){0};
     table->meta.largest = (struct buf){0};
@@ -48,17 +50,23 @@ void table_ref(struct table *table)
     atomic_fetch_add_explicit(&table->references, 1, memory_order_relaxed);
 }
 
+/* Drops a reference, and frees the struct with the last one. If the table is obsolete, its owner
+ * then removes the file. */
 void table_unref(struct table *table)
 {
     if (table == NULL ||
         atomic_fetch_sub_explicit(&table->references, 1, memory_order_acq_rel) != 1)
         return;
+
     bool obsolete = atomic_load_explicit(&table->obsolete, memory_order_relaxed);
     struct table_owner *owner = table->owner;
     struct table *before = table->before;
     uint64_t file_id = table->meta.file_id;
     manifest_table_deinit(&table->meta);
     free(table);
+
+    /* A table that was moved between levels has an earlier struct for the same file, which older
+     * versions may still use. That struct then inherits the duty to have the file removed. */
     if (before != NULL) {
         if (obsolete)
             atomic_store_explicit(&before->obsolete, true, memory_order_release);
@@ -151,11 +159,9 @@ static int order_by_id(const struct table *a, const struct table *b)
  * must keep all entries of that key in one table. */
 static int order_by_key(const struct table *a, const struct table *b)
 {
-    if (varve_slice_compare(entry_user_key(table_largest(a)), entry_user_key(table_smallest(b))) <
-        0)
+    if (varve_slice_compare(table_last_key(a), table_first_key(b)) < 0)
         return -1;
-    return varve_slice_compare(entry_user_key(table_largest(b)),
-                               entry_user_key(table_smallest(a))) < 0;
+    return varve_slice_compare(table_last_key(b), table_first_key(a)) < 0;
 }
 
 static int compare_ids(const void *a, const void *b)
@@ -176,8 +182,8 @@ static int compare_places(const void *a, const void *b)
 }
 
 /* The index of the first table of `list` that does not sort before `table`. */
-static size_t list_place(const struct table_list *list, const struct table *table,
-                         table_order_fn order)
+static size_t list_lower_bound(const struct table_list *list, const struct table *table,
+                               table_order_fn order)
 {
     size_t low = 0, high = list->count;
     while (low < high) {
@@ -195,8 +201,10 @@ struct clash {
     const struct table *a, *b;
 };
 
-static bool list_put(struct table_list *list, struct table *table, table_order_fn order,
-                     struct clash *ret_clash)
+/* Appends `table`. If `order` is not NULL and the table does not sort after the list's last one,
+ * sets *ret_clash and returns false instead. */
+static bool list_append(struct table_list *list, struct table *table, table_order_fn order,
+                        struct clash *ret_clash)
 {
     struct table *last = list->count > 0 ? list->tables[list->count - 1] : NULL;
     if (order != NULL && last != NULL && order(last, table) >= 0) {
@@ -207,29 +215,32 @@ static bool list_put(struct table_list *list, struct table *table, table_order_f
     return true;
 }
 
-/* Fills `merged` with `base` minus `removed` plus `added`; `merged` must be large enough. Returns
- * false if two tables clash. */
+/* Fills `merged` with `base` minus `removed` plus `added`, which are all sorted by `order`.
+ * `merged` must be large enough. Returns false, and the two tables in *ret_clash, if `order` says
+ * that two cannot be in one list: they have the same id, or overlap. */
 static bool lists_merge(struct table_list *merged, const struct table_list *base,
                         const struct table_list *removed, const struct table_list *added,
                         table_order_fn order, struct clash *ret_clash)
 {
     size_t b = 0, r = 0;
     for (size_t a = 0; a <= added->count; a++) {
-        /* Copy the tables of `base` that come before the next added one. They do not clash with
-         * each other, so only the one right after an added table is checked. */
-        size_t until = a < added->count ? list_place(base, added->tables[a], order) : base->count;
-        table_order_fn beside_added = a > 0 ? order : NULL;
+        /* Copy the tables of `base` that come before the next added one, or in the last round all
+         * the rest. They do not clash with each other, so only the one right after an added table
+         * is checked. */
+        size_t until =
+            a < added->count ? list_lower_bound(base, added->tables[a], order) : base->count;
+        table_order_fn check_order = a > 0 ? order : NULL;
         for (; b < until; b++) {
             if (r < removed->count && removed->tables[r] == base->tables[b]) {
                 r++;
                 continue;
             }
-            if (!list_put(merged, base->tables[b], beside_added, ret_clash))
+            if (!list_append(merged, base->tables[b], check_order, ret_clash))
                 return false;
-            beside_added = NULL;
+            check_order = NULL;
         }
 
-        if (a < added->count && !list_put(merged, added->tables[a], order, ret_clash))
+        if (a < added->count && !list_append(merged, added->tables[a], order, ret_clash))
             return false;
     }
     return true;
@@ -268,6 +279,8 @@ static enum varve_status changes_remove(struct changes *changes, const struct ve
     return VARVE_OK;
 }
 
+/* Creates the table that an edit adds, and appends it to changes->added. The edit may come from a
+ * damaged manifest, so its record is validated first. */
 static enum varve_status changes_add(struct changes *changes, const struct version *base,
                                      const struct manifest_table *meta, struct table_owner *owner,
                                      struct varve_error *ret_error)
@@ -278,34 +291,35 @@ static enum varve_status changes_add(struct changes *changes, const struct versi
         return error_set(ret_error, VARVE_CORRUPT,
                          "a manifest edit adds table %" PRIu64 " with a bad level or key range",
                          meta->file_id);
+
     struct table *table = NULL;
-    enum varve_status status = table_new(meta, owner, &table);
-    if (status != VARVE_OK)
-        return status;
-    table->before = version_find(base, meta->file_id); /* set if the table is being moved */
+    RETURN_UNLESS_OK(table_new(meta, owner, &table));
+
+    /* If the base version has the same file, the edit moves it. Linking the two structs keeps the
+     * file until neither is in use. */
+    table->before = version_find(base, meta->file_id);
     if (table->before != NULL)
         table_ref(table->before);
     changes->added.tables[changes->added.count++] = table;
     return VARVE_OK;
 }
 
-/* Gathers the changes, in the order of file ids. */
+/* Collects the tables that the edit removes from `base` and those that it adds, each sorted by file
+ * id. The caller calls changes_deinit, even after a failure. */
 static enum varve_status changes_init(struct changes *changes, const struct version *base,
                                       const struct manifest_edit *edit, struct table_owner *owner,
                                       struct varve_error *ret_error)
 {
+    /* One more, because calloc may return NULL for a size of 0. */
     changes->removed.tables = calloc(edit->removed_count + 1, sizeof(struct table *));
     changes->added.tables = calloc(edit->added_count + 1, sizeof(struct table *));
     if (changes->removed.tables == NULL || changes->added.tables == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; i < edit->removed_count && status == VARVE_OK; i++)
-        status = changes_remove(changes, base, &edit->removed[i], ret_error);
-    for (size_t i = 0; i < edit->added_count && status == VARVE_OK; i++)
-        status = changes_add(changes, base, &edit->added[i], owner, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    for (size_t i = 0; i < edit->removed_count; i++)
+        RETURN_UNLESS_OK(changes_remove(changes, base, &edit->removed[i], ret_error));
+    for (size_t i = 0; i < edit->added_count; i++)
+        RETURN_UNLESS_OK(changes_add(changes, base, &edit->added[i], owner, ret_error));
 
     changes_sort(changes, compare_ids);
     for (size_t i = 1; i < changes->removed.count; i++)
@@ -316,7 +330,8 @@ static enum varve_status changes_init(struct changes *changes, const struct vers
     return VARVE_OK;
 }
 
-/* Fills the list of all tables. */
+/* Builds the new version's list of all tables, sorted by file id, from that of `base` and the
+ * changes. VARVE_CORRUPT: an added table's id is in use. */
 static enum varve_status by_id_build(struct version *version, const struct version *base,
                                      const struct changes *changes, struct varve_error *ret_error)
 {
@@ -333,7 +348,8 @@ static enum varve_status by_id_build(struct version *version, const struct versi
                      clash.b->meta.file_id);
 }
 
-/* Builds `run` by applying the changes to `base`. If no table remains, `run` stays zeroed. */
+/* Builds `run` from the tables of `base` and the changes of that run. If no table remains, `run`
+ * stays zeroed. VARVE_CORRUPT: two of its tables would overlap. */
 static enum varve_status run_build(struct run *run, const struct run *base,
                                    const struct changes *changes, struct varve_error *ret_error)
 {
@@ -345,6 +361,7 @@ static enum varve_status run_build(struct run *run, const struct run *base,
     struct run_tables *shared = malloc(sizeof *shared + count * sizeof(struct table *));
     if (shared == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     struct table_list merged = {.tables = shared->tables};
     if (!lists_merge(&merged, &before, &changes->removed, &changes->added, order_by_key, &clash)) {
         free(shared);
@@ -352,6 +369,7 @@ static enum varve_status run_build(struct run *run, const struct run *base,
                          "tables %" PRIu64 " and %" PRIu64 " of run %" PRIu64 " overlap",
                          clash.a->meta.file_id, clash.b->meta.file_id, base->id);
     }
+
     atomic_init(&shared->references, 1);
     for (size_t t = 0; t < count; t++)
         table_ref(shared->tables[t]);
@@ -360,7 +378,7 @@ static enum varve_status run_build(struct run *run, const struct run *base,
 }
 
 /* Takes the tables of a run from the front of a list. */
-static struct table_list list_take(struct table_list *list, size_t level, uint64_t run_id)
+static struct table_list list_take_run(struct table_list *list, size_t level, uint64_t run_id)
 {
     struct table_list taken = {.tables = list->tables};
     while (taken.count < list->count && taken.tables[taken.count]->meta.level == level &&
@@ -381,8 +399,9 @@ static size_t runs_max(const struct level *base, const struct table_list *added,
     return count;
 }
 
-/* Builds a level, consuming its changes from the front of `left`. After a failure, `to` has the
- * runs made so far. */
+/* Builds level number `level` of a new version in `to`, from that level of the base version and its
+ * changes. `left` has the changes of this and all deeper levels, sorted by level and run; those of
+ * this level are taken from its front. After a failure, `to` has the runs made so far. */
 static enum varve_status level_build(struct level *to, const struct level *base, size_t level,
                                      struct changes *left, struct varve_error *ret_error)
 {
@@ -393,28 +412,26 @@ static enum varve_status level_build(struct level *to, const struct level *base,
     if (to->runs == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
-    /* Runs are ordered newest first. Each round takes the next run: a new one that the edit starts,
-     * or one of `base`. */
+    /* Runs are ordered newest first, that is, by descending id. Each round builds the next run: a
+     * new one that the edit starts, or one of `base`. */
     for (size_t r = 0;;) {
-        struct run *run = &to->runs[to->run_count];
-        struct run old = r < base->run_count ? base->runs[r] : (struct run){0};
-        if (left->added.count > 0 && left->added.tables[0]->meta.level == level &&
-            (old.table_count == 0 || left->added.tables[0]->meta.run_id > old.id))
-            old = (struct run){.id = left->added.tables[0]->meta.run_id};
-        else if (old.table_count == 0)
+        const bool has_added = left->added.count > 0 && left->added.tables[0]->meta.level == level;
+        const bool has_base = r < base->run_count;
+        struct run old = {0}; /* the run before the edit; it has no tables if it is new */
+        if (has_added && (!has_base || left->added.tables[0]->meta.run_id > base->runs[r].id))
+            old.id = left->added.tables[0]->meta.run_id;
+        else if (has_base)
+            old = base->runs[r++];
+        else
             return VARVE_OK;
-        else
-            r++;
 
-        struct changes changes = {.removed = list_take(&left->removed, level, old.id),
-                                  .added = list_take(&left->added, level, old.id)};
-        enum varve_status status = VARVE_OK;
+        struct changes changes = {.removed = list_take_run(&left->removed, level, old.id),
+                                  .added = list_take_run(&left->added, level, old.id)};
+        struct run *run = &to->runs[to->run_count];
         if (changes.removed.count + changes.added.count == 0)
-            *run = *run_ref(&old);
+            *run = *run_ref(&old); /* an unchanged run is shared with the base version */
         else
-            status = run_build(run, &old, &changes, ret_error);
-        if (status != VARVE_OK)
-            return status;
+            RETURN_UNLESS_OK(run_build(run, &old, &changes, ret_error));
 
         /* A run that has lost all its tables disappears. */
         if (run->table_count > 0)
@@ -440,14 +457,16 @@ enum varve_status version_apply(const struct version *base, const struct manifes
 {
     struct changes changes = {0};
     struct version *version = NULL;
-    enum varve_status status = version_new_empty(&version);
-    if (status != VARVE_OK)
-        return status;
-    status = changes_init(&changes, base, edit, owner, ret_error);
+    RETURN_UNLESS_OK(version_new_empty(&version));
+
+    enum varve_status status = changes_init(&changes, base, edit, owner, ret_error);
     if (status == VARVE_OK)
         status = by_id_build(version, base, &changes, ret_error);
     if (status == VARVE_OK)
         status = ranges_build(version, base, edit, ret_error);
+
+    /* Sort the changes in the order of levels and runs, so that each level can take its own from
+     * the front of `left`. */
     if (status == VARVE_OK)
         changes_sort(&changes, compare_places);
     struct changes left = changes;
@@ -456,6 +475,7 @@ enum varve_status version_apply(const struct version *base, const struct manifes
         for (size_t r = 0; r < version->levels[l].run_count; r++)
             version->quarantined_count += version->levels[l].runs[r].totals.quarantined;
     }
+
     changes_deinit(&changes);
     if (status != VARVE_OK) {
         version_unref(version);
@@ -465,7 +485,8 @@ enum varve_status version_apply(const struct version *base, const struct manifes
     return VARVE_OK;
 }
 
-static bool version_needs(const struct version *version, const struct range_tombstone *tombstone)
+static bool version_needs_tombstone(const struct version *version,
+                                    const struct range_tombstone *tombstone)
 {
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
@@ -485,19 +506,20 @@ enum varve_status version_retire_ranges(struct version *version, const struct sn
     struct buf *retired = &edit->ranges_retired;
     assert(retired->size == 0);
 
-    enum varve_status status = range_list_covered(all, 0, keep, retired);
-    if (status == VARVE_OK)
-        status = range_list_apply(all, none, buf_slice(retired), &uncovered);
+    /* Retire the tombstones that lie within a newer one. */
+    RETURN_UNLESS_OK(range_list_covered(all, /* since */ 0, keep, retired));
+    RETURN_UNLESS_OK(range_list_apply(all, none, buf_slice(retired), &uncovered));
 
+    /* Of the others, retire those that have nothing left to hide in any table. */
+    enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < range_list_count(uncovered); i++)
-        if (!version_needs(version, &uncovered->items[i].tombstone))
+        if (!version_needs_tombstone(version, &uncovered->items[i].tombstone))
             status = range_tombstone_encode(&uncovered->items[i].tombstone, retired);
     range_list_unref(uncovered);
-
-    if (status == VARVE_OK)
-        status = range_list_apply(all, none, buf_slice(retired), &needed);
     if (status != VARVE_OK)
         return status;
+
+    RETURN_UNLESS_OK(range_list_apply(all, none, buf_slice(retired), &needed));
     version->ranges = needed;
     range_list_unref(all);
     return VARVE_OK;
@@ -508,11 +530,8 @@ enum varve_status version_to_edit(const struct version *version, struct manifest
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
-            for (size_t t = 0; t < run->table_count; t++) {
-                enum varve_status status = manifest_edit_add_table(edit, &run->tables[t]->meta);
-                if (status != VARVE_OK)
-                    return status;
-            }
+            for (size_t t = 0; t < run->table_count; t++)
+                RETURN_UNLESS_OK(manifest_edit_add_table(edit, &run->tables[t]->meta));
         }
     return range_list_encode(version->ranges, &edit->ranges_added);
 }
@@ -524,17 +543,18 @@ struct varve_slice version_expected(const struct version *version)
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
-            struct varve_slice first = entry_user_key(table_smallest(run->tables[0]));
-            struct varve_slice last =
-                entry_user_key(table_largest(run->tables[run->table_count - 1]));
+            /* A run is sorted, so all its keys share what its first and its last key share. */
+            struct varve_slice first = table_first_key(run->tables[0]);
+            struct varve_slice last = table_last_key(run->tables[run->table_count - 1]);
             if (common.data == NULL)
                 common = first;
             common.size = key_common_bytes(common, first, common.size);
             common.size = key_common_bytes(common, last, common.size);
-            shortest = first.size < shortest ? first.size : shortest;
-            shortest = last.size < shortest ? last.size : shortest;
+            shortest = min_u64(shortest, min_u64(first.size, last.size));
         }
     }
+
+    /* Searches compare the 8 bytes after the prefix, so leave the shortest key that many. */
     return key_prefix_expect(common, shortest);
 }
 
@@ -558,7 +578,7 @@ uint64_t version_bytes(const struct version *version)
 struct table *version_find(const struct version *version, uint64_t file_id)
 {
     const struct table wanted = {.meta.file_id = file_id};
-    size_t at = list_place(&version->by_id, &wanted, order_by_id);
+    size_t at = list_lower_bound(&version->by_id, &wanted, order_by_id);
     if (at == version->by_id.count || version->by_id.tables[at]->meta.file_id != file_id)
         return NULL;
     return version->by_id.tables[at];
@@ -569,7 +589,7 @@ size_t run_first(const struct run *run, struct varve_slice user_key)
     size_t low = 0, high = run->table_count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        if (user_key_compare(entry_user_key(table_largest(run->tables[middle])), user_key) < 0)
+        if (user_key_compare(table_last_key(run->tables[middle]), user_key) < 0)
             low = middle + 1;
         else
             high = middle;
@@ -583,7 +603,7 @@ struct table *run_find(const struct run *run, struct varve_slice user_key)
     if (at == run->table_count)
         return NULL;
     struct table *table = run->tables[at];
-    return user_key_compare(entry_user_key(table_smallest(table)), user_key) <= 0 ? table : NULL;
+    return user_key_compare(table_first_key(table), user_key) <= 0 ? table : NULL;
 }
 
 struct table_list run_overlap(const struct run *run, struct varve_slice smallest,
@@ -591,17 +611,16 @@ struct table_list run_overlap(const struct run *run, struct varve_slice smallest
 {
     size_t from = run_first(run, smallest), to = run_first(run, largest);
     if (to < run->table_count &&
-        varve_slice_compare(entry_user_key(table_smallest(run->tables[to])), largest) <= 0)
+        varve_slice_compare(table_first_key(run->tables[to]), largest) <= 0)
         to++;
-    return (struct table_list){.tables = run->tables + from, .count = to > from ? to - from : 0};
+    return (struct table_list){.tables = run->tables + from, .count = left_of(to, from)};
 }
 
 struct table_list run_under(const struct run *run, const struct range_tombstone *tombstone)
 {
     const size_t from = run_first(run, tombstone->start);
     size_t to = tombstone->end.size > 0 ? run_first(run, tombstone->end) : run->table_count;
-    if (to < run->table_count &&
-        range_ends_after(tombstone->end, entry_user_key(table_smallest(run->tables[to]))))
+    if (to < run->table_count && range_ends_after(tombstone->end, table_first_key(run->tables[to])))
         to++;
     return (struct table_list){.tables = run->tables + from, .count = to - from};
 }

@@ -42,7 +42,8 @@ struct table {
     _Atomic(void *) hint;       /* lets the table cache find the open table; see hazard.h */
     struct manifest_table meta; /* immutable */
 };
-/* Copies `meta`. The caller owns the one reference. */
+
+/* Creates a table with a copy of `meta`. The caller owns the one reference. */
 MUST_CHECK enum varve_status table_new(const struct manifest_table *meta, struct table_owner *owner,
                                        struct table **ret_table);
 void table_ref(struct table *table);
@@ -57,6 +58,16 @@ static inline struct varve_slice table_largest(const struct table *table)
     return buf_slice(&table->meta.largest);
 }
 
+/* The user keys of those two internal keys. */
+static inline struct varve_slice table_first_key(const struct table *table)
+{
+    return entry_user_key(table_smallest(table));
+}
+static inline struct varve_slice table_last_key(const struct table *table)
+{
+    return entry_user_key(table_largest(table));
+}
+
 /* True if part of the table is unreadable. Compactions skip such a table: see "Damaged tables" in
  * engine/compaction/README.md. Reads use it like any other table. */
 static inline bool table_is_quarantined(const struct table *table)
@@ -67,9 +78,8 @@ static inline bool table_is_quarantined(const struct table *table)
 /* True if the view hides all entries of the table. */
 static inline bool table_is_hidden(const struct table *table, struct range_view view)
 {
-    return view.count > 0 &&
-           range_view_hides_all(view, entry_user_key(table_smallest(table)),
-                                entry_user_key(table_largest(table)), table->meta.sequence_max);
+    return view.count > 0 && range_view_hides_all(view, table_first_key(table),
+                                                  table_last_key(table), table->meta.sequence_max);
 }
 
 /* True if a table that overlaps the tombstone may have entries that it hides. */
@@ -149,8 +159,8 @@ uint64_t version_bytes(const struct version *version);
 /* NULL if the version has no such table. */
 struct table *version_find(const struct version *version, uint64_t file_id);
 
-/* Index of the first table of `run` whose largest user key is >= `user_key`; table_count if none.
- */
+/* Returns the index of the first table of `run` whose largest user key is >= `user_key`, or
+ * table_count if there is none. */
 size_t run_first(const struct run *run, struct varve_slice user_key);
 
 /* The only table of `run` whose range includes the user key, or NULL. */
@@ -160,14 +170,15 @@ struct table *run_find(const struct run *run, struct varve_slice user_key);
 struct table_list run_overlap(const struct run *run, struct varve_slice smallest,
                               struct varve_slice largest);
 
-/* The tables of `run` that overlap the tombstone. */
+/* The tables of `run` that overlap the tombstone's range. */
 struct table_list run_under(const struct run *run, const struct range_tombstone *tombstone);
-/* Index of the first table of `run` whose largest key is >= the internal key; table_count if none.
- */
+
+/* Returns the index of the first table of `run` whose largest key is >= the internal key, or
+ * table_count if there is none. */
 size_t run_lower_bound(const struct run *run, struct varve_slice internal_key);
 
-/* True if a compaction can retire one of the range tombstones. None retires a tombstone that a
- * snapshot is below (`horizon` is the oldest), or that a damaged table may need. */
+/* True if a compaction can retire one of the range tombstones. It cannot retire one that is newer
+ * than a snapshot (`horizon` is the sequence of the oldest), or that a damaged table may need. */
 static inline bool version_may_retire_ranges(const struct version *version, uint64_t horizon)
 {
     return version->quarantined_count == 0 &&
