@@ -21,22 +21,8 @@ static uint64_t compaction_level_target(const struct compaction_policy *policy, 
     return target;
 }
 
-/* Sets what all plans of this style have in common. Empties the plan if it may not run now. */
-static void plan_finish(const struct version *version, const struct compaction_policy *policy,
-                        size_t level, struct compaction_plan *plan)
-{
-    plan->output_level = (uint32_t)level + 1;
-    plan->output_run_id = level_newest_run(version, policy, level + 1);
-    plan->output_bytes = policy->table_bytes;
-    plan->reason = level == 0 ? COMPACTION_LEVEL0 : COMPACTION_SIZE;
-    if (level == 0)
-        plan_keep_small_runs_in_level(policy, plan);
-    plan->move = plan_can_move(policy, plan);
-    (void)plan_complete(policy, plan);
-}
-
 /* Plans to compact the tables of `level` that overlap `range`, together with the overlapping tables
- * of the next level. */
+ * of the next level. The plan is empty if it may not run now, and after a failure. */
 static enum varve_status plan_down(const struct version *version,
                                    const struct compaction_policy *policy, size_t level,
                                    struct key_range range, struct compaction_plan *plan)
@@ -46,11 +32,20 @@ static enum varve_status plan_down(const struct version *version,
     key_range_widen(&range, version, level + 1);
     if (status == VARVE_OK)
         status = plan_add_level(plan, version, level + 1, &range);
-    if (status == VARVE_OK)
-        plan_finish(version, policy, level, plan);
-    else
+    if (status != VARVE_OK) {
         compaction_plan_deinit(plan);
-    return status;
+        return status;
+    }
+
+    plan->output_level = (uint32_t)level + 1;
+    plan->output_run_id = level_newest_run(version, policy, level + 1);
+    plan->output_bytes = policy->table_bytes;
+    plan->reason = level == 0 ? COMPACTION_LEVEL0 : COMPACTION_SIZE;
+    if (level == 0) /* it is compacted for its number of runs, however small they are */
+        plan_keep_small_runs_in_level(policy, plan);
+    plan->move = plan_can_move(policy, plan);
+    plan_finish_or_clear(policy, plan);
+    return VARVE_OK;
 }
 
 /* The bytes that a table overlaps in the next level, for each of its own. */
@@ -67,8 +62,10 @@ static double overlap_ratio(const struct version *version, const struct table *t
     return (double)bytes / (double)table->meta.file_bytes;
 }
 
-/* Plans to compact the wanted table with the least overlap, among those that can be compacted now.
- * Taking one table at a time means that no compaction needs disk space for a whole level. */
+/* Plans to compact one table of `level` into the next level: the one that overlaps the least there,
+ * in proportion to its size. It considers the tables that the policy wants and that can be
+ * compacted now. Taking one table at a time means that no compaction needs disk space for a whole
+ * level. */
 static enum varve_status plan_cheapest_table(const struct version *version,
                                              const struct compaction_policy *policy, size_t level,
                                              struct compaction_plan *plan)
@@ -86,7 +83,7 @@ static enum varve_status plan_cheapest_table(const struct version *version,
 
             struct compaction_plan better = {0};
             RETURN_UNLESS_OK(plan_down(version, policy, level, range, &better));
-            if (better.source_count > 0) { /* else a running compaction is in the way */
+            if (!plan_is_empty(&better)) { /* else a running compaction is in the way */
                 compaction_plan_deinit(plan);
                 *plan = better;
                 best_ratio = ratio;
@@ -99,46 +96,50 @@ static enum varve_status plan_cheapest_table(const struct version *version,
  * levels that are slightly too large, but level 1 cannot grow without limit. */
 #define LEVEL0_STOP_WEIGHT 2.0
 
+/* Says how urgently a level needs a compaction; from 1 on, one is due. Level 0 goes by its number
+ * of runs, the others by their size. */
 static double level_score(const struct version *version, const struct compaction_policy *policy,
                           size_t level)
 {
     if (level == 0) {
         double score = (double)version->levels[0].run_count / (double)policy->level0_trigger;
-        bool stop_requested =
+        bool writes_wait =
             policy->level0_stop != 0 && compaction_level0_runs(version) >= policy->level0_stop;
-        return stop_requested ? LEVEL0_STOP_WEIGHT * score : score;
+        return writes_wait ? LEVEL0_STOP_WEIGHT * score : score;
     }
     return (double)version_level_bytes(version, level) /
            (double)compaction_level_target(policy, level);
 }
 
 /* For manual compactions: returns the topmost level that has wanted tables and is not marked in
- * `passed`, or max_levels if there is none. The deepest level with wanted tables is the destination
+ * `tried`, or max_levels if there is none. The deepest level with wanted tables is the destination
  * and is skipped, unless it is level 0. */
 static size_t level_choose_manual(const struct version *version,
-                                  const struct compaction_policy *policy, const bool *passed)
+                                  const struct compaction_policy *policy, const bool *tried)
 {
     size_t deepest = deepest_wanted(version, policy, 1, policy->max_levels - 1);
     for (size_t l = 0; l < deepest || l == 0; l++)
-        if (!passed[l] && level_has_wanted(version, policy, l))
+        if (!tried[l] && level_has_wanted(version, policy, l))
             return l;
     return policy->max_levels;
 }
 
-/* Chooses the level to compact into the next one, skipping the levels marked in `passed`. Returns
- * max_levels if there is none. */
+/* Returns the level to compact into the next one, or max_levels if there is none. That is the one
+ * with the highest score, among those that are due and not marked in `tried`. */
 static size_t level_choose(const struct version *version, const struct compaction_policy *policy,
-                           const bool *passed)
+                           const bool *tried)
 {
-    size_t chosen = policy->max_levels;
-    double best = 1.0;
     if (policy->mode == COMPACTION_ON_REQUEST)
-        return level_choose_manual(version, policy, passed);
+        return level_choose_manual(version, policy, tried);
+
+    size_t chosen = policy->max_levels;
+    double best = 0;
     for (size_t l = 0; l + 1 < policy->max_levels; l++) {
-        if (version->levels[l].run_count == 0 || passed[l])
+        if (version->levels[l].run_count == 0 || tried[l])
             continue;
         double score = level_score(version, policy, l);
-        if (score >= best && (chosen == policy->max_levels || score > best)) {
+        const bool is_due = score >= 1.0;
+        if (is_due && score > best) {
             best = score;
             chosen = l;
         }
@@ -150,22 +151,24 @@ enum varve_status compaction_push_leveled(const struct version *version,
                                           const struct compaction_policy *policy, size_t level,
                                           struct compaction_plan *plan)
 {
-    return level == 0 ? plan_down(version, policy, 0, level0_range(version, policy), plan)
-                      : plan_cheapest_table(version, policy, level, plan);
+    if (level == 0)
+        return plan_down(version, policy, 0, level0_range(version, policy), plan);
+    return plan_cheapest_table(version, policy, level, plan);
 }
 
 enum varve_status compaction_plan_leveled(const struct version *version,
                                           const struct compaction_policy *policy,
                                           struct compaction_plan *plan)
 {
-    bool passed[VARVE_LEVELS_MAX] = {false};
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && plan->source_count == 0) {
-        size_t level = level_choose(version, policy, passed);
+    bool tried[VARVE_LEVELS_MAX] = {false};
+
+    /* If the most urgent level cannot be compacted now, try the next one. */
+    while (plan_is_empty(plan)) {
+        size_t level = level_choose(version, policy, tried);
         if (level == policy->max_levels)
             return VARVE_OK;
-        passed[level] = true;
-        status = compaction_push_leveled(version, policy, level, plan);
+        tried[level] = true;
+        RETURN_UNLESS_OK(compaction_push_leveled(version, policy, level, plan));
     }
-    return status;
+    return VARVE_OK;
 }

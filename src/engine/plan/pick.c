@@ -14,9 +14,12 @@
  * "Damaged tables" in engine/compaction/README.md.
  */
 
+/* Lists the version's quarantined tables, of which it must have some. The caller frees
+ * quarantine->tables. */
 static enum varve_status quarantine_init(struct compaction_quarantine *quarantine,
                                          const struct version *version)
 {
+    assert(version->quarantined_count > 0);
     quarantine->tables = calloc(version->quarantined_count, sizeof *quarantine->tables);
     if (quarantine->tables == NULL)
         return status_raise(VARVE_NO_MEMORY);
@@ -32,7 +35,7 @@ static enum varve_status quarantine_init(struct compaction_quarantine *quarantin
 }
 
 /* Frees a partial version, which borrows its tables. */
-static void part_deinit(struct version *part)
+static void partial_version_deinit(struct version *part)
 {
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < part->levels[l].run_count; r++)
@@ -42,7 +45,8 @@ static void part_deinit(struct version *part)
     *part = (struct version){0};
 }
 
-static enum varve_status part_add_run(struct level *level, const struct run *run)
+/* Appends to `level` a copy of `run` without its quarantined tables, unless no table is left. */
+static enum varve_status level_add_readable(struct level *level, const struct run *run)
 {
     struct table **tables = calloc(run->table_count, sizeof *tables);
     size_t count = 0;
@@ -58,10 +62,11 @@ static enum varve_status part_add_run(struct level *level, const struct run *run
     return VARVE_OK;
 }
 
-/* Creates a partial version without quarantined tables. If `above` is not NULL, the version has
- * only the tables older than `above`. */
-static enum varve_status part_init(struct version *part, const struct version *version,
-                                   const struct table *above)
+/* Makes `part` a copy of `version` without its quarantined tables, for planners that must not see
+ * them. If `above` is not NULL, the copy has only the runs that are older than that table. It
+ * borrows the tables; the caller frees it with partial_version_deinit. */
+static enum varve_status partial_version_init(struct version *part, const struct version *version,
+                                              const struct table *above)
 {
     enum varve_status status = VARVE_OK;
     *part = (struct version){0};
@@ -74,10 +79,10 @@ static enum varve_status part_init(struct version *part, const struct version *v
             status = status_raise(VARVE_NO_MEMORY);
         for (size_t r = 0; status == VARVE_OK && r < level->run_count; r++)
             if (above == NULL || run_is_older(l, level->runs[r].id, above))
-                status = part_add_run(&part->levels[l], &level->runs[r]);
+                status = level_add_readable(&part->levels[l], &level->runs[r]);
     }
     if (status != VARVE_OK)
-        part_deinit(part);
+        partial_version_deinit(part);
     return status;
 }
 
@@ -106,22 +111,26 @@ static const struct table *older_in_level(const struct compaction_quarantine *qu
 }
 
 /* Plans to compact into a deeper level those tables of `table`'s level that are older than it and
- * overlap it. */
-static enum varve_status plan_clear(const struct version *older,
-                                    const struct compaction_policy *policy,
-                                    const struct table *table, struct compaction_plan *plan)
+ * overlap it. `older` is a version that has only the tables that are older than `table`. */
+static enum varve_status plan_older_tables_down(const struct version *older,
+                                                const struct compaction_policy *policy,
+                                                const struct table *table,
+                                                struct compaction_plan *plan)
 {
-    struct compaction_policy clear = *policy;
+    /* The end of a range is exclusive. A 0 byte gives the smallest key after the table's last. */
     struct buf end = {0};
-    clear.mode = COMPACTION_ON_REQUEST;
-    clear.manual_sequence = clear.manual_time_ms = 0;
-    clear.start = entry_user_key(table_smallest(table));
-    enum varve_status status = buf_assign(&end, entry_user_key(table_largest(table)));
+    enum varve_status status = buf_assign(&end, table_last_key(table));
     if (status == VARVE_OK)
-        status = buf_append_byte(&end, 0); /* the smallest key after the table's largest */
-    clear.end = buf_slice(&end);
+        status = buf_append_byte(&end, 0);
+
+    /* Plan it as a manual compaction of the table's key range, without limits on age. */
+    struct compaction_policy in_range = *policy;
+    in_range.mode = COMPACTION_ON_REQUEST;
+    in_range.manual_sequence = in_range.manual_time_ms = 0;
+    in_range.start = table_first_key(table);
+    in_range.end = buf_slice(&end);
     if (status == VARVE_OK)
-        status = compaction_push(older, &clear, table->meta.level, plan);
+        status = compaction_push(older, &in_range, table->meta.level, plan);
     buf_deinit(&end);
     return status;
 }
@@ -129,32 +138,19 @@ static enum varve_status plan_clear(const struct version *older,
 /* Appends a table to the plan as a separate source. It must be older than the existing sources. */
 static enum varve_status plan_add_table(struct compaction_plan *plan, const struct table *table)
 {
-    struct compaction_source *sources =
-        realloc(plan->sources, (plan->source_count + 1) * sizeof *sources);
-    if (sources == NULL)
-        return status_raise(VARVE_NO_MEMORY);
-    plan->sources = sources;
-    struct table **tables = calloc(1, sizeof *tables);
-    if (tables == NULL)
-        return status_raise(VARVE_NO_MEMORY);
-    tables[0] = (struct table *)(uintptr_t)table;
-    sources[plan->source_count++] = (struct compaction_source){
-        .level = table->meta.level,
-        .run = run_of(table->meta.run_id, tables, 1),
-    };
-    return VARVE_OK;
+    struct table *only = (struct table *)(uintptr_t)table; /* planning does not change it */
+    return plan_add_tables(plan, (struct table_list){&only, 1});
 }
 
+/* Plans to move the table, unchanged, into a new run of the next level. */
 static enum varve_status plan_move_down(const struct compaction_policy *policy,
                                         const struct table *table, struct compaction_plan *plan)
 {
-    enum varve_status status = plan_add_table(plan, table);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(plan_add_table(plan, table));
     plan->output_level = table->meta.level + 1;
     plan->output_bytes = policy->table_bytes;
     plan->move = true;
-    (void)plan_complete(policy, plan);
+    plan_finish_or_clear(policy, plan);
     return VARVE_OK;
 }
 
@@ -164,13 +160,15 @@ enum varve_status compaction_plan_recheck(const struct version *version,
 {
     struct compaction_plan plan = {.recheck = true, .reason = COMPACTION_MANUAL};
     struct compaction_quarantine quarantine = {0};
-    enum varve_status status = VARVE_OK;
     if (version->quarantined_count > 0)
-        status = quarantine_init(&quarantine, version);
+        RETURN_UNLESS_OK(quarantine_init(&quarantine, version));
+
+    enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < quarantine.count; i++) {
         if (!policy_wants(policy, quarantine.tables[i]))
             continue;
-        if (plan.source_count == 0) {
+        /* The topmost table gives the plan its place, for conflicts with other compactions. */
+        if (plan_is_empty(&plan)) {
             plan.output_level = quarantine.tables[i]->meta.level;
             plan.output_run_id = quarantine.tables[i]->meta.run_id;
         }
@@ -181,7 +179,7 @@ enum varve_status compaction_plan_recheck(const struct version *version,
         compaction_plan_deinit(&plan);
         return status;
     }
-    (void)plan_complete(policy, &plan);
+    plan_finish_or_clear(policy, &plan);
     *ret_plan = plan;
     return VARVE_OK;
 }
@@ -194,42 +192,39 @@ enum varve_status compaction_plan_inspect(const struct version *version,
     const struct table *table = version_find(version, file_id);
     if (table == NULL || table_is_quarantined(table))
         return VARVE_OK;
-    enum varve_status status = plan_add_table(&plan, table);
-    if (status != VARVE_OK) {
-        compaction_plan_deinit(&plan);
-        return status;
-    }
+    RETURN_UNLESS_OK(plan_add_table(&plan, table));
     plan.output_level = table->meta.level;
     plan.output_run_id = table->meta.run_id;
-    (void)plan_complete(policy, &plan);
+    plan_finish_or_clear(policy, &plan);
     *ret_plan = plan;
     return VARVE_OK;
 }
 
-/* Plans the next step in moving a quarantined table down a level, because it blocks a
- * compaction. */
-static enum varve_status plan_sink(const struct version *version,
-                                   const struct compaction_policy *policy,
-                                   const struct table *table, struct compaction_plan *plan)
+/* Plans the next step in moving a quarantined table down a level, because it blocks a compaction.
+ * Everything older that overlaps it in its level has to go down first. If that is another
+ * quarantined table, the plan stays empty, and that table becomes `in_the_way`. */
+static enum varve_status plan_unblock(const struct version *version,
+                                      const struct compaction_policy *policy,
+                                      const struct table *table, struct compaction_plan *plan)
 {
     struct version older = {0};
-    enum varve_status status = part_init(&older, version, table);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(partial_version_init(&older, version, table));
+
+    enum varve_status status = VARVE_OK;
     if (level_shares_keys(&older, table->meta.level, table)) {
-        status = plan_clear(&older, policy, table, plan);
+        status = plan_older_tables_down(&older, policy, table, plan);
     } else {
         policy->quarantine->in_the_way = older_in_level(policy->quarantine, table);
         if (policy->quarantine->in_the_way == NULL)
             status = plan_move_down(policy, table, plan);
     }
-    part_deinit(&older);
+    partial_version_deinit(&older);
     plan->reason = COMPACTION_RUNS;
     return status;
 }
 
-/* The outputs must be newer than any quarantined table that they overlap in the output level. If
- * the planned run is not, this function selects a new run (id 0). */
+/* Sends the outputs to a new run (id 0), if the planned run is not newer than every quarantined
+ * table that they overlap in the output level. */
 static void output_run_correct(const struct compaction_quarantine *quarantine,
                                struct compaction_plan *plan)
 {
@@ -250,19 +245,22 @@ enum varve_status compaction_plan_around(const struct version *version,
     struct version readable = {0};
     around.quarantine = &quarantine;
 
-    enum varve_status status = quarantine_init(&quarantine, version);
-    if (status == VARVE_OK)
-        status = part_init(&readable, version, NULL);
+    /* Plan as usual, on a version without the quarantined tables. A plan that would pass one of
+     * them is discarded, and leaves that table in `in_the_way`. */
+    RETURN_UNLESS_OK(quarantine_init(&quarantine, version));
+    enum varve_status status = partial_version_init(&readable, version, NULL);
     if (status == VARVE_OK)
         status = compaction_plan_styled(&readable, &around, plan);
-    part_deinit(&readable);
-    /* The loop terminates because a table can only be blocked by an older one. */
-    while (status == VARVE_OK && plan->source_count == 0 && quarantine.in_the_way != NULL) {
+    partial_version_deinit(&readable);
+
+    /* Then work on moving that table down. It can only be blocked by an older one in turn, so the
+     * loop ends. */
+    while (status == VARVE_OK && plan_is_empty(plan) && quarantine.in_the_way != NULL) {
         const struct table *table = quarantine.in_the_way;
         quarantine.in_the_way = NULL;
-        status = plan_sink(version, &around, table, plan);
+        status = plan_unblock(version, &around, table, plan);
     }
-    if (status == VARVE_OK && plan->source_count > 0)
+    if (status == VARVE_OK && !plan_is_empty(plan))
         output_run_correct(&quarantine, plan);
     free(quarantine.tables);
     return status;
@@ -272,35 +270,46 @@ enum varve_status compaction_plan_around(const struct version *version,
  * The choice of a planner.
  */
 
+/* Asks the planners in the order of their priority, until one fills `plan`. */
+static enum varve_status planners_try(const struct version *version,
+                                      const struct compaction_policy *policy,
+                                      struct compaction_plan *plan)
+{
+    /* Tables that a range tombstone hides as a whole go first, because dropping them is free. */
+    RETURN_UNLESS_OK(plan_range_drop(version, policy, plan));
+    if (!plan_is_empty(plan))
+        return VARVE_OK;
+
+    /* Then the leveled or tiered compactions, because writes may wait for them. */
+    if (version->quarantined_count == 0)
+        RETURN_UNLESS_OK(compaction_plan_styled(version, policy, plan));
+    else
+        RETURN_UNLESS_OK(compaction_plan_around(version, policy, plan));
+
+    /* Last the rewrites that only drop garbage. Those for range tombstones may free little, so they
+     * run only on request, or to keep the list of tombstones from filling up. */
+    const bool is_manual = policy->mode == COMPACTION_ON_REQUEST;
+    if (plan_is_empty(plan) && !is_manual)
+        RETURN_UNLESS_OK(plan_garbage(version, policy, plan));
+    if (plan_is_empty(plan) && (is_manual || range_list_is_long(version->ranges)))
+        return plan_range_rewrite(version, policy, plan);
+    return VARVE_OK;
+}
+
 enum varve_status compaction_plan_make(const struct version *version,
                                        const struct compaction_policy *policy,
                                        struct compaction_plan *ret_plan)
 {
     struct compaction_plan plan = {0};
-    const bool is_manual = policy->mode == COMPACTION_ON_REQUEST;
-
-    /* Tables that a range tombstone hides as a whole go first, because dropping them is free. */
-    enum varve_status status = plan_range_drop(version, policy, &plan);
-
-    /* Then the compactions of the style, because writes may wait for them. */
-    if (status == VARVE_OK && plan.source_count == 0)
-        status = version->quarantined_count == 0 ? compaction_plan_styled(version, policy, &plan)
-                                                 : compaction_plan_around(version, policy, &plan);
-
-    /* Last the rewrites that only drop garbage. Those for range tombstones may free little, so they
-     * run only on request, or to keep the list from filling up. */
-    if (status == VARVE_OK && plan.source_count == 0 && !is_manual)
-        status = plan_garbage(version, policy, &plan);
-    if (status == VARVE_OK && plan.source_count == 0 &&
-        (is_manual || range_list_is_long(version->ranges)))
-        status = plan_range_rewrite(version, policy, &plan);
+    const enum varve_status status = planners_try(version, policy, &plan);
     if (status != VARVE_OK) {
         compaction_plan_deinit(&plan);
         return status;
     }
+    assert(plan_is_empty(&plan) || plan.range.smallest.data != NULL);
 
-    assert(plan.source_count == 0 || plan.range.smallest.data != NULL);
-    if (is_manual)
+    /* The statistics count manual and idle compactions as such, whichever planner made the plan. */
+    if (policy->mode == COMPACTION_ON_REQUEST)
         plan.reason = COMPACTION_MANUAL;
     else if (policy->mode == COMPACTION_WHEN_IDLE && plan.reason != COMPACTION_GARBAGE)
         plan.reason = COMPACTION_IDLE;

@@ -6,6 +6,7 @@
 
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "engine/core/options.h"
 
 const char *compaction_reason_name(enum compaction_reason reason)
@@ -21,8 +22,8 @@ const char *compaction_reason_name(enum compaction_reason reason)
 
 void key_range_add(struct key_range *range, const struct table *table)
 {
-    struct varve_slice smallest = entry_user_key(table_smallest(table));
-    struct varve_slice largest = entry_user_key(table_largest(table));
+    struct varve_slice smallest = table_first_key(table);
+    struct varve_slice largest = table_last_key(table);
     if (range->smallest.data == NULL || varve_slice_compare(smallest, range->smallest) < 0)
         range->smallest = smallest;
     if (range->largest.data == NULL || varve_slice_compare(largest, range->largest) > 0)
@@ -32,8 +33,8 @@ void key_range_add(struct key_range *range, const struct table *table)
 bool key_range_overlaps(const struct key_range *range, const struct table *table)
 {
     return range->smallest.data != NULL &&
-           varve_slice_compare(entry_user_key(table_smallest(table)), range->largest) <= 0 &&
-           varve_slice_compare(entry_user_key(table_largest(table)), range->smallest) >= 0;
+           varve_slice_compare(table_first_key(table), range->largest) <= 0 &&
+           varve_slice_compare(table_last_key(table), range->smallest) >= 0;
 }
 
 bool key_ranges_are_apart(const struct key_range *a, const struct key_range *b)
@@ -47,8 +48,8 @@ bool policy_wants(const struct compaction_policy *policy, const struct table *ta
     return (policy->only == NULL || policy->only == table) &&
            (policy->manual_sequence == 0 || table->meta.sequence_min <= policy->manual_sequence) &&
            (policy->end.size == 0 ||
-            varve_slice_compare(entry_user_key(table_smallest(table)), policy->end) < 0) &&
-           varve_slice_compare(entry_user_key(table_largest(table)), policy->start) >= 0;
+            varve_slice_compare(table_first_key(table), policy->end) < 0) &&
+           varve_slice_compare(table_last_key(table), policy->start) >= 0;
 }
 
 bool policy_wants_all(const struct compaction_policy *policy)
@@ -78,7 +79,14 @@ void compaction_plan_deinit(struct compaction_plan *plan)
     *plan = (struct compaction_plan){0};
 }
 
-static bool plan_has(const struct compaction_plan *plan, const struct table *table);
+static bool plan_has(const struct compaction_plan *plan, const struct table *table)
+{
+    for (size_t s = 0; s < plan->source_count; s++)
+        for (size_t t = 0; t < plan->sources[s].run.table_count; t++)
+            if (plan->sources[s].run.tables[t] == table)
+                return true;
+    return false;
+}
 
 /* True if for every key all entries of `a` are newer than those of `b`, and remain above them. The
  * tables of a recheck may be in any level from its output level down. */
@@ -94,20 +102,13 @@ bool compaction_plans_agree(const struct compaction_plan *a, const struct compac
         return true;
     if (!plan_is_above(a, b) && !plan_is_above(b, a))
         return false;
+
+    /* One works entirely above the other. That is enough, unless they share a table. */
     for (size_t s = 0; s < a->source_count; s++)
         for (size_t t = 0; t < a->sources[s].run.table_count; t++)
             if (plan_has(b, a->sources[s].run.tables[t]))
                 return false;
     return true;
-}
-
-static bool plan_has(const struct compaction_plan *plan, const struct table *table)
-{
-    for (size_t s = 0; s < plan->source_count; s++)
-        for (size_t t = 0; t < plan->sources[s].run.table_count; t++)
-            if (plan->sources[s].run.tables[t] == table)
-                return true;
-    return false;
 }
 
 bool compaction_lifts(const struct compaction_plan *plan, const struct compaction_source *source,
@@ -117,6 +118,8 @@ bool compaction_lifts(const struct compaction_plan *plan, const struct compactio
            table->meta.level == plan->output_level && source->run.id < table->meta.run_id;
 }
 
+/* True if a table of the output level or a deeper one, other than the plan's inputs, has the key
+ * within its range. Quarantined tables count only with `quarantined_too`. */
 static bool older_may_hold(const struct version *version, const struct compaction_plan *plan,
                            struct varve_slice user_key, bool quarantined_too)
 {
@@ -134,31 +137,28 @@ static bool older_may_hold(const struct version *version, const struct compactio
 bool compaction_older_may_hold(const struct version *version, const struct compaction_plan *plan,
                                struct varve_slice user_key)
 {
-    return older_may_hold(version, plan, user_key, true);
+    return older_may_hold(version, plan, user_key, /* quarantined_too */ true);
 }
 
 bool compaction_older_readable_may_hold(const struct version *version,
                                         const struct compaction_plan *plan,
                                         struct varve_slice user_key)
 {
-    return older_may_hold(version, plan, user_key, false);
+    return older_may_hold(version, plan, user_key, /* quarantined_too */ false);
 }
 
 size_t compaction_level0_runs(const struct version *version)
 {
     const struct level *level = &version->levels[0];
     size_t count = 0;
-    for (size_t r = 0; r < level->run_count; r++) {
-        bool readable = false;
-        for (size_t t = 0; t < level->runs[r].table_count; t++)
-            readable = readable || !table_is_quarantined(level->runs[r].tables[t]);
-        count += readable;
-    }
+    for (size_t r = 0; r < level->run_count; r++)
+        if (level->runs[r].totals.quarantined < level->runs[r].table_count)
+            count++;
     return count;
 }
 
 /* The position of `value` between `from` and `to`, in percent. */
-static unsigned way_percent(uint64_t value, uint64_t from, uint64_t to)
+static unsigned percent_between(uint64_t value, uint64_t from, uint64_t to)
 {
     if (value >= to)
         return 100;
@@ -169,26 +169,27 @@ struct compaction_debt compaction_debt_of(const struct version *version,
                                           const struct compaction_policy *policy,
                                           size_t level0_stop)
 {
-    /* `slope` is the number of level-0 runs above which writes are slowed down: twice the trigger,
-     * or halfway between the trigger and level0_stop if that is less. */
-    size_t slope = 2 * policy->level0_trigger;
-    if (slope > (policy->level0_trigger + level0_stop) / 2)
-        slope = (policy->level0_trigger + level0_stop) / 2;
+    /* The debt of level 0 reaches 100 % at level0_stop. It begins at twice the trigger, or halfway
+     * between the trigger and level0_stop if that is less. */
+    const size_t slowdown_runs =
+        min_u64(2 * policy->level0_trigger, (policy->level0_trigger + level0_stop) / 2);
     struct compaction_debt debt = {
-        .level0_percent = way_percent(compaction_level0_runs(version), slope, level0_stop),
+        .level0_percent =
+            percent_between(compaction_level0_runs(version), slowdown_runs, level0_stop),
     };
-    if (policy->style == VARVE_COMPACTION_LEVELED)
+    if (policy->style == VARVE_COMPACTION_LEVELED) /* that style has no tiers */
         return debt;
 
-    /* `due` is the size allowed for the tiers: their share of the last level's size, plus slack for
-     * the output of level-0 compactions. */
+    /* The tiers are the levels between 0 and the last. They are allowed a share of the last level's
+     * size, plus slack for the output of level-0 compactions. Their debt reaches 100 % at twice
+     * that size. */
     size_t last = policy->max_levels - 1;
     uint64_t tiers_bytes = 0;
-    uint64_t due = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +
-                   2 * policy->level0_trigger * policy->memtable_bytes;
+    uint64_t allowed = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +
+                       2 * policy->level0_trigger * policy->memtable_bytes;
     for (size_t l = 1; l < last; l++)
         tiers_bytes += version_level_bytes(version, l);
-    debt.tiers_percent = way_percent(tiers_bytes, due, 2 * due);
+    debt.tiers_percent = percent_between(tiers_bytes, allowed, 2 * allowed);
     return debt;
 }
 

@@ -60,8 +60,8 @@ struct compaction_policy {
     struct snapshots_keep keep; /* the GC horizon */
     enum compaction_mode mode;
     enum compression compression_bottom; /* of the last level */
-    /* The running compactions. A new plan must be able to run beside them (compaction_plans_agree).
-     */
+    /* The running compactions. A new plan must be able to run at the same time as each of them; see
+     * compaction_plans_agree. */
     const struct compaction_plan *const *running;
     size_t running_count;
     /* Limits a manual compaction to tables with user keys from `start` (inclusive) to `end`
@@ -121,9 +121,17 @@ struct compaction_plan {
     enum compaction_reason reason;
 };
 
+/* Frees the plan's arrays, and leaves it empty. */
 void compaction_plan_deinit(struct compaction_plan *plan);
 
-/* False if the policy's range, or its other limits, exclude the table. */
+/* True if there is nothing to do, or nothing that may run now. */
+static inline bool plan_is_empty(const struct compaction_plan *plan)
+{
+    return plan->source_count == 0;
+}
+
+/* True if the policy selects the table, which is then "wanted". Automatic compactions want all
+ * tables. A manual one wants those within its range and its other limits. */
 bool policy_wants(const struct compaction_policy *policy, const struct table *table);
 bool policy_wants_all(const struct compaction_policy *policy);
 
@@ -160,6 +168,9 @@ struct compaction_debt {
     unsigned level0_percent; /* based on the number of runs in level 0 */
     unsigned tiers_percent;  /* based on the size of the tiers relative to the last level */
 };
+
+/* Computes how far compactions are behind in this version, which decides how much writes are slowed
+ * down. `level0_stop` is the number of runs in level 0 at which writes wait. */
 struct compaction_debt compaction_debt_of(const struct version *version,
                                           const struct compaction_policy *policy,
                                           size_t level0_stop);

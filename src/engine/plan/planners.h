@@ -11,9 +11,12 @@
  * Plans for the leveled style, as described in plan/plan.h. Pure.
  */
 
+/* Plans the next compaction in the leveled style. `plan` must be empty, and stays so if nothing is
+ * due or may run now. */
 MUST_CHECK enum varve_status compaction_plan_leveled(const struct version *version,
                                                      const struct compaction_policy *policy,
                                                      struct compaction_plan *plan);
+/* compaction_push for this style. */
 MUST_CHECK enum varve_status compaction_push_leveled(const struct version *version,
                                                      const struct compaction_policy *policy,
                                                      size_t level, struct compaction_plan *plan);
@@ -22,9 +25,12 @@ MUST_CHECK enum varve_status compaction_push_leveled(const struct version *versi
  * Plans for the tiered style, as described in plan/plan.h. Pure.
  */
 
+/* Plans the next compaction in the tiered style. The tiers are the levels between 0 and the last.
+ * `plan` must be empty, and stays so if nothing is due or may run now. */
 MUST_CHECK enum varve_status compaction_plan_tiered(const struct version *version,
                                                     const struct compaction_policy *policy,
                                                     struct compaction_plan *plan);
+/* compaction_push for this style. */
 MUST_CHECK enum varve_status compaction_push_tiered(const struct version *version,
                                                     const struct compaction_policy *policy,
                                                     size_t level, struct compaction_plan *plan);
@@ -34,12 +40,15 @@ MUST_CHECK enum varve_status compaction_push_tiered(const struct version *versio
  */
 
 /* Plans the last step of a manual compaction, when nothing is left above the deepest level: the
- * rewrite of a wanted table that has an entry to drop, or the wrong compression. */
+ * rewrite of a table in its range that has an entry to drop, or the wrong compression. The plan
+ * stays empty if there is none that can be rewritten now. */
 MUST_CHECK enum varve_status plan_manual_rewrite(const struct version *version,
                                                  const struct compaction_policy *policy,
                                                  struct compaction_plan *plan);
 
-/* Plans to rewrite the table with the greatest share of `garbage_bytes` (table/version.h). */
+/* Plans to rewrite, within its run, the table with the greatest share of garbage: overwritten,
+ * deleted and expired entries, as a sample has estimated them (`garbage_bytes` in struct table).
+ * The plan stays empty if no table with garbage can be rewritten now. */
 MUST_CHECK enum varve_status plan_garbage(const struct version *version,
                                           const struct compaction_policy *policy,
                                           struct compaction_plan *plan);
@@ -73,13 +82,16 @@ MUST_CHECK enum varve_status compaction_push(const struct version *version,
  * older entries below them, and leaves the rest to compaction_plan_styled. Pure.
  */
 
-/* compaction_plan_make for versions with damaged tables. */
+/* Plans the next compaction of a version with quarantined (damaged) tables, which cannot be merged.
+ * Newer entries must stay above those tables, so if one blocks a compaction, the plan is a step in
+ * moving it further down. */
 MUST_CHECK enum varve_status compaction_plan_around(const struct version *version,
                                                     const struct compaction_policy *policy,
                                                     struct compaction_plan *plan);
 
-/* Plans to verify all quarantined tables that a manual compaction wants, as that compaction's last
- * step. Ownership and errors are as for compaction_plan_make. */
+/* Plans to verify again all quarantined (damaged) tables in the range of a manual compaction, as
+ * that compaction's last step. The plan is empty if there are none, or if a running compaction is
+ * in the way. Ownership and errors are as for compaction_plan_make. */
 MUST_CHECK enum varve_status compaction_plan_recheck(const struct version *version,
                                                      const struct compaction_policy *policy,
                                                      struct compaction_plan *ret_plan);
@@ -96,10 +108,11 @@ MUST_CHECK enum varve_status compaction_plan_inspect(const struct version *versi
  * Plans the next compaction of any version, with damaged tables or without. Pure.
  */
 
-/* Plans the next compaction. Quarantined tables are moved, never merged. The output may lie above a
- * quarantined table of the output level even if some inputs are older than that table; struct
- * quarantine handles their entries. The caller frees the plan with compaction_plan_deinit; the
- * version must outlive the plan. VARVE_NO_MEMORY. */
+/* Plans the next compaction. The plan is empty if there is nothing to do, or nothing that may run
+ * now. Quarantined tables are moved, never merged. The output may lie above a quarantined table of
+ * the output level even if some inputs are older than that table; struct quarantine handles their
+ * entries. The caller frees the plan with compaction_plan_deinit; the version must outlive the
+ * plan. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compaction_plan_make(const struct version *version,
                                                   const struct compaction_policy *policy,
                                                   struct compaction_plan *ret_plan);

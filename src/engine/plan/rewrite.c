@@ -5,7 +5,7 @@
  */
 #include "engine/plan/planners.h"
 
-#include <stdlib.h>
+#include <assert.h>
 
 #include "base/minmax.h"
 #include "engine/plan/units.h"
@@ -22,29 +22,20 @@ static size_t deepest_level(const struct version *version)
     return deepest;
 }
 
-/* Plans a job on `tables` that stays in their run. Plans nothing if it must wait for another. */
+/* Plans a job on `tables`, which are consecutive in one run, that leaves its outputs in that run.
+ * `plan` must be empty, and stays so if a running compaction is in the way. */
 static enum varve_status plan_in_run(const struct compaction_policy *policy,
                                      struct table_list tables, struct compaction_plan *plan)
 {
-    const struct manifest_table *meta = &tables.tables[0]->meta;
-    struct compaction_source *source = malloc(sizeof *source);
-    struct table **copy = malloc(tables.count * sizeof *copy);
-    if (source == NULL || copy == NULL) {
-        free(source);
-        free(copy);
-        return status_raise(VARVE_NO_MEMORY);
-    }
-    memcpy(copy, tables.tables, tables.count * sizeof *copy);
-    *source = (struct compaction_source){meta->level, run_of(meta->run_id, copy, tables.count)};
+    assert(plan_is_empty(plan));
     *plan = (struct compaction_plan){
-        .source_count = 1,
-        .sources = source,
-        .output_level = meta->level,
-        .output_run_id = meta->run_id,
-        .output_bytes = UINT64_MAX,
+        .output_level = tables.tables[0]->meta.level,
+        .output_run_id = tables.tables[0]->meta.run_id,
+        .output_bytes = UINT64_MAX, /* one output table, of any size */
         .reason = COMPACTION_GARBAGE,
     };
-    (void)plan_complete(policy, plan);
+    RETURN_UNLESS_OK(plan_add_tables(plan, tables));
+    plan_finish_or_clear(policy, plan);
     return VARVE_OK;
 }
 
@@ -53,19 +44,23 @@ static enum varve_status plan_in_run(const struct compaction_policy *policy,
  */
 
 /* True if a rewrite of this table of the deepest level drops at least one entry. Only what was
- * garbage at the time of the request counts, so that the compaction ends while writes continue. */
+ * garbage when the manual compaction was requested counts, so that it ends even while writes
+ * continue. */
 static bool table_has_garbage(const struct table *table, const struct compaction_policy *policy)
 {
     const struct manifest_table *meta = &table->meta;
     uint64_t now_ms = policy->keep.time_ms, sequence = policy->keep.sequence;
-    if (policy->manual_time_ms != 0)
+    if (policy->manual_time_ms != 0) /* 0: no limit */
         now_ms = min_u64(now_ms, policy->manual_time_ms);
     if (policy->manual_sequence != 0)
         sequence = min_u64(sequence, policy->manual_sequence);
 
-    return (meta->tombstone_count > 0 && meta->sequence_max <= policy->keep.sequence) ||
-           (meta->expiring_count > 0 && meta->expiry_min_ms <= now_ms) ||
-           (meta->superseded_count > 0 && meta->superseded_min <= sequence);
+    /* `keep` has the sequence and the time of the oldest reader. */
+    const bool drops_tombstone =
+        meta->tombstone_count > 0 && meta->sequence_max <= policy->keep.sequence;
+    const bool drops_expired = meta->expiring_count > 0 && meta->expiry_min_ms <= now_ms;
+    const bool drops_overwritten = meta->superseded_count > 0 && meta->superseded_min <= sequence;
+    return drops_tombstone || drops_expired || drops_overwritten;
 }
 
 /* Plans to rewrite a table together with those that it overlaps in its level. */
@@ -79,10 +74,9 @@ static enum varve_status plan_rewrite(const struct version *version,
     plan->output_level = (uint32_t)level;
     plan->output_run_id = version->levels[level].runs[0].id;
     plan->output_bytes = policy->table_bytes * 2; /* the table only shrinks; avoid splitting it */
-    enum varve_status status = plan_add_level(plan, version, level, &range);
-    if (status == VARVE_OK)
-        (void)plan_complete(policy, plan);
-    return status;
+    RETURN_UNLESS_OK(plan_add_level(plan, version, level, &range));
+    plan_finish_or_clear(policy, plan);
+    return VARVE_OK;
 }
 
 enum varve_status plan_manual_rewrite(const struct version *version,
@@ -90,9 +84,12 @@ enum varve_status plan_manual_rewrite(const struct version *version,
                                       struct compaction_plan *plan)
 {
     const size_t deepest = deepest_level(version);
+    if (deepest == 0) /* tables of level 0 are compacted downwards, not rewritten there */
+        return VARVE_OK;
+
     const struct level *level = &version->levels[deepest];
-    for (size_t r = 0; deepest > 0 && r < level->run_count; r++)
-        for (size_t t = 0; t < level->runs[r].table_count && plan->source_count == 0; t++) {
+    for (size_t r = 0; r < level->run_count; r++)
+        for (size_t t = 0; t < level->runs[r].table_count && plan_is_empty(plan); t++) {
             const struct table *table = level->runs[r].tables[t];
             const bool needs_compression = deepest + 1 == policy->max_levels &&
                                            table->meta.compression != policy->compression_bottom;
@@ -140,13 +137,15 @@ enum varve_status plan_garbage(const struct version *version,
                 if (share <= best_share)
                     continue;
 
-                /* Small tables of a tier stay apart, because that keeps its units small. */
+                /* Merge a small neighbor into it, so that tiny tables do not pile up. The tiered
+                 * style does so only in the deepest level: above it, a wider table would make
+                 * later compactions larger. */
                 struct table_list tables = {&run->tables[t], 1};
                 if (l == deepest || policy->style == VARVE_COMPACTION_LEVELED)
                     tables = with_small_predecessor(policy, run, t, garbage_bytes);
                 struct compaction_plan better = {0};
                 RETURN_UNLESS_OK(plan_in_run(policy, tables, &better));
-                if (better.source_count == 0)
+                if (plan_is_empty(&better))
                     continue; /* a running compaction is in the way */
 
                 compaction_plan_deinit(plan);
@@ -161,43 +160,49 @@ enum varve_status plan_garbage(const struct version *version,
 
 /*
  * Tables under range tombstones; see engine/range/README.md. A rewritten table no longer needs the
- * tombstones that it was rewritten for, so this ends.
+ * tombstones that it was rewritten for, so it is not chosen again.
  */
 
 /* Says whether a table under `tombstone` is to be planned. */
 typedef bool (*choose_fn)(const struct compaction_policy *policy, struct range_view view,
                           const struct range_tombstone *tombstone, const struct table *table);
 
-/* Plans the first chosen tables that no running compaction blocks, at most `count_max` in a row. */
-static enum varve_status plan_chosen(const struct version *version,
-                                     const struct compaction_policy *policy, choose_fn choose,
-                                     size_t count_max, struct compaction_plan *plan)
+/* Plans a job on tables that lie under a range tombstone and that `choose` accepts. It takes the
+ * first consecutive ones of a run, at most `count_max`, that no running compaction blocks. The plan
+ * stays empty if there are none. */
+static enum varve_status plan_under_tombstones(const struct version *version,
+                                               const struct compaction_policy *policy,
+                                               choose_fn choose, size_t count_max,
+                                               struct compaction_plan *plan)
 {
+    /* Use only the tombstones that all readers see. A manual compaction also ignores those that
+     * came after its request. */
     const uint64_t requested = policy->manual_sequence != 0 ? policy->manual_sequence : UINT64_MAX;
     const struct range_view view =
         range_view_of(&version->ranges, min_u64(policy->keep.sequence, requested));
 
-    /* For each tombstone that all readers see, look at the tables under it, run by run. */
     for (size_t i = 0; i < range_list_count(version->ranges); i++) {
         const struct range_tombstone *tombstone = &version->ranges->items[i].tombstone;
-        for (size_t l = 0; tombstone->sequence <= view.sequence && l < VARVE_LEVELS_MAX; l++)
+        if (tombstone->sequence > view.sequence)
+            continue;
+        for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
             for (size_t r = 0; r < version->levels[l].run_count; r++) {
                 const struct table_list under = run_under(&version->levels[l].runs[r], tombstone);
                 for (size_t t = 0; t < under.count; t++) {
-                    struct table_list row = {.tables = under.tables + t};
-                    while (t + row.count < under.count && row.count < count_max &&
-                           policy_wants(policy, row.tables[row.count]) &&
-                           choose(policy, view, tombstone, row.tables[row.count]))
-                        row.count++;
-                    if (row.count == 0)
+                    /* Collect the accepted tables from this one on. */
+                    struct table_list chosen = {.tables = under.tables + t};
+                    while (t + chosen.count < under.count && chosen.count < count_max &&
+                           policy_wants(policy, chosen.tables[chosen.count]) &&
+                           choose(policy, view, tombstone, chosen.tables[chosen.count]))
+                        chosen.count++;
+                    if (chosen.count == 0)
                         continue;
 
-                    /* If a running compaction blocks these tables, the plan stays empty: try the
-                     * next. */
-                    enum varve_status status = plan_in_run(policy, row, plan);
-                    if (status != VARVE_OK || plan->source_count > 0)
-                        return status;
-                    t += row.count - 1;
+                    RETURN_UNLESS_OK(plan_in_run(policy, chosen, plan));
+                    if (!plan_is_empty(plan))
+                        return VARVE_OK;
+                    /* A running compaction blocks them, so continue after them. */
+                    t += chosen.count - 1;
                 }
             }
     }
@@ -214,8 +219,9 @@ enum varve_status plan_range_drop(const struct version *version,
                                   const struct compaction_policy *policy,
                                   struct compaction_plan *plan)
 {
-    enum varve_status status = plan_chosen(version, policy, choose_hidden, SIZE_MAX, plan);
-    plan->drop = plan->source_count > 0;
+    enum varve_status status =
+        plan_under_tombstones(version, policy, choose_hidden, SIZE_MAX, plan);
+    plan->drop = !plan_is_empty(plan);
     return status;
 }
 
@@ -229,7 +235,7 @@ enum varve_status plan_range_rewrite(const struct version *version,
                                      const struct compaction_policy *policy,
                                      struct compaction_plan *plan)
 {
-    enum varve_status status = plan_chosen(version, policy, choose_needing, 1, plan);
-    plan->in_place = plan->source_count > 0;
+    enum varve_status status = plan_under_tombstones(version, policy, choose_needing, 1, plan);
+    plan->in_place = !plan_is_empty(plan);
     return status;
 }

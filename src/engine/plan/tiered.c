@@ -18,23 +18,30 @@
 
 #include <assert.h>
 
+#include "base/minmax.h"
 #include "engine/plan/units.h"
 
+/* Tables of the tiers may be this many times `table_bytes`. They usually end earlier, at a
+ * boundary, but only once they have `table_bytes` / TIER_TABLE_MIN_FRACTION. */
+#define TIER_TABLE_MAX_FACTOR 4u
+#define TIER_TABLE_MIN_FRACTION 8u
+
+/* The search for the best unit of `tier` to compact into the level `output`. */
 struct unit_choice {
     const struct version *version;
     const struct compaction_policy *policy;
     size_t tier, output;
     const struct key_range *under; /* if not NULL, only units that overlap this range qualify */
-    size_t depth_min;
-    bool must_pay; /* only units for which merge_pays is true qualify */
-    bool exists;   /* a unit qualifies, although a running compaction may be in its way */
-    bool found;    /* `unit` is the best one that qualifies and can be compacted now */
+    size_t depth_min;              /* only units with this many runs of the tier qualify */
+    bool must_pay;                 /* only units for which merge_pays is true qualify */
+    bool exists; /* a unit qualifies, although a running compaction may be in its way */
+    bool found;  /* `unit` is the best one that qualifies and can be compacted now */
     struct unit unit;
     double score;
 };
 
-/* True if the unit has a table in the tier that overlaps `choice->under` or, if that is NULL, a
- * table in the tier that the policy wants. */
+/* True if the unit, a group of overlapping tables, is one that the search is for. One of its tables
+ * in the tier must overlap `choice->under` or, if that is NULL, be wanted by the policy. */
 static bool unit_is_wanted(const struct unit_choice *choice, const struct unit *unit)
 {
     const struct level *tier = &choice->version->levels[choice->tier];
@@ -50,9 +57,9 @@ static bool unit_is_wanted(const struct unit_choice *choice, const struct unit *
     return false;
 }
 
-/* True if no running compaction conflicts with compacting the unit. Two compactions may overlap in
- * keys only if one works entirely above the other. Call this only for wanted units, because a
- * conflict sets `*policy->blocked`. */
+/* True if no running compaction conflicts with compacting the unit from `choice->tier` into
+ * `choice->output`. Two compactions may overlap in keys only if one works entirely above the other.
+ * Call this only for wanted units, because a conflict sets `*policy->blocked`. */
 static bool unit_is_free(const struct unit_choice *choice, const struct unit *unit)
 {
     for (size_t i = 0; i < choice->policy->running_count; i++) {
@@ -70,15 +77,23 @@ static bool unit_is_free(const struct unit_choice *choice, const struct unit *un
     return true;
 }
 
-static void unit_choose(void *context, const struct unit *unit)
+/* Makes the unit, a group of overlapping tables, the choice if it is the best so far that qualifies
+ * and can be compacted now. The best has the most new bytes for each old byte that is rewritten. A
+ * callback for units_walk. */
+static void unit_consider(void *context, const struct unit *unit)
 {
     struct unit_choice *choice = context;
-    double score = (double)unit->upper_bytes / (double)(unit->lower_bytes + 1);
-    if (unit->upper_depth < choice->depth_min || (choice->found && score <= choice->score) ||
-        (choice->must_pay && !merge_pays(unit->upper_bytes, unit->lower_bytes)) ||
-        !unit_is_wanted(choice, unit))
+    const double score = (double)unit->upper_bytes / (double)(unit->lower_bytes + 1);
+    if (choice->found && score <= choice->score)
         return;
-    choice->exists = true;
+    if (unit->upper_depth < choice->depth_min) /* it has too few runs */
+        return;
+    if (choice->must_pay && !merge_pays(unit->upper_bytes, unit->lower_bytes))
+        return;
+    if (!unit_is_wanted(choice, unit))
+        return;
+
+    choice->exists = true; /* even if it has to wait for a running compaction */
     if (!unit_is_free(choice, unit))
         return;
     choice->found = true;
@@ -102,39 +117,44 @@ static size_t deeper_tier(const struct version *version, const struct key_range 
     return 0;
 }
 
-/* Plans to compact level 0 into the first tier. The output goes straight to the last level if there
- * are no tiers, or if the inputs overlap neither the tiers nor the last level's newest run. */
+/* Plans to compact level 0, usually into level 1, the first of the tiers between level 0 and the
+ * level `last`. The plan stays empty if it may not run now. */
 static enum varve_status plan_level0(const struct version *version,
                                      const struct compaction_policy *policy, size_t last,
                                      struct compaction_plan *plan)
 {
     struct key_range range = level0_range(version, policy);
-    enum varve_status status = plan_add_level(plan, version, 0, &range);
-    if (status != VARVE_OK)
-        return status;
-    bool tiers_empty = deeper_tier(version, &range, 0, last) == 0;
-    uint64_t join_last = level_run_to_join(version, policy, last, &range);
+    RETURN_UNLESS_OK(plan_add_level(plan, version, 0, &range));
     plan->reason = COMPACTION_LEVEL0;
-    plan->output_bytes = policy->table_bytes;
-    if (last == 1 || (tiers_empty && (version->levels[last].run_count == 0 || join_last != 0))) {
+
+    const bool overlaps_tiers = deeper_tier(version, &range, 0, last) != 0;
+    const bool fits_into_last = version->levels[last].run_count == 0 ||
+                                level_run_to_join(version, policy, last, &range) != 0;
+    if (last == 1 || (!overlaps_tiers && fits_into_last)) {
+        /* There are no tiers, or the inputs overlap neither them nor the last level's newest run,
+         * as in a sorted load. So they go straight to the last level. */
         plan->output_level = (uint32_t)last;
         plan->output_run_id = level_newest_run(version, policy, last);
+        plan->output_bytes = policy->table_bytes;
         key_range_widen(&range, version, last);
-        status = plan_add_level(plan, version, last, &range);
+        RETURN_UNLESS_OK(plan_add_level(plan, version, last, &range));
         plan_keep_small_runs_in_level(policy, plan);
         plan->move = plan_can_move(policy, plan);
-        (void)plan_complete(policy, plan);
-        return status;
+    } else {
+        /* The outputs end where tables of the last level end, which keeps later compactions into
+         * that level small. */
+        plan->output_level = 1;
+        plan->output_run_id = level_run_to_join(version, policy, 1, &range);
+        plan->output_bytes = policy->table_bytes * TIER_TABLE_MAX_FACTOR;
+        RETURN_UNLESS_OK(plan_set_boundaries(plan, version, last,
+                                             policy->table_bytes / TIER_TABLE_MIN_FRACTION));
     }
-    plan->output_level = 1;
-    plan->output_run_id = level_run_to_join(version, policy, 1, &range);
-    plan->output_bytes = policy->table_bytes * 4; /* outputs usually end earlier, at a boundary */
-    status = plan_end_at_level(plan, version, last, policy->table_bytes / 8);
-    (void)plan_complete(policy, plan);
-    return status;
+    plan_finish_or_clear(policy, plan);
+    return VARVE_OK;
 }
 
-/* Plans to compact the tables of `tier` in a unit's range with those of the last level. */
+/* Plans to merge the tables of the level `tier` that overlap `range` with those of the last level.
+ * The plan stays empty if it may not run now. */
 static enum varve_status plan_unit_into_last(const struct version *version,
                                              const struct compaction_policy *policy, size_t tier,
                                              const struct key_range *range,
@@ -144,21 +164,21 @@ static enum varve_status plan_unit_into_last(const struct version *version,
     RETURN_UNLESS_OK(plan_add_level(plan, version, tier, range));
     RETURN_UNLESS_OK(plan_add_level(plan, version, last, range));
 
-    /* Outputs of equal size, instead of full tables and a small last one. */
+    /* Make the outputs equal in size, instead of full tables and a small last one. */
     uint64_t bytes = plan_bytes(plan);
     uint64_t tables = (bytes + policy->table_bytes - 1) / policy->table_bytes;
     plan->output_level = (uint32_t)last;
-    plan->output_bytes = bytes / (tables > 0 ? tables : 1) + 1;
+    plan->output_bytes = bytes / max_u64(tables, 1) + 1;
     plan->output_run_id = level_newest_run(version, policy, last);
     plan_keep_small_runs_in_level(policy, plan);
     plan->move = plan_can_move(policy, plan);
-    (void)plan_complete(policy, plan);
+    plan_finish_or_clear(policy, plan);
     return VARVE_OK;
 }
 
-/* Plans to compact a unit of `tier` with the tables that it overlaps in the last level. In a manual
- * range compaction, a deeper tier may still contain some of the unit's keys. That tier is then
- * compacted first. */
+/* Plans to compact the best unit (a group of overlapping tables) of `tier` into the last level. The
+ * unit must have at least `depth_min` runs of the tier. The plan stays empty if there is no such
+ * unit that can be compacted now. */
 static enum varve_status plan_into_last(const struct version *version,
                                         const struct compaction_policy *policy, size_t tier,
                                         size_t last, size_t depth_min, struct compaction_plan *plan)
@@ -167,10 +187,10 @@ static enum varve_status plan_into_last(const struct version *version,
         .version = version, .policy = policy, .tier = tier, .output = last, .depth_min = depth_min};
     struct key_range under = {0};
 
-    /* Descend until no deeper tier has keys of the chosen unit, so that newer entries never pass
-     * older ones. */
+    /* In a manual compaction of a range, a deeper tier may still have keys of the chosen unit.
+     * Newer entries must never pass older ones, so a unit of that tier is then chosen instead. */
     for (;;) {
-        RETURN_UNLESS_OK(units_walk(version, choice.tier, last, unit_choose, &choice));
+        RETURN_UNLESS_OK(units_walk(version, choice.tier, last, unit_consider, &choice));
         if (!choice.found)
             return VARVE_OK;
         under = choice.unit.range;
@@ -182,8 +202,9 @@ static enum varve_status plan_into_last(const struct version *version,
     }
 }
 
-/* Plans to compact a unit of `tier` into a run of the deeper tier `output`. The tiers between them
- * must be empty. */
+/* Plans to compact the best unit (a group of overlapping tables) of `tier` into a run of the deeper
+ * tier `output`, whose tables are not rewritten. The unit must have at least `depth_min` runs, and
+ * the tiers in between must be empty. The plan stays empty if no unit can be compacted now. */
 static enum varve_status plan_down(const struct version *version,
                                    const struct compaction_policy *policy, size_t tier,
                                    size_t output, size_t depth_min, struct compaction_plan *plan)
@@ -193,72 +214,79 @@ static enum varve_status plan_down(const struct version *version,
                                  .tier = tier,
                                  .output = output,
                                  .depth_min = depth_min};
-    RETURN_UNLESS_OK(units_walk(version, tier, VARVE_LEVELS_MAX, unit_choose, &choice));
+    RETURN_UNLESS_OK(
+        units_walk(version, tier, /* no lower level */ VARVE_LEVELS_MAX, unit_consider, &choice));
     if (!choice.found)
         return VARVE_OK;
 
     RETURN_UNLESS_OK(plan_add_level(plan, version, tier, &choice.unit.range));
     plan->output_level = (uint32_t)output;
     plan->output_run_id = level_run_to_join(version, policy, output, &choice.unit.range);
-    plan->output_bytes = policy->table_bytes * 4;
+    plan->output_bytes = policy->table_bytes * TIER_TABLE_MAX_FACTOR;
     plan->move = plan_can_move(policy, plan);
-    RETURN_UNLESS_OK(
-        plan_end_at_level(plan, version, policy->max_levels - 1, policy->table_bytes / 8));
-    (void)plan_complete(policy, plan);
+
+    /* The outputs end where tables of the last level end, which keeps later units small. */
+    RETURN_UNLESS_OK(plan_set_boundaries(plan, version, policy->max_levels - 1,
+                                         policy->table_bytes / TIER_TABLE_MIN_FRACTION));
+    plan_finish_or_clear(policy, plan);
     return VARVE_OK;
 }
 
-/* Plans a step that brings the tiers back to their share. `deepest` is the deepest tier with
- * tables. */
+/* Plans a step that shrinks the tiers (the levels between 0 and `last`), which have exceeded their
+ * share of the last level's size. `deepest` is the deepest tier with tables. If possible, one of
+ * its units, a group of overlapping tables, is merged into the last level. */
 static enum varve_status plan_share(const struct version *version,
                                     const struct compaction_policy *policy, size_t deepest,
                                     size_t last, struct compaction_plan *plan)
 {
     struct unit_choice choice = {
         .version = version, .policy = policy, .tier = deepest, .output = last, .must_pay = true};
-    RETURN_UNLESS_OK(units_walk(version, deepest, last, unit_choose, &choice));
+    RETURN_UNLESS_OK(units_walk(version, deepest, last, unit_consider, &choice));
     if (choice.found)
         return plan_unit_into_last(version, policy, deepest, &choice.unit.range, plan);
     if (choice.exists)
-        return VARVE_OK; /* wait for the running compaction */
+        return VARVE_OK; /* a unit qualifies, but has to wait for a running compaction */
 
-    /* The deepest tier is too thin to be worth a rewrite of the last level, so the tier above joins
-     * it. There is one: if a single tier had the whole share, one of its units would pay. */
+    /* No unit of the deepest tier is large enough to justify rewriting the last level under it. So
+     * move the tier above into it first. There is such a tier: if a single one had the whole share,
+     * one of its units would be large enough. */
     const size_t above = deepest_wanted(version, policy, 1, deepest - 1);
     assert(above > 0);
-    return plan_down(version, policy, above, deepest, 1, plan);
+    return plan_down(version, policy, above, deepest, /* depth_min */ 1, plan);
 }
 
+/* Plans to merge runs in the first tier (a level between 0 and `last`) where too many overlap, so
+ * that reads search fewer. The output goes one level down. The plan stays empty if there is no such
+ * tier. */
 static enum varve_status plan_runs(const struct version *version,
                                    const struct compaction_policy *policy, size_t last,
                                    struct compaction_plan *plan)
 {
-    for (size_t tier = 1; tier < last; tier++) {
-        size_t runs = runs_trigger(policy);
-        if (version->levels[tier].run_count < runs)
+    const size_t trigger = runs_trigger(policy);
+    for (size_t tier = 1; tier < last && plan_is_empty(plan); tier++) {
+        if (version->levels[tier].run_count < trigger)
             continue;
-        enum varve_status status = tier + 1 == last
-                                       ? plan_into_last(version, policy, tier, last, runs, plan)
-                                       : plan_down(version, policy, tier, tier + 1, runs, plan);
+        if (tier + 1 == last)
+            RETURN_UNLESS_OK(plan_into_last(version, policy, tier, last, trigger, plan));
+        else
+            RETURN_UNLESS_OK(plan_down(version, policy, tier, tier + 1, trigger, plan));
         plan->reason = COMPACTION_RUNS;
-        if (status != VARVE_OK || plan->source_count > 0)
-            return status;
     }
     return VARVE_OK;
 }
 
-/* For manual compactions: plans the next step in moving all wanted tables to the last level. */
+/* Plans the next step of a manual compaction, which moves all wanted tables to the last level:
+ * first those of level 0, and then those of the tiers, beginning with the deepest. */
 static enum varve_status plan_manual(const struct version *version,
                                      const struct compaction_policy *policy, size_t last,
                                      struct compaction_plan *plan)
 {
-    enum varve_status status = VARVE_OK;
     if (level_has_wanted(version, policy, 0))
-        status = plan_level0(version, policy, last, plan);
-    size_t tier = deepest_wanted(version, policy, 1, last - 1);
-    if (status == VARVE_OK && plan->source_count == 0 && tier != 0)
-        status = plan_into_last(version, policy, tier, last, 1, plan);
-    return status;
+        RETURN_UNLESS_OK(plan_level0(version, policy, last, plan));
+    const size_t tier = deepest_wanted(version, policy, 1, last - 1);
+    if (plan_is_empty(plan) && tier != 0)
+        return plan_into_last(version, policy, tier, last, /* depth_min */ 1, plan);
+    return VARVE_OK;
 }
 
 enum varve_status compaction_push_tiered(const struct version *version,
@@ -266,49 +294,49 @@ enum varve_status compaction_push_tiered(const struct version *version,
                                          struct compaction_plan *plan)
 {
     size_t last = policy->max_levels - 1;
-    return level == 0 ? plan_level0(version, policy, last, plan)
-                      : plan_into_last(version, policy, level, last, 1, plan);
+    if (level == 0)
+        return plan_level0(version, policy, last, plan);
+    return plan_into_last(version, policy, level, last, /* depth_min */ 1, plan);
 }
 
 enum varve_status compaction_plan_tiered(const struct version *version,
                                          const struct compaction_policy *policy,
                                          struct compaction_plan *plan)
 {
-    size_t last = policy->max_levels - 1;
-    size_t runs = version->levels[0].run_count;
-    size_t trigger = runs_trigger(policy);
-    uint64_t percent = policy->mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE_SHARE_PERCENT
-                                                            : COMPACTION_TIER_SHARE_PERCENT;
-
+    const size_t last = policy->max_levels - 1;
     if (policy->mode == COMPACTION_ON_REQUEST)
         return plan_manual(version, policy, last, plan);
 
+    /* The tiers together may have a share of the last level's size, a smaller one when idle. */
     uint64_t tiers_bytes = 0;
     for (size_t l = 1; l < last; l++)
         tiers_bytes += version_level_bytes(version, l);
-    uint64_t share = version_level_bytes(version, last) / 100 * percent;
-    size_t deepest = deepest_wanted(version, policy, 1, last - 1);
-    bool over = deepest > 0 && tiers_bytes >= share;
+    const uint64_t percent = policy->mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE_SHARE_PERCENT
+                                                                  : COMPACTION_TIER_SHARE_PERCENT;
+    const uint64_t share = version_level_bytes(version, last) / 100 * percent;
+    const size_t deepest = deepest_wanted(version, policy, 1, last - 1); /* 0: all are empty */
+    const bool tiers_are_due = deepest > 0 && tiers_bytes >= share;
 
     /* Level 0 goes first, because it can stall writes. The tiers go first only if they have reached
      * 1.5 times their share and level 0 is below twice its trigger. */
-    bool level0_first = !over || tiers_bytes < share + share / 2 || runs >= 2 * trigger;
-    enum varve_status status = VARVE_OK;
+    const size_t runs = version->levels[0].run_count, trigger = runs_trigger(policy);
+    const bool level0_is_due = runs >= trigger;
+    const bool tiers_first =
+        tiers_are_due && tiers_bytes >= share + share / 2 && runs < 2 * trigger;
 
-    if (runs >= trigger && level0_first)
-        status = plan_level0(version, policy, last, plan);
-
-    if (status == VARVE_OK && plan->source_count == 0 && over) {
-        status = plan_share(version, policy, deepest, last, plan);
+    /* A plan stays empty if a running compaction is in its way. The next one is then tried. */
+    if (level0_is_due && !tiers_first)
+        RETURN_UNLESS_OK(plan_level0(version, policy, last, plan));
+    if (plan_is_empty(plan) && tiers_are_due) {
+        RETURN_UNLESS_OK(plan_share(version, policy, deepest, last, plan));
         plan->reason = COMPACTION_SHARE;
     }
-
-    if (status == VARVE_OK && plan->source_count == 0 && runs >= trigger && !level0_first)
-        status = plan_level0(version, policy, last, plan);
+    if (plan_is_empty(plan) && level0_is_due && tiers_first)
+        RETURN_UNLESS_OK(plan_level0(version, policy, last, plan));
 
     /* Merging runs within the tiers only helps reads, and is wasted on tiers that are about to move
      * to the last level. */
-    if (status == VARVE_OK && plan->source_count == 0 && !over)
-        status = plan_runs(version, policy, last, plan);
-    return status;
+    if (plan_is_empty(plan) && !tiers_are_due)
+        return plan_runs(version, policy, last, plan);
+    return VARVE_OK;
 }

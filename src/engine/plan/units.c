@@ -14,6 +14,7 @@
  * `boundary_bytes` of input. */
 #define SHARED_BOUNDARY_TABLES 4u
 
+/* A table is tiny if it has less than this fraction of a full table or memtable. */
 #define TINY_TABLE_FRACTION 16u
 
 struct table_list key_range_tables(const struct key_range *range, const struct run *run)
@@ -27,6 +28,9 @@ void key_range_widen(struct key_range *range, const struct version *version, siz
 {
     const struct level *from = &version->levels[level];
     struct key_range before = {0};
+
+    /* Repeat until nothing changes, because a table of one run may extend the range into further
+     * tables of another. */
     do {
         before = *range;
         for (size_t r = 0; r < from->run_count; r++) {
@@ -85,15 +89,16 @@ struct cursor {
     struct table_list left;
     struct varve_slice smallest; /* the smallest user key of the next table */
     bool upper;
-    bool takes_part; /* the run has tables in the current unit */
+    bool is_in_unit; /* the run has tables in the current unit */
 };
 
-static void cursor_set(struct cursor *cursor)
+static void cursor_update(struct cursor *cursor)
 {
     if (cursor->left.count > 0)
-        cursor->smallest = entry_user_key(table_smallest(cursor->left.tables[0]));
+        cursor->smallest = table_first_key(cursor->left.tables[0]);
 }
 
+/* Sets a cursor on each run of the level, and returns their number: 0 for VARVE_LEVELS_MAX. */
 static size_t cursors_fill(struct cursor *cursors, const struct version *version, size_t level,
                            bool upper)
 {
@@ -101,13 +106,13 @@ static size_t cursors_fill(struct cursor *cursors, const struct version *version
     for (size_t r = 0; r < count; r++) {
         const struct run *run = &version->levels[level].runs[r];
         cursors[r] = (struct cursor){.left = {run->tables, run->table_count}, .upper = upper};
-        cursor_set(&cursors[r]);
+        cursor_update(&cursors[r]);
     }
     return count;
 }
 
 /* The cursor with the smallest key; NULL at the end. */
-static struct cursor *cursors_first(struct cursor *cursors, size_t count)
+static struct cursor *cursors_smallest(struct cursor *cursors, size_t count)
 {
     struct cursor *first = NULL;
     for (size_t i = 0; i < count; i++)
@@ -117,23 +122,24 @@ static struct cursor *cursors_first(struct cursor *cursors, size_t count)
     return first;
 }
 
-/* Moves the cursor's table into the unit. */
-static void unit_take(struct unit *unit, struct cursor *cursor)
+/* Adds the cursor's next table to the unit's key range and sizes, and advances the cursor. A cursor
+ * walks through one run. */
+static void unit_add_next_table(struct unit *unit, struct cursor *cursor)
 {
     const struct table *table = cursor->left.tables[0];
     key_range_add(&unit->range, table);
     if (cursor->upper) {
         unit->upper_bytes += table->meta.file_bytes;
-        if (!cursor->takes_part)
+        if (!cursor->is_in_unit) /* count each run once */
             unit->upper_depth++;
-        cursor->takes_part = true;
+        cursor->is_in_unit = true;
     } else {
         unit->lower_bytes += table->meta.file_bytes;
     }
 
     cursor->left.tables++;
     cursor->left.count--;
-    cursor_set(cursor);
+    cursor_update(cursor);
 }
 
 enum varve_status units_walk(const struct version *version, size_t upper, size_t lower,
@@ -146,37 +152,47 @@ enum varve_status units_walk(const struct version *version, size_t upper, size_t
     struct cursor *cursors = calloc(runs, sizeof *cursors);
     if (cursors == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    size_t filled = cursors_fill(cursors, version, upper, true);
-    filled += cursors_fill(cursors + filled, version, lower, false);
-    for (struct cursor *next = cursors_first(cursors, filled); next != NULL;) {
+    size_t filled = cursors_fill(cursors, version, upper, /* upper */ true);
+    filled += cursors_fill(cursors + filled, version, lower, /* upper */ false);
+
+    /* Each run has a cursor. Visit the tables of all runs in the order of their smallest keys. A
+     * unit ends when the next table begins after the unit's largest key. */
+    for (struct cursor *next = cursors_smallest(cursors, filled); next != NULL;) {
         struct unit unit = {0};
         do {
-            unit_take(&unit, next);
-            next = cursors_first(cursors, filled);
+            unit_add_next_table(&unit, next);
+            next = cursors_smallest(cursors, filled);
         } while (next != NULL && varve_slice_compare(next->smallest, unit.range.largest) <= 0);
-        if (unit.upper_depth > 0)
+
+        if (unit.upper_depth > 0) /* it has tables of the upper level */
             each(context, &unit);
         for (size_t i = 0; i < filled; i++)
-            cursors[i].takes_part = false;
+            cursors[i].is_in_unit = false;
     }
     free(cursors);
     return VARVE_OK;
 }
 
-static enum varve_status plan_add_run(struct compaction_plan *plan, size_t level,
-                                      const struct run *run, const struct key_range *range)
+enum varve_status plan_add_tables(struct compaction_plan *plan, struct table_list tables)
 {
-    struct table_list inside = key_range_tables(range, run);
-    if (inside.count == 0)
+    if (tables.count == 0)
         return VARVE_OK;
-    struct table **tables = malloc(inside.count * sizeof(struct table *));
-    if (tables == NULL)
+    struct table **copy = malloc(tables.count * sizeof *copy);
+    if (copy == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    memcpy(tables, inside.tables, inside.count * sizeof(struct table *));
-    plan->sources[plan->source_count++] = (struct compaction_source){
-        .level = (uint32_t)level,
-        .run = run_of(run->id, tables, inside.count),
-    };
+    memcpy(copy, tables.tables, tables.count * sizeof *copy);
+
+    struct compaction_source *sources =
+        realloc(plan->sources, (plan->source_count + 1) * sizeof *sources);
+    if (sources == NULL) {
+        free(copy);
+        return status_raise(VARVE_NO_MEMORY);
+    }
+    plan->sources = sources;
+
+    const struct manifest_table *meta = &copy[0]->meta; /* all have the same level and run */
+    sources[plan->source_count++] = (struct compaction_source){
+        .level = meta->level, .run = run_of(meta->run_id, copy, tables.count)};
     return VARVE_OK;
 }
 
@@ -184,21 +200,13 @@ enum varve_status plan_add_level(struct compaction_plan *plan, const struct vers
                                  size_t level, const struct key_range *range)
 {
     const struct level *from = &version->levels[level];
-    if (from->run_count == 0)
-        return VARVE_OK;
-    struct compaction_source *sources =
-        realloc(plan->sources, (plan->source_count + from->run_count) * sizeof *sources);
-    if (sources == NULL)
-        return status_raise(VARVE_NO_MEMORY);
-    plan->sources = sources;
-    enum varve_status status = VARVE_OK;
-    for (size_t r = 0; status == VARVE_OK && r < from->run_count; r++)
-        status = plan_add_run(plan, level, &from->runs[r], range);
-    return status;
+    for (size_t r = 0; r < from->run_count; r++)
+        RETURN_UNLESS_OK(plan_add_tables(plan, key_range_tables(range, &from->runs[r])));
+    return VARVE_OK;
 }
 
-enum varve_status plan_end_at_level(struct compaction_plan *plan, const struct version *version,
-                                    size_t level, uint64_t bytes)
+enum varve_status plan_set_boundaries(struct compaction_plan *plan, const struct version *version,
+                                      size_t level, uint64_t bytes)
 {
     const struct key_range range = plan_range(plan);
     struct table_list inside = {0};
@@ -207,12 +215,16 @@ enum varve_status plan_end_at_level(struct compaction_plan *plan, const struct v
         inside = key_range_tables(&range, &version->levels[level].runs[0]);
     if (inside.count == 0)
         return VARVE_OK;
+
     plan->boundaries = calloc(inside.count, sizeof *plan->boundaries);
     if (plan->boundaries == NULL)
         return status_raise(VARVE_NO_MEMORY);
     for (size_t t = 0; t < inside.count; t++)
-        plan->boundaries[plan->boundary_count++] = entry_user_key(table_largest(inside.tables[t]));
-    /* Keep shared boundaries few, because each one may leave a small table before it. */
+        plan->boundaries[plan->boundary_count++] = table_last_key(inside.tables[t]);
+
+    /* One in `boundary_mask + 1` boundaries is shared, selected by a hash of its key. Each of those
+     * may leave a small table before it. So halve their number until the inputs have enough bytes
+     * for SHARED_BOUNDARY_TABLES tables from one to the next. */
     while (inside.count / (plan->boundary_mask + 1) * bytes * SHARED_BOUNDARY_TABLES >
            plan_bytes(plan))
         plan->boundary_mask = 2 * plan->boundary_mask + 1;
@@ -251,9 +263,14 @@ bool plan_can_move(const struct compaction_policy *policy, const struct compacti
 
     const bool enters_last_level = plan->output_level + 1 == policy->max_levels;
     for (size_t a = 0; a < plan->source_count; a++) {
-        struct key_range range = {0};
+        /* A source in the output level would rise to a newer run, perhaps past a quarantined table.
+         * Only a merge can leave that table's keys behind. */
         if (plan->sources[a].level == plan->output_level)
             return false;
+
+        /* Only a merge can drop tombstones. And a table must enter the last level with that level's
+         * compression, because it may never be rewritten there. */
+        struct key_range range = {0};
         for (size_t t = 0; t < plan->sources[a].run.table_count; t++) {
             const struct manifest_table *meta = &plan->sources[a].run.tables[t]->meta;
             if (meta->tombstone_count > 0 ||
@@ -261,6 +278,8 @@ bool plan_can_move(const struct compaction_policy *policy, const struct compacti
                 return false;
             key_range_add(&range, plan->sources[a].run.tables[t]);
         }
+
+        /* The sources become one run, so they must not overlap. */
         for (size_t b = a + 1; b < plan->source_count; b++)
             for (size_t t = 0; t < plan->sources[b].run.table_count; t++)
                 if (key_range_overlaps(&range, plan->sources[b].run.tables[t]))
@@ -278,16 +297,20 @@ void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
                                    struct compaction_plan *plan)
 {
     const struct compaction_source *sources = plan->sources;
+
+    /* Count the runs that come from above the output level. They are the first sources. */
     size_t runs = 0;
     uint64_t newer_bytes = 0;
     for (; runs < plan->source_count && sources[runs].level < plan->output_level; runs++)
         newer_bytes += sources[runs].run.totals.file_bytes;
 
-    /* A quarantined table may lie between the runs, and their merge must not pass it. */
+    /* If there are quarantined tables, one may lie between the runs, and their merge must not pass
+     * it. A single run has no other to be merged with. */
     if (policy->mode == COMPACTION_ON_REQUEST || policy->quarantine != NULL || runs < 2)
         return;
 
-    /* Tiny runs also stay if they overlap nothing below, where they would become a tiny table. */
+    /* Keep the plan if the runs justify rewriting the tables below them. Tiny runs never do, even
+     * if they overlap nothing there, because they would become a tiny table. */
     if (merge_pays(newer_bytes, plan_bytes(plan) - newer_bytes) && !is_tiny(policy, newer_bytes))
         return;
 
@@ -300,6 +323,7 @@ void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
     while (count < runs && merged * merged >= newest * (double)sources[count].run.totals.file_bytes)
         merged += (double)sources[count++].run.totals.file_bytes;
 
+    /* Drop the other sources, and let the output take the place of the newest run. */
     while (plan->source_count > count)
         free(sources[--plan->source_count].run.tables);
     plan->output_level = sources[0].level;
@@ -338,8 +362,8 @@ static bool plan_passes_below(const struct compaction_plan *plan, const struct t
     return false;
 }
 
-/* False if the plan would move newer entries below a quarantined table. `quarantine` may be NULL.
- */
+/* False if the plan would move newer entries below a quarantined table, which is then recorded as
+ * `in_the_way`. `quarantine` may be NULL. */
 static bool quarantine_allows(struct compaction_quarantine *quarantine,
                               const struct compaction_plan *plan)
 {
@@ -362,12 +386,12 @@ bool quarantine_covers(const struct compaction_quarantine *quarantine, const str
     return false;
 }
 
-bool plan_complete(const struct compaction_policy *policy, struct compaction_plan *plan)
+void plan_finish_or_clear(const struct compaction_policy *policy, struct compaction_plan *plan)
 {
     plan->range = plan_range(plan);
-    if (plan->source_count == 0 || !quarantine_allows(policy->quarantine, plan)) {
+    if (plan_is_empty(plan) || !quarantine_allows(policy->quarantine, plan)) {
         compaction_plan_deinit(plan);
-        return false;
+        return;
     }
     for (size_t i = 0; i < policy->running_count; i++) {
         if (compaction_plans_agree(policy->running[i], plan))
@@ -375,9 +399,8 @@ bool plan_complete(const struct compaction_policy *policy, struct compaction_pla
         if (policy->blocked != NULL)
             *policy->blocked = true;
         compaction_plan_deinit(plan);
-        return false;
+        return;
     }
-    return true;
 }
 
 uint64_t level_newest_run(const struct version *version, const struct compaction_policy *policy,

@@ -12,8 +12,7 @@ struct table_list key_range_tables(const struct key_range *range, const struct r
 bool key_range_meets_level(const struct key_range *range, const struct version *version,
                            size_t level);
 
-/* Extends the range until no table of `level` is only partly inside. One pass suffices if the level
- * has one run. A level that was written with another style or max_levels may have several runs. */
+/* Extends the range until no table of `level` is only partly inside. */
 void key_range_widen(struct key_range *range, const struct version *version, size_t level);
 
 bool level_has_wanted(const struct version *version, const struct compaction_policy *policy,
@@ -35,44 +34,49 @@ struct unit {
 };
 typedef void (*unit_fn)(void *context, const struct unit *unit);
 
-/* Calls `each` for every unit with tables of `upper`, in key order. Pass VARVE_LEVELS_MAX as
- * `lower` for no lower level. VARVE_NO_MEMORY. */
+/* Divides the tables of the levels `upper` and `lower` into units, which are groups of tables that
+ * overlap each other, directly or transitively. Calls `each` for every unit that has tables of
+ * `upper`, in key order. Pass VARVE_LEVELS_MAX as `lower` for no lower level. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status units_walk(const struct version *version, size_t upper, size_t lower,
                                         unit_fn each, void *context);
 
+/* Appends tables of one run to the plan's inputs, as a source that is older than the existing ones.
+ * Does nothing for an empty list. VARVE_NO_MEMORY leaves the plan as it is. */
+MUST_CHECK enum varve_status plan_add_tables(struct compaction_plan *plan,
+                                             struct table_list tables);
 /* Adds the tables of a level that overlap `range`, newest run first. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status plan_add_level(struct compaction_plan *plan,
                                             const struct version *version, size_t level,
                                             const struct key_range *range);
-/* Sets output boundaries at the ends of tables in `level`, which is one run. Add the plan's sources
- * first. An output table ends at the first boundary after its size reaches `bytes`. At the
- * boundaries shared by all compactions, it ends regardless of size. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status plan_end_at_level(struct compaction_plan *plan,
-                                               const struct version *version, size_t level,
-                                               uint64_t bytes);
+/* Sets the keys at which the compaction may end an output table: the last keys of the tables that
+ * it overlaps in `level`, which is one run. Add the plan's sources first. An output table ends at
+ * the first boundary after its size reaches `bytes`. Some boundaries are shared by all compactions,
+ * and end it regardless of size. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status plan_set_boundaries(struct compaction_plan *plan,
+                                                 const struct version *version, size_t level,
+                                                 uint64_t bytes);
 struct key_range plan_range(const struct compaction_plan *plan);
 uint64_t plan_bytes(const struct compaction_plan *plan);
 
-/* True if the plan can be a trivial move: its sources do not overlap each other, contain no
- * tombstones, and are all above the output level. A source in that level would rise to a newer run,
- * perhaps past a quarantined table; only a merge can leave that table's keys behind. Tables enter
- * the last level only with its compression, because nothing may ever rewrite them there. */
+/* True if the plan can be a trivial move, which changes the level of its tables without rewriting
+ * them. */
 bool plan_can_move(const struct compaction_policy *policy, const struct compaction_plan *plan);
 
-/* True if `newer_bytes` are worth the rewrite of `older_bytes`; see COMPACTION_NEWER_PERCENT_MIN.
- */
+/* True if `newer_bytes` are enough to justify rewriting `older_bytes`; see
+ * COMPACTION_NEWER_PERCENT_MIN. */
 bool merge_pays(uint64_t newer_bytes, uint64_t older_bytes);
 
-/* Takes a plan that merges several runs into the next level because they are too many. If they are
- * too small for that to pay, changes the plan so that it merges some of them in their own level.
- * Leaves the plans of manual compactions as they are. */
+/* Avoids a large rewrite for a few new entries. Takes a plan that merges several runs into the next
+ * level because they are too many. If they are too small for that to pay, changes the plan so that
+ * it only merges the newest of them within their own level. Leaves the plans of manual compactions
+ * as they are. */
 void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
                                    struct compaction_plan *plan);
 
-/* Sets the plan's key range and checks that the plan may run. Empties the plan and returns false if
- * it has no inputs, conflicts with a running compaction, or would move newer entries below a
- * quarantined table. */
-bool plan_complete(const struct compaction_policy *policy, struct compaction_plan *plan);
+/* Sets the plan's key range, as the last step of making it. Empties the plan if it may not run now:
+ * if it has no inputs, would move newer entries below a quarantined table (which becomes
+ * `in_the_way`), or conflicts with a running compaction (which sets *policy->blocked). */
+void plan_finish_or_clear(const struct compaction_policy *policy, struct compaction_plan *plan);
 
 /* The newest run of a level, including one that a running compaction is about to create; 0 if there
  * is none. */
