@@ -17,9 +17,7 @@ enum varve_status broadcast_init(struct broadcast *broadcast, struct cluster *cl
         .timeout_ms = (uint32_t)node->timeout_ms,
         .insecure = node->insecure};
     *broadcast = (struct broadcast){0};
-    const enum varve_status status = varve_client_open(&options, &broadcast->client, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(varve_client_open(&options, &broadcast->client, ret_error));
 
     struct varve_client *client = broadcast->client;
     client->is_direct = true;
@@ -30,7 +28,7 @@ enum varve_status broadcast_init(struct broadcast *broadcast, struct cluster *cl
 
     /* All maps are read, because a group that was restored may not know the newer groups. A group
      * that does not respond here is listed too, and fails when it gets the request. */
-    const enum varve_status refreshed = groups_refresh(client, true);
+    const enum varve_status refreshed = groups_refresh(client, /* asks_all */ true);
     const struct group *own = groups_find(client, node->name);
     if (own == NULL || !own->is_read || refreshed == VARVE_NO_MEMORY)
         return error_set(ret_error, VARVE_UNREACHABLE, "cannot list the groups: %s",
@@ -59,12 +57,12 @@ enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
         return error_no_memory(ret_error);
 
     /* The request names its group, in case another store has taken over the address. */
-    char meant[32 + SLOT_NAME_BYTES];
-    snprintf(meant, sizeof meant, "X-Varve-Group: %s", group);
+    char group_header[32 + SLOT_NAME_BYTES];
+    snprintf(group_header, sizeof group_header, "X-Varve-Group: %s", group);
     struct request request = {.method = what->method,
                               .wait_ms = client->timeout_ms + RESPONSE_MS,
                               .has_body = what->text.size > 0,
-                              .headers = {meant, "Content-Type: text/plain"}};
+                              .headers = {group_header, "Content-Type: text/plain"}};
     client->nodes = &groups_find(client, group)->nodes;
     enum varve_status status = request_perform(client, &request);
     if (status == VARVE_OK) {
@@ -75,9 +73,10 @@ enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
         status = request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
     }
 
+    /* Reduce the failure to "not found", "refused" (any other 4xx) or "does not serve". */
     if (status != VARVE_NOT_FOUND)
         status = client->failure.http_status / 100 == 4 ? VARVE_CONFLICT : VARVE_UNREACHABLE;
-    return error_set(ret_error, status, "%s",
-                     request_failed_with(client, "no_such_path") ? "a node runs 0.1.0; upgrade it"
-                                                                 : client->failure.text);
+    if (request_failed_with(client, "no_such_path")) /* that version lacks these routes */
+        return error_set(ret_error, status, "a node runs 0.1.0; upgrade it");
+    return error_set(ret_error, status, "%s", client->failure.text);
 }

@@ -7,6 +7,7 @@
  */
 #include "shards/copier.h"
 
+#include <assert.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -70,8 +71,9 @@ void copier_deinit(struct copier *copier)
     mutex_deinit(&copier->mu.lock);
 }
 
-/* Submits what has been gathered, once the batch before it has succeeded. No batch is ever sent
- * again: it could take effect after newer ones. */
+/* Waits for the batch in flight, and then submits the one that has been filled, without waiting for
+ * it. Fails if the earlier batch has failed. No batch is ever sent again, because it could take
+ * effect after newer ones. */
 static enum varve_status submit(struct copier *copier)
 {
     await_write(copier);
@@ -94,24 +96,27 @@ static enum varve_status submit(struct copier *copier)
 
 enum varve_status copier_flush(struct copier *copier)
 {
-    /* The second call only waits for the batch of the first. */
-    const enum varve_status status = submit(copier);
-    return status == VARVE_OK ? submit(copier) : status;
+    RETURN_UNLESS_OK(submit(copier));
+    return submit(copier); /* this only waits for the batch of the first call */
 }
 
+/* Adds a put or a delete to the batch that is being filled, and submits that when it is full. */
 static enum varve_status add_write(struct copier *copier, const struct batch_op *op)
 {
-    enum varve_status status =
-        copier->filling == NULL ? varve_batch_new(&copier->filling) : VARVE_OK;
-    if (status == VARVE_OK)
-        status = op->kind == ENTRY_DELETE
-                     ? varve_batch_delete(copier->filling, op->key)
-                     : varve_batch_put_with(copier->filling, op->key, op->value, &op->attributes);
+    enum varve_status status = VARVE_OK;
+    if (copier->filling == NULL)
+        status = varve_batch_new(&copier->filling);
+    if (status == VARVE_OK && op->kind == ENTRY_DELETE)
+        status = varve_batch_delete(copier->filling, op->key);
+    else if (status == VARVE_OK)
+        status = varve_batch_put_with(copier->filling, op->key, op->value, &op->attributes);
     if (status != VARVE_OK)
         return fail(copier, "cannot make a batch", status);
 
     copier->filled_bytes += OPERATION_BYTES + op->key.size + op->value.size;
-    return copier->filled_bytes >= BATCH_BYTES ? submit(copier) : VARVE_OK;
+    if (copier->filled_bytes < BATCH_BYTES)
+        return VARVE_OK;
+    return submit(copier);
 }
 
 static enum varve_status add_copy(struct copier *copier, const struct batch_op *op)
@@ -122,28 +127,27 @@ static enum varve_status add_copy(struct copier *copier, const struct batch_op *
 
 /* Requests to the source */
 
-/* Asks for `path`, with the parameter `name` unless `value` is empty. The page borrows from the
- * client. */
+/* Fetches a page of the move from `path` in the source group, with the query parameter `name`
+ * unless `value` is empty. The page borrows from the client's response. */
 static enum varve_status read_page(struct copier *copier, const char *path, const char *name,
                                    const char *value, struct move_page *ret_page)
 {
+    assert(copier->source != NULL);
     struct varve_client *client = copier->client;
     struct request request = {.method = "GET", .headers = {"Accept: application/octet-stream"}};
-    enum varve_status status = target_begin(client, path);
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "move", varve_slice_str(copier->move->id));
-    if (status == VARVE_OK && value[0] != '\0' &&
-        buf_append_format(&client->target, "&%s=%s", name, value) != VARVE_OK)
-        status = request_no_memory(client);
+    RETURN_UNLESS_OK(target_begin(client, path));
+    RETURN_UNLESS_OK(target_add_bytes(client, "move", varve_slice_str(copier->move->id)));
+    if (value[0] != '\0' && buf_append_format(&client->target, "&%s=%s", name, value) != VARVE_OK)
+        return request_no_memory(client);
 
-    client->nodes = &copier->source->nodes;
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
+    client->nodes = &copier->source->nodes; /* only for this request */
+    const enum varve_status status = request_perform(client, &request);
     client->nodes = &client->named;
     if (status != VARVE_OK)
         return status;
-    return move_page_read(buf_slice(&client->response), ret_page) ? VARVE_OK
-                                                                  : fail_malformed(copier);
+    if (!move_page_read(buf_slice(&client->response), ret_page))
+        return fail_malformed(copier);
+    return VARVE_OK;
 }
 
 /* Asks for the changes after the position `since`. If that is empty, it only gets a position. */
@@ -160,7 +164,7 @@ static void set_position(struct copier *copier, const struct move_page *page)
              page->end.history, page->end.revision);
 }
 
-/* An empty key says that there are no more pages. */
+/* Records the key after which the next page begins. An empty key means that none follows. */
 static enum varve_status set_last_key(struct copier *copier, struct varve_slice key)
 {
     struct buf text = {0};
@@ -172,7 +176,9 @@ static enum varve_status set_last_key(struct copier *copier, struct varve_slice 
     buf_deinit(&text);
 
     copier->has_all_pages = key.size == 0;
-    return status == VARVE_OK ? VARVE_OK : request_no_memory(copier->client);
+    if (status != VARVE_OK)
+        return request_no_memory(copier->client);
+    return VARVE_OK;
 }
 
 enum varve_status copier_ask_revision(struct copier *copier, uint64_t *ret_revision)
@@ -183,6 +189,8 @@ enum varve_status copier_ask_revision(struct copier *copier, uint64_t *ret_revis
     return status;
 }
 
+/* Takes over the progress that an earlier attempt has saved in the map. `position` is the source's
+ * revision up to which the changes are copied. */
 static enum varve_status resume(struct copier *copier, uint64_t position)
 {
     const struct varve_slice after64 = varve_slice_str(copier->move->resume.after64);
@@ -192,23 +200,26 @@ static enum varve_status resume(struct copier *copier, uint64_t position)
     copier->bytes = copier->move->bytes;
 
     copier->has_all_pages = after64.size == 0;
-    const enum varve_status status =
-        after64.size > 0 ? base64url_decode(after64, &copier->last_key) : VARVE_OK;
-    return status == VARVE_OK ? status : fail(copier, "cannot read the saved key", status);
+    if (copier->has_all_pages)
+        return VARVE_OK;
+    const enum varve_status status = base64url_decode(after64, &copier->last_key);
+    if (status != VARVE_OK)
+        return fail(copier, "cannot read the saved key", status);
+    return VARVE_OK;
 }
 
 enum varve_status copier_begin(struct copier *copier)
 {
+    /* A saved position is "HISTORY.REVISION". It is empty if no attempt has saved one. */
     const char *dot = strchr(copier->move->resume.position, '.');
     if (dot != NULL)
         return resume(copier, strtoull(dot + 1, NULL, 10));
 
-    /* The position comes before the first page, so that no change lies between them. */
+    /* Take the position before the first page is read, so that no change is missed. */
     struct move_page now = {0};
-    const enum varve_status status = read_changes(copier, "", &now);
-    if (status == VARVE_OK)
-        set_position(copier, &now);
-    return status;
+    RETURN_UNLESS_OK(read_changes(copier, "", &now));
+    set_position(copier, &now);
+    return VARVE_OK;
 }
 
 /* Pages */
@@ -216,20 +227,19 @@ enum varve_status copier_begin(struct copier *copier)
 enum varve_status copier_copy_page(struct copier *copier, uint64_t *ret_revision)
 {
     struct move_page page = {0};
-    enum varve_status status =
-        read_page(copier, "/kv/range", "after64", copier->resume.after64, &page);
-    for (struct batch_op op; status == VARVE_OK && move_page_next(&page, &op); copier->keys++)
-        status = add_copy(copier, &op);
-
+    RETURN_UNLESS_OK(read_page(copier, "/kv/range", "after64", copier->resume.after64, &page));
     *ret_revision = page.end.revision;
-    return status == VARVE_OK ? set_last_key(copier, page.end.last_key) : status;
+    for (struct batch_op op; move_page_next(&page, &op); copier->keys++)
+        RETURN_UNLESS_OK(add_copy(copier, &op));
+    return set_last_key(copier, page.end.last_key);
 }
 
 /* Changes */
 
 /* Sets `name` to the key in base64, with a NUL at its end. Before version 2.14, jansson takes only
  * C strings as the names of members. */
-static enum varve_status name_key(struct copier *copier, struct varve_slice key, struct buf *name)
+static enum varve_status encode_key_as_name(struct copier *copier, struct varve_slice key,
+                                            struct buf *name)
 {
     buf_clear(name);
     if (base64_encode(key, name) != VARVE_OK || buf_append_byte(name, 0) != VARVE_OK)
@@ -237,15 +247,16 @@ static enum varve_status name_key(struct copier *copier, struct varve_slice key,
     return VARVE_OK;
 }
 
-/* Maps the name of each key to the index of its last change in the page. */
-static enum varve_status find_last_changes(struct copier *copier, struct move_page page,
-                                           json_t *ret_last)
+/* Fills the JSON object `ret_last`, which serves as a hash table: it maps each key of the page, in
+ * base64, to the index of that key's last change in the page. */
+static enum varve_status index_last_changes(struct copier *copier, struct move_page page,
+                                            json_t *ret_last)
 {
     enum varve_status status = VARVE_OK;
     struct buf name = {0};
     struct batch_op op;
     for (json_int_t index = 0; status == VARVE_OK && move_page_next(&page, &op); index++) {
-        status = name_key(copier, op.key, &name);
+        status = encode_key_as_name(copier, op.key, &name);
         if (status == VARVE_OK &&
             json_object_set_new(ret_last, (const char *)name.data, json_integer(index)) != 0)
             status = request_no_memory(copier->client);
@@ -256,61 +267,75 @@ static enum varve_status find_last_changes(struct copier *copier, struct move_pa
 
 static enum varve_status copy_change(struct copier *copier, const struct batch_op *op)
 {
-    /* A page that has yet to be requested will show the key as it is by then. */
+    /* Skip a key that the pages have not reached yet. Its page will have the newer value. */
     if (!copier->has_all_pages && varve_slice_compare(op->key, buf_slice(&copier->last_key)) > 0)
         return VARVE_OK;
     return add_copy(copier, op);
 }
 
-enum varve_status copier_copy_changes(struct copier *copier)
+/* Copies only the last change of each key in the page, so that the copy can catch up with clients
+ * that keep overwriting the same keys. */
+static enum varve_status copy_last_changes(struct copier *copier, struct move_page page)
 {
-    struct move_page page = {0};
-    enum varve_status status = read_changes(copier, copier->resume.position, &page);
-    if (status != VARVE_OK)
-        return status;
-    if (page.end.revision <= copier->position)
-        return fail_malformed(copier);
-
     json_t *last = json_object();
-    status =
-        last != NULL ? find_last_changes(copier, page, last) : request_no_memory(copier->client);
+    if (last == NULL)
+        return request_no_memory(copier->client);
+
+    enum varve_status status = index_last_changes(copier, page, last);
     struct buf name = {0};
     struct batch_op op;
     for (json_int_t index = 0; status == VARVE_OK && move_page_next(&page, &op); index++) {
-        status = name_key(copier, op.key, &name);
+        status = encode_key_as_name(copier, op.key, &name);
         if (status == VARVE_OK &&
             json_integer_value(json_object_get(last, (const char *)name.data)) == index)
             status = copy_change(copier, &op);
     }
     buf_deinit(&name);
     json_decref(last);
-
-    if (status == VARVE_OK)
-        set_position(copier, &page);
     return status;
 }
 
+enum varve_status copier_copy_changes(struct copier *copier)
+{
+    struct move_page page = {0};
+    RETURN_UNLESS_OK(read_changes(copier, copier->resume.position, &page));
+    if (page.end.revision <= copier->position) /* without progress, the caller would never end */
+        return fail_malformed(copier);
+    RETURN_UNLESS_OK(copy_last_changes(copier, page));
+    set_position(copier, &page);
+    return VARVE_OK;
+}
+
 /* Deleting */
+
+/* Moves to the first key after `after`, which may be empty. VARVE_END: there is none. */
+static enum varve_status seek_after(struct varve_iterator *iterator, struct varve_slice after)
+{
+    if (after.size > 0)
+        RETURN_UNLESS_OK(varve_iterator_seek(iterator, after));
+    else
+        RETURN_UNLESS_OK(varve_iterator_seek_first(iterator));
+    if (varve_slice_compare(varve_iterator_key(iterator), after) != 0)
+        return VARVE_OK;
+    return varve_iterator_next(iterator);
+}
 
 enum varve_status copier_delete_some(struct copier *copier, struct buf *after)
 {
     const struct varve_iterator_options options = {.keys_only = true};
     struct varve_iterator *iterator = NULL;
-    enum varve_status written = VARVE_OK;
+    enum varve_status write_status = VARVE_OK;
     enum varve_status status = varve_iterator_new(copier->db, &options, &iterator);
     if (status == VARVE_OK)
-        status = after->size > 0 ? varve_iterator_seek(iterator, buf_slice(after))
-                                 : varve_iterator_seek_first(iterator);
-    if (status == VARVE_OK &&
-        varve_slice_compare(varve_iterator_key(iterator), buf_slice(after)) == 0)
-        status = varve_iterator_next(iterator);
+        status = seek_after(iterator, buf_slice(after));
 
-    for (unsigned seen = 1; status == VARVE_OK && written == VARVE_OK; seen++) {
+    /* Keys are not sorted by slot, so each key has to be looked at. */
+    for (unsigned seen = 1; status == VARVE_OK && write_status == VARVE_OK; seen++) {
         const struct batch_op op = {.kind = ENTRY_DELETE, .key = varve_iterator_key(iterator)};
         const unsigned slot = slot_of_key(op.key);
         if (slot >= copier->move->first && slot <= copier->move->last)
-            written = add_write(copier, &op);
-        if (seen == DELETE_STEP_KEYS) {
+            write_status = add_write(copier, &op);
+        if (seen == DELETE_STEP_KEYS) { /* the next call continues after this key */
             status = buf_assign(after, op.key);
             break;
         }
@@ -318,8 +343,8 @@ enum varve_status copier_delete_some(struct copier *copier, struct buf *after)
     }
     varve_iterator_free(iterator);
 
-    if (written != VARVE_OK)
-        return written;
+    if (write_status != VARVE_OK) /* add_write has described the failure */
+        return write_status;
     if (status != VARVE_OK && status != VARVE_END)
         return fail(copier, "cannot read this group's keys", status);
     return status;

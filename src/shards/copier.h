@@ -35,7 +35,7 @@ struct copier {
     struct buf last_key; /* `resume.after64`, decoded */
     struct varve_batch *filling;
     size_t filled_bytes;
-    struct varve_write_request write; /* has the batch before */
+    struct varve_write_request write; /* of the batch that was submitted last */
     struct varve_write_receiver receiver;
     struct {
         struct mutex lock;
@@ -50,15 +50,17 @@ void copier_deinit(struct copier *copier); /* waits for the batch in flight */
 /* Continues where `move->resume` says, or else begins at the source's present revision. */
 MUST_CHECK enum varve_status copier_begin(struct copier *copier);
 
-/* Copies the next page. `ret_revision` receives the source's revision at that time. */
+/* Copies the next page of keys. On success `ret_revision` is the source's revision at that time. */
 MUST_CHECK enum varve_status copier_copy_page(struct copier *copier, uint64_t *ret_revision);
 /* Copies some changes, and advances `position`, which must be below the source's revision.
  * VARVE_HISTORY_GONE, VARVE_HISTORY_CHANGED: no node of the source has them. */
 MUST_CHECK enum varve_status copier_copy_changes(struct copier *copier);
+/* Asks the source for its present revision. */
 MUST_CHECK enum varve_status copier_ask_revision(struct copier *copier, uint64_t *ret_revision);
 
-/* Deletes some of this group's keys in the moving slots that follow `after`, which may be empty,
- * and advances that. VARVE_END: there are no more. */
+/* Looks at a limited number of this group's keys after `after`, which may be empty, and deletes
+ * those in the moving slots. VARVE_OK: more keys may follow, and `after` is set for the next call.
+ * VARVE_END: it has reached the last key. */
 MUST_CHECK enum varve_status copier_delete_some(struct copier *copier, struct buf *after);
 
 /* Waits until all that the calls above have read or deleted is committed. */

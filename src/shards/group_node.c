@@ -16,12 +16,10 @@ enum varve_status group_node_connect(const struct group_node *node, const char *
         .timeout_ms = (uint32_t)min_u64(timeout_ms, UINT32_MAX),
         .insecure = own->insecure,
     };
-    const enum varve_status status = varve_client_open(&options, ret_client, ret_error);
-    if (status == VARVE_OK) {
-        (*ret_client)->is_direct = true;
-        (*ret_client)->stop_requested = node->stop_requested;
-    }
-    return status;
+    RETURN_UNLESS_OK(varve_client_open(&options, ret_client, ret_error));
+    (*ret_client)->is_direct = true;
+    (*ret_client)->stop_requested = node->stop_requested;
+    return VARVE_OK;
 }
 
 enum varve_status group_node_commit(const struct group_node *node, const struct placement *current,

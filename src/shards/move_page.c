@@ -15,20 +15,17 @@ enum varve_status move_page_begin(struct buf *out)
 
 enum varve_status move_page_add(struct buf *out, const struct batch_op *op)
 {
-    const enum varve_status status = batch_op_encode(out, op);
-    if (status == VARVE_OK)
-        fixed32_encode(out->data, fixed32_decode(out->data) + 1); /* the number of operations */
-    return status;
+    RETURN_UNLESS_OK(batch_op_encode(out, op));
+    fixed32_encode(out->data, fixed32_decode(out->data) + 1); /* the number of operations */
+    return VARVE_OK;
 }
 
 enum varve_status move_page_finish(struct buf *out, const struct move_page_end *end)
 {
-    enum varve_status status = buf_append_slice(out, end->last_key);
-    if (status == VARVE_OK)
-        status = buf_append_fixed32(out, (uint32_t)end->last_key.size);
-    if (status == VARVE_OK)
-        status = buf_append_fixed64(out, end->history);
-    return status == VARVE_OK ? buf_append_fixed64(out, end->revision) : status;
+    RETURN_UNLESS_OK(buf_append_slice(out, end->last_key));
+    RETURN_UNLESS_OK(buf_append_fixed32(out, (uint32_t)end->last_key.size));
+    RETURN_UNLESS_OK(buf_append_fixed64(out, end->history));
+    return buf_append_fixed64(out, end->revision);
 }
 
 static bool has_only_puts_and_deletes(struct batch_reader ops)
@@ -46,13 +43,15 @@ bool move_page_read(struct varve_slice body, struct move_page *ret_page)
     if (!slice_take_fixed32(&body, &page.ops.count) || body.size < FOOTER_BYTES)
         return false;
 
+    /* The footer has a fixed size. Before it are the operations, and then the last key. */
     const size_t size = body.size - FOOTER_BYTES;
     struct varve_slice footer = slice_skip(body, size);
     uint32_t key_size = 0;
     if (!slice_take_fixed32(&footer, &key_size) ||
         !slice_take_fixed64(&footer, &page.end.history) ||
-        !slice_take_fixed64(&footer, &page.end.revision) || key_size > size ||
-        key_size > VARVE_KEY_BYTES_MAX)
+        !slice_take_fixed64(&footer, &page.end.revision))
+        return false;
+    if (key_size > size || key_size > VARVE_KEY_BYTES_MAX)
         return false;
 
     page.ops.rest = varve_slice_of(body.data, size - key_size);

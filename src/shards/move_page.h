@@ -34,7 +34,7 @@ struct move_page {
     struct batch_reader ops; /* private */
 };
 
-/* Checks all of `body`, which is not trusted. Returns false if it is no page. */
+/* Parses and validates a whole page, which is not trusted. Returns false if it is malformed. */
 MUST_CHECK bool move_page_read(struct varve_slice body, struct move_page *ret_page);
 /* Takes the next put or delete. Returns false after the last one. */
 bool move_page_next(struct move_page *page, struct batch_op *ret_op);

@@ -12,6 +12,7 @@
  */
 #include "shards/mover.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -21,7 +22,7 @@
 
 #define TICK_MS 50u
 #define RESOLVE_MS 1000u
-#define FAILURES_UNTOLD 3u /* in a row, before the map shows a problem */
+#define FAILURES_UNTIL_PROBLEM 3u /* in a row, before the map shows a problem */
 
 struct mover {
     struct group_node node;
@@ -33,11 +34,12 @@ struct mover {
     unsigned failures;   /* of this node's attempts, in a row */
     uint64_t resolve_ms; /* when it next looks at disputed slots */
 
-    /* Of an attempt */
+    /* The state of one attempt */
     struct varve_client *client;
     struct copier copier;
-    uint64_t saved_ms, frozen_ms;
-    struct slot_map map; /* the next one of this group */
+    uint64_t saved_ms;   /* when it last wrote the map */
+    uint64_t frozen_ms;  /* when it last froze the slots */
+    struct slot_map map; /* this group's next map, which write_map commits */
 };
 
 /* This group's map */
@@ -47,7 +49,9 @@ static enum varve_status follow_map(struct mover *mover)
     return placement_follow(mover->node.placements, mover->node.db, &mover->placement);
 }
 
-/* Commits mover->map, with this node as the driver. Later batches are conditional on that map. */
+/* Commits mover->map as this group's map, after all keys copied so far, and with this node as the
+ * move's driver. Later batches of the copier apply only while that map is current. VARVE_MOVED:
+ * somebody else has changed the map. */
 static enum varve_status write_map(struct mover *mover)
 {
     uint64_t revision = 0;
@@ -81,12 +85,13 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
     if (!move_save_is_due(move, has_copied, copier->bytes, mover->saved_ms, monotonic_ms()))
         return VARVE_OK;
 
+    /* While it only deletes, the copier has no position to save. */
     if (has_copied) {
         move->resume = copier->resume;
         move->keys = copier->keys;
         move->bytes = copier->bytes;
     }
-    move->problem[0] = '\0';
+    move->problem[0] = '\0'; /* the move makes progress again */
     RETURN_UNLESS_OK(write_map(mover));
     mover->failures = 0;
     return VARVE_OK;
@@ -98,7 +103,7 @@ static void forget_position(struct slot_move *move)
     move->keys = move->bytes = 0;
 }
 
-/* Deletes this group's keys of the moving slots that follow `after`. */
+/* Deletes this group's keys in the moving slots that sort after `after`; all, if that is empty. */
 static enum varve_status delete_keys(struct mover *mover, struct varve_slice after)
 {
     struct buf last = {0};
@@ -123,6 +128,7 @@ static enum varve_status delete_all_and_drop_move(struct mover *mover)
 
 /* The other group's map */
 
+/* Fetches the map of the move's other group, which has this index in this group's map. */
 static enum varve_status read_partner(struct mover *mover, unsigned index, struct group **ret_group)
 {
     RETURN_UNLESS_OK(groups_set(mover->client, &mover->map.groups[index], ret_group));
@@ -137,7 +143,7 @@ static bool has_same_move(const struct mover *mover, const struct group *group)
 
 /* Writes the phase into the source's map. That fails if the map has changed since this attempt last
  * read or wrote it. */
-static enum varve_status set_phase(struct mover *mover, enum slot_phase phase)
+static enum varve_status set_source_phase(struct mover *mover, enum slot_phase phase)
 {
     struct group *source = mover->copier.source;
     struct slot_move *move = &source->map->move;
@@ -163,7 +169,7 @@ static enum varve_status freeze_and_catch_up(struct mover *mover)
     const struct copier *copier = &mover->copier;
     for (uint64_t limit_ms = MOVE_FREEZE_MS_MIN;; limit_ms = move_next_freeze_ms(limit_ms)) {
         mover->frozen_ms = monotonic_ms();
-        RETURN_UNLESS_OK(set_phase(mover, SLOT_FROZEN));
+        RETURN_UNLESS_OK(set_source_phase(mover, SLOT_FROZEN));
 
         /* No key of these slots changes after the revision of the map that has frozen them. */
         const uint64_t frozen = copier->source->map_revision;
@@ -172,7 +178,7 @@ static enum varve_status freeze_and_catch_up(struct mover *mover)
         if (copier->position >= frozen)
             return VARVE_OK;
 
-        RETURN_UNLESS_OK(set_phase(mover, SLOT_COPYING));
+        RETURN_UNLESS_OK(set_source_phase(mover, SLOT_COPYING));
         RETURN_UNLESS_OK(copy_some_changes(mover));
     }
 }
@@ -201,7 +207,7 @@ static enum varve_status copy_pages(struct mover *mover)
         /* Stop the writers briefly, or the source would soon drop changes that the copy needs. */
         if (move_is_outrun(&rounds)) {
             RETURN_UNLESS_OK(freeze_and_catch_up(mover));
-            RETURN_UNLESS_OK(set_phase(mover, SLOT_COPYING));
+            RETURN_UNLESS_OK(set_source_phase(mover, SLOT_COPYING));
         }
     }
     return VARVE_OK;
@@ -268,13 +274,14 @@ static enum varve_status hand_over(struct mover *mover)
         return request_fail(
             mover->client, VARVE_BUSY,
             "there were too many commits during the move; abort it, and start it again");
-    RETURN_UNLESS_OK(set_phase(mover, SLOT_GIVEN));
+    RETURN_UNLESS_OK(set_source_phase(mover, SLOT_GIVEN));
 
     log_write(&mover->node.options->log, VARVE_LOG_INFO,
               "group %s has given the slots %u-%u: %" PRIu64 " keys, %" PRIu64
               " bytes, frozen for %" PRIu64 " ms",
               copier->source->listed.name, move->first, move->last, copier->keys, copier->bytes,
               monotonic_ms() - mover->frozen_ms);
+
     slot_map_give(&mover->map);
     move->phase = SLOT_NO_MOVE;
     return write_map(mover);
@@ -282,7 +289,7 @@ static enum varve_status hand_over(struct mover *mover)
 
 /* Makes one attempt at the move into this group: copies the slots and takes them, or deletes the
  * copies if the move has been aborted. */
-static enum varve_status import(struct mover *mover)
+static enum varve_status import_slots(struct mover *mover)
 {
     struct slot_move *move = &mover->map.move;
     RETURN_UNLESS_OK(read_partner(mover, move->from, &mover->copier.source));
@@ -299,7 +306,7 @@ static enum varve_status import(struct mover *mover)
         return VARVE_OK;
 
     /* Take over: rewriting both maps makes all later writes of earlier attempts fail. */
-    RETURN_UNLESS_OK(set_phase(mover, SLOT_COPYING));
+    RETURN_UNLESS_OK(set_source_phase(mover, SLOT_COPYING));
     RETURN_UNLESS_OK(write_map(mover));
 
     RETURN_UNLESS_OK(copy_slots_or_reset(mover));
@@ -308,31 +315,36 @@ static enum varve_status import(struct mover *mover)
 
 /* The source's part */
 
-static bool claims_all(const struct groups *groups, const struct slot_move *move)
+/* True if each slot of the move is claimed, and not as unconfirmed, by one of the groups whose maps
+ * have been read. */
+static bool are_slots_served(const struct groups *groups, const struct slot_move *move)
 {
     for (unsigned slot = move->first; slot <= move->last; slot++) {
-        const struct group *owner = groups->at;
-        while (owner < groups->at + groups->count &&
-               (!group_claims_slot(owner, slot) || slot_set_has(&owner->map->unconfirmed, slot)))
-            owner++;
-        if (owner == groups->at + groups->count)
+        bool is_served = false;
+        for (unsigned i = 0; !is_served && i < groups->count; i++)
+            is_served = group_claims_slot(&groups->at[i], slot) &&
+                        !slot_set_has(&groups->at[i].map->unconfirmed, slot);
+        if (!is_served)
             return false;
     }
     return true;
 }
 
-/* These keys may be the last copy, if the receiver has lost the move by a restore. */
-static enum varve_status check_taken(struct mover *mover, const struct group *receiver)
+/* Checks that some group serves the slots that this one has given away, before their keys are
+ * deleted here. VARVE_BUSY: none does. These keys may then be the last copy, as when the receiver
+ * was restored from a backup, and has lost the move. */
+static enum varve_status check_slots_are_served(struct mover *mover, const struct group *receiver)
 {
     struct varve_client *client = mover->client;
     const struct slot_move *move = &mover->map.move;
     const char *name = mover->node.options->name;
-    if (claims_all(client->groups, move))
+    if (are_slots_served(client->groups, move))
         return VARVE_OK;
 
-    /* The receiver may have passed the slots on. A group that does not respond claims nothing. */
-    (void)!groups_refresh(client, true);
-    if (claims_all(client->groups, move))
+    /* The receiver may have passed the slots on, so read the maps of all groups. A failure can be
+     * ignored, because a group that does not respond claims nothing. */
+    (void)!groups_refresh(client, /* asks_all */ true);
+    if (are_slots_served(client->groups, move))
         return VARVE_OK;
     return request_fail(client, VARVE_BUSY,
                         "group %s does not have the slots, so group %s keeps their keys; to serve "
@@ -342,7 +354,7 @@ static enum varve_status check_taken(struct mover *mover, const struct group *re
 
 /* Finishes a move out of this group: waits until the receiver has taken the slots, and then deletes
  * their keys here. VARVE_BUSY: it has not taken them, and the keys stay. */
-static enum varve_status clean_up(struct mover *mover)
+static enum varve_status finish_export(struct mover *mover)
 {
     const uint64_t end_ms = monotonic_ms() + mover->node.options->timeout_ms;
     struct group *receiver = NULL;
@@ -357,26 +369,29 @@ static enum varve_status clean_up(struct mover *mover)
         RETURN_UNLESS_OK(group_read(mover->client, receiver));
     }
 
-    RETURN_UNLESS_OK(check_taken(mover, receiver));
+    RETURN_UNLESS_OK(check_slots_are_served(mover, receiver));
     return delete_all_and_drop_move(mover);
 }
 
 /* Attempts */
 
-/* A failure that lasts is written into the map, where `varve cluster` finds it. */
-static void note_failure(struct mover *mover, enum varve_status status, const char *text)
+/* Counts a failed attempt, and logs the first few in a row. If the failures last, writes `text`
+ * into this group's map as the move's problem, where `varve cluster` finds it. */
+static void record_failure(struct mover *mover, enum varve_status status, const char *text)
 {
     const struct cluster_options *options = mover->node.options;
     struct slot_move *move = &mover->map.move;
     mover->failures++;
+
+    /* It is no problem if somebody else has changed the map (VARVE_MOVED), or the node stops. */
     if (status == VARVE_MOVED || atomic_load(mover->node.stop_requested))
         return;
-    if (mover->failures <= FAILURES_UNTOLD)
+    if (mover->failures <= FAILURES_UNTIL_PROBLEM)
         log_write(&options->log, VARVE_LOG_WARNING, "the move is interrupted: %s", text);
 
-    mover->map = mover->placement->map;
+    mover->map = mover->placement->map; /* drops what the attempt has not committed */
     const bool is_new = strncmp(move->problem, text, sizeof move->problem - 1) != 0;
-    if (mover->failures < FAILURES_UNTOLD || !is_new)
+    if (mover->failures < FAILURES_UNTIL_PROBLEM || !is_new)
         return;
 
     /* If this fails, the next failure tries again. */
@@ -385,17 +400,21 @@ static void note_failure(struct mover *mover, enum varve_status status, const ch
     (void)!group_node_commit(&mover->node, mover->placement, &mover->map, NULL);
 }
 
-static void attempt(struct mover *mover)
+/* Makes one attempt at this group's part of the move, with a new client and copier, and records its
+ * outcome. The target imports the slots; the source deletes their keys once it has given them. */
+static void attempt_move(struct mover *mover)
 {
     const struct group_node *node = &mover->node;
     struct copier *copier = &mover->copier;
     struct varve_error error = {0};
+    const enum slot_phase phase = mover->placement->map.move.phase;
+    assert(phase == SLOT_IMPORTING || phase == SLOT_GIVEN);
 
-    /* A node of the other group may take its whole timeout for a barrier. */
+    /* Allow an extra second: the other group may need its whole timeout for a read barrier. */
     enum varve_status status = group_node_connect(
         node, node->options->peer_url, node->options->timeout_ms + 1000, &mover->client, &error);
     if (status != VARVE_OK) {
-        note_failure(mover, status, error.text);
+        record_failure(mover, status, error.text);
         return;
     }
 
@@ -407,13 +426,16 @@ static void attempt(struct mover *mover)
     copier->client = mover->client;
     copier->move = &mover->map.move;
     copier->map_revision = placement_revision(mover->placement);
-    status = mover->map.move.phase == SLOT_IMPORTING ? import(mover) : clean_up(mover);
+    if (phase == SLOT_IMPORTING)
+        status = import_slots(mover);
+    else
+        status = finish_export(mover);
     copier_deinit(copier);
 
     if (status == VARVE_OK)
         mover->failures = 0;
     else
-        note_failure(mover, status, mover->client->failure.text);
+        record_failure(mover, status, mover->client->failure.text);
     varve_client_close(mover->client);
 }
 
@@ -441,6 +463,8 @@ static bool should_drive(struct mover *mover)
     if (follow_map(mover) != VARVE_OK || cluster_state(mover->node.cluster) != CLUSTER_READY)
         return false;
     const enum slot_phase phase = mover->placement->map.move.phase;
+
+    /* The target drives the copying. The source has work only after it has given the slots. */
     if (phase != SLOT_IMPORTING && phase != SLOT_GIVEN) {
         mover->failures = 0;
         return false;
@@ -474,7 +498,7 @@ static void *mover_main(void *context)
             !should_drive(mover))
             continue;
 
-        attempt(mover);
+        attempt_move(mover);
         next_ms = monotonic_ms() + move_retry_pause_ms(mover->failures);
     }
     return NULL;

@@ -24,26 +24,40 @@ static uint64_t history_of(struct varve_db *db)
     return history.id;
 }
 
-/* A map that has come with a copy of a store may be older than moves. Its own move may have half of
- * its keys, so that is dropped, unless it is past its commit. */
-static void find_confirmed(struct placement *placement, uint64_t history)
+/* Divides the slots that the map assigns to this group into those that it serves (placement->own)
+ * and those that it must first confirm with the other groups (map.unconfirmed). `history` is the
+ * store's id. */
+static void split_own_slots(struct placement *placement, uint64_t history)
 {
     struct slot_map *map = &placement->map;
     slot_map_slots_of(map, (unsigned)placement->self, &placement->own);
     const struct slot_set claimed = placement->own;
+
+    /* A map with another history has come with a restore, and any of its slots may have moved away
+     * since. Its move is dropped, as it may have copied only some keys, unless it is committed. */
     if (map->history != history) {
         map->unconfirmed = claimed;
         if (map->move.phase != SLOT_GIVEN)
             map->move = (struct slot_move){0};
     }
 
+    /* Serve the claimed slots that are not unconfirmed, and list only the rest as unconfirmed. */
     slot_set_subtract(&placement->own, &map->unconfirmed);
     map->unconfirmed = claimed;
     slot_set_subtract(&map->unconfirmed, &placement->own);
     placement->has_unconfirmed = slot_set_count(&map->unconfirmed) > 0;
-    map->history = 0; /* it stands only in the replica metadata */
+    map->history = 0; /* it belongs only in the stored map; placement_propose sets it again */
 }
 
+/* Returns the index of the group in whose map the move can have its present phase. */
+static int keeper_of(const struct slot_move *move)
+{
+    return (int)(move->phase == SLOT_IMPORTING ? move->to : move->from);
+}
+
+/* Parses the map in the store's replica metadata, as the group named `group` sees it. On success it
+ * releases `*ret_placement`, and replaces it by the result. VARVE_CORRUPT: the metadata is not a
+ * map. */
 static enum varve_status placement_read(struct varve_db *db, const char *group,
                                         struct placement **ret_placement)
 {
@@ -59,10 +73,10 @@ static enum varve_status placement_read(struct varve_db *db, const char *group,
         return status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
     }
     placement->self = slot_map_find(map, varve_slice_str(group));
-    find_confirmed(placement, history_of(db));
+    split_own_slots(placement, history_of(db));
 
     /* A store that was restored under another name takes no part in the move. */
-    if (placement->self != (int)(map->move.phase == SLOT_IMPORTING ? map->move.to : map->move.from))
+    if (placement->self != keeper_of(&map->move))
         map->move = (struct slot_move){0};
     if (map->move.phase != SLOT_NO_MOVE)
         slot_set_add(&placement->moving, map->move.first, map->move.last);
@@ -86,9 +100,11 @@ void placements_deinit(struct placements *placements)
 enum varve_status placement_follow(struct placements *placements, struct varve_db *db,
                                    struct placement **held)
 {
-    enum varve_status status = VARVE_OK;
     if (placement_revision(*held) == varve_metadata_revision(db))
-        return status;
+        return VARVE_OK;
+
+    /* The first thread that notices a new map parses it, and the others share the result. */
+    enum varve_status status = VARVE_OK;
     mutex_lock(&placements->mu.lock);
     if (placement_revision(placements->mu.newest) != varve_metadata_revision(db))
         status = placement_read(db, placements->group, &placements->mu.newest);
@@ -110,24 +126,29 @@ enum varve_status placement_propose(const struct placement *current, const char 
     const int self = slot_map_find(map, varve_slice_str(group));
     if (self < 0)
         return error_set(ret_error, VARVE_INVALID, "\"groups\" must have this group, %s", group);
-    if (move->phase != SLOT_NO_MOVE && self != (int)(imports ? move->to : move->from))
+    if (move->phase != SLOT_NO_MOVE && self != keeper_of(move))
         return error_set(ret_error, VARVE_INVALID, "in phase %s, \"%s\" must be this group, %s",
                          slot_phase_name(move->phase), imports ? "to" : "from", group);
+
     struct slot_set own;
     struct buf json = {0};
     slot_map_slots_of(map, (unsigned)self, &own);
     slot_set_subtract(&own, &map->unconfirmed);
     map->history = history_of(db);
     enum varve_status status = slot_map_write(map, &json);
+
+    /* An import raises this group's revisions above the source's, so that no moved key's revision
+     * falls. A change of the slots that the group serves begins an epoch, which ends the
+     * subscriptions to its changes. */
     const struct varve_metadata_change metadata_change = {
         .bytes = buf_slice(&json),
         .above = imports ? move->above : 0,
         .begins_epoch = current == NULL || memcmp(&own, &current->own, sizeof own) != 0};
+    if (status == VARVE_OK && json.size > SLOT_MAP_BYTES_MAX)
+        status = error_set(ret_error, VARVE_INVALID, "the map has more than %u bytes",
+                           SLOT_MAP_BYTES_MAX);
     if (status == VARVE_OK)
-        status = json.size <= SLOT_MAP_BYTES_MAX
-                     ? varve_batch_set_metadata(batch, &metadata_change)
-                     : error_set(ret_error, VARVE_INVALID, "the map has more than %u bytes",
-                                 SLOT_MAP_BYTES_MAX);
+        status = varve_batch_set_metadata(batch, &metadata_change);
     varve_batch_require_metadata(batch, placement_revision(current));
     buf_deinit(&json);
     return status;
@@ -147,23 +168,26 @@ enum varve_status routing_begin(struct routing *routing, struct placements *plac
     routing->is_node = true;
     routing->has_slot = routing->has_range = false;
     routing->refusal = REFUSAL_OUTDATED;
-    const enum varve_status status = placement_follow(placements, db, &routing->placement);
-    const struct placement *placement = routing->placement;
-    if (status != VARVE_OK)
-        return status;
-    if (routing->move.data != NULL &&
+    RETURN_UNLESS_OK(placement_follow(placements, db, &routing->placement));
+    const struct placement *placement = routing->placement; /* NULL: the store is not sharded */
+
+    if (routing_is_of_move(routing) &&
         (placement == NULL || placement->map.move.phase == SLOT_NO_MOVE ||
          !slice_is(routing->move, placement->map.move.id)))
         return refuse(routing, REFUSAL_WRONG_MOVE);
-    if (routing->group.data == NULL)
+
+    if (routing->group.data == NULL) /* the request names no group */
         return VARVE_OK;
     const int group = placement != NULL ? slot_map_find(&placement->map, routing->group) : -1;
     if (group < 0)
         return refuse(routing, REFUSAL_UNKNOWN_GROUP);
-    return group == placement->self ? VARVE_OK : refuse(routing, REFUSAL_OTHER_GROUP);
+    if (group != placement->self)
+        return refuse(routing, REFUSAL_OTHER_GROUP);
+    return VARVE_OK;
 }
 
-static enum varve_status note_slot(struct routing *routing, unsigned slot)
+/* Records the slot of a key. Refuses a second slot, unless the request may span slots. */
+static enum varve_status check_same_slot(struct routing *routing, unsigned slot)
 {
     if (routing->has_slot && routing->slot != slot && !routing->spans_slots)
         return refuse(routing, REFUSAL_CROSS_SLOT);
@@ -176,9 +200,7 @@ static enum varve_status check_slot(struct routing *routing, unsigned slot, bool
 {
     const struct placement *placement = routing->placement;
     const bool is_moving = slot_set_has(&placement->moving, slot);
-    const enum varve_status status = note_slot(routing, slot);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(check_same_slot(routing, slot));
     if (!slot_set_has(&placement->own, slot))
         return refuse(routing, REFUSAL_WRONG_GROUP);
     if (writes && is_moving && placement->map.move.phase == SLOT_FROZEN)
@@ -188,14 +210,16 @@ static enum varve_status check_slot(struct routing *routing, unsigned slot, bool
 
 enum varve_status routing_note_key(struct routing *routing, struct varve_slice key)
 {
-    return routing->placement != NULL && !routing->spans_slots
-               ? note_slot(routing, slot_of_key(key))
-               : VARVE_OK;
+    if (routing->placement == NULL || routing->spans_slots)
+        return VARVE_OK;
+    return check_same_slot(routing, slot_of_key(key));
 }
 
 enum varve_status routing_check_key(struct routing *routing, struct varve_slice key, bool writes)
 {
-    return routing->placement != NULL ? check_slot(routing, slot_of_key(key), writes) : VARVE_OK;
+    if (routing->placement == NULL)
+        return VARVE_OK;
+    return check_slot(routing, slot_of_key(key), writes);
 }
 
 struct varve_slice range_shared_prefix(struct varve_slice start, struct varve_slice end)
@@ -203,6 +227,8 @@ struct varve_slice range_shared_prefix(struct varve_slice start, struct varve_sl
     size_t size = 0;
     while (size < start.size && size < end.size && start.data[size] == end.data[size])
         size++;
+
+    /* The end is exclusive, so all keys from "ab..." up to "ac" begin with "ab". */
     if (size < start.size && size + 1 == end.size && start.data[size] + 1 == end.data[size])
         size++;
     return varve_slice_of(start.data, size);
@@ -213,40 +239,51 @@ static bool is_one_key(struct varve_slice start, struct varve_slice end)
     return end.size == start.size + 1 && end.data[start.size] == 0 && slice_begins(end, start);
 }
 
+/* Checks that all keys of the range are in one slot, and that this group serves it. That is certain
+ * only for a single key, and for keys that share a whole {tag}. */
+static enum varve_status check_slot_of_range(struct routing *routing, struct varve_slice start,
+                                             struct varve_slice end)
+{
+    unsigned slot = 0;
+    if (is_one_key(start, end))
+        slot = slot_of_key(start);
+    else if (!slot_of_prefix(range_shared_prefix(start, end), &slot))
+        return refuse(routing, REFUSAL_NEEDS_GROUP);
+    return check_slot(routing, slot, /* writes */ false);
+}
+
 enum varve_status routing_check_range(struct routing *routing, struct varve_slice start,
                                       struct varve_slice end, bool deletes)
 {
-    enum varve_status status = VARVE_OK;
-    unsigned slot = 0;
-    if (routing->placement == NULL)
-        return status;
-    /* A cursor may leave no key at all, and then no tag either. */
+    const struct placement *placement = routing->placement;
+    if (placement == NULL) /* the store is not sharded */
+        return VARVE_OK;
+
+    /* A cursor may have reached the end of its range. An empty range has no slot to check. */
     if (!routing->spans_slots && end.size > 0 && varve_slice_compare(start, end) >= 0)
-        return status;
-    if (routing->spans_slots && routing->placement->has_unconfirmed)
+        return VARVE_OK;
+
+    /* A range over the whole group would silently lack the keys of unconfirmed slots. */
+    if (routing->spans_slots && placement->has_unconfirmed)
         return refuse(routing, REFUSAL_UNCONFIRMED);
     routing->has_range = true;
-    if (!routing->spans_slots && is_one_key(start, end))
-        status = check_slot(routing, slot_of_key(start), false);
-    else if (!routing->spans_slots)
-        status = slot_of_prefix(range_shared_prefix(start, end), &slot)
-                     ? check_slot(routing, slot, false)
-                     : refuse(routing, REFUSAL_NEEDS_GROUP);
-    if (status != VARVE_OK || !deletes)
-        return status;
+    if (!routing->spans_slots)
+        RETURN_UNLESS_OK(check_slot_of_range(routing, start, end));
+    if (!deletes)
+        return VARVE_OK;
 
-    /* A deletion would hit the copies of a move, or escape the copying. One within a slot that
-     * stays concerns neither. */
-    const struct placement *placement = routing->placement;
+    /* A range deletion must not touch moving slots. In the target it would delete the copied keys,
+     * and in the source the move would not copy it. */
     const bool meets_move = routing->spans_slots ? placement->map.move.phase != SLOT_NO_MOVE
                                                  : slot_set_has(&placement->moving, routing->slot);
-    return meets_move ? refuse(routing, REFUSAL_RANGE_IN_MOVE) : VARVE_OK;
+    if (meets_move)
+        return refuse(routing, REFUSAL_RANGE_IN_MOVE);
+    return VARVE_OK;
 }
 
 enum varve_status routing_confirm(struct routing *routing, struct varve_db *db)
 {
-    return !routing->is_node ||
-                   placement_revision(routing->placement) == varve_metadata_revision(db)
-               ? VARVE_OK
-               : refuse(routing, REFUSAL_OUTDATED);
+    if (routing->is_node && placement_revision(routing->placement) != varve_metadata_revision(db))
+        return refuse(routing, REFUSAL_OUTDATED);
+    return VARVE_OK;
 }

@@ -39,13 +39,15 @@ struct placements {
 void placements_init(struct placements *placements, const char *group);
 void placements_deinit(struct placements *placements);
 
-/* Replaces the reference `*held` if it is not the store's map. NULL: the store is not sharded.
- * VARVE_NO_MEMORY. VARVE_CORRUPT: the replica metadata is no map. */
+/* Makes `*held`, a counted reference that may be NULL, refer to the store's present map. It stays
+ * NULL if the store is not sharded. VARVE_NO_MEMORY. VARVE_CORRUPT: the replica metadata is not a
+ * map. */
 MUST_CHECK enum varve_status placement_follow(struct placements *placements, struct varve_db *db,
                                               struct placement **held);
 
-/* Fills an empty batch so that it replaces `current`, which may be NULL, by `map`, which gets the
- * store's history. VARVE_INVALID, with the reason in `ret_error`: the map does not suit this group.
+/* Fills an empty batch with the change of this group's map from `current` (NULL: none) to `map`.
+ * The batch applies only while `current` is still the store's map. Sets map->history.
+ * VARVE_INVALID, with the reason in `ret_error`: the map does not suit this group.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status placement_propose(const struct placement *current, const char *group,
                                                struct varve_db *db, struct slot_map *map,
@@ -58,16 +60,16 @@ MUST_CHECK enum varve_status placement_propose(const struct placement *current, 
 
 /* Why a request has got VARVE_MOVED. */
 enum refusal {
-    REFUSAL_OUTDATED,      /* the map has changed meanwhile, which is no reason to refuse it */
+    REFUSAL_OUTDATED,      /* the map has changed meanwhile, so the request is tried again */
     REFUSAL_WRONG_GROUP,   /* `slot` is another group's */
     REFUSAL_OTHER_GROUP,   /* `group` is another group */
     REFUSAL_UNKNOWN_GROUP, /* `group` is not in the map, or there is no map */
-    REFUSAL_CROSS_SLOT,
-    REFUSAL_NEEDS_GROUP,
-    REFUSAL_WRONG_MOVE, /* the map has no move with that id */
-    REFUSAL_FROZEN,     /* `slot` takes no writes, or nobody knows whose it is */
-    REFUSAL_RANGE_IN_MOVE,
-    REFUSAL_UNCONFIRMED, /* a range of the group would lack the keys of such slots */
+    REFUSAL_CROSS_SLOT,    /* its keys are in several slots */
+    REFUSAL_NEEDS_GROUP,   /* its range may have keys of several slots */
+    REFUSAL_WRONG_MOVE,    /* the map has no move with that id */
+    REFUSAL_FROZEN,        /* `slot` takes no writes, or nobody knows whose it is */
+    REFUSAL_RANGE_IN_MOVE, /* it deletes a range that may have keys of moving slots */
+    REFUSAL_UNCONFIRMED,   /* its range would lack the keys of unconfirmed slots */
 };
 
 /* A zeroed struct belongs to a single node, which serves every key. */
@@ -91,34 +93,40 @@ struct routing {
     bool is_overdue;
 };
 
-/* Begins an attempt with the store's present map. Fails like placement_follow, and with VARVE_MOVED
- * if `group` or `move` do not fit it. */
+/* Begins an attempt at a request: takes the store's present map, against which all its keys are
+ * then checked. Fails like placement_follow. VARVE_MOVED: the request names a move that the map
+ * lacks, or another group than this one. */
 MUST_CHECK enum varve_status routing_begin(struct routing *routing, struct placements *placements,
                                            struct varve_db *db);
 
 /* Returns a prefix that all keys between the bounds have, as a part of `start`. */
 struct varve_slice range_shared_prefix(struct varve_slice start, struct varve_slice end);
 
-/* These fail with VARVE_MOVED and set `refusal`. */
+/* The following checks refuse a request with VARVE_MOVED, and set `refusal`. */
 
 /* Checks only that all keys have one slot. A request with several keys calls it for all of them
  * first, so that their order does not decide why it is refused. */
 MUST_CHECK enum varve_status routing_note_key(struct routing *routing, struct varve_slice key);
+/* Checks that this group serves the key, and with `writes` that its slot is not frozen. */
 MUST_CHECK enum varve_status routing_check_key(struct routing *routing, struct varve_slice key,
                                                bool writes);
-/* Empty bounds are open. */
+/* Checks that this group may read the keys from `start` up to `end`, or with `deletes` delete them.
+ * An empty bound is open. Unless the request may span slots, all keys of the range must be in one
+ * slot. */
 MUST_CHECK enum varve_status routing_check_range(struct routing *routing, struct varve_slice start,
                                                  struct varve_slice end, bool deletes);
-/* Call it after a read: checks that the attempt's map is that of the state which was read. */
+/* Checks after a read that the attempt's map is still the store's, so that it is the map of the
+ * state that was read. */
 MUST_CHECK enum varve_status routing_confirm(struct routing *routing, struct varve_db *db);
 
-/* Whether the scheduler of a move has sent the request. It gets pages of move_page.h. */
+/* True if the driver of a move has sent the request. It gets the pages of move_page.h. */
 static inline bool routing_is_of_move(const struct routing *routing)
 {
     return routing->move.data != NULL;
 }
 
-/* The slots that its ranges cover; NULL: they show every key between their bounds. */
+/* Returns the slots whose keys the request's ranges show. NULL: they show every key between their
+ * bounds. */
 static inline const struct slot_set *routing_cover(const struct routing *routing)
 {
     if (routing->placement == NULL || !routing->spans_slots)
@@ -126,8 +134,8 @@ static inline const struct slot_set *routing_cover(const struct routing *routing
     return routing_is_of_move(routing) ? &routing->placement->moving : &routing->placement->own;
 }
 
-/* Whether a refused request goes on to the one group that is meant. One that names this group gets
- * the refusal: its client has to learn where the slot is. */
+/* True if a refused request is forwarded to the one group that is meant. One that names this group
+ * gets the refusal instead, because its client has to learn where the slot is. */
 static inline bool routing_is_forwarded(const struct routing *routing)
 {
     return routing->may_forward &&

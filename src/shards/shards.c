@@ -1,14 +1,21 @@
 /*
- * Each group of the map has a thread, a monitor, so a silent group delays no news of another. Each
- * second it gets that group's map and its nodes' health. The monitor of a move's source takes the
- * slots once they are given, the monitor of this group thaws them, and that of the target aborts a
- * move which the target lacks. One more thread, the supervisor, delivers the held requests and
- * starts the monitors and the mover; it never waits for the network.
+ * Each group of the map is watched by a thread of its own, a monitor, so that a silent group delays
+ * no news of another. Each second it polls that group's map and its nodes' health. Three monitors
+ * also advance a move of slots:
+ *
+ * - In the target group, the monitor of the source takes the slots once they are given.
+ * - In the source group, its own monitor thaws slots that have been frozen for too long.
+ * - In the source group, the monitor of the target aborts a move that the target does not know.
+ *
+ * One more thread, the supervisor, delivers the held requests and starts the monitors and the
+ * mover. It never waits for the network.
  */
 #include "shards/shards.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
 #include "os/sync.h"
@@ -16,7 +23,7 @@
 #include "shards/mover.h"
 
 #define ROUND_MS 1000u    /* of a monitor, and its time limit for /health/ready */
-#define MAP_WAIT_MS 2000u /* a map comes after a barrier */
+#define MAP_WAIT_MS 2000u /* a node passes a read barrier before it sends its map */
 #define IMPORT_ROUND_MS 200u
 #define TICK_MS 100u
 #define HOLD_TICK_MS 5u
@@ -30,12 +37,13 @@ struct monitor {
     struct placement *placement;
     struct slot_group group;                      /* the addresses of `clients` */
     struct varve_client *clients[SLOT_NODES_MAX]; /* NULL: not opened, or after a failure */
-    unsigned informant;                           /* the node that is asked for the map */
+    unsigned map_node;                            /* the node that is asked for the map */
+    unsigned health_node;                         /* the node whose health is checked next */
     uint64_t health_ms, map_ms;                   /* when they were last asked for */
-    uint64_t stalled_revision, stalled_ms; /* when it first saw that map's move stand still */
-    bool has_warned;
+    uint64_t stalled_revision, stalled_ms;        /* see advance_if_stalled */
+    bool has_warned;                              /* that the map cannot be read */
     struct varve_error failure;
-    struct slot_map seen; /* the group's map, and then this group's next one */
+    struct slot_map their_map; /* as last read; advance_move also uses it as scratch space */
 };
 
 struct shards {
@@ -48,7 +56,7 @@ struct shards {
     _Atomic uint64_t redirects, forwards, holds;
     bool has_supervisor;
     pthread_t supervisor;
-    struct monitor *monitors[SLOT_GROUPS_MAX]; /* the supervisor's, until it has ended */
+    struct monitor *monitors[SLOT_GROUPS_MAX]; /* only the supervisor uses these while it runs */
     unsigned monitor_count;
     struct mover *mover;    /* the same */
     struct group_node node; /* set by shards_start */
@@ -57,20 +65,21 @@ struct shards {
         struct mutex lock;
         struct cond supervisor_wake, monitors_wake;
         struct placement *placement;     /* to which the next two refer */
-        uint8_t owners[SLOT_COUNT];      /* its owners, with newer claims */
+        uint8_t owners[SLOT_COUNT];      /* its owners, updated by the groups' claims */
         uint32_t down[SLOT_GROUPS_MAX];  /* a bit for each node that is not healthy */
         bool is_moving[SLOT_GROUPS_MAX]; /* the group's own map had a move when it was last read */
         struct claims claims;
         struct varve_write_request *held; /* a list */
-        /* Requests for the map of a move's source are numbered. */
-        uint64_t ask_wanted, ask_begun, ask_done;
+        /* The polls of a move's source for its map are numbered. These are the last one that a held
+         * request waits for, the last that has begun, and the last that is complete. */
+        uint64_t poll_wanted, poll_begun, poll_done;
     } mu;
 };
 
 /* This module's data in the reserved words of a held request. */
 struct hold {
     struct routing *routing;
-    uint64_t ask; /* the first one that begins after the request; UINT64_MAX: it needs none */
+    uint64_t poll; /* the first poll that begins after the request; UINT64_MAX: it needs none */
 };
 _Static_assert(sizeof(struct hold) <= sizeof(((struct varve_write_request *)0)->reserved),
                "struct hold must fit into a request's reserved words");
@@ -80,67 +89,80 @@ static struct hold *hold_of(struct varve_write_request *request)
     return (struct hold *)(void *)request->reserved;
 }
 
-/* Hints */
+/* Hints: what this node believes about the other groups */
 
 static bool is_same_group(const struct slot_group *a, const struct slot_group *b)
 {
     return memcmp(a, b, sizeof *a) == 0;
 }
 
-/* Moves on to the store's map. Keeps the claims on the slots of which it says nothing new. */
-static enum varve_status follow_locked(struct shards *shards)
+/* Adapts what this node has learned about the other groups (health, claims, owners of slots) when
+ * its own map changes from `old`, which may be NULL, to `next`. */
+static void update_hints_locked(struct shards *shards, const struct placement *old,
+                                const struct placement *next)
 {
-    struct varve_db *db = atomic_load(&shards->db);
-    struct placement *old = shards->mu.placement, *next = NULL;
-    if (db == NULL || placement_revision(old) == varve_metadata_revision(db))
-        return old != NULL ? VARVE_OK : VARVE_NOT_FOUND;
-    const enum varve_status status = placement_follow(&shards->placements, db, &next);
-    if (status != VARVE_OK)
-        return status;
-
-    /* Claims name their groups by index, so they hold only while the indexes do. */
-    bool has_same_names = old != NULL && old->map.group_count <= next->map.group_count;
+    /* The hints name groups by their index in the map, so they hold only while the indexes do. The
+     * health of a group is forgotten if its name or its addresses have changed. */
+    bool has_same_indexes = old != NULL && old->map.group_count <= next->map.group_count;
     for (unsigned i = 0; old != NULL && i < old->map.group_count; i++) {
-        has_same_names &= strcmp(old->map.groups[i].name, next->map.groups[i].name) == 0;
+        has_same_indexes &= strcmp(old->map.groups[i].name, next->map.groups[i].name) == 0;
         if (!is_same_group(&old->map.groups[i], &next->map.groups[i]))
             shards->mu.down[i] = 0;
     }
 
     for (unsigned i = 0; i < SLOT_GROUPS_MAX; i++)
-        shards->mu.claims.of[i].is_known &= has_same_names;
+        shards->mu.claims.of[i].is_known &= has_same_indexes;
 
-    /* Until this group has taken the slots of a move, clients are sent to its source. */
+    /* Until this group has taken the slots of a move, clients are sent to its source. Otherwise the
+     * new map decides for this group's own slots, and for those whose owner it changes. The rest
+     * keep their hint, which may be newer than the map. */
     const struct slot_move *move = &next->map.move;
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         if (move->phase == SLOT_IMPORTING && slot_set_has(&next->moving, slot))
             shards->mu.owners[slot] = (uint8_t)move->from;
-        else if (!has_same_names || old->map.owners[slot] != next->map.owners[slot] ||
+        else if (!has_same_indexes || old->map.owners[slot] != next->map.owners[slot] ||
                  slot_set_has(&next->own, slot))
             shards->mu.owners[slot] = next->map.owners[slot];
     }
+}
 
+/* Brings mu.placement up to date with the map in the store. VARVE_NOT_FOUND: there is no map,
+ * because the store is not open yet, or is not sharded. */
+static enum varve_status follow_map_locked(struct shards *shards)
+{
+    assert(mutex_is_held(&shards->mu.lock));
+    struct varve_db *db = atomic_load(&shards->db);
+    struct placement *old = shards->mu.placement, *next = NULL;
+    if (db == NULL || placement_revision(old) == varve_metadata_revision(db))
+        return old != NULL ? VARVE_OK : VARVE_NOT_FOUND;
+
+    RETURN_UNLESS_OK(placement_follow(&shards->placements, db, &next));
+    update_hints_locked(shards, old, next);
     shards->mu.placement = next;
     placement_unref(old);
     return VARVE_OK;
 }
 
-/* `seen` is NULL if the group has not responded. */
-static void note_claims(struct shards *shards, const char *name, const struct slot_map *seen)
+/* Records which slots the group `name` claims for itself in its own map, `their_map`. That is NULL
+ * if the group has not responded; its claim is then unknown. */
+static void record_claims(struct shards *shards, const char *name, const struct slot_map *their_map)
 {
     mutex_lock(&shards->mu.lock);
     const struct placement *placement = shards->mu.placement;
-    const int here = slot_map_find(&placement->map, varve_slice_str(name));
-    if (here >= 0)
-        shards->mu.claims.of[here].is_known = false;
-    if (here >= 0 && seen != NULL) {
-        struct claim *claim = &shards->mu.claims.of[here];
-        claim_set(claim, seen, slot_map_find(seen, varve_slice_str(name)));
+    const int index = slot_map_find(&placement->map, varve_slice_str(name)); /* -1: not listed */
+    if (index >= 0)
+        shards->mu.claims.of[index].is_known = false;
+    if (index >= 0 && their_map != NULL) {
+        struct claim *claim = &shards->mu.claims.of[index];
+        claim_set(claim, their_map, slot_map_find(their_map, varve_slice_str(name)));
+
+        /* Send clients to that group for the slots that it serves, unless this one does too. */
         for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
-            if (slot_set_has(&claim->slots, slot) && !slot_set_has(&seen->unconfirmed, slot) &&
+            if (slot_set_has(&claim->slots, slot) && !slot_set_has(&their_map->unconfirmed, slot) &&
                 !slot_set_has(&placement->own, slot))
-                shards->mu.owners[slot] = (uint8_t)here;
+                shards->mu.owners[slot] = (uint8_t)index;
         }
-        shards->mu.is_moving[here] = seen->move.phase != SLOT_NO_MOVE;
+        shards->mu.is_moving[index] = their_map->move.phase != SLOT_NO_MOVE;
     }
     mutex_unlock(&shards->mu.lock);
 }
@@ -153,15 +175,19 @@ static unsigned copy_group_locked(const struct shards *shards, unsigned index,
     const uint32_t down = shards->mu.down[index];
     const unsigned healthy_count = group->node_count - (unsigned)__builtin_popcount(down);
     *ret_group = *group;
-    for (unsigned i = 0, healthy = 0, other = healthy_count; i < group->node_count; i++)
-        ret_group->nodes[(down >> i & 1) != 0 ? other++ : healthy++] = group->nodes[i];
+    for (unsigned i = 0, next_healthy = 0, next_down = healthy_count; i < group->node_count; i++) {
+        if ((down >> i & 1) != 0)
+            ret_group->nodes[next_down++] = group->nodes[i];
+        else
+            ret_group->nodes[next_healthy++] = group->nodes[i];
+    }
     return healthy_count;
 }
 
 enum varve_status shards_locate(struct shards *shards, unsigned slot, struct shard *ret_shard)
 {
     mutex_lock(&shards->mu.lock);
-    enum varve_status status = follow_locked(shards);
+    enum varve_status status = follow_map_locked(shards);
     const struct placement *placement = shards->mu.placement;
     if (status == VARVE_OK && shards->mu.owners[slot] == placement->self &&
         slot_set_has(&placement->map.unconfirmed, slot))
@@ -177,15 +203,20 @@ enum varve_status shards_find(struct shards *shards, struct varve_slice name,
                               struct shard *ret_shard)
 {
     mutex_lock(&shards->mu.lock);
-    enum varve_status status = follow_locked(shards);
-    const int index = status == VARVE_OK ? slot_map_find(&shards->mu.placement->map, name) : -1;
-    if (index >= 0)
-        ret_shard->healthy_count = copy_group_locked(shards, (unsigned)index, &ret_shard->group);
+    enum varve_status status = follow_map_locked(shards);
+    if (status == VARVE_OK) {
+        const int index = slot_map_find(&shards->mu.placement->map, name);
+        if (index < 0)
+            status = VARVE_NOT_FOUND;
+        else
+            ret_shard->healthy_count =
+                copy_group_locked(shards, (unsigned)index, &ret_shard->group);
+    }
     mutex_unlock(&shards->mu.lock);
-    return status == VARVE_OK && index < 0 ? VARVE_NOT_FOUND : status;
+    return status;
 }
 
-static bool is_down_locked(const struct shards *shards, unsigned index)
+static bool is_group_down_locked(const struct shards *shards, unsigned index)
 {
     return (unsigned)__builtin_popcount(shards->mu.down[index]) ==
            shards->mu.placement->map.groups[index].node_count;
@@ -195,18 +226,20 @@ enum varve_status shards_list_owners(struct shards *shards, struct shard_names *
 {
     *ret_owners = (struct shard_names){0};
     mutex_lock(&shards->mu.lock);
-    const enum varve_status status = follow_locked(shards);
+    const enum varve_status status = follow_map_locked(shards);
     const struct placement *placement = shards->mu.placement;
     for (unsigned i = 0; status == VARVE_OK && i < placement->map.group_count; i++) {
         if (memchr(shards->mu.owners, (int)i, SLOT_COUNT) == NULL)
-            continue;
+            continue; /* the group has no slot */
+
+        /* Whether another group takes part in a move is known only from its monitor. */
         const char *name = placement->map.groups[i].name;
         const bool is_moving = (int)i == placement->self ? placement->map.move.phase != SLOT_NO_MOVE
                                                          : shards->mu.is_moving[i];
         memcpy(ret_owners->names[ret_owners->count++], name, SLOT_NAME_BYTES);
         if (is_moving)
             memcpy(ret_owners->moving, name, SLOT_NAME_BYTES);
-        if (is_down_locked(shards, i))
+        if (is_group_down_locked(shards, i))
             memcpy(ret_owners->down, name, SLOT_NAME_BYTES);
     }
     mutex_unlock(&shards->mu.lock);
@@ -217,7 +250,7 @@ enum varve_status shards_read_overview(struct shards *shards, struct shards_over
 {
     struct slot_map *map = &ret_overview->map;
     mutex_lock(&shards->mu.lock);
-    const enum varve_status status = follow_locked(shards);
+    const enum varve_status status = follow_map_locked(shards);
     if (status == VARVE_OK) {
         ret_overview->revision = placement_revision(shards->mu.placement);
         map->group_count = shards->mu.placement->map.group_count;
@@ -234,7 +267,7 @@ unsigned shards_describe_dispute(struct shards *shards, char ret_text[SHARDS_DIS
 {
     unsigned count = 0;
     mutex_lock(&shards->mu.lock);
-    if (follow_locked(shards) == VARVE_OK)
+    if (follow_map_locked(shards) == VARVE_OK)
         count = claims_describe(&shards->mu.claims, shards->mu.placement, ret_text,
                                 SHARDS_DISPUTE_BYTES);
     mutex_unlock(&shards->mu.lock);
@@ -258,13 +291,13 @@ void shards_stats_read(struct shards *shards, struct cluster_stats *stats)
     stats->holds = atomic_load(&shards->holds);
     stats->slots_disputed = shards_describe_dispute(shards, (char[SHARDS_DISPUTE_BYTES]){0});
     mutex_lock(&shards->mu.lock);
-    if (follow_locked(shards) == VARVE_OK) {
+    if (follow_map_locked(shards) == VARVE_OK) {
         const struct placement *placement = shards->mu.placement;
         stats->groups = placement->map.group_count;
         stats->slots = slot_set_count(&placement->own);
         stats->slots_moving = slot_set_count(&placement->moving);
         for (unsigned i = 0; i < placement->map.group_count; i++) {
-            if (is_down_locked(shards, i))
+            if (is_group_down_locked(shards, i))
                 stats->groups_down++;
         }
     }
@@ -281,32 +314,33 @@ static void close_clients(struct monitor *monitor)
     }
 }
 
-/* On success the body is in the node's client. The next request after a failure reads the token's
- * file again. */
-static enum varve_status get(struct monitor *monitor, unsigned node, const char *path,
-                             uint32_t wait_ms)
+/* Sends GET `path` to a node of the monitored group, and connects first if necessary. On success
+ * the body is in the node's client. A failure is described in monitor->failure. */
+static enum varve_status http_get(struct monitor *monitor, unsigned node, const char *path,
+                                  uint32_t wait_ms)
 {
     struct varve_client **client = &monitor->clients[node];
     struct request request = {
         .method = "GET", .wait_ms = wait_ms, .headers = {"Accept: application/json"}};
-    enum varve_status status = VARVE_OK;
     if (*client == NULL)
-        status = group_node_connect(&monitor->shards->node, monitor->group.nodes[node].url,
-                                    ROUND_MS, client, &monitor->failure);
-    if (status != VARVE_OK)
-        return status;
-    status = target_begin(*client, path);
+        RETURN_UNLESS_OK(group_node_connect(&monitor->shards->node, monitor->group.nodes[node].url,
+                                            ROUND_MS, client, &monitor->failure));
+
+    enum varve_status status = target_begin(*client, path);
     if (status == VARVE_OK)
         status = request_perform(*client, &request);
     if (status == VARVE_OK)
-        return status;
+        return VARVE_OK;
+
+    /* Close the client, so that the next request reads the token's file again. */
     (void)error_set(&monitor->failure, status, "%s", (*client)->failure.text);
     varve_client_close(*client);
     *client = NULL;
     return status;
 }
 
-static void note_health(struct monitor *monitor, unsigned node, bool is_healthy)
+/* Sets or clears a node's bit in mu.down, unless the group's addresses have changed meanwhile. */
+static void record_health(struct monitor *monitor, unsigned node, bool is_healthy)
 {
     struct shards *shards = monitor->shards;
     const uint32_t is_down = !is_healthy;
@@ -317,35 +351,44 @@ static void note_health(struct monitor *monitor, unsigned node, bool is_healthy)
     mutex_unlock(&shards->mu.lock);
 }
 
-/* Takes the slots of the move, thaws them, or drops the move. If the map has changed meanwhile,
- * nothing happens. */
+/* Commits the next phase of this group's move to its map:
+ * - SLOT_IMPORTING: takes the slots, which the source must have given.
+ * - SLOT_FROZEN: thaws the slots, so that they accept writes again.
+ * - SLOT_COPYING: aborts the move. */
 static void advance_move(struct monitor *monitor)
 {
     const struct log *log = &monitor->shards->options.log;
     const struct slot_move *move = &monitor->placement->map.move;
-    struct slot_map *map = &monitor->seen;
-    *map = monitor->placement->map;
-    map->move.phase = move->phase == SLOT_FROZEN ? SLOT_COPYING : SLOT_NO_MOVE;
-    if (move->phase == SLOT_IMPORTING)
-        slot_map_give(map);
+    assert(move->phase != SLOT_NO_MOVE && move->phase != SLOT_GIVEN);
 
+    struct slot_map *next = &monitor->their_map; /* a map is too large for the stack */
+    *next = monitor->placement->map;
+    next->move.phase = move->phase == SLOT_FROZEN ? SLOT_COPYING : SLOT_NO_MOVE;
+    if (move->phase == SLOT_IMPORTING)
+        slot_map_give(next);
     const enum varve_status status =
-        group_node_commit(&monitor->shards->node, monitor->placement, map, NULL);
-    if (status == VARVE_OK && move->phase == SLOT_IMPORTING)
+        group_node_commit(&monitor->shards->node, monitor->placement, next, NULL);
+
+    /* These failures are normal: somebody else has changed the map first, the group has no quorum
+     * at present, or the node is stopping. A later round tries again if that is still needed. */
+    if (status == VARVE_MOVED || status == VARVE_NO_QUORUM || status == VARVE_CANCELLED)
+        return;
+    if (status != VARVE_OK)
+        log_write(log, VARVE_LOG_WARNING, "cannot change the map yet: %s", status_reason(status));
+    else if (move->phase == SLOT_IMPORTING)
         log_write(log, VARVE_LOG_INFO, "took the slots %u-%u from group %s", move->first,
-                  move->last, map->groups[move->from].name);
-    else if (status == VARVE_OK && move->phase == SLOT_FROZEN)
+                  move->last, next->groups[move->from].name);
+    else if (move->phase == SLOT_FROZEN)
         log_write(log, VARVE_LOG_WARNING, "thawed the slots %u-%u, which were frozen for %u s",
                   move->first, move->last, SHARDS_THAW_MS / 1000);
-    else if (status == VARVE_OK)
+    else
         log_write(log, VARVE_LOG_WARNING,
                   "aborted the move of the slots %u-%u, because group %s does not know of it",
-                  move->first, move->last, map->groups[move->to].name);
-    else if (status != VARVE_MOVED && status != VARVE_NO_QUORUM && status != VARVE_CANCELLED)
-        log_write(log, VARVE_LOG_WARNING, "cannot change the map yet: %s", status_reason(status));
+                  move->first, move->last, next->groups[move->to].name);
 }
 
-/* Call it while nobody else advances the move. It does so if that lasts for SHARDS_THAW_MS. */
+/* Runs advance_move once this group's map has stayed the same for SHARDS_THAW_MS, counted from the
+ * first call with that map. Call it repeatedly while the move may be stuck. */
 static void advance_if_stalled(struct monitor *monitor)
 {
     if (monitor->stalled_revision != placement_revision(monitor->placement)) {
@@ -356,123 +399,179 @@ static void advance_if_stalled(struct monitor *monitor)
         advance_move(monitor);
 }
 
-static bool is_at_source(const struct monitor *monitor, const struct placement *placement)
+/* True if this group is importing slots from the monitored group. */
+static bool watches_move_source(const struct monitor *monitor)
 {
-    return placement->map.move.phase == SLOT_IMPORTING &&
-           placement->map.move.from == monitor->index;
+    const struct slot_move *move = &monitor->placement->map.move;
+    return move->phase == SLOT_IMPORTING && move->from == monitor->index;
 }
 
-/* Reads the group's map into `seen`, from the node that responded last or else from the others. */
-static enum varve_status read_map(struct monitor *monitor)
+/* Reads the monitored group's map into `their_map`, from the node that responded last or else from
+ * one of the others. Returns false if none sends it, and logs that once until the next success. */
+static bool read_their_map(struct monitor *monitor)
 {
-    enum varve_status status = VARVE_OK;
-    for (unsigned i = 0;
-         i < monitor->group.node_count && !atomic_load(&monitor->shards->stop_requested); i++) {
-        status = get(monitor, monitor->informant, "/cluster/slots", MAP_WAIT_MS);
+    const atomic_bool *stop_requested = &monitor->shards->stop_requested;
+    for (unsigned i = 0; i < monitor->group.node_count && !atomic_load(stop_requested); i++) {
+        enum varve_status status =
+            http_get(monitor, monitor->map_node, "/cluster/slots", MAP_WAIT_MS);
         if (status == VARVE_OK)
-            status = slot_map_parse(buf_slice(&monitor->clients[monitor->informant]->response),
-                                    &monitor->seen, &monitor->failure);
+            status = slot_map_parse(buf_slice(&monitor->clients[monitor->map_node]->response),
+                                    &monitor->their_map, &monitor->failure);
         if (status == VARVE_OK) {
             monitor->has_warned = false;
-            return status;
+            return true;
         }
 
-        /* In a group that hangs, the health checks come round only slowly. */
+        /* Mark the node as down now. If the group hangs, its health check comes only much later. */
         if (status == VARVE_UNREACHABLE)
-            note_health(monitor, monitor->informant, false);
-        monitor->informant = (monitor->informant + 1) % monitor->group.node_count;
+            record_health(monitor, monitor->map_node, /* is_healthy */ false);
+        monitor->map_node = (monitor->map_node + 1) % monitor->group.node_count;
     }
-    if (!monitor->has_warned && !atomic_load(&monitor->shards->stop_requested))
+    if (!monitor->has_warned && !atomic_load(stop_requested))
         log_write(&monitor->shards->options.log, VARVE_LOG_WARNING,
                   "cannot get the map of group %s: %s", monitor->group.name, monitor->failure.text);
     monitor->has_warned = true;
-    return VARVE_UNREACHABLE;
+    return false;
 }
 
-/* `ask` is the number of this request, or 0 if the group is not the source of a move. */
-static void check_map(struct monitor *monitor, uint64_t ask)
+/* Reads the monitored group's map, and records which slots it claims. If that group is the target
+ * of this group's move and does not know of it, aborts the move after a while. Returns false if the
+ * map cannot be read. */
+static bool poll_map(struct monitor *monitor)
 {
-    struct shards *shards = monitor->shards;
-    const struct slot_move *theirs = &monitor->seen.move;
     monitor->map_ms = monotonic_ms();
-    const bool is_read = read_map(monitor) == VARVE_OK;
-    note_claims(shards, monitor->group.name, is_read ? &monitor->seen : NULL);
+    const bool is_read = read_their_map(monitor);
+    record_claims(monitor->shards, monitor->group.name, is_read ? &monitor->their_map : NULL);
     if (!is_read)
-        return;
+        return false;
 
-    /* The command has reached only this group, or the target was restored. Nobody drives then. */
+    /* The target lacks the move if `varve cluster move` has reached only this group, or if the
+     * target was restored from a backup. Then no node would ever finish the move. */
     const struct slot_move *own = &monitor->placement->map.move;
-    const bool has_id = strcmp(theirs->id, own->id) == 0;
-    if (own->phase == SLOT_COPYING && own->to == monitor->index && !has_id)
+    if (own->phase == SLOT_COPYING && own->to == monitor->index &&
+        strcmp(monitor->their_map.move.id, own->id) != 0)
         advance_if_stalled(monitor);
+    return true;
+}
 
-    if (ask == 0)
-        return;
-    if (has_id && theirs->phase == SLOT_GIVEN) {
+/* Acts on the map that the source of this group's import has sent for the poll number `poll`. Takes
+ * the slots if the source has given them. Otherwise releases the requests that were held for this
+ * poll, so that their clients can be sent to the source. */
+static void finish_source_poll(struct monitor *monitor, uint64_t poll)
+{
+    assert(watches_move_source(monitor));
+    struct shards *shards = monitor->shards;
+    const struct slot_move *theirs = &monitor->their_map.move;
+    if (strcmp(theirs->id, monitor->placement->map.move.id) != 0) {
+        /* The source may have ended the move because another node of this group has taken the
+         * slots. After a read barrier this node's map shows that. */
+        struct varve_write_request barrier = {0};
+        if (cluster_submit_and_wait(shards->cluster, &barrier) != VARVE_OK)
+            return;
+    } else if (theirs->phase == SLOT_GIVEN) {
         advance_move(monitor);
         return;
     }
-    /* The source may have ended the move because another node has taken the slots. */
-    if (!has_id &&
-        cluster_submit_and_wait(shards->cluster, &(struct varve_write_request){0}) != VARVE_OK)
-        return;
+
     mutex_lock(&shards->mu.lock);
-    if (shards->mu.ask_done < ask)
-        shards->mu.ask_done = ask;
+    shards->mu.poll_done = max_u64(shards->mu.poll_done, poll);
     cond_signal(&shards->mu.supervisor_wake);
     mutex_unlock(&shards->mu.lock);
 }
 
-/* Does what is most urgent: thawing, the map, or the health of the next node. Returns false if
- * nothing is due. */
-static bool monitor_step(struct monitor *monitor, unsigned *node)
+/* Polls the source of this group's import, which is the monitored group: every IMPORT_ROUND_MS, and
+ * at once if a held request waits for that. Returns false if no poll is due. */
+static bool poll_source_if_due(struct monitor *monitor, uint64_t now_ms)
 {
     struct shards *shards = monitor->shards;
-    const uint64_t now_ms = monotonic_ms();
-    const bool is_own = monitor->placement->self == (int)monitor->index;
-    const bool is_source = is_at_source(monitor, monitor->placement);
-    bool is_due = !is_own && now_ms >= monitor->map_ms + (is_source ? IMPORT_ROUND_MS : ROUND_MS);
-    uint64_t ask = 0;
-    if (is_own && monitor->placement->map.move.phase == SLOT_FROZEN)
-        advance_if_stalled(monitor);
-    if (is_source) {
-        mutex_lock(&shards->mu.lock);
-        is_due |= shards->mu.ask_wanted > shards->mu.ask_begun;
-        ask = is_due ? ++shards->mu.ask_begun : 0;
-        mutex_unlock(&shards->mu.lock);
-    }
-    if (is_due)
-        check_map(monitor, ask);
-    if (*node == 0 && now_ms < monitor->health_ms + ROUND_MS)
-        return is_due;
-    monitor->health_ms = *node == 0 ? now_ms : monitor->health_ms;
-    note_health(monitor, *node, get(monitor, *node, "/health/ready", ROUND_MS) == VARVE_OK);
-    *node = (*node + 1) % monitor->group.node_count;
+    uint64_t poll = 0; /* polls are numbered from 1 */
+    mutex_lock(&shards->mu.lock);
+    if (now_ms >= monitor->map_ms + IMPORT_ROUND_MS ||
+        shards->mu.poll_wanted > shards->mu.poll_begun)
+        poll = ++shards->mu.poll_begun;
+    mutex_unlock(&shards->mu.lock);
+    if (poll == 0)
+        return false;
+
+    if (poll_map(monitor))
+        finish_source_poll(monitor, poll);
     return true;
 }
 
+/* Checks the health of the monitored group's next node. A round over all its nodes begins at most
+ * every ROUND_MS. Returns false if no check is due. */
+static bool check_health_if_due(struct monitor *monitor, uint64_t now_ms)
+{
+    const unsigned node = monitor->health_node;
+    if (node == 0) {
+        if (now_ms < monitor->health_ms + ROUND_MS)
+            return false;
+        monitor->health_ms = now_ms;
+    }
+    const bool is_healthy = http_get(monitor, node, "/health/ready", ROUND_MS) == VARVE_OK;
+    record_health(monitor, node, is_healthy);
+    monitor->health_node = (node + 1) % monitor->group.node_count;
+    return true;
+}
+
+/* Does the work that is due for the monitored group. It checks the health of at most one node, so
+ * that slow nodes do not delay the next poll of the map. Returns false if it has sent no
+ * request. */
+static bool monitor_step(struct monitor *monitor)
+{
+    const uint64_t now_ms = monotonic_ms();
+    bool has_polled = false;
+    if (monitor->placement->self == (int)monitor->index) {
+        /* This group's own map needs no poll. But if the driver of a move has died while the slots
+         * are frozen, they must be thawed, or writes to them would keep failing. */
+        if (monitor->placement->map.move.phase == SLOT_FROZEN)
+            advance_if_stalled(monitor);
+    } else if (watches_move_source(monitor)) {
+        has_polled = poll_source_if_due(monitor, now_ms);
+    } else if (now_ms >= monitor->map_ms + ROUND_MS) {
+        (void)poll_map(monitor);
+        has_polled = true;
+    }
+
+    const bool has_checked = check_health_if_due(monitor, now_ms);
+    return has_polled || has_checked;
+}
+
+/* Brings the monitor up to date with this group's map. Returns false if that cannot be read, or has
+ * no group at the monitor's index. */
+static bool monitor_follow_map(struct monitor *monitor)
+{
+    struct shards *shards = monitor->shards;
+    const enum varve_status status =
+        placement_follow(&shards->placements, atomic_load(&shards->db), &monitor->placement);
+    if (status != VARVE_OK || monitor->index >= monitor->placement->map.group_count)
+        return false;
+
+    /* If the name or the addresses have changed, begin again with new connections. */
+    const struct slot_group *listed = &monitor->placement->map.groups[monitor->index];
+    if (!is_same_group(&monitor->group, listed)) {
+        close_clients(monitor);
+        monitor->group = *listed;
+        monitor->health_node = monitor->map_node = 0;
+    }
+    return true;
+}
+
+/* The thread of a monitor: watches one group of the map until the node stops. */
 static void *monitor_main(void *context)
 {
     struct monitor *monitor = context;
     struct shards *shards = monitor->shards;
-    for (unsigned node = 0; !atomic_load(&shards->stop_requested);) {
-        const bool has_group = placement_follow(&shards->placements, atomic_load(&shards->db),
-                                                &monitor->placement) == VARVE_OK &&
-                               monitor->index < monitor->placement->map.group_count;
-        if (has_group &&
-            !is_same_group(&monitor->group, &monitor->placement->map.groups[monitor->index])) {
-            close_clients(monitor);
-            monitor->group = monitor->placement->map.groups[monitor->index];
-            node = monitor->informant = 0;
-        }
-
-        if (has_group && monitor_step(monitor, &node))
+    while (!atomic_load(&shards->stop_requested)) {
+        const bool has_group = monitor_follow_map(monitor);
+        if (has_group && monitor_step(monitor))
             continue;
 
+        /* Nothing was due. Sleep, unless a held request has asked for a poll meanwhile. */
         mutex_lock(&shards->mu.lock);
-        const bool is_asked = has_group && is_at_source(monitor, monitor->placement) &&
-                              shards->mu.ask_wanted > shards->mu.ask_begun;
-        if (!is_asked && !atomic_load(&shards->stop_requested))
+        const bool is_poll_wanted = has_group && watches_move_source(monitor) &&
+                                    shards->mu.poll_wanted > shards->mu.poll_begun;
+        if (!is_poll_wanted && !atomic_load(&shards->stop_requested))
             (void)cond_wait_for(&shards->mu.monitors_wake, &shards->mu.lock, TICK_MS);
         mutex_unlock(&shards->mu.lock);
     }
@@ -486,6 +585,7 @@ static void *monitor_main(void *context)
 void shards_hold(struct shards *shards, struct routing *routing,
                  struct varve_write_request *request)
 {
+    /* A request may be held several times. Its deadline counts from the first. */
     if (routing->until_ms == 0) {
         routing->until_ms = monotonic_ms() + shards->options.timeout_ms;
         atomic_fetch_add_explicit(&shards->holds, 1, memory_order_relaxed);
@@ -495,38 +595,45 @@ void shards_hold(struct shards *shards, struct routing *routing,
     mutex_lock(&shards->mu.lock);
     const bool stop_requested = atomic_load(&shards->stop_requested);
     routing->is_overdue = stop_requested;
-    *hold_of(request) = (struct hold){routing, UINT64_MAX};
+    *hold_of(request) = (struct hold){.routing = routing, .poll = UINT64_MAX};
 
-    /* For an incoming slot, only a question that the source gets after this request counts. */
+    /* The slot is on its way to this group, and the source may have given it away already. Only a
+     * poll of the source that begins after this request can rule that out, so ask for one. */
     if (routing->refusal == REFUSAL_WRONG_GROUP) {
-        hold_of(request)->ask = shards->mu.ask_wanted = shards->mu.ask_begun + 1;
+        shards->mu.poll_wanted = shards->mu.poll_begun + 1;
+        hold_of(request)->poll = shards->mu.poll_wanted;
         cond_broadcast(&shards->mu.monitors_wake);
     }
 
     if (!stop_requested) {
-        if (shards->mu.held == NULL)
+        if (shards->mu.held == NULL) /* the supervisor ticks faster while requests are held */
             cond_signal(&shards->mu.supervisor_wake);
         request->next = shards->mu.held;
         shards->mu.held = request;
     }
     mutex_unlock(&shards->mu.lock);
+
+    /* The supervisor may have exited, so nobody else would deliver the request. */
     if (stop_requested)
         request->receiver->deliver(request->receiver, request);
 }
 
-/* Returns the held requests that may continue, oldest first. */
-static struct varve_write_request *release_locked(struct shards *shards)
+/* Removes from mu.held the requests whose wait is over, and returns them as a list, oldest first.
+ * The wait ends when the move's source has been polled, the deadline has passed, or the map has
+ * changed. */
+static struct varve_write_request *unlink_released_locked(struct shards *shards)
 {
-    const uint64_t now_ms = monotonic_ms(),
-                   revision = varve_metadata_revision(atomic_load(&shards->db));
+    assert(mutex_is_held(&shards->mu.lock));
+    const uint64_t now_ms = monotonic_ms();
+    const uint64_t revision = varve_metadata_revision(atomic_load(&shards->db));
     struct varve_write_request *released = NULL;
     for (struct varve_write_request **link = &shards->mu.held; *link != NULL;) {
         struct varve_write_request *request = *link;
         struct routing *routing = hold_of(request)->routing;
-        routing->has_asked = shards->mu.ask_done >= hold_of(request)->ask;
+        routing->has_asked = shards->mu.poll_done >= hold_of(request)->poll;
         routing->is_overdue = now_ms >= routing->until_ms || atomic_load(&shards->stop_requested);
-        if (!routing->has_asked && !routing->is_overdue &&
-            placement_revision(routing->placement) == revision) {
+        const bool has_map_changed = placement_revision(routing->placement) != revision;
+        if (!routing->has_asked && !routing->is_overdue && !has_map_changed) {
             link = &request->next;
             continue;
         }
@@ -537,6 +644,7 @@ static struct varve_write_request *release_locked(struct shards *shards)
     return released;
 }
 
+/* Starts the monitor of the first group that has none yet. */
 static enum varve_status start_monitor(struct shards *shards)
 {
     struct monitor *monitor = calloc(1, sizeof *monitor);
@@ -554,6 +662,8 @@ static enum varve_status start_monitor(struct shards *shards)
     return VARVE_OK;
 }
 
+/* The supervisor's thread: follows the map, releases held requests, and starts the other threads.
+ * It runs one more round after the stop, which releases all requests. */
 static void *supervisor_main(void *context)
 {
     struct shards *shards = context;
@@ -567,13 +677,13 @@ static void *supervisor_main(void *context)
 
         /* Take up the newest map, compare it with what the other groups claim, and collect the
          * requests that no longer have to wait for a slot. */
-        enum varve_status status = follow_locked(shards);
+        enum varve_status status = follow_map_locked(shards);
         const unsigned groups = status == VARVE_OK ? shards->mu.placement->map.group_count : 0;
         if (status == VARVE_OK)
             claims_compare(&shards->mu.claims, shards->mu.placement);
         atomic_store(&shards->sees_two_owners,
                      slot_set_count(&shards->mu.claims.found.doubled) > 0);
-        struct varve_write_request *released = release_locked(shards);
+        struct varve_write_request *released = unlink_released_locked(shards);
         mutex_unlock(&shards->mu.lock);
 
         /* Deliver those requests without the lock. */
@@ -617,9 +727,12 @@ enum varve_status shards_new(struct cluster *cluster, const struct cluster_optio
 
 enum varve_status shards_start(struct shards *shards, struct varve_db *db)
 {
-    shards->node = (struct group_node){shards->cluster,         &shards->options,
-                                       &shards->placements,     db,
-                                       &shards->stop_requested, &shards->sees_two_owners};
+    shards->node = (struct group_node){.cluster = shards->cluster,
+                                       .options = &shards->options,
+                                       .placements = &shards->placements,
+                                       .db = db,
+                                       .stop_requested = &shards->stop_requested,
+                                       .sees_two_owners = &shards->sees_two_owners};
     atomic_store(&shards->db, db);
     const enum varve_status status = thread_start(&shards->supervisor, supervisor_main, shards);
     shards->has_supervisor = status == VARVE_OK;
@@ -637,14 +750,17 @@ void shards_join(struct shards *shards)
     cond_signal(&shards->mu.supervisor_wake);
     cond_broadcast(&shards->mu.monitors_wake);
     mutex_unlock(&shards->mu.lock);
+
+    /* Join the supervisor first, because it starts the other threads. */
     if (shards->has_supervisor)
         pthread_join(shards->supervisor, NULL);
     shards->has_supervisor = false;
     mover_join(shards->mover);
     shards->mover = NULL;
     while (shards->monitor_count > 0) {
-        pthread_join(shards->monitors[--shards->monitor_count]->thread, NULL);
-        free(shards->monitors[shards->monitor_count]);
+        struct monitor *monitor = shards->monitors[--shards->monitor_count];
+        pthread_join(monitor->thread, NULL);
+        free(monitor);
     }
 }
 

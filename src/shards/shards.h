@@ -11,16 +11,18 @@
 #include "cluster/cluster.h"
 #include "shards/placement.h"
 
+/* How long a move may stand still before its source thaws the slots, or aborts it. */
 #define SHARDS_THAW_MS 10000u
 
 struct shards;
 
-/* Borrows the cluster, and the texts of its options. VARVE_NO_MEMORY. Caller frees with
- * shards_free. */
+/* Creates the module without starting its threads. It borrows the cluster, and the texts of its
+ * options. VARVE_NO_MEMORY. Caller frees with shards_free. */
 MUST_CHECK enum varve_status shards_new(struct cluster *cluster,
                                         const struct cluster_options *options,
                                         struct shards **ret_shards);
-/* Call it once, when the store is open. VARVE_NO_THREADS. */
+/* Starts the supervisor, which starts the other threads. Call it once, when the store is open.
+ * VARVE_NO_THREADS. */
 MUST_CHECK enum varve_status shards_start(struct shards *shards, struct varve_db *db);
 /* Delivers the held requests, and waits for the threads. Call it after cluster_stop. */
 void shards_join(struct shards *shards);
@@ -28,9 +30,10 @@ void shards_free(struct shards *shards); /* after shards_join; accepts NULL */
 
 struct placements *shards_placements(struct shards *shards);
 
-/* Holds a request that `routing` has refused for a frozen or incoming slot. It is delivered with
- * VARVE_OK when the map has changed, or `has_asked` or `is_overdue` has been set. Until then both
- * arguments belong to this module. */
+/* Makes a request wait that `routing` has refused because its slot is frozen, or is being moved
+ * into this group. The request is delivered with VARVE_OK, to be tried again, when the map has
+ * changed, or `has_asked` or `is_overdue` has been set in `routing`. Until then both arguments
+ * belong to this module. */
 void shards_hold(struct shards *shards, struct routing *routing,
                  struct varve_write_request *request);
 
@@ -42,11 +45,12 @@ struct shard {
 
 /* The next four fail like placement_follow, and with VARVE_NOT_FOUND if there is no map. */
 
-/* The group that has `slot`, by the newest claim. VARVE_BUSY: that is this group's, and it is not
- * confirmed. */
+/* Finds the group that owns `slot`, by the newest claim that this node has seen. VARVE_BUSY: the
+ * owner is this group, but it does not serve the slot, which is unconfirmed (as after a
+ * restore). */
 MUST_CHECK enum varve_status shards_locate(struct shards *shards, unsigned slot,
                                            struct shard *ret_shard);
-/* The group of this name; VARVE_NOT_FOUND if the map has none. */
+/* Finds the group of this name. VARVE_NOT_FOUND: the map has none. */
 MUST_CHECK enum varve_status shards_find(struct shards *shards, struct varve_slice name,
                                          struct shard *ret_shard);
 
@@ -56,16 +60,18 @@ struct shard_names {
     /* One of them that takes part in a move, and one without a healthy node. Empty: none. */
     char moving[SLOT_NAME_BYTES], down[SLOT_NAME_BYTES];
 };
-/* The groups that have slots, by the newest claims. */
+/* Lists the groups that own slots, by the newest claims. Also names one of them that takes part in
+ * a move, and one without a healthy node, if there are such. */
 MUST_CHECK enum varve_status shards_list_owners(struct shards *shards,
                                                 struct shard_names *ret_owners);
 
-/* The map with the newest claims, and with the nodes ordered as in struct shard. */
 struct shards_overview {
     uint64_t revision;
     unsigned healthy_counts[SLOT_GROUPS_MAX];
     struct slot_map map;
 };
+/* Copies the map as this node sees it: with the owners by the newest claims, and with each group's
+ * healthy nodes first. */
 MUST_CHECK enum varve_status shards_read_overview(struct shards *shards,
                                                   struct shards_overview *ret_overview);
 
