@@ -15,6 +15,8 @@
 #define CA_FILE_BYTES_MAX (1u << 20)
 #define SHA256_BYTES 32u
 
+/* Appends a token file's line, "NAME SCOPES sha256:DIGEST", for the token that is derived from this
+ * line of the secret. The names for the second line end in "-2". */
 static enum varve_status append_token_line(const struct secret *secret, size_t line,
                                            enum secret_token which, struct buf *out)
 {
@@ -26,57 +28,51 @@ static enum varve_status append_token_line(const struct secret *secret, size_t l
         return status_raise(VARVE_NO_MEMORY);
 
     const bool is_admin = which == SECRET_TOKEN_ADMIN;
-    enum varve_status status =
-        buf_append_format(out, "cluster-%s%s %s sha256:", is_admin ? "admin" : "peer",
-                          line > 0 ? "-2" : "", is_admin ? "read,write,admin" : "peer");
-    for (size_t i = 0; status == VARVE_OK && i < sizeof digest; i++)
-        status = buf_append_format(out, "%02x", digest[i]);
-    return status == VARVE_OK ? buf_append_byte(out, '\n') : status;
+    RETURN_UNLESS_OK(buf_append_format(out, "cluster-%s%s %s sha256:", is_admin ? "admin" : "peer",
+                                       line > 0 ? "-2" : "",
+                                       is_admin ? "read,write,admin" : "peer"));
+    for (size_t i = 0; i < sizeof digest; i++)
+        RETURN_UNLESS_OK(buf_append_format(out, "%02x", digest[i]));
+    return buf_append_byte(out, '\n');
 }
 
+/* Writes the token that this node sends to its peers, and the lines of all that it accepts. */
 static enum varve_status make_tokens(const struct secret *secret, struct buf *peer_token,
                                      struct buf *lines)
 {
     char token[SECRET_TEXT_BYTES];
     secret_token(secret, 0, SECRET_TOKEN_PEER, token);
-    enum varve_status status = buf_append_format(peer_token, "%s\n", token);
-    for (size_t line = 0; status == VARVE_OK && line < secret->count; line++) {
-        status = append_token_line(secret, line, SECRET_TOKEN_ADMIN, lines);
-        if (status == VARVE_OK)
-            status = append_token_line(secret, line, SECRET_TOKEN_PEER, lines);
+    RETURN_UNLESS_OK(buf_append_format(peer_token, "%s\n", token));
+    for (size_t line = 0; line < secret->count; line++) {
+        RETURN_UNLESS_OK(append_token_line(secret, line, SECRET_TOKEN_ADMIN, lines));
+        RETURN_UNLESS_OK(append_token_line(secret, line, SECRET_TOKEN_PEER, lines));
     }
-    return status;
+    return VARVE_OK;
 }
 
+/* Fills `texts` with this node's certificates for `names`, their keys and the trusted CAs, in PEM:
+ * one set for HTTP and one for etcd. */
 static enum varve_status make_certificates(const struct secret *secret,
                                            const struct credentials_options *options,
-                                           struct buf texts[CREDENTIAL_COUNT],
+                                           const char *names, struct buf texts[CREDENTIAL_COUNT],
                                            struct varve_error *ret_error)
 {
-    struct buf list = {0};
-    if (buf_append_format(&list, "%s,localhost,127.0.0.1,::1", options->names) != VARVE_OK)
-        return error_no_memory(ret_error);
-    const char *names = (const char *)list.data;
+    /* For HTTP, which NULL selects. The operator's CAs are appended to those of the secret. */
+    RETURN_UNLESS_OK(secret_issue(secret, NULL, names, &texts[CREDENTIAL_CERT],
+                                  &texts[CREDENTIAL_KEY], ret_error));
+    RETURN_UNLESS_OK(secret_append_cas(secret, NULL, &texts[CREDENTIAL_PEER_CA], ret_error));
+    if (options->peer_ca_file[0] != '\0')
+        RETURN_UNLESS_OK(secret_file_read(options->peer_ca_file, SECRET_FILE_ANY, CA_FILE_BYTES_MAX,
+                                          &texts[CREDENTIAL_PEER_CA], ret_error));
 
-    enum varve_status status = secret_issue(secret, NULL, names, &texts[CREDENTIAL_CERT],
-                                            &texts[CREDENTIAL_KEY], ret_error);
-    if (status == VARVE_OK)
-        status = secret_append_cas(secret, NULL, &texts[CREDENTIAL_PEER_CA], ret_error);
-    if (status == VARVE_OK && options->peer_ca_file[0] != '\0')
-        status = secret_file_read(options->peer_ca_file, SECRET_FILE_ANY, CA_FILE_BYTES_MAX,
-                                  &texts[CREDENTIAL_PEER_CA], ret_error);
-
-    if (status == VARVE_OK)
-        status = secret_issue(secret, options->cluster, names, &texts[CREDENTIAL_ETCD_CERT],
-                              &texts[CREDENTIAL_ETCD_KEY], ret_error);
-    if (status == VARVE_OK)
-        status = secret_append_cas(secret, options->cluster, &texts[CREDENTIAL_ETCD_CA], ret_error);
-    buf_deinit(&list);
-    return status;
+    /* For etcd, which has a separate CA in each cluster. */
+    RETURN_UNLESS_OK(secret_issue(secret, options->cluster, names, &texts[CREDENTIAL_ETCD_CERT],
+                                  &texts[CREDENTIAL_ETCD_KEY], ret_error));
+    return secret_append_cas(secret, options->cluster, &texts[CREDENTIAL_ETCD_CA], ret_error);
 }
 
-static enum varve_status make_file(struct credentials *credentials, enum credential which,
-                                   struct varve_slice text, struct varve_error *ret_error)
+static enum varve_status make_memory_file(struct credentials *credentials, enum credential which,
+                                          struct varve_slice text, struct varve_error *ret_error)
 {
     const int fd = memfd_create("credential", MFD_CLOEXEC);
     credentials->fds[which] = fd;
@@ -97,15 +93,22 @@ enum varve_status credentials_new(const struct secret *secret,
     if (credentials == NULL)
         return error_no_memory(ret_error);
 
-    enum varve_status status = make_certificates(secret, options, texts, ret_error);
+    struct buf names = {0};
+    enum varve_status status = VARVE_OK;
+    if (buf_append_format(&names, "%s,localhost,127.0.0.1,::1", options->names) != VARVE_OK)
+        status = error_no_memory(ret_error);
+    else
+        status = make_certificates(secret, options, (const char *)names.data, texts, ret_error);
+    buf_deinit(&names);
     if (status == VARVE_OK &&
         make_tokens(secret, &texts[CREDENTIAL_PEER_TOKEN], &credentials->token_lines) != VARVE_OK)
         status = error_no_memory(ret_error);
 
+    /* This loop also runs after a failure, to free the texts and mark the files as not open. */
     for (enum credential which = 0; which < CREDENTIAL_COUNT; which++) {
         credentials->fds[which] = -1;
         if (status == VARVE_OK)
-            status = make_file(credentials, which, buf_slice(&texts[which]), ret_error);
+            status = make_memory_file(credentials, which, buf_slice(&texts[which]), ret_error);
         buf_deinit(&texts[which]);
     }
 

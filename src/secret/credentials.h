@@ -32,7 +32,8 @@ struct credentials_options {
     const char *peer_ca_file; /* further CAs that nodes may use; "": none */
 };
 
-/* Fails like secret_issue and secret_file_read, and with VARVE_NO_FILES. Caller frees with
+/* Derives a node's credentials from the secret, and writes each to a file in memory. Fails like
+ * secret_issue and secret_file_read, and with VARVE_NO_FILES. Caller frees with
  * credentials_free. */
 MUST_CHECK enum varve_status credentials_new(const struct secret *secret,
                                              const struct credentials_options *options,

@@ -39,6 +39,7 @@ static void hex_write(const uint8_t bytes[SECRET_KEY_BYTES], char ret_text[SECRE
         snprintf(ret_text + 2 * i, 3, "%02x", bytes[i]);
 }
 
+/* Decodes a line that has SECRET_PREFIX and then a key in hexadecimal. False: it is malformed. */
 static bool parse_line(struct varve_slice line, uint8_t ret_key[SECRET_KEY_BYTES])
 {
     const size_t prefix = strlen(SECRET_PREFIX);
@@ -74,15 +75,18 @@ enum varve_status secret_parse(struct varve_slice text, struct secret *ret_secre
         if (line.size > 0 && line.data[line.size - 1] == '\r')
             line.size--;
         line = slice_trim(line);
-        if (line.size > 0)
-            is_valid =
-                secret.count < SECRET_LINES_MAX && parse_line(line, secret.keys[secret.count++]);
+        if (line.size == 0)
+            continue;
+        is_valid = secret.count < SECRET_LINES_MAX && parse_line(line, secret.keys[secret.count]);
+        secret.count++;
     }
 
     if (!is_valid || secret.count == 0)
         return error_set(ret_error, VARVE_INVALID,
                          "this is not a cluster's secret, which is a line of " SECRET_PREFIX
                          " and 64 hexadecimal digits, or two such lines");
+
+    /* The same line twice is one key. */
     if (secret.count == 2 && memcmp(secret.keys[0], secret.keys[1], SECRET_KEY_BYTES) == 0)
         secret.count = 1;
     *ret_secret = secret;
@@ -104,18 +108,18 @@ enum varve_status secret_load(const char *path, struct secret *ret_secret,
 
 enum varve_status secret_append_text(const struct secret *secret, struct buf *out)
 {
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < secret->count; i++) {
+    for (size_t i = 0; i < secret->count; i++) {
         char digits[SECRET_TEXT_BYTES];
         hex_write(secret->keys[i], digits);
-        status = buf_append_format(out, SECRET_PREFIX "%s\n", digits);
+        RETURN_UNLESS_OK(buf_append_format(out, SECRET_PREFIX "%s\n", digits));
     }
-    return status;
+    return VARVE_OK;
 }
 
 /* Tokens and keys */
 
-/* Uses Nettle's HMAC, which cannot fail, whereas that of GnuTLS allocates. */
+/* Computes the HMAC-SHA-256 of `purpose` and `name` under `key`. It uses Nettle's HMAC, which
+ * cannot fail, whereas that of GnuTLS allocates. */
 static void derive(const uint8_t key[SECRET_KEY_BYTES], const char *purpose, const char *name,
                    uint8_t ret_bytes[SECRET_KEY_BYTES])
 {
@@ -138,9 +142,10 @@ void secret_token(const struct secret *secret, size_t line, enum secret_token wh
     hex_write(bytes, ret_token);
 }
 
-/* Computes the point on the curve P-256 for a private key. False: the key is 0. */
-static bool find_public_key(const uint8_t private_key[SECRET_KEY_BYTES],
-                            uint8_t ret_x[SECRET_KEY_BYTES], uint8_t ret_y[SECRET_KEY_BYTES])
+/* Computes the public key, a point on the curve P-256, for a private key. Returns false if the
+ * private key is not valid; for those of make_ca that means 0. */
+static bool compute_public_key(const uint8_t private_key[SECRET_KEY_BYTES],
+                               uint8_t ret_x[SECRET_KEY_BYTES], uint8_t ret_y[SECRET_KEY_BYTES])
 {
     struct ecc_scalar scalar;
     struct ecc_point point;
@@ -179,8 +184,9 @@ static void pair_deinit(struct pair *pair)
     gnutls_x509_privkey_deinit(pair->key);
 }
 
-/* Sets what all certificates have. Serial number and name follow from the key, so that the CAs of
- * two secrets can be told apart. */
+/* Creates the certificate for pair->key, with the fields that CAs and nodes both have, but does not
+ * sign it. Serial number and name follow from the key, so that the CAs of two secrets can be told
+ * apart. Returns a result code of GnuTLS. */
 static int begin_certificate(struct pair *pair, bool is_ca)
 {
     size_t id_size = KEY_ID_BYTES;
@@ -212,14 +218,15 @@ static int begin_certificate(struct pair *pair, bool is_ca)
     if (code >= 0)
         code = gnutls_x509_crt_set_expiration_time(certificate, NEVER);
     if (code >= 0)
-        code = gnutls_x509_crt_set_basic_constraints(certificate, is_ca, -1);
+        code = gnutls_x509_crt_set_basic_constraints(certificate, is_ca, /* no path limit */ -1);
     if (code >= 0)
         code = gnutls_x509_crt_set_key_usage(certificate, is_ca ? GNUTLS_KEY_KEY_CERT_SIGN
                                                                 : GNUTLS_KEY_DIGITAL_SIGNATURE);
     return code;
 }
 
-/* The signature is deterministic (RFC 6979), so a CA's certificate is the same everywhere. */
+/* Signs the pair's certificate with the CA's key. The signature is deterministic (RFC 6979), so a
+ * CA's certificate is the same on all machines. */
 static int sign(struct pair *pair, const struct pair *ca)
 {
     gnutls_privkey_t signer = NULL;
@@ -233,13 +240,17 @@ static int sign(struct pair *pair, const struct pair *ca)
     return code;
 }
 
+/* Derives a CA's private key from `key`, and makes its self-signed certificate. It is the CA for
+ * the etcd of `cluster`, or with NULL the one for HTTP. Returns a result code of GnuTLS. */
 static int make_ca(const uint8_t key[SECRET_KEY_BYTES], const char *cluster, struct pair *ret_ca)
 {
     uint8_t private_key[SECRET_KEY_BYTES], x[SECRET_KEY_BYTES], y[SECRET_KEY_BYTES];
-    derive(key, cluster != NULL ? "ca/etcd/" : "ca/http", cluster != NULL ? cluster : "",
-           private_key);
+    if (cluster != NULL)
+        derive(key, "ca/etcd/", cluster, private_key);
+    else
+        derive(key, "ca/http", "", private_key);
     private_key[0] &= 0x7f; /* it must be less than the order of the curve */
-    if (!find_public_key(private_key, x, y))
+    if (!compute_public_key(private_key, x, y))
         return GNUTLS_E_ILLEGAL_PARAMETER;
 
     int code = gnutls_x509_privkey_init(&ret_ca->key);
@@ -248,15 +259,18 @@ static int make_ca(const uint8_t key[SECRET_KEY_BYTES], const char *cluster, str
             ret_ca->key, GNUTLS_ECC_CURVE_SECP256R1, &(gnutls_datum_t){x, sizeof x},
             &(gnutls_datum_t){y, sizeof y}, &(gnutls_datum_t){private_key, sizeof private_key});
     if (code >= 0)
-        code = begin_certificate(ret_ca, true);
-    return code >= 0 ? sign(ret_ca, ret_ca) : code;
+        code = begin_certificate(ret_ca, /* is_ca */ true);
+    if (code >= 0)
+        code = sign(ret_ca, ret_ca);
+    return code;
 }
 
-static int add_name(gnutls_x509_crt_t certificate, struct varve_slice name)
+/* Makes the certificate valid for an IP address or a host name. Returns a result code of GnuTLS. */
+static int add_subject_alt_name(gnutls_x509_crt_t certificate, struct varve_slice name)
 {
     char text[NAME_BYTES];
     uint8_t address[sizeof(struct in6_addr)];
-    if (name.size > 2 && name.data[0] == '[')
+    if (name.size > 2 && name.data[0] == '[') /* an IPv6 address in brackets */
         name = varve_slice_of(name.data + 1, name.size - 2);
     snprintf(text, sizeof text, "%.*s", (int)name.size, (const char *)name.data);
 
@@ -273,20 +287,22 @@ static int add_name(gnutls_x509_crt_t certificate, struct varve_slice name)
                                                 (unsigned)strlen(text), GNUTLS_FSAN_APPEND);
 }
 
-static int make_node(const struct pair *ca, const char *names, struct pair *ret_node)
+/* Generates a private key, and a certificate for it that `ca` signs. That is valid for a TLS server
+ * and a TLS client with the comma-separated `names`. Returns a result code of GnuTLS. */
+static int make_node_pair(const struct pair *ca, const char *names, struct pair *ret_node)
 {
     int code = gnutls_x509_privkey_init(&ret_node->key);
     if (code >= 0)
         code = gnutls_x509_privkey_generate(ret_node->key, GNUTLS_PK_ECDSA,
                                             GNUTLS_CURVE_TO_BITS(GNUTLS_ECC_CURVE_SECP256R1), 0);
     if (code >= 0)
-        code = begin_certificate(ret_node, false);
+        code = begin_certificate(ret_node, /* is_ca */ false);
 
     gnutls_x509_crt_t certificate = ret_node->certificate;
     struct varve_slice rest = varve_slice_str(names), name = {0};
     while (code >= 0 && slice_take_part(&rest, ',', &name)) {
         if (slice_trim(name).size > 0)
-            code = add_name(certificate, slice_trim(name));
+            code = add_subject_alt_name(certificate, slice_trim(name));
     }
 
     /* Strict clients, such as Python from 3.13 on, demand the id of the CA's key. */
@@ -296,16 +312,21 @@ static int make_node(const struct pair *ca, const char *names, struct pair *ret_
         code = gnutls_x509_crt_set_key_purpose_oid(certificate, GNUTLS_KP_TLS_WWW_SERVER, 0);
     if (code >= 0)
         code = gnutls_x509_crt_set_key_purpose_oid(certificate, GNUTLS_KP_TLS_WWW_CLIENT, 0);
-    return code >= 0 ? sign(ret_node, ca) : code;
+    if (code >= 0)
+        code = sign(ret_node, ca);
+    return code;
 }
 
 /* Appends the PEM text of the certificate, or of the key. */
 static int append_pem(const struct pair *pair, bool is_key, struct buf *out)
 {
     gnutls_datum_t text = {0};
-    int code = is_key ? gnutls_x509_privkey_export2_pkcs8(pair->key, GNUTLS_X509_FMT_PEM, NULL,
-                                                          GNUTLS_PKCS_PLAIN, &text)
-                      : gnutls_x509_crt_export2(pair->certificate, GNUTLS_X509_FMT_PEM, &text);
+    int code = 0;
+    if (is_key)
+        code = gnutls_x509_privkey_export2_pkcs8(pair->key, GNUTLS_X509_FMT_PEM, NULL,
+                                                 GNUTLS_PKCS_PLAIN, &text);
+    else
+        code = gnutls_x509_crt_export2(pair->certificate, GNUTLS_X509_FMT_PEM, &text);
     if (code >= 0 && buf_append(out, text.data, text.size) != VARVE_OK)
         code = GNUTLS_E_MEMORY_ERROR;
     gnutls_free(text.data);
@@ -328,7 +349,7 @@ enum varve_status secret_append_cas(const struct secret *secret, const char *clu
         struct pair ca = {0};
         code = make_ca(secret->keys[i], cluster, &ca);
         if (code >= 0)
-            code = append_pem(&ca, false, out);
+            code = append_pem(&ca, /* is_key */ false, out);
         pair_deinit(&ca);
     }
     return status_of_code(code, ret_error);
@@ -341,11 +362,11 @@ enum varve_status secret_issue(const struct secret *secret, const char *cluster,
     struct pair ca = {0}, node = {0};
     int code = make_ca(secret->keys[0], cluster, &ca);
     if (code >= 0)
-        code = make_node(&ca, names, &node);
+        code = make_node_pair(&ca, names, &node);
     if (code >= 0)
-        code = append_pem(&node, false, certificate);
+        code = append_pem(&node, /* is_key */ false, certificate);
     if (code >= 0)
-        code = append_pem(&node, true, key);
+        code = append_pem(&node, /* is_key */ true, key);
     pair_deinit(&node);
     pair_deinit(&ca);
     return status_of_code(code, ret_error);

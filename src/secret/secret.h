@@ -19,14 +19,15 @@ struct secret {
     uint8_t keys[SECRET_LINES_MAX][SECRET_KEY_BYTES];
 };
 
-/* VARVE_IO: the system has no random numbers. */
+/* Makes a secret with one random key. VARVE_IO: the system has no random numbers. */
 MUST_CHECK enum varve_status secret_generate(struct secret *ret_secret,
                                              struct varve_error *ret_error);
 
 /* Parses the lines of a secret's file. VARVE_INVALID; the error never quotes the text. */
 MUST_CHECK enum varve_status secret_parse(struct varve_slice text, struct secret *ret_secret,
                                           struct varve_error *ret_error);
-/* The same for a file, which others must not be able to read. Also fails like secret_file_read. */
+/* Reads and parses a secret's file, which other users must not be able to read. Fails like
+ * secret_parse and secret_file_read. */
 MUST_CHECK enum varve_status secret_load(const char *path, struct secret *ret_secret,
                                          struct varve_error *ret_error);
 
@@ -43,12 +44,13 @@ void secret_token(const struct secret *secret, size_t line, enum secret_token wh
  * one for HTTP, which is the same in all groups of a sharded store. VARVE_NO_MEMORY, VARVE_INVALID.
  */
 
-/* The certificate of each key's CA. Its bytes are the same on all machines. */
+/* Appends the certificate of each key's CA. Its bytes are the same on all machines. */
 MUST_CHECK enum varve_status secret_append_cas(const struct secret *secret, const char *cluster,
                                                struct buf *out, struct varve_error *ret_error);
 
-/* A new private key, and its certificate as a server and a client. `names` are host names and
- * addresses, separated by commas. It never expires. */
+/* Appends a new private key to `key`, and its certificate to `certificate`. The CA of the secret's
+ * first key signs it, for a server and a client. `names` are host names and addresses, separated by
+ * commas. It never expires. */
 MUST_CHECK enum varve_status secret_issue(const struct secret *secret, const char *cluster,
                                           const char *names, struct buf *certificate,
                                           struct buf *key, struct varve_error *ret_error);
