@@ -21,6 +21,7 @@
 
 #define TEXT_BYTES_MAX ((size_t)1 << 20) /* of a file, and of the output of a process */
 #define PROCESS_TIMEOUT_MS 60000u
+#define NAME_BYTES 256u /* of a section or a setting; the patterns for sscanf depend on it */
 
 struct search {
     const char *profile;
@@ -37,11 +38,12 @@ struct search {
 const char *aws_variable(const char *name, const char *other)
 {
     const char *text = getenv(name);
-    if (text != NULL && text[0] != '\0')
-        return text;
-    return other != NULL ? aws_variable(other, NULL) : NULL;
+    if ((text == NULL || text[0] == '\0') && other != NULL)
+        text = getenv(other);
+    return text != NULL && text[0] != '\0' ? text : NULL;
 }
 
+/* Copies a value, and sets is_malformed if it is too long or has a control character. */
 static void value_set(struct search *search, char to[CREDENTIAL_BYTES], struct varve_slice value)
 {
     for (size_t i = 0; i < value.size; i++)
@@ -50,7 +52,7 @@ static void value_set(struct search *search, char to[CREDENTIAL_BYTES], struct v
     snprintf(to, CREDENTIAL_BYTES, "%.*s", (int)value.size, (const char *)value.data);
 }
 
-/* `token` may be NULL. */
+/* Stores the keys as the result of the search. `token` may be NULL. */
 static void keys_set(struct search *search, const char *key_id, const char *secret,
                      const char *token)
 {
@@ -59,8 +61,8 @@ static void keys_set(struct search *search, const char *key_id, const char *secr
     value_set(search, search->found.token, varve_slice_str(token != NULL ? token : ""));
 }
 
-/* Takes one setting of the profile. */
-static void setting_take(struct search *search, const char *name, struct varve_slice value)
+/* Stores one setting of the profile in `search`. Ignores those that are not needed for S3. */
+static void setting_store(struct search *search, const char *name, struct varve_slice value)
 {
     if (strcasecmp(name, "aws_access_key_id") == 0)
         value_set(search, search->found.key_id, value);
@@ -80,44 +82,59 @@ static void setting_take(struct search *search, const char *name, struct varve_s
         search->has_role = true;
 }
 
-/* Takes the settings of the section [`kind` `title`] or [`title`] from the text of a shared file.
- * A setting is `name = value`. One without a value names a service, and the lines that are indented
- * further are only for that service. */
+/* Parses a line that begins a section: [`kind` TITLE] or [TITLE]. Returns false for any other. */
+static bool heading_parse(const char *line, const char *kind, char ret_title[NAME_BYTES])
+{
+    char word[16];
+    if (sscanf(line, " [%15[a-z]%*[ ]%255[^]]", word, ret_title) == 2 && strcmp(word, kind) == 0)
+        return true;
+    return sscanf(line, " [%255[^]]", ret_title) == 1;
+}
+
+/* Stores the settings of the section [`kind` `title`] or [`title`] from `text`, one of AWS's shared
+ * files. A setting is `name = value`. One without a value names a service, and the lines that are
+ * indented further apply only to that service:
+ *
+ *     s3 =
+ *       endpoint_url = https://example.com */
 static void section_parse(struct search *search, const char *text, const char *kind,
                           const char *title)
 {
     bool is_inside = false, is_for_s3 = false;
     size_t service_indent = SIZE_MAX; /* SIZE_MAX: the last setting has named no service */
     while (*text != '\0') {
-        char line[2 * CREDENTIAL_BYTES], word[16], name[256];
-        int value_at = 0;
+        char line[2 * CREDENTIAL_BYTES], name[NAME_BYTES];
         const size_t size = strcspn(text, "\r\n");
         snprintf(line, sizeof line, "%.*s", (int)size, text);
         text += size + strspn(text + size, "\r\n");
 
-        if ((sscanf(line, " [%15[a-z]%*[ ]%255[^]]", word, name) == 2 && strcmp(word, kind) == 0) ||
-            sscanf(line, " [%255[^]]", name) == 1) {
+        if (heading_parse(line, kind, name)) {
             is_inside = slice_is(slice_trim(varve_slice_str(name)), title);
             search->is_listed |= is_inside;
             service_indent = SIZE_MAX;
         }
+
+        /* Skip other sections, comments (# or ;), and lines that do not begin with "name =". */
+        int value_at = 0;
         if (!is_inside || sscanf(line, " %255[^#;= \t] =%n", name, &value_at) != 1 || value_at == 0)
             continue;
 
         const struct varve_slice value = slice_trim(varve_slice_str(line + value_at));
         const size_t indent = strspn(line, " \t");
-        if (indent <= service_indent) {
+        if (indent <= service_indent) { /* not nested under a service */
             service_indent = value.size == 0 ? indent : SIZE_MAX;
             is_for_s3 = strcasecmp(name, "s3") == 0;
-            setting_take(search, name, value);
+            setting_store(search, name, value);
         } else if (is_for_s3 && strcasecmp(name, "endpoint_url") == 0) {
             value_set(search, search->s3_endpoint, value);
         }
     }
 }
 
-/* Reads the file that `variable` names, or else ~/.aws/`leaf`. It need not exist. */
-static enum varve_status file_read(struct search *search, const char *variable, const char *leaf)
+/* Stores the profile's settings from one of AWS's shared files: the one that the environment
+ * variable `variable` names, or else ~/.aws/`leaf`. A missing file is no failure. */
+static enum varve_status shared_file_read(struct search *search, const char *variable,
+                                          const char *leaf)
 {
     char in_home[FILENAME_BYTES_MAX];
     const char *path = aws_variable(variable, NULL), *home = aws_variable("HOME", NULL);
@@ -135,13 +152,16 @@ static enum varve_status file_read(struct search *search, const char *variable, 
         status = error_no_memory(search->error);
     if (status == VARVE_OK)
         section_parse(search, (const char *)text.data, "profile", search->profile);
+
+    /* The profile may name a second section, which has the endpoints of single services. */
     if (status == VARVE_OK && search->services[0] != '\0')
         section_parse(search, (const char *)text.data, "services", search->services);
     buf_deinit(&text);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* Reads a pipe to its end. Returns 0 or an errno. */
+/* Appends all that comes through a pipe to `out`. Returns 0 or an errno: ETIMEDOUT after
+ * PROCESS_TIMEOUT_MS, and EMSGSIZE after more than TEXT_BYTES_MAX. */
 static int pipe_drain(int fd, struct buf *out)
 {
     const uint64_t deadline_ms = monotonic_ms() + PROCESS_TIMEOUT_MS;
@@ -152,7 +172,9 @@ static int pipe_drain(int fd, struct buf *out)
         if (ready == 0)
             return ETIMEDOUT;
 
-        const ssize_t size = ready > 0 ? read(fd, piece, sizeof piece) : -1;
+        ssize_t size = -1; /* if poll has failed, errno says why */
+        if (ready > 0)
+            size = read(fd, piece, sizeof piece);
         if (size < 0 && errno == EINTR)
             continue;
         if (size <= 0)
@@ -163,8 +185,8 @@ static int pipe_drain(int fd, struct buf *out)
     return EMSGSIZE;
 }
 
-/* Starts a command without this thread's blocked signals, and without the standard input, on which
- * the user may be asked later. Returns 0 or an errno. */
+/* Starts a shell command that writes to `output_fd`. It gets neither this thread's blocked signals,
+ * nor the standard input, on which the user may be asked later. Returns 0 or an errno. */
 static int command_start(char *command, int output_fd, pid_t *ret_pid)
 {
     posix_spawn_file_actions_t actions;
@@ -195,7 +217,7 @@ static int command_start(char *command, int output_fd, pid_t *ret_pid)
 static const char *command_run(char *command, struct buf *out)
 {
     pid_t pid = 0;
-    int fds[2], ending = 0;
+    int fds[2], wait_status = 0;
     if (pipe2(fds, O_CLOEXEC) != 0)
         return strerror(errno);
 
@@ -206,47 +228,48 @@ static const char *command_run(char *command, struct buf *out)
         error = pipe_drain(fds[0], out);
         if (error != 0)
             kill(pid, SIGKILL);
-        while (waitpid(pid, &ending, 0) < 0 && errno == EINTR)
+        while (waitpid(pid, &wait_status, 0) < 0 && errno == EINTR)
             continue;
     }
     close(fds[0]);
     if (error != 0)
         return strerror(error);
-    return ending != 0 ? "its exit status is not 0" : NULL;
+    return wait_status != 0 ? "its exit status is not 0" : NULL;
 }
 
-static enum varve_status process_ask(struct search *search)
+/* Runs the profile's credential_process, and stores the keys from the JSON that it prints. */
+static enum varve_status credential_process_run(struct search *search)
 {
     struct buf output = {0};
-    const char *wrong = command_run(search->command, &output);
+    const char *problem = command_run(search->command, &output);
     json_t *json = json_loadb((const char *)output.data, output.size, 0, NULL);
     const char *key_id = json_string_value(json_object_get(json, "AccessKeyId"));
     const char *secret = json_string_value(json_object_get(json, "SecretAccessKey"));
     const char *expiry = json_string_value(json_object_get(json, "Expiration"));
 
-    if (wrong == NULL && (json_integer_value(json_object_get(json, "Version")) != 1 ||
-                          key_id == NULL || secret == NULL))
-        wrong = "it must print JSON with Version 1, AccessKeyId and SecretAccessKey";
-    if (wrong == NULL && expiry != NULL &&
+    if (problem == NULL && (json_integer_value(json_object_get(json, "Version")) != 1 ||
+                            key_id == NULL || secret == NULL))
+        problem = "it must print JSON with Version 1, AccessKeyId and SecretAccessKey";
+    if (problem == NULL && expiry != NULL &&
         !utc_parse(varve_slice_str(expiry), &search->found.expires_ms))
-        wrong = "its Expiration is not a time with a zone";
-    if (wrong == NULL)
+        problem = "its Expiration is not a time with a zone";
+    if (problem == NULL)
         keys_set(search, key_id, secret, json_string_value(json_object_get(json, "SessionToken")));
     json_decref(json);
     buf_deinit(&output);
 
-    if (wrong != NULL)
+    if (problem != NULL)
         return error_set(search->error, VARVE_INVALID,
                          "the credential_process of the profile %s has failed: %s", search->profile,
-                         wrong);
+                         problem);
     return VARVE_OK;
 }
 
 /* Reads the profile from both shared files. The second one takes precedence. */
 static enum varve_status profile_read(struct search *search)
 {
-    RETURN_UNLESS_OK(file_read(search, "AWS_CONFIG_FILE", "config"));
-    RETURN_UNLESS_OK(file_read(search, "AWS_SHARED_CREDENTIALS_FILE", "credentials"));
+    RETURN_UNLESS_OK(shared_file_read(search, "AWS_CONFIG_FILE", "config"));
+    RETURN_UNLESS_OK(shared_file_read(search, "AWS_SHARED_CREDENTIALS_FILE", "credentials"));
     if (search->s3_endpoint[0] != '\0')
         memcpy(search->found.endpoint, search->s3_endpoint, CREDENTIAL_BYTES);
     return VARVE_OK;
@@ -262,8 +285,9 @@ static enum varve_status profile_keys_use(struct search *search)
                          "export-credentials --profile %s",
                          search->profile);
     search->found.is_renewable = true;
-    return search->found.key_id[0] == '\0' && search->command[0] != '\0' ? process_ask(search)
-                                                                         : VARVE_OK;
+    if (search->found.key_id[0] != '\0' || search->command[0] == '\0')
+        return VARVE_OK;
+    return credential_process_run(search);
 }
 
 enum varve_status aws_credentials_read(struct aws_credentials *credentials,
@@ -275,11 +299,13 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
     struct search search = {.profile = profile != NULL ? profile : "default", .error = ret_error};
     const bool has_keys = key_id != NULL || secret != NULL;
 
-    /* The profile has the region and the endpoint also for keys from the environment. Those need no
-     * files, though, so a home directory that cannot be read is no error unless one was named. */
+    /* Read the profile even if the environment has the keys, because it may have the region and the
+     * endpoint. Unreadable files are then no error, unless the user has named a profile or a
+     * file. */
     const enum varve_status status = profile_read(&search);
-    if (status != VARVE_OK &&
-        (!has_keys || profile != NULL || aws_variable("AWS_CONFIG_FILE", NULL) != NULL))
+    const bool needs_files =
+        !has_keys || profile != NULL || aws_variable("AWS_CONFIG_FILE", NULL) != NULL;
+    if (status != VARVE_OK && needs_files)
         return status;
 
     /* A mistyped name must not send the backup to Amazon instead of the profile's endpoint. */
@@ -287,7 +313,8 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
         return error_set(ret_error, VARVE_INVALID, "AWS's shared files do not have the profile %s",
                          profile);
 
-    /* Half a pair in the environment is a mistake, and must not select other keys. */
+    /* Keys in the environment come first. If one of the two is missing, fail below instead of using
+     * the profile's keys. */
     if (has_keys)
         keys_set(&search, key_id != NULL ? key_id : "", secret != NULL ? secret : "",
                  aws_variable("AWS_SESSION_TOKEN", NULL));

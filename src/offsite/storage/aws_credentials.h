@@ -18,8 +18,9 @@ struct aws_credentials {
     bool is_renewable;   /* reading again may give other keys */
 };
 
-/* Replaces `credentials`, or leaves them as they are after a failure. Waits up to a minute for a
- * process. VARVE_INVALID: there are no keys, or they are malformed. VARVE_IO, VARVE_NO_MEMORY. No
+/* Finds the keys for S3: in the environment, or else in the profile of AWS's shared files, or from
+ * its credential_process, for which it waits up to a minute. After a failure `credentials` is
+ * unchanged. VARVE_INVALID: there are no keys, or they are malformed. VARVE_IO, VARVE_NO_MEMORY. No
  * error repeats a key. */
 MUST_CHECK enum varve_status aws_credentials_read(struct aws_credentials *credentials,
                                                   struct varve_error *ret_error);

@@ -38,15 +38,16 @@ enum varve_status bucket_fail(const struct bucket *bucket, const char *name,
                           name != NULL ? path_of(bucket, name, path) : bucket->address, "%s", text);
 }
 
-/* Returns `status`. If that is a failure, explains it: "cannot be `done`". */
-static enum varve_status explain(const struct bucket *bucket, const char *name, const char *done,
-                                 enum varve_status status, struct varve_error *ret_error)
+/* Returns `status`. If that is a failure, sets the error to "cannot be `done`: REASON". */
+static enum varve_status describe_failure(const struct bucket *bucket, const char *name,
+                                          const char *done, enum varve_status status,
+                                          struct varve_error *ret_error)
 {
     if (status == VARVE_OK)
         return VARVE_OK;
-    return bucket_fail(bucket, name, status, ret_error, "cannot be %s: %s", done,
-                       bucket->s3 != NULL ? s3_reason(bucket->s3)
-                                          : status_reason(env_needed(status)));
+    const char *reason =
+        bucket->s3 != NULL ? s3_reason(bucket->s3) : status_reason(env_needed(status));
+    return bucket_fail(bucket, name, status, ret_error, "cannot be %s: %s", done, reason);
 }
 
 /* Whether other programs would take the address for a remote place: a URL, b2:shop or host:dir. */
@@ -57,17 +58,20 @@ static bool looks_remote(const char *address)
 
 bool bucket_is_at(const char *address)
 {
-    static const char *const signs[] = {OBJECT_MARK_NAME, OBJECT_FILE_PREFIX};
+    /* What looks remote may still be local: a backup may have a time with colons as its name. */
+    if (looks_remote(address) && access(address, F_OK) != 0)
+        return true;
 
-    /* The directory of a single backup may have a time with colons as its name. */
-    bool is_bucket = looks_remote(address) && access(address, F_OK) != 0;
-    for (size_t i = 0; !is_bucket && i < ARRAY_COUNT(signs); i++) {
+    /* A folder is a bucket if it has the mark of one, or the directory for the files of bases. */
+    static const char *const signs[] = {OBJECT_MARK_NAME, OBJECT_FILE_PREFIX};
+    for (size_t i = 0; i < ARRAY_COUNT(signs); i++) {
         char path[PATH_BYTES];
         struct env_file_info info;
         snprintf(path, sizeof path, "%.*s/%s", (int)BUCKET_ADDRESS_BYTES, address, signs[i]);
-        is_bucket = env_info(env_posix(), path, &info) == VARVE_OK;
+        if (env_info(env_posix(), path, &info) == VARVE_OK)
+            return true;
     }
-    return is_bucket;
+    return false;
 }
 
 enum varve_status bucket_open(struct bucket *bucket, const struct bucket_options *options,
@@ -84,21 +88,23 @@ enum varve_status bucket_open(struct bucket *bucket, const struct bucket_options
             "provider, set AWS_ENDPOINT_URL; for a folder with a colon, begin with ./",
             BUCKET_ADDRESS_BYTES - 1);
 
+    /* The mark is the object that identifies a bucket. With encryption its name has the key's
+     * id. */
     if (options->key_file != NULL) {
-        const enum varve_status status = cipher_load(options->key_file, &bucket->cipher, ret_error);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(cipher_load(options->key_file, &bucket->cipher, ret_error));
         bucket->is_encrypted = true;
         snprintf(bucket->mark, sizeof bucket->mark, OBJECT_MARK_ENCRYPTED "%.32s",
                  bucket->cipher.id);
     }
 
-    while (size > (is_s3 ? strlen(S3_SCHEME) : 1) && address[size - 1] == '/')
+    /* Drop slashes at the end, except those of "s3://" and of the root directory. */
+    const size_t size_min = is_s3 ? strlen(S3_SCHEME) : strlen("/");
+    while (size > size_min && address[size - 1] == '/')
         size--;
     memcpy(bucket->address, address, size);
-    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME), &bucket->retry, &bucket->s3,
-                           ret_error)
-                 : VARVE_OK;
+    if (!is_s3)
+        return VARVE_OK;
+    return s3_open(bucket->address + strlen(S3_SCHEME), &bucket->retry, &bucket->s3, ret_error);
 }
 
 void bucket_close(struct bucket *bucket)
@@ -112,47 +118,43 @@ static enum varve_status dir_ensure(const char *path)
 {
     char parent[FILENAME_BYTES_MAX];
     const enum varve_status status = env_make_dir(env_posix(), path);
-    filename_parent(parent, path);
     if (status == VARVE_EXISTS)
         return VARVE_OK;
-    return status == VARVE_OK ? env_sync_dir(env_posix(), parent) : env_needed(status);
+    RETURN_UNLESS_OK(env_needed(status));
+    filename_parent(parent, path);
+    return env_sync_dir(env_posix(), parent);
 }
 
 enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error)
 {
     if (bucket->s3 != NULL)
         return VARVE_OK;
-    return explain(bucket, NULL, "created", dir_ensure(bucket->address), ret_error);
+    return describe_failure(bucket, NULL, "created", dir_ensure(bucket->address), ret_error);
 }
 
 /* Creates the directories between the bucket and the object `name`. */
 static enum varve_status dirs_ensure(const struct bucket *bucket, const char *name)
 {
-    enum varve_status status = VARVE_OK;
-    for (const char *slash = strchr(name, '/'); status == VARVE_OK && slash != NULL;
-         slash = strchr(slash + 1, '/')) {
+    for (const char *slash = strchr(name, '/'); slash != NULL; slash = strchr(slash + 1, '/')) {
         char path[PATH_BYTES];
         snprintf(path, sizeof path, "%s/%.*s", bucket->address, (int)(slash - name), name);
-        status = dir_ensure(path);
+        RETURN_UNLESS_OK(dir_ensure(path));
     }
-    return status;
+    return VARVE_OK;
 }
 
+/* Writes an object into a folder, atomically and durably: as a temporary file that is renamed. */
 static enum varve_status folder_put(const struct bucket *bucket, const char *name,
                                     struct varve_slice bytes)
 {
     char temporary[OBJECT_NAME_BYTES], from[PATH_BYTES], to[PATH_BYTES], dir[FILENAME_BYTES_MAX];
     uint64_t random = 0;
-    enum varve_status status = env_random(env_posix(), &random, sizeof random);
+    RETURN_UNLESS_OK(env_random(env_posix(), &random, sizeof random));
     snprintf(temporary, sizeof temporary, OBJECT_TEMPORARY_PREFIX "%016" PRIx64, random);
-    if (status == VARVE_OK)
-        status = dirs_ensure(bucket, temporary);
-    if (status == VARVE_OK)
-        status = dirs_ensure(bucket, name);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(dirs_ensure(bucket, temporary));
+    RETURN_UNLESS_OK(dirs_ensure(bucket, name));
 
-    status = env_write_file(env_posix(), path_of(bucket, temporary, from), bytes);
+    enum varve_status status = env_write_file(env_posix(), path_of(bucket, temporary, from), bytes);
     if (status == VARVE_OK)
         status = env_rename(env_posix(), from, path_of(bucket, name, to));
     if (status != VARVE_OK) {
@@ -166,9 +168,10 @@ static enum varve_status folder_put(const struct bucket *bucket, const char *nam
 static enum varve_status raw_put(struct bucket *bucket, const char *name, struct varve_slice bytes,
                                  struct varve_error *ret_error)
 {
-    const enum varve_status status =
-        bucket->s3 != NULL ? s3_put(bucket->s3, name, bytes) : folder_put(bucket, name, bytes);
-    return explain(bucket, name, "written", status, ret_error);
+    if (bucket->s3 != NULL)
+        return describe_failure(bucket, name, "written", s3_put(bucket->s3, name, bytes),
+                                ret_error);
+    return describe_failure(bucket, name, "written", folder_put(bucket, name, bytes), ret_error);
 }
 
 /* Identifies the disk of a folder by the inode of its mark. 0: there is no mark, or no folder. */
@@ -182,7 +185,7 @@ static uint64_t disk_identify(const struct bucket *bucket)
     /* Two disks can have the same device and inode numbers, so the inode's time counts too. */
     const uint64_t parts[] = {info.st_dev, info.st_ino, (uint64_t)info.st_ctim.tv_sec,
                               (uint64_t)info.st_ctim.tv_nsec};
-    return hash_slice(varve_slice_of(parts, sizeof parts)) | 1;
+    return hash_slice(varve_slice_of(parts, sizeof parts)) | 1; /* never 0 */
 }
 
 enum varve_status bucket_check_disk(const struct bucket *bucket, struct varve_error *ret_error)
@@ -204,7 +207,8 @@ enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_err
     if (bucket->s3 != NULL)
         return raw_put(bucket, bucket->mark, varve_slice_str(""), ret_error);
 
-    /* Never replace the mark: a second command would take that for a swapped disk. */
+    /* Create the file only if it is missing. Its inode identifies the disk, so a second command
+     * would take a replaced mark for a swapped disk. */
     char path[PATH_BYTES];
     struct env_file *file = NULL;
     enum varve_status status = env_open(env_posix(), path_of(bucket, bucket->mark, path),
@@ -214,9 +218,10 @@ enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_err
     if (status == VARVE_OK)
         status = env_sync_dir(env_posix(), bucket->address);
     bucket->disk = disk_identify(bucket);
-    return explain(bucket, bucket->mark, "written", status, ret_error);
+    return describe_failure(bucket, bucket->mark, "written", status, ret_error);
 }
 
+/* Encrypts a copy of `bytes`, and uploads that as the object `name`. */
 static enum varve_status encrypted_put(struct bucket *bucket, const char *name,
                                        struct varve_slice bytes, struct varve_error *ret_error)
 {
@@ -236,14 +241,17 @@ static enum varve_status encrypted_put(struct bucket *bucket, const char *name,
 enum varve_status bucket_put(struct bucket *bucket, const char *name, struct varve_slice bytes,
                              struct varve_error *ret_error)
 {
-    enum varve_status status = bucket_check_disk(bucket, ret_error);
-    if (status == VARVE_OK)
-        status = (bucket->is_encrypted ? encrypted_put : raw_put)(bucket, name, bytes, ret_error);
-    return status == VARVE_OK ? bucket_check_disk(bucket, ret_error) : status;
+    RETURN_UNLESS_OK(bucket_check_disk(bucket, ret_error));
+    if (bucket->is_encrypted)
+        RETURN_UNLESS_OK(encrypted_put(bucket, name, bytes, ret_error));
+    else
+        RETURN_UNLESS_OK(raw_put(bucket, name, bytes, ret_error));
+    return bucket_check_disk(bucket, ret_error); /* it may have been unmounted meanwhile */
 }
 
-/* Reads an object of a folder. If the disk has gone since the listing, this waits for it, so that
- * its objects do not pass for lost. VARVE_CORRUPT: the disk has a bad sector. */
+/* Reads an object from a folder. If the folder's disk has been unmounted since the listing, this
+ * waits for it by the retry policy, so that its objects do not count as lost. VARVE_CORRUPT: the
+ * disk has a bad sector. */
 static enum varve_status folder_get(const struct bucket *bucket, const char *name, size_t max_bytes,
                                     struct buf *out)
 {
@@ -253,8 +261,13 @@ static enum varve_status folder_get(const struct bucket *bucket, const char *nam
         const uint64_t disk = disk_identify(bucket);
         const enum varve_status status =
             env_read_file(env_posix(), path_of(bucket, name, path), max_bytes, out);
+        if (status == VARVE_OK)
+            return VARVE_OK;
         const bool is_bad_sector = status == VARVE_IO && errno == EIO;
-        if (status == VARVE_OK || bucket->disk == 0 || (disk != 0 && disk_identify(bucket) == disk))
+
+        /* The failure is real if the same disk was there before and after the read. If the listing
+         * has identified no disk (0), there is none to wait for. */
+        if (bucket->disk == 0 || (disk != 0 && disk_identify(bucket) == disk))
             return is_bad_sector ? VARVE_CORRUPT : status;
         if (!retry_wait(&retry, &bucket->retry, "the folder of the bucket has gone"))
             return env_needed(status);
@@ -278,34 +291,42 @@ enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max
 {
     if (bucket->is_encrypted)
         max_bytes += CIPHER_OVERHEAD_BYTES;
-    const enum varve_status status = bucket->s3 != NULL ? s3_get(bucket->s3, name, max_bytes, out)
-                                                        : folder_get(bucket, name, max_bytes, out);
+    enum varve_status status = VARVE_OK;
+    if (bucket->s3 != NULL)
+        status = s3_get(bucket->s3, name, max_bytes, out);
+    else
+        status = folder_get(bucket, name, max_bytes, out);
+    if (status == VARVE_OK && bucket->is_encrypted)
+        return decrypt(bucket, name, out, ret_error);
     if (status == VARVE_OK)
-        return bucket->is_encrypted ? decrypt(bucket, name, out, ret_error) : VARVE_OK;
+        return VARVE_OK;
 
+    /* Every way in which the object itself is unusable becomes VARVE_CORRUPT. */
     buf_clear(out);
     if (status == VARVE_NOT_FOUND)
         return bucket_fail(bucket, name, VARVE_CORRUPT, ret_error, "is missing");
-    if (status == VARVE_CORRUPT && bucket->s3 == NULL)
+    if (status == VARVE_CORRUPT && bucket->s3 == NULL) /* a bad sector */
         return bucket_fail(bucket, name, status, ret_error, "is damaged: %s", strerror(EIO));
     if (status == VARVE_TOO_LARGE)
         return bucket_fail(bucket, name, VARVE_CORRUPT, ret_error,
                            "is damaged: it has more than %zu bytes", max_bytes);
-    return explain(bucket, name, "read", status, ret_error);
+    return describe_failure(bucket, name, "read", status, ret_error);
 }
 
 enum varve_status bucket_remove(struct bucket *bucket, const char *name,
                                 struct varve_error *ret_error)
 {
-    char path[PATH_BYTES];
-    enum varve_status status = bucket_check_disk(bucket, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(bucket_check_disk(bucket, ret_error));
 
-    status = bucket->s3 != NULL ? s3_remove(bucket->s3, name)
-                                : env_remove(env_posix(), path_of(bucket, name, path));
-    return status == VARVE_NOT_FOUND ? VARVE_OK
-                                     : explain(bucket, name, "removed", status, ret_error);
+    char path[PATH_BYTES];
+    enum varve_status status = VARVE_OK;
+    if (bucket->s3 != NULL)
+        status = s3_remove(bucket->s3, name);
+    else
+        status = env_remove(env_posix(), path_of(bucket, name, path));
+    if (status == VARVE_NOT_FOUND)
+        return VARVE_OK;
+    return describe_failure(bucket, name, "removed", status, ret_error);
 }
 
 struct walk {
@@ -316,22 +337,26 @@ struct walk {
     void *context;
 };
 
+/* The callback of env_list for a folder's listing: passes a file on as an object, and descends into
+ * a directory, as deep as a bucket's objects lie. */
 static enum varve_status walk_entry(void *context, const char *leaf)
 {
     const struct walk *walk = context;
     char name[OBJECT_NAME_BYTES], path[PATH_BYTES];
     struct stat info;
 
-    /* A longer name is none of varve's. One byte stays free for a slash. */
+    /* Skip what is not varve's. One byte of the name must stay free for a slash. */
     const size_t size = (size_t)snprintf(name, sizeof name, "%s%s", walk->prefix, leaf);
     if (size + 1 >= sizeof name || strcmp(leaf, "lost+found") == 0)
         return VARVE_OK;
     if (stat(path_of(walk->bucket, name, path), &info) != 0)
-        return errno == ENOENT ? VARVE_OK : status_of_errno(errno);
+        return errno == ENOENT ? VARVE_OK : status_of_errno(errno); /* ENOENT: just removed */
 
     if (S_ISREG(info.st_mode))
-        return walk->each(walk->context, &(struct s3_entry){name, (uint64_t)info.st_size,
-                                                            (uint64_t)info.st_mtime * 1000});
+        return walk->each(walk->context,
+                          &(struct s3_entry){.name = name,
+                                             .bytes = (uint64_t)info.st_size,
+                                             .modified_ms = (uint64_t)info.st_mtime * 1000});
     if (!S_ISDIR(info.st_mode) || walk->depth == FOLDER_DEPTH_MAX)
         return VARVE_OK;
 
@@ -347,8 +372,10 @@ enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *con
 {
     struct walk walk = {.bucket = bucket, .prefix = "", .each = each, .context = context};
     bucket->disk = disk_identify(bucket);
-    const enum varve_status status =
-        bucket->s3 != NULL ? s3_list(bucket->s3, each, context)
-                           : env_list(env_posix(), bucket->address, walk_entry, &walk);
-    return explain(bucket, NULL, "listed", env_needed(status), ret_error);
+    enum varve_status status = VARVE_OK;
+    if (bucket->s3 != NULL)
+        status = s3_list(bucket->s3, each, context);
+    else
+        status = env_list(env_posix(), bucket->address, walk_entry, &walk);
+    return describe_failure(bucket, NULL, "listed", env_needed(status), ret_error);
 }

@@ -33,8 +33,9 @@ struct bucket {
 /* Whether `address` is meant as a remote place, or is a folder that has the objects of a bucket. */
 bool bucket_is_at(const char *address);
 
-/* This only checks the settings; catalog_read checks that the key is the bucket's. Fails like
- * cipher_load and s3_open. Call bucket_close even after a failure. */
+/* Sets up `bucket` for an address in S3 or a folder, and loads its encryption key. It does not
+ * access the bucket; catalog_read checks that the key is the bucket's. Fails like cipher_load and
+ * s3_open. Call bucket_close even after a failure. */
 MUST_CHECK enum varve_status bucket_open(struct bucket *bucket,
                                          const struct bucket_options *options,
                                          struct varve_error *ret_error);
@@ -44,7 +45,8 @@ void bucket_close(struct bucket *bucket);
  * is unmounted later leads to errors, and not to a second copy on the wrong disk. */
 MUST_CHECK enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error);
 
-/* Writes the mark, which comes before all other objects. */
+/* Writes the mark, an empty object whose name has the layout's version and the key's id. It must
+ * come before all other objects. */
 MUST_CHECK enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_error);
 
 /* Checks that a folder is still the one that was last listed; bucket_put and bucket_remove do that
@@ -52,17 +54,20 @@ MUST_CHECK enum varve_status bucket_mark(struct bucket *bucket, struct varve_err
 MUST_CHECK enum varve_status bucket_check_disk(const struct bucket *bucket,
                                                struct varve_error *ret_error);
 
+/* Uploads the object `name`, encrypted if the bucket has a key. */
 MUST_CHECK enum varve_status bucket_put(struct bucket *bucket, const char *name,
                                         struct varve_slice bytes, struct varve_error *ret_error);
-/* Replaces the content of `out`. VARVE_CORRUPT: it is missing or archived, has more than
- * `max_bytes`, or cannot be decrypted. After any failure `out` is empty. */
+/* Downloads and decrypts the object `name` into `out`, whose content it replaces. VARVE_CORRUPT: it
+ * is missing or archived, has more than `max_bytes`, or cannot be decrypted. After any failure
+ * `out` is empty. */
 MUST_CHECK enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
                                         struct buf *out, struct varve_error *ret_error);
-/* Succeeds also if there is no such object. */
+/* Removes the object `name`. Succeeds also if there is none. */
 MUST_CHECK enum varve_status bucket_remove(struct bucket *bucket, const char *name,
                                            struct varve_error *ret_error);
-/* Lists in any order. An object that is put or removed meanwhile may be left out. A missing bucket
- * or folder is VARVE_IO, since VARVE_NOT_FOUND stands for a missing object. */
+/* Calls `each` for every object, in any order. An object that is put or removed meanwhile may be
+ * left out. A missing bucket or folder is VARVE_IO, since VARVE_NOT_FOUND stands for a missing
+ * object. */
 MUST_CHECK enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *context,
                                          struct varve_error *ret_error);
 

@@ -4,6 +4,7 @@
  */
 #include "offsite/storage/cipher.h"
 
+#include <assert.h>
 #include <ctype.h>
 #include <gnutls/crypto.h>
 
@@ -52,7 +53,8 @@ static bool key_parse(struct varve_slice text, uint8_t ret_key[CIPHER_KEY_BYTES]
 enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
                               struct varve_error *ret_error)
 {
-    /* Any other message would repeat the path, and so put the key into a log. */
+    /* The user may have given the key instead of a file name. Any other message would repeat the
+     * path, and so put the key into a log. */
     const char *pasted = strstr(path, CIPHER_KEY_PREFIX);
     if (pasted != NULL && strlen(pasted) >= CIPHER_KEY_TEXT_BYTES - 1)
         return error_set(ret_error, VARVE_INVALID,
@@ -61,13 +63,14 @@ enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
     uint8_t key[CIPHER_KEY_BYTES], id[CIPHER_KEY_BYTES];
     struct buf text = {0};
     struct varve_error cause = {.text = "is not a key as varve backup key prints it"};
-    const bool is_read = secret_file_read(path, SECRET_FILE_PRIVATE, KEY_FILE_BYTES_MAX, &text,
-                                          &cause) == VARVE_OK &&
-                         key_parse(buf_slice(&text), key);
+    const enum varve_status status =
+        secret_file_read(path, SECRET_FILE_PRIVATE, KEY_FILE_BYTES_MAX, &text, &cause);
+    const bool is_valid = status == VARVE_OK && key_parse(buf_slice(&text), key);
     buf_deinit(&text);
-    if (!is_read)
+    if (!is_valid) /* a failure to read has replaced the text of `cause` */
         return error_set_path(ret_error, VARVE_INVALID, path, "%s", cause.text);
 
+    /* Derive a separate value for each purpose. */
     if (!hmac(key, varve_slice_str("objects"), ret_cipher->objects_key) ||
         !hmac(key, varve_slice_str("names"), ret_cipher->names_key) ||
         !hmac(key, varve_slice_str("id"), id))
@@ -76,10 +79,15 @@ enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
     return VARVE_OK;
 }
 
-/* Encrypts or decrypts `bytes` in place. Salt and tag are in the capacity behind them. */
+/* Encrypts or decrypts `bytes` in place, with AES-256-GCM. The salt and the tag are in the buffer's
+ * capacity after its size. The tag also covers the object's `name`. VARVE_CORRUPT: it does not
+ * match. */
 static enum varve_status gcm_run(const struct cipher *cipher, const char *name, struct buf *bytes,
                                  bool encrypt)
 {
+    assert(bytes->capacity - bytes->size >= CIPHER_OVERHEAD_BYTES);
+
+    /* The salt gives each object a key of its own, so the nonce can be all zeros. */
     static const uint8_t nonce[NONCE_BYTES];
     uint8_t key[CIPHER_KEY_BYTES], *salt = bytes->data + bytes->size, *tag = salt + SALT_BYTES;
     gnutls_aead_cipher_hd_t gcm = NULL;
@@ -90,11 +98,13 @@ static enum varve_status gcm_run(const struct cipher *cipher, const char *name, 
 
     const giovec_t associated = {(void *)(uintptr_t)name, strlen(name)};
     const giovec_t content = {bytes->data, bytes->size};
-    const int result = encrypt
-                           ? gnutls_aead_cipher_encryptv2(gcm, nonce, sizeof nonce, &associated, 1,
-                                                          &content, 1, tag, &(size_t){TAG_BYTES})
-                           : gnutls_aead_cipher_decryptv2(gcm, nonce, sizeof nonce, &associated, 1,
-                                                          &content, 1, tag, TAG_BYTES);
+    int result = 0;
+    if (encrypt)
+        result = gnutls_aead_cipher_encryptv2(gcm, nonce, sizeof nonce, &associated, 1, &content, 1,
+                                              tag, &(size_t){TAG_BYTES});
+    else
+        result = gnutls_aead_cipher_decryptv2(gcm, nonce, sizeof nonce, &associated, 1, &content, 1,
+                                              tag, TAG_BYTES);
     gnutls_aead_cipher_deinit(gcm);
     if (result == 0)
         return VARVE_OK;
@@ -103,14 +113,11 @@ static enum varve_status gcm_run(const struct cipher *cipher, const char *name, 
 
 enum varve_status cipher_encrypt(const struct cipher *cipher, const char *name, struct buf *bytes)
 {
-    enum varve_status status = buf_reserve(bytes, CIPHER_OVERHEAD_BYTES);
-    if (status == VARVE_OK)
-        status = env_random(env_posix(), bytes->data + bytes->size, SALT_BYTES);
-    if (status == VARVE_OK)
-        status = gcm_run(cipher, name, bytes, true);
-    if (status == VARVE_OK)
-        bytes->size += CIPHER_OVERHEAD_BYTES;
-    return status;
+    RETURN_UNLESS_OK(buf_reserve(bytes, CIPHER_OVERHEAD_BYTES));
+    RETURN_UNLESS_OK(env_random(env_posix(), bytes->data + bytes->size, SALT_BYTES));
+    RETURN_UNLESS_OK(gcm_run(cipher, name, bytes, /* encrypt */ true));
+    bytes->size += CIPHER_OVERHEAD_BYTES;
+    return VARVE_OK;
 }
 
 enum varve_status cipher_decrypt(const struct cipher *cipher, const char *name, struct buf *bytes)
@@ -118,7 +125,7 @@ enum varve_status cipher_decrypt(const struct cipher *cipher, const char *name, 
     enum varve_status status = VARVE_CORRUPT;
     if (bytes->size >= CIPHER_OVERHEAD_BYTES) {
         bytes->size -= CIPHER_OVERHEAD_BYTES;
-        status = gcm_run(cipher, name, bytes, false);
+        status = gcm_run(cipher, name, bytes, /* encrypt */ false);
     }
     if (status != VARVE_OK)
         buf_clear(bytes);

@@ -24,15 +24,16 @@ struct cipher {
 /* Writes a new key as the line of a key file, without a line feed. Fails like env_random. */
 MUST_CHECK enum varve_status cipher_key_generate(char ret_text[CIPHER_KEY_TEXT_BYTES]);
 
-/* Reads a key file. VARVE_INVALID: it cannot be read, is not private, or has no key. */
+/* Reads a key file, and derives the members of `ret_cipher` from the key. VARVE_INVALID: it cannot
+ * be read, is not private, or has no key. */
 MUST_CHECK enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
                                          struct varve_error *ret_error);
 
 /* Encrypts the content of the object `name` in place. VARVE_NO_MEMORY. Fails like env_random. */
 MUST_CHECK enum varve_status cipher_encrypt(const struct cipher *cipher, const char *name,
                                             struct buf *bytes);
-/* The reverse. After a failure `bytes` is empty. VARVE_CORRUPT: they are truncated or altered, or
- * belong to another name or key. */
+/* Decrypts the content of the object `name` in place. After a failure `bytes` is empty.
+ * VARVE_CORRUPT: it is truncated or altered, or belongs to another name or key. */
 MUST_CHECK enum varve_status cipher_decrypt(const struct cipher *cipher, const char *name,
                                             struct buf *bytes);
 

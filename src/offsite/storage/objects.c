@@ -4,6 +4,7 @@
  */
 #include "offsite/storage/objects.h"
 
+#include <assert.h>
 #include <gnutls/crypto.h>
 #include <stdio.h>
 #include <string.h>
@@ -27,7 +28,7 @@ void object_name_write(struct object *object)
         snprintf(object->name, sizeof object->name, HISTORY_FORMAT "/%s/%016" PRIu64 "-%013" PRIu64,
                  object->history, object->kind == OBJECT_FORK ? "fork" : "idle", object->last,
                  object->time_ms);
-    else
+    else /* OBJECT_CHANGES */
         snprintf(object->name, sizeof object->name,
                  HISTORY_FORMAT "/changes/%016" PRIu64 "-%016" PRIu64 "-%013" PRIu64 ".zst",
                  object->history, object->since, object->last, object->time_ms);
@@ -49,27 +50,28 @@ static bool name_is(const char *name, const char *prefix, size_t digits)
            is_hex((const uint8_t *)name + size, digits);
 }
 
-static bool numbers_parse(const char *name, struct object *object)
+/* Parses the name of an object in a history's folder: HISTORY/changes/SINCE-LAST-TIME, or
+ * HISTORY/KIND/REVISION-TIME. Returns false if it is neither, or its numbers are out of range. */
+static bool history_object_name_parse(const char *name, struct object *object)
 {
     if (sscanf(name, "%16" SCNx64 "/base/%16" SCNu64 "-%15" SCNu64, &object->history, &object->last,
-               &object->time_ms) == 3) {
+               &object->time_ms) == 3)
         object->kind = OBJECT_BASE;
-        object->since = object->last;
-    } else if (sscanf(name, "%16" SCNx64 "/changes/%16" SCNu64 "-%16" SCNu64 "-%15" SCNu64,
-                      &object->history, &object->since, &object->last, &object->time_ms) == 4) {
+    else if (sscanf(name, "%16" SCNx64 "/changes/%16" SCNu64 "-%16" SCNu64 "-%15" SCNu64,
+                    &object->history, &object->since, &object->last, &object->time_ms) == 4)
         object->kind = OBJECT_CHANGES;
-    } else if (sscanf(name, "%16" SCNx64 "/fork/%16" SCNu64 "-%15" SCNu64, &object->history,
-                      &object->last, &object->time_ms) == 3) {
+    else if (sscanf(name, "%16" SCNx64 "/fork/%16" SCNu64 "-%15" SCNu64, &object->history,
+                    &object->last, &object->time_ms) == 3)
         object->kind = OBJECT_FORK;
-        object->since = object->last;
-    } else if (sscanf(name, "%16" SCNx64 "/idle/%16" SCNu64 "-%15" SCNu64, &object->history,
-                      &object->last, &object->time_ms) == 3) {
+    else if (sscanf(name, "%16" SCNx64 "/idle/%16" SCNu64 "-%15" SCNu64, &object->history,
+                    &object->last, &object->time_ms) == 3)
         object->kind = OBJECT_IDLE;
-        object->since = object->last;
-    } else {
+    else
         return false;
-    }
+    if (object->kind != OBJECT_CHANGES) /* the others have only one revision */
+        object->since = object->last;
 
+    /* sscanf is lenient, so accept only the exact spelling that varve would write. */
     object_name_write(object);
     return strcmp(object->name, name) == 0 && object->history != 0 &&
            object->since <= object->last && object->last < LINEAGE_REVISION_LIMIT;
@@ -85,7 +87,7 @@ bool object_name_parse(const char *name, struct object *ret_object)
     else if (name_is(name, OBJECT_TEMPORARY_PREFIX, HEX_DIGITS_ALL))
         ret_object->kind = OBJECT_TEMPORARY;
     else
-        return numbers_parse(name, ret_object);
+        return history_object_name_parse(name, ret_object);
 
     return snprintf(ret_object->name, sizeof ret_object->name, "%s", name) < (int)OBJECT_NAME_BYTES;
 }
@@ -106,11 +108,12 @@ enum varve_status object_digest(struct varve_slice bytes, char ret_digits[DIGEST
     return VARVE_OK;
 }
 
+/* Replaces the content of `out` by `plain` as one zstd frame with a checksum. */
 static enum varve_status compress(struct varve_slice plain, struct buf *out)
 {
     buf_clear(out);
-    enum varve_status status = buf_reserve(out, ZSTD_compressBound(plain.size));
-    ZSTD_CCtx *zstd = status == VARVE_OK ? ZSTD_createCCtx() : NULL;
+    RETURN_UNLESS_OK(buf_reserve(out, ZSTD_compressBound(plain.size)));
+    ZSTD_CCtx *zstd = ZSTD_createCCtx();
     if (zstd == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
@@ -149,10 +152,9 @@ enum varve_status object_unpack(const char *name, struct varve_slice packed, str
     if (size > OBJECT_BYTES_MAX || size < strlen(line))
         return status_raise(VARVE_CORRUPT);
     buf_clear(memory);
-    const enum varve_status status = buf_reserve(memory, size);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(memory, size));
 
+    /* The first line has the name under which the object was packed. */
     if (ZSTD_decompress(memory->data, size, packed.data, packed.size) != size ||
         memcmp(memory->data, line, strlen(line)) != 0)
         return status_raise(VARVE_CORRUPT);
@@ -169,12 +171,13 @@ void base_deinit(struct base *base)
 
 enum varve_status base_encode(const struct base *base, struct buf *out)
 {
-    const enum varve_status status = buf_append_slice(out, buf_slice(&base->digests));
-    return status == VARVE_OK ? backup_list_encode(&base->list, out) : status;
+    RETURN_UNLESS_OK(buf_append_slice(out, buf_slice(&base->digests)));
+    return backup_list_encode(&base->list, out);
 }
 
 enum varve_status base_decode(struct varve_slice content, struct base *base)
 {
+    /* The content is one line with a digest for each file, and then the list of the files. */
     size_t size = 0;
     while (content.size - size >= DIGEST_LINE_BYTES && is_hex(content.data + size, DIGEST_DIGITS) &&
            content.data[size + DIGEST_DIGITS] == '\n')
@@ -182,9 +185,7 @@ enum varve_status base_decode(struct varve_slice content, struct base *base)
     if (size == 0)
         return status_raise(VARVE_CORRUPT);
 
-    const enum varve_status status = backup_list_decode(slice_skip(content, size), &base->list);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(backup_list_decode(slice_skip(content, size), &base->list));
     if (size != base->list.count * DIGEST_LINE_BYTES)
         return status_raise(VARVE_CORRUPT);
     return buf_append(&base->digests, content.data, size);
@@ -200,6 +201,7 @@ uint64_t base_bytes(const struct base *base)
 
 const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES])
 {
+    assert((index + 1) * DIGEST_LINE_BYTES <= base->digests.size);
     snprintf(ret_name, OBJECT_NAME_BYTES, OBJECT_FILE_PREFIX "%.*s", (int)DIGEST_DIGITS,
              (const char *)base->digests.data + index * DIGEST_LINE_BYTES);
     return ret_name;
@@ -214,8 +216,10 @@ struct changes_reader {
     bool in_commit;    /* that line has announced more */
 };
 
-static bool change_is_next(const struct changes_reader *reader,
-                           const struct varve_client_change *change)
+/* True if `change` may be the next line of the object: it is a put with a value, a delete or a
+ * range deletion, and its time and revision fit the object's name and the line before it. */
+static bool is_valid_next_change(const struct changes_reader *reader,
+                                 const struct varve_client_change *change)
 {
     const uint64_t revision = change->item.revision;
     const bool is_put = change->kind == VARVE_CLIENT_CHANGE_PUT;
@@ -225,20 +229,24 @@ static bool change_is_next(const struct changes_reader *reader,
     if (change->time_ms == 0 || change->time_ms > reader->object->time_ms ||
         (is_put && change->item.value.data == NULL))
         return false;
-    return reader->in_commit ? revision == reader->revision
-                             : revision > reader->revision && revision <= reader->object->last;
+    if (reader->in_commit)
+        return revision == reader->revision;
+    return revision > reader->revision && revision <= reader->object->last;
 }
 
+/* Parses and validates one line of an object of changes, and passes it to the reader's callback. */
 static enum varve_status line_decode(struct changes_reader *reader, struct varve_slice line)
 {
     struct varve_client_change change = {0};
-    enum varve_status status = item_read_change(line, &reader->memory, &change);
-    if (status == VARVE_INVALID || (status == VARVE_OK && !change_is_next(reader, &change)))
-        status = status_raise(VARVE_CORRUPT);
+    const enum varve_status status = item_read_change(line, &reader->memory, &change);
+    if (status == VARVE_INVALID || (status == VARVE_OK && !is_valid_next_change(reader, &change)))
+        return status_raise(VARVE_CORRUPT);
+    if (status != VARVE_OK)
+        return status;
 
     reader->revision = change.item.revision;
     reader->in_commit = change.more;
-    return status == VARVE_OK ? reader->each(reader->context, &change) : status;
+    return reader->each(reader->context, &change);
 }
 
 enum varve_status changes_decode(const struct object *object, struct varve_slice content,
@@ -248,15 +256,16 @@ enum varve_status changes_decode(const struct object *object, struct varve_slice
         .object = object, .each = each, .context = context, .revision = object->since};
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && content.size > 0) {
-        const uint8_t *feed = memchr(content.data, '\n', content.size);
-        if (feed == NULL)
+        const uint8_t *newline = memchr(content.data, '\n', content.size);
+        if (newline == NULL)
             break;
-        const size_t size = (size_t)(feed - content.data);
+        const size_t size = (size_t)(newline - content.data);
         status = line_decode(&reader, varve_slice_of(content.data, size));
         content = slice_skip(content, size + 1);
     }
     change_memory_deinit(&reader.memory);
 
+    /* The object must not end within a line, or within a commit. */
     if (status == VARVE_OK && (content.size > 0 || reader.in_commit))
         return status_raise(VARVE_CORRUPT);
     return status;

@@ -50,7 +50,7 @@ struct object {
 
 /* Sets the name of an object of a history from the other members. */
 void object_name_write(struct object *object);
-/* Returns false for a name that is not varve's. */
+/* Fills `ret_object` from an object's name. Returns false for a name that is not varve's. */
 bool object_name_parse(const char *name, struct object *ret_object);
 
 /* Writes the bytes in hexadecimal, with a NUL. */
@@ -64,8 +64,8 @@ MUST_CHECK enum varve_status object_digest(struct varve_slice bytes,
  * VARVE_TOO_LARGE, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status object_pack(const char *name, struct varve_slice content,
                                          struct buf *out);
-/* The reverse. `ret_content` borrows from `memory`. VARVE_CORRUPT: the bytes are cut or altered, or
- * were packed under another name. VARVE_NO_MEMORY. */
+/* Decompresses what object_pack has made. `ret_content` borrows from `memory`. VARVE_CORRUPT: the
+ * bytes are truncated or altered, or were packed under another name. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status object_unpack(const char *name, struct varve_slice packed,
                                            struct buf *memory, struct varve_slice *ret_content);
 
@@ -78,7 +78,8 @@ void base_deinit(struct base *base);
 
 /* Appends the content to `out`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status base_encode(const struct base *base, struct buf *out);
-/* `base` is empty. The caller frees it, also after a failure. Fails like backup_list_decode. */
+/* Parses the content of a base into `base`, which must be empty. The caller frees it, also after a
+ * failure. Fails like backup_list_decode. */
 MUST_CHECK enum varve_status base_decode(struct varve_slice content, struct base *base);
 /* The size of all its files. */
 uint64_t base_bytes(const struct base *base);

@@ -21,7 +21,8 @@ struct retry {
     uint64_t begun_ms;
 };
 
-/* Call after a failure that may pass. Pauses, and returns whether to try again. */
+/* Counts a transient failure of a request, and pauses before the next attempt. Returns false if the
+ * request should be given up instead. `reason` is for the log. */
 bool retry_wait(struct retry *retry, const struct retry_policy *policy, const char *reason);
 
 static inline bool retry_is_stopped(const struct retry_policy *policy)

@@ -5,6 +5,7 @@
  */
 #include "offsite/storage/s3.h"
 
+#include <assert.h>
 #include <gnutls/crypto.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -52,27 +53,30 @@ static bool consists_of(const char *text, const char *characters, size_t max_byt
     return text[0] != '\0' && strlen(text) < max_bytes && text[strspn(text, characters)] == '\0';
 }
 
+/* Opens the HTTP client for `place`, which is BUCKET or BUCKET/PREFIX, and sets s3->root and
+ * s3->prefix. The endpoint comes from the environment, or else from the profile, or is Amazon's. */
 static enum varve_status client_open(struct s3 *s3, const char *place, const char *region,
                                      struct varve_error *ret_error)
 {
     char amazon[PLACE_BYTES + REGION_BYTES + sizeof "https://.s3..amazonaws.com"];
-    const int size = (int)strcspn(place, "/");
+    const int bucket_size = (int)strcspn(place, "/");
     struct varve_client_options options = {
         .url = aws_variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
         .ca_file = aws_variable("AWS_CA_BUNDLE", NULL),
         .timeout_ms = TIMEOUT_MS};
     if (options.url == NULL && s3->credentials.endpoint[0] != '\0')
         options.url = s3->credentials.endpoint;
-    if (place[size] != '\0')
-        snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + size + 1);
+    if (place[bucket_size] != '\0')
+        snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + bucket_size + 1);
 
     /* Amazon prefers the bucket in the host, but its certificate covers no name with a dot there.
      * Other servers expect the bucket in the path. */
-    if (options.url == NULL && memchr(place, '.', (size_t)size) == NULL) {
-        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%.63s.amazonaws.com", size, place, region);
+    if (options.url == NULL && memchr(place, '.', (size_t)bucket_size) == NULL) {
+        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%.63s.amazonaws.com", bucket_size, place,
+                 region);
     } else {
         snprintf(amazon, sizeof amazon, "https://s3.%.63s.amazonaws.com", region);
-        snprintf(s3->root, sizeof s3->root, "/%.*s", size, place);
+        snprintf(s3->root, sizeof s3->root, "/%.*s", bucket_size, place);
     }
     if (options.url == NULL)
         options.url = amazon;
@@ -84,16 +88,17 @@ static enum varve_status credentials_renew(struct s3 *s3, struct varve_error *re
 {
     const enum varve_status status = aws_credentials_read(&s3->credentials, ret_error);
     const uint64_t left_ms = left_of(s3->credentials.expires_ms, env_wall_ms(env_posix()));
-    s3->renew_ms = s3->credentials.expires_ms != 0
-                       ? monotonic_ms() + max_u64(left_ms / 2, RENEW_MS_MIN)
-                       : UINT64_MAX;
+    s3->renew_ms = UINT64_MAX;
+    if (s3->credentials.expires_ms != 0)
+        s3->renew_ms = monotonic_ms() + max_u64(left_ms / 2, RENEW_MS_MIN);
     return status;
 }
 
 enum varve_status s3_open(const char *place, const struct retry_policy *policy, struct s3 **ret_s3,
                           struct varve_error *ret_error)
 {
-    /* The message does not repeat the address, which may have a secret. */
+    /* Allow only paths that need no encoding or normalizing. The message does not repeat the
+     * address, which may have a secret. */
     if (!consists_of(place, NAME_CHARACTERS "/", PLACE_BYTES) || place[0] == '/' ||
         strstr(place, "//") != NULL || strstr(place, "/.") != NULL)
         return error_set(ret_error, VARVE_INVALID,
@@ -141,7 +146,8 @@ const char *s3_reason(const struct s3 *s3)
 }
 
 /* Copies the code of an error response into `context`, which has CODE_BYTES. */
-static enum varve_status take_code(void *context, struct varve_slice path, struct varve_slice text)
+static enum varve_status on_error_element(void *context, struct varve_slice path,
+                                          struct varve_slice text)
 {
     if (!slice_is(path, "/Error/Code") || text.size == 0)
         return VARVE_OK;
@@ -155,22 +161,24 @@ static bool curl_signs_all_fields(void)
     return curl_version_info(CURLVERSION_NOW)->version_num >= CURL_VERSION_BITS(7, 86, 0);
 }
 
-/* Puts the code of an error response into the failure. The rest of that response may repeat the
- * request, with the id of the key. */
-static enum varve_status explain(struct s3 *s3)
+/* Turns S3's error response into the client's failure, with a hint at the likely cause, and returns
+ * its status. Of the body it uses only the error code, because the rest may repeat the request,
+ * with the id of the key. */
+static enum varve_status fail_with_response(struct s3 *s3)
 {
     struct varve_client *client = s3->client;
     const int http_status = client->failure.http_status;
 
     /* A response that is not XML, such as the page of a proxy, has only its HTTP status. */
     char *code = s3->code;
-    if (xml_read(buf_slice(&client->response), take_code, code) == VARVE_NO_MEMORY)
+    if (xml_read(buf_slice(&client->response), on_error_element, code) == VARVE_NO_MEMORY)
         return request_no_memory(client);
 
     if (strcmp(code, "InvalidObjectState") == 0)
         return request_fail(client, VARVE_CORRUPT,
                             "it is archived; retrieve it first, as with aws s3api restore-object");
 
+    /* VARVE_NOT_FOUND stands only for a missing object. */
     enum varve_status status = http_status >= 500 ? VARVE_IO : VARVE_INVALID;
     if (http_status == 404 && strcmp(code, "NoSuchBucket") != 0)
         status = VARVE_NOT_FOUND;
@@ -197,11 +205,12 @@ struct receiver {
 static enum varve_status receive(void *context, struct varve_slice part)
 {
     struct receiver *to = context;
-    return part.size > to->max_bytes - to->out->size ? status_raise(VARVE_TOO_LARGE)
-                                                     : buf_append_slice(to->out, part);
+    if (part.size > to->max_bytes - to->out->size)
+        return status_raise(VARVE_TOO_LARGE);
+    return buf_append_slice(to->out, part);
 }
 
-static bool may_pass(const struct s3 *s3)
+static bool is_transient_failure(const struct s3 *s3)
 {
     const struct varve_client_failure *failure = &s3->client->failure;
     return failure->status == VARVE_UNREACHABLE || s3->http_status >= 500 ||
@@ -210,33 +219,41 @@ static bool may_pass(const struct s3 *s3)
            (strcmp(s3->code, "ExpiredToken") == 0 && s3->credentials.is_renewable);
 }
 
-/* Sends the request once, with the present credentials. */
+/* Sends the request once, signed with the present credentials. Records the HTTP status and the
+ * error code of a failure in `s3`. */
 static enum varve_status send_signed(struct s3 *s3, struct request request)
 {
     char session[sizeof "x-amz-security-token: " + CREDENTIAL_BYTES];
     snprintf(session, sizeof session, "x-amz-security-token: %s", s3->credentials.token);
+    assert(request.headers[REQUEST_HEADERS_MAX - 1] == NULL); /* reserved for the token */
     if (s3->credentials.token[0] != '\0')
         request.headers[REQUEST_HEADERS_MAX - 1] = session;
 
+    /* Drop what an earlier attempt has received. */
     struct receiver *to = request.context;
     if (to != NULL)
         buf_clear(to->out);
     const enum varve_status status = request_perform(s3->client, &request);
     s3->code[0] = '\0';
     s3->http_status = status != VARVE_OK ? s3->client->failure.http_status : 0;
-    return s3->http_status != 0 ? explain(s3) : status;
+    if (s3->http_status != 0) /* the server has responded with an error */
+        return fail_with_response(s3);
+    return status;
 }
 
-/* Sends the request, and renews the credentials if they are about to expire, or are refused. */
-static enum varve_status attempt(struct s3 *s3, const struct request *request)
+/* Sends the request. Renews the credentials before that if they are about to expire. If the server
+ * refuses them, renews them and sends the request once more. */
+static enum varve_status send_and_renew(struct s3 *s3, const struct request *request)
 {
     /* If this fails, the old keys may still work. Once they do not, the failure shows below. */
     if (monotonic_ms() >= s3->renew_ms)
         (void)credentials_renew(s3, NULL);
 
-    /* A file does not say when its keys expire, and servers have different codes for that. */
+    /* Keys from a file have no known expiry, and servers report expired keys with different codes.
+     * So any refusal up to HTTP status 403 may mean that. */
     const enum varve_status status = send_signed(s3, *request);
-    if (status != VARVE_INVALID || s3->http_status > 403 || !s3->credentials.is_renewable)
+    const bool may_have_expired = status == VARVE_INVALID && s3->http_status <= 403;
+    if (!may_have_expired || !s3->credentials.is_renewable)
         return status;
 
     struct varve_error error = {0};
@@ -246,10 +263,12 @@ static enum varve_status attempt(struct s3 *s3, const struct request *request)
     return send_signed(s3, *request);
 }
 
-/* Sends client->target. `request` leaves its first header to this function. Repeating it is
- * harmless, because an object never gets other content. */
-static enum varve_status perform(struct s3 *s3, struct request *request)
+/* Sends the request to client->target, and repeats it after transient failures. That is harmless,
+ * because an object never gets other content. The first header must be free for the body's SHA-256,
+ * which the signature needs. */
+static enum varve_status send_with_retries(struct s3 *s3, struct request *request)
 {
+    assert(request->headers[0] == NULL);
     struct varve_client *client = s3->client;
     struct varve_error error = {0};
     char digest[DIGEST_DIGITS + 1], header[sizeof "x-amz-content-sha256: " + DIGEST_DIGITS];
@@ -262,30 +281,31 @@ static enum varve_status perform(struct s3 *s3, struct request *request)
 
     struct retry retry = {0};
     do
-        status = attempt(s3, request);
-    while (status != VARVE_OK && may_pass(s3) && retry_wait(&retry, &s3->policy, s3_reason(s3)));
+        status = send_and_renew(s3, request);
+    while (status != VARVE_OK && is_transient_failure(s3) &&
+           retry_wait(&retry, &s3->policy, s3_reason(s3)));
     request->headers[0] = NULL;
     return status;
 }
 
-static enum varve_status perform_on(struct s3 *s3, const char *name, struct request *request)
+static enum varve_status send_for_object(struct s3 *s3, const char *name, struct request *request)
 {
     buf_clear(&s3->client->target);
     if (buf_append_format(&s3->client->target, "%s/%s%s", s3->root, s3->prefix, name) != VARVE_OK)
         return request_no_memory(s3->client);
-    return perform(s3, request);
+    return send_with_retries(s3, request);
 }
 
-/* A bucket with an object lock demands this field. A system that forbids MD5 sends none. */
+/* Writes the Content-MD5 header, which a bucket with an object lock demands. On a system that
+ * forbids MD5 it writes nothing. */
 static enum varve_status md5_header_write(struct varve_slice bytes, struct buf *out)
 {
     uint8_t md5[MD5_BYTES];
     if (gnutls_hash_fast(GNUTLS_DIG_MD5, bytes.data, bytes.size, md5) != 0)
         return VARVE_OK;
-    enum varve_status status = buf_append_format(out, "Content-MD5: ");
-    if (status == VARVE_OK)
-        status = base64_encode(varve_slice_of(md5, sizeof md5), out);
-    return status == VARVE_OK ? buf_append_byte(out, 0) : status;
+    RETURN_UNLESS_OK(buf_append_format(out, "Content-MD5: "));
+    RETURN_UNLESS_OK(base64_encode(varve_slice_of(md5, sizeof md5), out));
+    return buf_append_byte(out, 0);
 }
 
 enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice bytes)
@@ -295,11 +315,15 @@ enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice byt
     if (status == VARVE_OK)
         status = buf_assign(&s3->client->body, bytes);
 
+    /* The first header is set when the request is sent. md5.data is NULL if MD5 is not allowed. */
     struct request request = {
         .method = "PUT",
         .has_body = true,
         .headers = {NULL, "Content-Type: application/octet-stream", (const char *)md5.data}};
-    status = status == VARVE_OK ? perform_on(s3, name, &request) : request_no_memory(s3->client);
+    if (status == VARVE_OK)
+        status = send_for_object(s3, name, &request);
+    else
+        status = request_no_memory(s3->client);
     buf_deinit(&s3->client->body);
     buf_deinit(&md5);
     return status;
@@ -308,13 +332,13 @@ enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice byt
 enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes, struct buf *out)
 {
     struct receiver to = {.out = out, .max_bytes = max_bytes};
-    return perform_on(s3, name,
-                      &(struct request){.method = "GET", .part = receive, .context = &to});
+    return send_for_object(s3, name,
+                           &(struct request){.method = "GET", .part = receive, .context = &to});
 }
 
 enum varve_status s3_remove(struct s3 *s3, const char *name)
 {
-    return perform_on(s3, name, &(struct request){.method = "DELETE"});
+    return send_for_object(s3, name, &(struct request){.method = "DELETE"});
 }
 
 /* A page of a listing while it is read. */
@@ -332,7 +356,8 @@ struct page {
     bool has_bytes, has_time, is_archived;
 };
 
-/* Passes a complete entry on, and prepares for the next. */
+/* Handles the end of an entry in a listing: passes it to the callback, without the prefix, and
+ * resets `page` for the next one. VARVE_CORRUPT: it lacks its key, size or time. */
 static enum varve_status entry_finish(struct page *page)
 {
     char name[OBJECT_NAME_BYTES];
@@ -340,11 +365,13 @@ static enum varve_status entry_finish(struct page *page)
     if (key.size == 0 || !page->has_bytes || !page->has_time)
         return status_raise(VARVE_CORRUPT);
     buf_clear(&page->key);
-    const struct s3_entry entry = {name, (uint64_t)page->bytes, page->modified_ms,
-                                   page->is_archived};
+    const struct s3_entry entry = {.name = name, /* filled in below */
+                                   .bytes = (uint64_t)page->bytes,
+                                   .modified_ms = page->modified_ms,
+                                   .is_archived = page->is_archived};
     page->has_bytes = page->has_time = page->is_archived = false;
 
-    /* The bucket may have other things, too. */
+    /* Skip a key that is outside the prefix, or too long to be varve's. */
     const struct varve_slice prefix = varve_slice_str(page->prefix);
     if (!slice_begins(key, prefix) || key.size - prefix.size >= sizeof name)
         return VARVE_OK;
@@ -353,8 +380,10 @@ static enum varve_status entry_finish(struct page *page)
     return page->each(page->context, &entry);
 }
 
-static enum varve_status take_page_element(void *context, struct varve_slice path,
-                                           struct varve_slice text)
+/* The callback for each XML element of a page of ListObjectsV2: collects its fields in `page`. An
+ * element is reported at its end, so Contents comes after the fields of its entry. */
+static enum varve_status on_page_element(void *context, struct varve_slice path,
+                                         struct varve_slice text)
 {
     struct page *page = context;
     if (slice_is(path, "/ListBucketResult/Contents"))
@@ -382,7 +411,7 @@ enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix, s3_
 {
     struct page page = {.prefix = prefix, .each = each, .context = context, .token = ret_token};
     buf_clear(ret_token);
-    const enum varve_status status = xml_read(xml, take_page_element, &page);
+    const enum varve_status status = xml_read(xml, on_page_element, &page);
     buf_deinit(&page.key);
     if (status != VARVE_OK)
         return status;
@@ -395,18 +424,20 @@ enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix, s3_
     return VARVE_OK;
 }
 
-/* Appends `text`, and then `value` encoded as a signature demands. */
+/* Appends `text`, and then `value`, percent-encoded as AWS's signature demands. */
 static enum varve_status query_append(struct buf *out, const char *text, struct varve_slice value)
 {
-    enum varve_status status = buf_append_format(out, "%s", text);
-    for (size_t i = 0; status == VARVE_OK && i < value.size; i++) {
+    RETURN_UNLESS_OK(buf_append_format(out, "%s", text));
+    for (size_t i = 0; i < value.size; i++) {
         const uint8_t byte = value.data[i];
         const bool is_plain = byte != 0 && strchr(NAME_CHARACTERS "~", byte) != NULL;
-        status = buf_append_format(out, is_plain ? "%c" : "%%%02X", byte);
+        RETURN_UNLESS_OK(buf_append_format(out, is_plain ? "%c" : "%%%02X", byte));
     }
-    return status;
+    return VARVE_OK;
 }
 
+/* Fetches one page of the listing (ListObjectsV2) into `out`. `token` is the continuation token
+ * from the page before, or empty. The parameters are sorted by name, as the signature demands. */
 static enum varve_status page_get(struct s3 *s3, struct varve_slice token, struct buf *out)
 {
     struct buf *target = &s3->client->target;
@@ -422,22 +453,24 @@ static enum varve_status page_get(struct s3 *s3, struct varve_slice token, struc
         status = query_append(target, "&prefix=", varve_slice_str(s3->prefix));
     if (status != VARVE_OK)
         return request_no_memory(s3->client);
-    return perform(s3, &(struct request){.method = "GET", .part = receive, .context = &to});
+    return send_with_retries(s3,
+                             &(struct request){.method = "GET", .part = receive, .context = &to});
 }
 
 enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context)
 {
     struct buf page = {0};
-    struct buf token = {0};
+    struct buf token = {0}; /* asks for the next page; empty after the last */
     enum varve_status status = VARVE_OK;
     for (unsigned pages = 0; status == VARVE_OK && (pages == 0 || token.size > 0); pages++) {
         status = page_get(s3, buf_slice(&token), &page);
         if (status != VARVE_OK)
             break;
 
-        status = pages < PAGES_MAX
-                     ? s3_page_decode(buf_slice(&page), s3->prefix, each, context, &token)
-                     : VARVE_CORRUPT;
+        /* A server whose tokens never end counts as one that sends a malformed page. */
+        status = VARVE_CORRUPT;
+        if (pages < PAGES_MAX)
+            status = s3_page_decode(buf_slice(&page), s3->prefix, each, context, &token);
         if (status == VARVE_CORRUPT)
             status = request_fail(s3->client, VARVE_IO, "the response is not a complete listing");
         else if (status != VARVE_OK)

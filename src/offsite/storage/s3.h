@@ -14,9 +14,10 @@
 
 struct s3;
 
-/* `place` is BUCKET or BUCKET/PREFIX, without a slash at its end. The endpoint comes from the
- * AWS_* variables. `policy` is copied. Sends nothing. The caller frees the result with s3_close.
- * VARVE_INVALID: `place` or a variable is wrong. Fails also like aws_credentials_read. */
+/* Prepares requests to `place`, which is BUCKET or BUCKET/PREFIX, without a slash at its end. It
+ * finds the credentials, the region and the endpoint as AWS's tools do, and sends nothing. `policy`
+ * is copied. The caller frees the result with s3_close. VARVE_INVALID: `place` or a variable is
+ * wrong. Also fails like aws_credentials_read. */
 MUST_CHECK enum varve_status s3_open(const char *place, const struct retry_policy *policy,
                                      struct s3 **ret_s3, struct varve_error *ret_error);
 void s3_close(struct s3 *s3); /* accepts NULL */
@@ -24,6 +25,7 @@ void s3_close(struct s3 *s3); /* accepts NULL */
 /* Why the last request has failed. It never contains a key. */
 const char *s3_reason(const struct s3 *s3);
 
+/* Uploads `bytes` as the object `name`. */
 MUST_CHECK enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice bytes);
 /* Replaces the content of `out`. VARVE_NOT_FOUND. VARVE_TOO_LARGE: it has more than `max_bytes`.
  * VARVE_CORRUPT: it is archived. */
@@ -40,7 +42,8 @@ struct s3_entry {
 };
 /* Called for each object, which is borrowed. Any status but VARVE_OK ends the listing. */
 typedef enum varve_status (*s3_entry_fn)(void *context, const struct s3_entry *entry);
-/* VARVE_IO also if a response is no complete listing. */
+/* Calls `each` for every object under the prefix, page by page. VARVE_IO also if a response is not
+ * a complete listing. */
 MUST_CHECK enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context);
 
 /* Parses one page of ListObjectsV2, and skips names without `prefix`. `ret_token` is replaced by

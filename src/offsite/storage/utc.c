@@ -36,15 +36,20 @@ bool utc_parse(struct varve_slice text, uint64_t *ret_time_ms)
         return false;
     snprintf(copy, sizeof copy, "%.*s", (int)text.size, (const char *)text.data);
 
-    const char *at = strptime(copy, text.data[10] == ' ' ? "%F %R" : "%FT%R", &date);
+    /* Parse the date, the hours and the minutes, and then the seconds if there are any. */
+    const bool has_blank = text.data[strlen("2026-03-01")] == ' ';
+    const char *at = strptime(copy, has_blank ? "%F %R" : "%FT%R", &date);
     if (at != NULL && *at == ':') {
         at = strptime(at, ":%S", &date);
-        ms = at != NULL ? take_fraction(&at) : 0;
+        if (at != NULL)
+            ms = take_fraction(&at);
     }
+
+    /* The zone must follow, and end the text. */
     if (at == NULL || strptime(at, "%z", &zone) != copy + text.size)
         return false;
 
-    /* timegm turns 30 February into a day of March. */
+    /* Refuse a day that does not exist: timegm turns 30 February into a day of March. */
     const int day = date.tm_mday;
     const time_t seconds = timegm(&date) - zone.tm_gmtoff;
     if (seconds < 0 || date.tm_mday != day)

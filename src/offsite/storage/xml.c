@@ -79,8 +79,11 @@ enum varve_status xml_read(struct varve_slice xml, xml_element_fn each, void *co
     XML_SetElementHandler(parser, on_start, on_end);
     XML_SetCharacterDataHandler(parser, on_text);
     XML_SetStartDoctypeDeclHandler(parser, on_doctype);
-    if (XML_Parse(parser, (const char *)xml.data, (int)xml.size, XML_TRUE) != XML_STATUS_OK &&
-        reader.status == VARVE_OK)
+    const enum XML_Status result =
+        XML_Parse(parser, (const char *)xml.data, (int)xml.size, /* is final */ XML_TRUE);
+
+    /* Parsing also fails if a handler has stopped it. Then keep that handler's status. */
+    if (result != XML_STATUS_OK && reader.status == VARVE_OK)
         reader.status = status_raise(
             XML_GetErrorCode(parser) == XML_ERROR_NO_MEMORY ? VARVE_NO_MEMORY : VARVE_CORRUPT);
 

@@ -14,8 +14,9 @@
 typedef enum varve_status (*xml_element_fn)(void *context, struct varve_slice path,
                                             struct varve_slice text);
 
-/* VARVE_CORRUPT: the document is malformed, incomplete or nested too deeply, or has a DTD; `each`
- * may have been called before that shows. VARVE_NO_MEMORY. */
+/* Parses a whole document, and calls `each` for every element. VARVE_CORRUPT: the document is
+ * malformed, incomplete or nested too deeply, or has a DTD; `each` may have been called before that
+ * shows. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status xml_read(struct varve_slice xml, xml_element_fn each, void *context);
 
 #endif
