@@ -18,6 +18,7 @@
 #define ROUTE "/admin/backups"
 #define PATH_BYTES (sizeof ROUTE + DOWNLOAD_NAME_BYTES)
 #define PROGRESS_MS 10000u
+#define REUSE_MS (PRUNE_GRACE_MS / 7) /* an object this young is far from being pruned */
 
 struct upload {
     struct base_request *request;
@@ -25,7 +26,7 @@ struct upload {
     struct download download;
     struct download_list served;
     struct base base;
-    struct buf bytes; /* of the file in hand */
+    struct buf bytes; /* of the file that is being sent */
     uint64_t sent_bytes;
     struct varve_error *error;
 };
@@ -38,12 +39,13 @@ enum varve_status server_fail(const struct varve_client *client, enum varve_stat
     return error_set(ret_error, status, "%s", client->failure.text);
 }
 
-static enum varve_status start_take(void *context, const struct varve_client_change *change)
+/* The feed's callback: reads the position from the first event, and ends the feed with
+ * VARVE_END. */
+static enum varve_status on_feed_start(void *context, const struct varve_client_change *change)
 {
-    struct server_position *position = context;
+    struct server_position *server = context;
     if (change->kind != VARVE_CLIENT_CHANGE_START ||
-        sscanf(change->position, "%" SCNx64 ".%" SCNu64, &position->history, &position->revision) !=
-            2)
+        sscanf(change->position, "%" SCNx64 ".%" SCNu64, &server->history, &server->revision) != 2)
         return status_raise(VARVE_CORRUPT);
     return VARVE_END;
 }
@@ -52,7 +54,8 @@ enum varve_status server_ask_about(struct varve_client *client, struct varve_sli
                                    const char *group, struct server_position *ret_position)
 {
     const struct varve_client_follow what = {.prefix = prefix, .heartbeat_s = 1, .group = group};
-    const enum varve_status status = varve_client_follow(client, &what, start_take, ret_position);
+    const enum varve_status status =
+        varve_client_follow(client, &what, on_feed_start, ret_position);
     return status == VARVE_END ? VARVE_OK : status;
 }
 
@@ -61,13 +64,14 @@ enum varve_status server_ask(struct varve_client *client, struct server_position
 {
     struct group *group = NULL;
     enum varve_status status = groups_read(client, &client->named, &group);
+    const bool is_sharded = status == VARVE_OK;
     snprintf(ret_position->group, sizeof ret_position->group, "%s",
-             status == VARVE_OK ? group->listed.name : "");
+             is_sharded ? group->listed.name : "");
 
-    /* 404: the store is not sharded. */
-    if (status == VARVE_OK || client->failure.http_status == 404)
+    /* A server that is not sharded responds with 404 when it is asked for its map. */
+    if (is_sharded || client->failure.http_status == 404)
         status = server_ask_about(client, (struct varve_slice){0},
-                                  status == VARVE_OK ? ret_position->group : NULL, ret_position);
+                                  is_sharded ? ret_position->group : NULL, ret_position);
     return server_fail(client, status, ret_error);
 }
 
@@ -100,6 +104,8 @@ enum varve_status base_clear(struct varve_client *client, const struct bucket *b
         if (status == VARVE_OK)
             status = request_perform_in_turn(
                 client, &(struct request){.method = "DELETE", .headers = {"Accept: */*"}});
+
+        /* VARVE_INVALID is a refusal. A node that is down, or has no such backup, is no failure. */
         if (status == VARVE_INVALID)
             result = server_fail(client, status, ret_error);
     }
@@ -111,16 +117,18 @@ static enum varve_status file_fetch(struct upload *upload, const char *name)
 {
     struct varve_client *client = upload->request->client;
     const struct download_file *file = download_list_find(&upload->served, name);
-    const enum varve_status status =
-        file != NULL ? download_bytes(&upload->download, &upload->served, file, &upload->bytes)
-                     : request_fail(client, VARVE_CORRUPT, "the server's backup lacks %s", name);
+    enum varve_status status = VARVE_OK;
+    if (file != NULL)
+        status = download_bytes(&upload->download, &upload->served, file, &upload->bytes);
+    else
+        status = request_fail(client, VARVE_CORRUPT, "the server's backup lacks %s", name);
     return server_fail(client, status, upload->error);
 }
 
-/* Returns the object that has this table for the previous base, or NULL. Tables never change, and
- * that base keeps the object from being pruned. */
-static const struct object *table_find(const struct base_request *request,
-                                       const struct backup_file *file)
+/* Returns the object in which the previous base has the same table, or NULL. That object can be
+ * used again, because tables never change, and that base keeps it from being pruned. */
+static const struct object *known_table_find(const struct base_request *request,
+                                             const struct backup_file *file)
 {
     const struct base *previous = request->previous;
     for (size_t i = 0; file->kind == FILE_TABLE && i < previous->list.count; i++) {
@@ -137,70 +145,75 @@ static const struct object *table_find(const struct base_request *request,
  * that no base names may be pruned at any time, so it is put again. */
 static enum varve_status file_put(struct upload *upload, const char *name)
 {
-    const struct object *there = catalog_find(upload->request->catalog, name);
-    if (there != NULL && !there->is_archived && there->bytes == upload->bytes.size &&
-        left_of(env_wall_ms(env_posix()), there->modified_ms) < PRUNE_GRACE_MS / 7)
+    const struct object *listed = catalog_find(upload->request->catalog, name);
+    if (listed != NULL && !listed->is_archived && listed->bytes == upload->bytes.size &&
+        left_of(env_wall_ms(env_posix()), listed->modified_ms) < REUSE_MS)
         return VARVE_OK;
     upload->sent_bytes += upload->bytes.size;
     return bucket_put(upload->bucket, name, buf_slice(&upload->bytes), upload->error);
 }
 
-/* Makes sure that the bucket has the file, and adds its digest to the base. */
-static enum varve_status file_send(struct upload *upload, const struct backup_file *file)
+/* Downloads a file of the backup from the server, and uploads it to the bucket. `name` begins with
+ * OBJECT_FILE_PREFIX, and this function appends the file's digest. */
+static enum varve_status file_copy(struct upload *upload, const struct backup_file *file,
+                                   char name[OBJECT_NAME_BYTES])
 {
-    char path[FILENAME_BYTES_MAX], name[OBJECT_NAME_BYTES] = OBJECT_FILE_PREFIX;
-    char *digest = name + strlen(OBJECT_FILE_PREFIX);
-    const struct object *known = table_find(upload->request, file);
+    char path[FILENAME_BYTES_MAX], *digest = name + strlen(OBJECT_FILE_PREFIX);
+    RETURN_UNLESS_OK(filename_path(path, "", file->kind, file->id));
+    RETURN_UNLESS_OK(file_fetch(upload, path + strlen("/")));
 
-    if (known != NULL && !known->is_archived && known->bytes == file->bytes) {
-        memcpy(name, known->name, sizeof name);
-    } else {
-        enum varve_status status = filename_path(path, "", file->kind, file->id);
-        if (status == VARVE_OK)
-            status = file_fetch(upload, path + strlen("/"));
-        if (status == VARVE_OK)
-            status = upload->bucket->is_encrypted
-                         ? cipher_digest(&upload->bucket->cipher, buf_slice(&upload->bytes), digest,
-                                         upload->error)
-                         : object_digest(buf_slice(&upload->bytes), digest, upload->error);
-        if (status == VARVE_OK)
-            status = file_put(upload, name);
-        if (status != VARVE_OK)
-            return status;
-    }
-    return buf_append_format(&upload->base.digests, "%s\n", digest) == VARVE_OK
-               ? VARVE_OK
-               : error_no_memory(upload->error);
+    const struct varve_slice bytes = buf_slice(&upload->bytes);
+    if (upload->bucket->is_encrypted)
+        RETURN_UNLESS_OK(cipher_digest(&upload->bucket->cipher, bytes, digest, upload->error));
+    else
+        RETURN_UNLESS_OK(object_digest(bytes, digest, upload->error));
+    return file_put(upload, name);
 }
 
+/* Makes sure that the bucket has the file, and adds its digest to the base. A table of the previous
+ * base is not sent again, if its object is still usable. */
+static enum varve_status file_send(struct upload *upload, const struct backup_file *file)
+{
+    char name[OBJECT_NAME_BYTES] = OBJECT_FILE_PREFIX;
+    const struct object *known = known_table_find(upload->request, file);
+    if (known != NULL && !known->is_archived && known->bytes == file->bytes)
+        memcpy(name, known->name, sizeof name);
+    else
+        RETURN_UNLESS_OK(file_copy(upload, file, name));
+
+    const char *digest = name + strlen(OBJECT_FILE_PREFIX);
+    if (buf_append_format(&upload->base.digests, "%s\n", digest) != VARVE_OK)
+        return error_no_memory(upload->error);
+    return VARVE_OK;
+}
+
+/* Sends all files of the base, and logs the progress now and then. */
 static enum varve_status files_send(struct upload *upload)
 {
     const struct backup_list *list = &upload->base.list;
-    enum varve_status status = VARVE_OK;
-    uint64_t told_ms = monotonic_ms();
-    for (size_t i = 0; status == VARVE_OK && i < list->count; i++) {
-        if (monotonic_ms() - told_ms >= PROGRESS_MS) {
-            told_ms = monotonic_ms();
+    uint64_t logged_ms = monotonic_ms();
+    for (size_t i = 0; i < list->count; i++) {
+        if (monotonic_ms() - logged_ms >= PROGRESS_MS) {
+            logged_ms = monotonic_ms();
             log_write(upload->request->log, VARVE_LOG_INFO,
                       "sending a base: %zu of %zu files are in the bucket", i, list->count);
         }
-        status = file_send(upload, &list->files[i]);
+        RETURN_UNLESS_OK(file_send(upload, &list->files[i]));
     }
-    return status;
+    return VARVE_OK;
 }
 
-/* Reads the two lists of the backup at `path`: what the server offers, and the file BACKUP. */
+/* Fetches two lists of the backup at `path` on the server: the files that can be downloaded, into
+ * upload->served, and the backup's own list (the file BACKUP), into upload->base. */
 static enum varve_status lists_fetch(struct upload *upload, const char *path)
 {
     struct varve_client *client = upload->request->client;
     enum varve_status status = download_list(&(struct download){.client = client, .route = path},
-                                             "GET", 0, &upload->served);
+                                             "GET", /* wait_ms */ 0, &upload->served);
     if (status != VARVE_OK)
         return server_fail(client, status, upload->error);
-    status = file_fetch(upload, BACKUP_LIST_NAME);
-    if (status != VARVE_OK)
-        return status;
 
+    RETURN_UNLESS_OK(file_fetch(upload, BACKUP_LIST_NAME));
     status = backup_list_decode(buf_slice(&upload->bytes), &upload->base.list);
     if (status != VARVE_OK)
         return error_set(upload->error, status, "the server's list of files cannot be used: %s",
@@ -208,7 +221,8 @@ static enum varve_status lists_fetch(struct upload *upload, const char *path)
     return VARVE_OK;
 }
 
-/* The base comes after all its files, so one that is listed is complete. */
+/* Uploads the base's list of files, which completes the base. Call it after all its files are sent,
+ * so that a base in the bucket is always complete. */
 static enum varve_status base_put(struct upload *upload)
 {
     const struct backup_list *list = &upload->base.list;
@@ -222,14 +236,33 @@ static enum varve_status base_put(struct upload *upload)
     if (base_encode(&upload->base, &upload->bytes) != VARVE_OK)
         return error_no_memory(upload->error);
 
-    const enum varve_status status =
-        catalog_put(upload->bucket, &object, buf_slice(&upload->bytes), upload->error);
-    if (status == VARVE_OK)
-        log_write(upload->request->log, VARVE_LOG_INFO,
-                  "the base at revision %" PRIu64 " is complete: %zu files, %" PRIu64
-                  " bytes, of which %" PRIu64 " were sent",
-                  list->revision, list->count, base_bytes(&upload->base), upload->sent_bytes);
-    return status;
+    RETURN_UNLESS_OK(
+        catalog_put(upload->bucket, &object, buf_slice(&upload->bytes), upload->error));
+    log_write(upload->request->log, VARVE_LOG_INFO,
+              "the base at revision %" PRIu64 " is complete: %zu files, %" PRIu64
+              " bytes, of which %" PRIu64 " were sent",
+              list->revision, list->count, base_bytes(&upload->base), upload->sent_bytes);
+    return VARVE_OK;
+}
+
+/* Copies the backup at `path` on the server to the bucket, as a base. `history` is the id of the
+ * store of which the server has made it. */
+static enum varve_status backup_upload(struct upload *upload, const char *path, uint64_t history)
+{
+    const struct base_request *request = upload->request;
+    if (history != request->span.history)
+        return error_set(upload->error, VARVE_HISTORY_CHANGED,
+                         "%s has another store than the one that is followed",
+                         nodes_url(&request->client->named));
+    RETURN_UNLESS_OK(lists_fetch(upload, path));
+
+    /* No base may be ahead of the changes in the bucket, because only changes can later be compared
+     * with a server, to detect a rollback. */
+    if (!job_wait_sent(request->job, request->connection, upload->base.list.revision))
+        return error_set(upload->error, VARVE_UNREACHABLE,
+                         "the changes up to the new base have not been sent");
+    RETURN_UNLESS_OK(files_send(upload));
+    return base_put(upload);
 }
 
 enum varve_status base_send(struct base_request *request, struct varve_error *ret_error)
@@ -243,32 +276,20 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
                             .error = ret_error};
     const char *name = backup_path_write(upload.bucket, path);
 
-    /* If a leftover cannot be removed, making the backup fails, and says why. */
+    /* Remove the backup of an earlier attempt. If that fails, so does the next call, and says
+     * why. */
     (void)!base_clear(client, upload.bucket, NULL);
     enum varve_status status =
-        server_fail(client, varve_client_backup(client, name, 0, &made), ret_error);
+        server_fail(client, varve_client_backup(client, name, /* flags */ 0, &made), ret_error);
+
+    /* A backup that fails on damage or on a full disk has also cost the server its work. */
     request->is_made = status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NO_SPACE;
     if (status != VARVE_OK)
         return status;
 
-    if (made.history != request->span.history)
-        status = error_set(ret_error, VARVE_HISTORY_CHANGED,
-                           "%s has another store than the one that is followed",
-                           nodes_url(&client->named));
-    if (status == VARVE_OK)
-        status = lists_fetch(&upload, path);
+    status = backup_upload(&upload, path, made.history);
 
-    /* Only changes can be compared with a server later, so no base may be ahead of them. */
-    if (status == VARVE_OK &&
-        !job_wait_sent(request->job, request->connection, upload.base.list.revision))
-        status = error_set(ret_error, VARVE_UNREACHABLE,
-                           "the changes up to the new base have not been sent");
-    if (status == VARVE_OK)
-        status = files_send(&upload);
-    if (status == VARVE_OK)
-        status = base_put(&upload);
-
-    /* If this fails, the next base or the next start removes the backup. */
+    /* Remove the backup from the server. If this fails, the next base or the next start does it. */
     (void)!base_clear(client, upload.bucket, NULL);
     download_list_deinit(&upload.served);
     base_deinit(&upload.base);

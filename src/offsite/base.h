@@ -22,9 +22,10 @@ struct base_request {
     struct object sent;  /* result: the new base */
 };
 
-/* Fails like varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another
- * store. VARVE_UNREACHABLE also if the subscriber's connection ends before it has sent the changes
- * up to the base. */
+/* Has the server make a backup, and copies that to the bucket as a base (a full backup). Fails like
+ * varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another store.
+ * VARVE_UNREACHABLE also if the subscriber's connection ends before it has sent the changes up to
+ * the base. */
 MUST_CHECK enum varve_status base_send(struct base_request *request, struct varve_error *ret_error);
 
 /* Removes from each node the backup that an earlier base for this bucket has left. Fails only if a
@@ -36,7 +37,8 @@ struct server_position {
     char group[SLOT_NAME_BYTES]; /* empty: the store is not sharded */
     uint64_t history, revision;
 };
-/* Asks the server for its present position. Fails like varve_client_follow. */
+/* Asks the server for its present history and revision, and for its group if it is sharded. Fails
+ * like varve_client_follow. */
 MUST_CHECK enum varve_status server_ask(struct varve_client *client,
                                         struct server_position *ret_position,
                                         struct varve_error *ret_error);

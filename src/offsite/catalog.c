@@ -1,6 +1,7 @@
 /* Sorted by name, the objects of a history stand together: bases, changes, forks, idle times. */
 #include "offsite/catalog.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -16,6 +17,8 @@ void catalog_deinit(struct catalog *catalog)
     *catalog = (struct catalog){0};
 }
 
+/* The callback of a listing: appends the entry to the array in `objects`, if its name is
+ * varve's. */
 static enum varve_status object_add(void *objects, const struct s3_entry *entry)
 {
     struct object object;
@@ -32,32 +35,37 @@ static int name_compare(const void *a, const void *b)
     return strcmp(a, b);
 }
 
-/* Adds an object to the last of `histories`, or to a new one. */
+/* Counts an object in the last element of the array `histories`, after appending one if the object
+ * is of another history. Objects must come sorted by name: those of a history are then adjacent,
+ * with the bases first and the changes next. */
 static enum varve_status history_add(struct buf *histories, const struct object *object)
 {
-    struct history *last = NULL;
-    if (histories->size > 0)
-        last = (struct history *)(void *)(histories->data + histories->size) - 1;
-    if (last == NULL || last->id != object->history) {
+    const size_t count = histories->size / sizeof(struct history);
+    const struct history *known = (const void *)histories->data;
+    if (count == 0 || known[count - 1].id != object->history) {
         const struct history next = {.id = object->history, .bases = object};
-        const enum varve_status status = buf_append(histories, &next, sizeof next);
-        return status == VARVE_OK ? history_add(histories, object) : status;
+        RETURN_UNLESS_OK(buf_append(histories, &next, sizeof next));
     }
 
-    if (object->kind == OBJECT_BASE)
+    struct history *last = (struct history *)(void *)(histories->data + histories->size) - 1;
+    if (object->kind == OBJECT_BASE) {
         last->base_count++;
-    else if (object->kind == OBJECT_CHANGES)
+    } else if (object->kind == OBJECT_CHANGES) {
         last->changes_count++;
-    else if (object->kind == OBJECT_FORK)
+    } else if (object->kind == OBJECT_FORK) {
         last->fork = object;
-    else if (last->idle_count++ == 0)
-        last->idles = object;
+    } else { /* OBJECT_IDLE */
+        if (last->idle_count == 0)
+            last->idles = object;
+        last->idle_count++;
+    }
     last->changes = last->bases + last->base_count;
     last->highest = max_u64(last->highest, object->last);
     return VARVE_OK;
 }
 
-/* Refuses the mark of another version, or of another key than the one that was given. */
+/* Checks `name`, that of the bucket's mark: an empty object whose name has the layout's version and
+ * the id of the encryption key. Fails if either differs from what this command uses. */
 static enum varve_status mark_check(const struct bucket *bucket, const char *name,
                                     struct varve_error *ret_error)
 {
@@ -77,14 +85,19 @@ static enum varve_status mark_check(const struct bucket *bucket, const char *nam
                        "only " OBJECT_MARK_NAME);
 }
 
-/* Checks the key of a bucket that has lost its mark, by reading one of the newest objects. The mark
- * is the oldest object, so a lifecycle rule removes it first. */
+/* Checks the encryption key of a bucket that has lost its mark (the object that names the key), by
+ * reading one of the first history's newest objects. The mark is the oldest object, so a lifecycle
+ * rule removes it first. */
 static enum varve_status key_probe(const struct catalog *catalog, struct varve_error *ret_error)
 {
+    assert(catalog->history_count > 0);
     const struct history *history = &catalog->histories[0];
     const size_t count = history->base_count + history->changes_count;
     struct buf memory = {0};
     struct varve_slice content = {0};
+
+    /* VARVE_CORRUPT means a wrong key or a damaged object, so try several. The changes follow the
+     * bases in the same array. */
     enum varve_status status = VARVE_CORRUPT;
     for (size_t i = 1; status == VARVE_CORRUPT && i <= min_u64(count, PROBES_MAX); i++)
         status = catalog_get(catalog, &history->bases[count - i], &memory, &content, ret_error);
@@ -97,13 +110,15 @@ static enum varve_status key_probe(const struct catalog *catalog, struct varve_e
     return status;
 }
 
+/* Groups the catalog's sorted objects into catalog->histories, and checks the bucket's mark, which
+ * names its version and its key. Files and temporary objects belong to no history. */
 static enum varve_status histories_find(struct catalog *catalog, struct varve_error *ret_error)
 {
     struct buf histories = {0};
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < catalog->count; i++) {
         struct object *object = &catalog->objects[i];
-        if (catalog->bucket->is_encrypted)
+        if (catalog->bucket->is_encrypted) /* bases list their files with the plain sizes */
             object->bytes = left_of(object->bytes, CIPHER_OVERHEAD_BYTES);
         if (object->kind == OBJECT_MARK)
             status = mark_check(catalog->bucket, object->name, ret_error);
@@ -128,6 +143,8 @@ enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
         qsort(catalog->objects, catalog->count, sizeof *catalog->objects, name_compare);
         status = histories_find(catalog, ret_error);
     }
+
+    /* The name of the mark normally shows whether the encryption key is right. */
     if (status == VARVE_OK && catalog->history_count > 0 &&
         catalog_find(catalog, bucket->mark) == NULL)
         status = key_probe(catalog, ret_error);
@@ -210,7 +227,7 @@ enum varve_status catalog_get_base(const struct catalog *catalog, const struct o
     enum varve_status status = catalog_get(catalog, object, &memory, &content, ret_error);
     if (status == VARVE_OK) {
         status = base_decode(content, base);
-        if (status == VARVE_OK && base->list.revision != object->last)
+        if (status == VARVE_OK && base->list.revision != object->last) /* it contradicts its name */
             status = VARVE_CORRUPT;
         if (status != VARVE_OK) {
             base_deinit(base);
@@ -222,7 +239,7 @@ enum varve_status catalog_get_base(const struct catalog *catalog, const struct o
     return status;
 }
 
-static enum varve_status archived_fail(const struct catalog *catalog, const struct object *object,
+static enum varve_status fail_archived(const struct catalog *catalog, const struct object *object,
                                        struct varve_error *ret_error)
 {
     return bucket_fail(catalog->bucket, object->name, VARVE_CORRUPT, ret_error,
@@ -240,7 +257,7 @@ enum varve_status catalog_check_base(const struct catalog *catalog, const struct
                                "is %s, and the base at revision %" PRIu64 " needs it",
                                file == NULL ? "missing" : "damaged", base->list.revision);
         if (file->is_archived)
-            return archived_fail(catalog, file, ret_error);
+            return fail_archived(catalog, file, ret_error);
     }
     return VARVE_OK;
 }
@@ -249,19 +266,19 @@ enum varve_status catalog_get_complete_base(const struct catalog *catalog,
                                             const struct object *object, struct base *base,
                                             struct varve_error *ret_error)
 {
-    const enum varve_status status = catalog_get_base(catalog, object, base, ret_error);
-    if (status == VARVE_OK && object->is_archived) /* retrieved, but only for some days */
-        return archived_fail(catalog, object, ret_error);
-    return status == VARVE_OK ? catalog_check_base(catalog, base, ret_error) : status;
+    RETURN_UNLESS_OK(catalog_get_base(catalog, object, base, ret_error));
+    if (object->is_archived) /* it has been retrieved, but that lasts only for some days */
+        return fail_archived(catalog, object, ret_error);
+    return catalog_check_base(catalog, base, ret_error);
 }
 
 uint64_t history_end_ms(const struct history *history)
 {
-    const struct object *top = NULL;
+    const struct object *furthest = NULL;
     for (size_t i = 0; i < history->changes_count; i++)
-        if (top == NULL || history->changes[i].last > top->last)
-            top = &history->changes[i];
-    return top != NULL ? top->time_ms : 0;
+        if (furthest == NULL || history->changes[i].last > furthest->last)
+            furthest = &history->changes[i];
+    return furthest != NULL ? furthest->time_ms : 0;
 }
 
 uint64_t history_idle_until(const struct history *history, uint64_t revision)
@@ -282,11 +299,14 @@ const struct object *chain_next(struct chain *chain)
 {
     const struct history *history = chain->history;
     const struct object *best = NULL;
+
+    /* The changes are sorted by `since`. Of those that begin at or before the chain's revision,
+     * choose the one that ends last. */
     for (; chain->next < history->changes_count; chain->next++) {
         const struct object *changes = &history->changes[chain->next];
         if (changes->since > chain->revision)
             break;
-        if (changes->bytes < OBJECT_BYTES_MIN) /* cut, so as good as missing */
+        if (changes->bytes < OBJECT_BYTES_MIN) /* truncated, so treat it as missing */
             continue;
         if (changes->last > (best != NULL ? best->last : chain->revision))
             best = changes;

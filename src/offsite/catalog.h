@@ -30,9 +30,10 @@ struct catalog {
 };
 void catalog_deinit(struct catalog *catalog);
 
-/* Replaces the content of `catalog`; after a failure it is empty. Fails like bucket_list.
- * VARVE_UNSUPPORTED: the bucket has another version. VARVE_INVALID: the key is wrong or missing, or
- * the bucket has none. */
+/* Lists the bucket, and replaces the content of `catalog` by its objects, sorted and grouped by
+ * history. After a failure the catalog is empty. Fails like bucket_list. VARVE_UNSUPPORTED: the
+ * bucket has another version. VARVE_INVALID: the key is wrong or missing, or the bucket has
+ * none. */
 MUST_CHECK enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
                                           struct varve_error *ret_error);
 
@@ -40,29 +41,33 @@ MUST_CHECK enum varve_status catalog_read(struct catalog *catalog, struct bucket
 struct object *catalog_find(const struct catalog *catalog, const char *name);
 const struct history *catalog_find_history(const struct catalog *catalog, uint64_t id);
 
-/* Packs and puts a base or changes. Fails like object_pack and bucket_put. */
+/* Compresses `content`, and uploads it as `object`, which is a base or has changes. Fails like
+ * object_pack and bucket_put. */
 MUST_CHECK enum varve_status catalog_put(struct bucket *bucket, const struct object *object,
                                          struct varve_slice content, struct varve_error *ret_error);
 
-/* Gets and unpacks a base or changes. `ret_content` borrows from `memory`. Fails like bucket_get;
- * VARVE_CORRUPT also if it is damaged. */
+/* Downloads and decompresses `object`, which is a base or has changes. `ret_content` borrows from
+ * `memory`. Fails like bucket_get; VARVE_CORRUPT also if it is damaged. */
 MUST_CHECK enum varve_status catalog_get(const struct catalog *catalog, const struct object *object,
                                          struct buf *memory, struct varve_slice *ret_content,
                                          struct varve_error *ret_error);
-/* Like catalog_get, followed by changes_decode. */
+/* Downloads an object of changes, and calls `each` for every change. Any status of `each` but
+ * VARVE_OK ends that, and is returned. Fails like catalog_get and changes_decode. */
 MUST_CHECK enum varve_status catalog_get_changes(const struct catalog *catalog,
                                                  const struct object *object,
                                                  varve_client_change_fn each, void *context,
                                                  struct varve_error *ret_error);
-/* Like catalog_get, and replaces `base` by the content; after a failure it is empty. */
+/* Downloads the list of files of the base `object`, and replaces `base` by it. After a failure
+ * `base` is empty. Fails like catalog_get and base_decode. */
 MUST_CHECK enum varve_status catalog_get_base(const struct catalog *catalog,
                                               const struct object *object, struct base *base,
                                               struct varve_error *ret_error);
-/* VARVE_CORRUPT: a file of the base is not listed with its size, or is archived. Reads nothing. */
+/* Checks by the listing alone that the bucket has all files of the base. VARVE_CORRUPT: one is
+ * missing, has another size, or is archived. */
 MUST_CHECK enum varve_status catalog_check_base(const struct catalog *catalog,
                                                 const struct base *base,
                                                 struct varve_error *ret_error);
-/* Does both of the above. If only a file is missing, `base` has the content. */
+/* Runs catalog_get_base and catalog_check_base. If only the check fails, `base` has the content. */
 MUST_CHECK enum varve_status catalog_get_complete_base(const struct catalog *catalog,
                                                        const struct object *object,
                                                        struct base *base,
@@ -80,8 +85,8 @@ struct chain {
     uint64_t revision, time_ms; /* of the state that it has reached */
 };
 struct chain chain_begin(const struct history *history, const struct object *base);
-/* Returns the changes that lead furthest from chain->revision, and moves to their end. They may
- * begin before that revision. NULL: the chain ends here. */
+/* Returns the object of changes that leads furthest from chain->revision, and moves the chain to
+ * its end. It may begin before that revision. NULL: no object continues the chain. */
 const struct object *chain_next(struct chain *chain);
 /* Returns the chain of `base` at its end, or before the first archived changes. */
 struct chain chain_end(const struct history *history, const struct object *base);

@@ -1,5 +1,4 @@
-/* Threads poll instead of waiting for a condition, because a signal handler sets `stop_requested`.
- */
+/* Threads poll, because `stop_requested` is set by a signal handler, which cannot wake them. */
 #include "offsite/job.h"
 
 #include "base/minmax.h"

@@ -68,11 +68,12 @@ static inline bool span_id_equals(struct span_id a, struct span_id b)
 
 #define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */
 
-/* Waits. Returns false as soon as the job is to end. */
+/* Sleeps for `ms`. Returns false, without sleeping on, as soon as a stop is requested. */
 bool job_wait(const struct job *job, uint64_t ms);
 
-/* Waits until the subscriber has sent `revision` on this connection. Returns false if the
- * connection or the job ends first, or the bucket refuses changes. */
+/* Waits until the subscriber has uploaded the changes up to `revision` that it got on this
+ * connection to the feed. Returns false if the connection or the job ends first, or the bucket
+ * refuses changes. */
 bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision);
 
 /* The longest pauses while the backup is not current. A listing may cost hundreds of requests. */

@@ -61,14 +61,18 @@ static enum varve_status range_hash_add(void *context, const struct varve_client
     return VARVE_OK;
 }
 
-/* VARVE_CONFLICT: the two have different commits where they overlap. Damage proves nothing, and is
- * reported by the restore that needs the object. */
+/* Checks that two objects of changes have the same commits where their revisions overlap.
+ * VARVE_CONFLICT: they differ. A damaged object proves nothing, so it passes here, and is reported
+ * by the restore that needs it. */
 static enum varve_status changes_compare(const struct catalog *catalog, const struct object *a,
                                          const struct object *b, struct varve_error *ret_error)
 {
-    struct range_hash of_a = {max_u64(a->since, b->since), min_u64(a->last, b->last)}, of_b = of_a;
+    struct range_hash of_a = {.since = max_u64(a->since, b->since),
+                              .last = min_u64(a->last, b->last)};
+    struct range_hash of_b = of_a;
 
-    /* Two commands for one server often end an object with the same commit. */
+    /* Download nothing if they do not overlap, or if they end with the same revision and time. The
+     * latter is common when two backup commands follow one server. */
     if (of_a.since >= of_a.last || (a->last == b->last && a->time_ms == b->time_ms))
         return VARVE_OK;
 
@@ -94,46 +98,61 @@ static bool is_continued(const struct history *history, const struct object *cha
     return false;
 }
 
-static void end_log(const struct log *log, const struct object *end)
+static void line_end_log(const struct log *log, const struct object *end)
 {
     char time[UTC_TEXT_BYTES];
     log_write(log, VARVE_LOG_WARNING, "the line " HISTORY_FORMAT ".%" PRIu64 " ends at %s",
               end->history, end->last, utc_format(end->time_ms, time));
 }
 
+/* Looks for a sign that `next` and `furthest` were written by different servers. `furthest` reaches
+ * the highest revision of all changes that begin before `next`, and `shorter` is the one of the two
+ * that ends first. VARVE_CONFLICT: there is such a sign. */
+static enum varve_status fork_check(const struct catalog *catalog, const struct history *history,
+                                    const struct object *furthest, const struct object *next,
+                                    const struct object *shorter, struct varve_error *ret_error)
+{
+    /* After a gap, a sender first writes an empty object that is not older than the changes before
+     * the gap. If those are newer, somebody else has continued them. */
+    const bool begins_after_gap = next->since > furthest->last && next->since == next->last;
+    if (begins_after_gap && next->time_ms < furthest->time_ms)
+        return VARVE_CONFLICT;
+
+    /* Compare commits only where a line may end, so that a single sender causes no download. */
+    if (next->last != furthest->last && is_continued(history, shorter))
+        return VARVE_OK;
+    return changes_compare(catalog, furthest, next, ret_error);
+}
+
 enum varve_status lines_check(const struct catalog *catalog, const struct history *history,
                               const struct log *log, struct varve_error *ret_error)
 {
-    /* Of the changes so far, `top` reaches the highest revision. */
-    const struct object *top = history->changes;
-    bool is_forked = false;
+    /* Compare each object with the one before it that reaches the highest revision. Where they
+     * conflict, a line ends with the one that ends first. */
+    const struct object *furthest = history->changes;
+    bool has_conflict = false;
     for (size_t i = 1; i < history->changes_count; i++) {
         const struct object *next = &history->changes[i];
-        const struct object *lower = next->last > top->last ? top : next;
-        enum varve_status status = VARVE_OK;
-
-        /* A line below a gap has continued after the span above the gap began. Or a line ends
-         * within another, and may have other commits. */
-        if (next->since > top->last && next->since == next->last && next->time_ms < top->time_ms)
-            status = VARVE_CONFLICT;
-        else if (next->last == top->last || !is_continued(history, lower))
-            status = changes_compare(catalog, top, next, ret_error);
-
+        const struct object *shorter = next->last > furthest->last ? furthest : next;
+        const enum varve_status status =
+            fork_check(catalog, history, furthest, next, shorter, ret_error);
         if (status == VARVE_CONFLICT) {
-            end_log(log, lower);
-            is_forked = true;
+            line_end_log(log, shorter);
+            has_conflict = true;
         } else if (status != VARVE_OK) {
             return status;
         }
-        if (next->last > top->last)
-            top = next;
+        if (next->last > furthest->last)
+            furthest = next;
     }
 
-    if (!is_forked && (history->fork == NULL || history->changes_count == 0))
+    /* The changes show no conflict if one of the servers has had no commit since they parted. Its
+     * backup command then records the fork in an object of its own. */
+    if (!has_conflict && (history->fork == NULL || history->changes_count == 0))
         return VARVE_OK;
-    if (!is_forked) /* the lower line has had no commit since */
-        end_log(log, history->fork);
-    end_log(log, top);
+    if (!has_conflict)
+        line_end_log(log, history->fork);
+    line_end_log(log, furthest);
     return bucket_fail(catalog->bucket, NULL, VARVE_CONFLICT, ret_error,
                        "has several lines of one history: a clone of the server has written here "
                        "too. Stop the clone, and back up to another place");
@@ -147,8 +166,8 @@ static int revision_locate(const void *revision, const void *object)
            (*(const uint64_t *)revision <= changes->since);
 }
 
-/* Compares `other` with the changes of `line` that have `revision`, if there are any. With
- * `at_end`, only if they end there. */
+/* Runs changes_compare on `other` and the object of `line` that has `revision`, if there is one.
+ * With `at_end`, only if that object ends at `revision`. */
 static enum varve_status line_compare(const struct catalog *catalog, const struct history *line,
                                       const struct object *other, uint64_t revision, bool at_end,
                                       struct varve_error *ret_error)
@@ -160,17 +179,19 @@ static enum varve_status line_compare(const struct catalog *catalog, const struc
     return changes_compare(catalog, own, other, ret_error);
 }
 
-/* VARVE_CONFLICT: another line also has the revision of this base, and so may have made it. */
-static enum varve_status base_check(const struct catalog *catalog, const struct history *history,
-                                    const struct history *line, const struct object *base,
-                                    struct varve_error *ret_error)
+/* Checks that all changes of `history` that span the revision of `base` agree with `line`.
+ * VARVE_CONFLICT: another line has that revision too, and so may have made the base. */
+static enum varve_status base_line_check(const struct catalog *catalog,
+                                         const struct history *history, const struct history *line,
+                                         const struct object *base, struct varve_error *ret_error)
 {
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < history->changes_count; i++)
-        if (revision_locate(&base->last, &history->changes[i]) == 0)
-            status =
-                line_compare(catalog, line, &history->changes[i], base->last, false, ret_error);
-    return status;
+    for (size_t i = 0; i < history->changes_count; i++) {
+        const struct object *changes = &history->changes[i];
+        if (revision_locate(&base->last, changes) == 0)
+            RETURN_UNLESS_OK(
+                line_compare(catalog, line, changes, base->last, /* at_end */ false, ret_error));
+    }
+    return VARVE_OK;
 }
 
 enum varve_status lines_select(const struct catalog *catalog, const struct history *history,
@@ -181,7 +202,8 @@ enum varve_status lines_select(const struct catalog *catalog, const struct histo
     if (buf_reserve(memory, room * sizeof(struct object)) != VARVE_OK)
         return error_no_memory(ret_error);
 
-    /* Walk back from the end, and fill the array from its end. */
+    /* Collect the changes backwards from `end`: each must end where the one after it begins. The
+     * array is filled from its end, so that it is sorted, with the bases before the changes. */
     struct object *first = (struct object *)(void *)memory->data + room;
     uint64_t begin = end;
     *ret_line = (struct history){.id = history->id, .highest = end};
@@ -194,27 +216,27 @@ enum varve_status lines_select(const struct catalog *catalog, const struct histo
     }
     ret_line->changes = first;
 
-    /* Wherever the walk had a choice, the candidates must agree. */
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < history->changes_count; i++)
-        status = line_compare(catalog, ret_line, &history->changes[i], history->changes[i].last,
-                              true, ret_error);
+    /* If several objects end at the same revision, the walk took any. They must agree. */
+    for (size_t i = 0; i < history->changes_count; i++)
+        RETURN_UNLESS_OK(line_compare(catalog, ret_line, &history->changes[i],
+                                      history->changes[i].last, /* at_end */ true, ret_error));
 
     /* Take only the bases that are certainly of this line. */
-    for (size_t i = history->base_count; status == VARVE_OK && i-- > 0;) {
+    for (size_t i = history->base_count; i-- > 0;) {
         const struct object *base = &history->bases[i];
         if (base->last < begin || base->last > end)
             continue;
-        status = base_check(catalog, history, ret_line, base, ret_error);
-        if (status == VARVE_OK) {
-            *--first = *base;
-            ret_line->base_count++;
-        } else if (status == VARVE_CONFLICT) {
-            status = VARVE_OK;
-        }
+        const enum varve_status status =
+            base_line_check(catalog, history, ret_line, base, ret_error);
+        if (status == VARVE_CONFLICT) /* another line may have made it */
+            continue;
+        if (status != VARVE_OK)
+            return status;
+        *--first = *base;
+        ret_line->base_count++;
     }
     ret_line->bases = first;
-    return status;
+    return VARVE_OK;
 }
 
 uint64_t lines_begin_time(const struct history *history, uint64_t now_ms)

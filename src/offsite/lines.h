@@ -27,16 +27,18 @@ uint64_t lines_next_id(uint64_t newest, uint64_t store);
  * A clone that had all commits at its start writes into the same folder as the original.
  */
 
-/* Succeeds if the history has one line. VARVE_CONFLICT: it has several, and `log` has been told the
- * end of each. Reads changes only where they overlap. Fails like bucket_get, but not on damage. */
+/* Checks that the history has one line: that no two servers, such as a machine and its clone, have
+ * written different commits into its folder. VARVE_CONFLICT: it has several lines; the end of each
+ * is logged. Downloads changes only where they overlap. Fails like bucket_get, but not on
+ * damage. */
 MUST_CHECK enum varve_status lines_check(const struct catalog *catalog,
                                          const struct history *history, const struct log *log,
                                          struct varve_error *ret_error);
 
-/* Sets `ret_line` to the part of `history` that leads to the revision `end` without a gap. It
- * borrows from `memory`, which is empty at first, and which the caller frees. VARVE_CONFLICT: two
- * lines have used the same revision, so their objects cannot be told apart. Fails like lines_check.
- */
+/* Picks one line (the commits of one server) out of a history that several have written to. Sets
+ * `ret_line` to the bases and changes that lead to the revision `end` without a gap. It borrows
+ * from `memory`, which is empty at first, and which the caller frees. VARVE_CONFLICT: two lines
+ * have used the same revision, so their objects cannot be told apart. Fails like lines_check. */
 MUST_CHECK enum varve_status lines_select(const struct catalog *catalog,
                                           const struct history *history, uint64_t end,
                                           struct buf *memory, struct history *ret_line,

@@ -4,6 +4,8 @@
  */
 #include "offsite/maintainer.h"
 
+#include <assert.h>
+
 #include "base/minmax.h"
 #include "offsite/base.h"
 #include "offsite/lines.h"
@@ -30,36 +32,40 @@ struct maintainer {
     /* The schedule is by monotonic_ms, so no wall clock can stop the bases, or multiply them. */
     struct object sent;                    /* the last base that this process has sent */
     uint64_t due_ms;                       /* of the next base; 0: not known yet */
-    uint64_t base_ended_ms, base_pause_ms; /* see base_pace */
+    uint64_t base_ended_ms, base_pause_ms; /* see base_pause_update */
     uint64_t failure_pause_ms;             /* see round_pause_ms */
 };
 
-/* Checks that the newest base is complete, and that changes lead from it to the end of the history,
- * and to `sent_revision`. VARVE_CORRUPT: that is not so. Other failures leave it open. */
-static enum varve_status newest_check(struct maintainer *maintainer, uint64_t sent_revision,
-                                      struct varve_error *ret_error)
+/* Checks that the bucket can be restored: its newest base is complete, and changes lead from it
+ * without a gap to the end of the history, and to `sent_revision`. Reads that base into
+ * maintainer->newest. VARVE_CORRUPT: a new base is needed. After other failures that is not
+ * known. */
+static enum varve_status newest_base_check(struct maintainer *maintainer, uint64_t sent_revision,
+                                           struct varve_error *ret_error)
 {
     const struct history *history = maintainer->history;
     if (history == NULL || history->base_count == 0)
         return VARVE_CORRUPT;
 
-    /* While nobody writes, a base from a clock that was ahead sorts behind newer ones. */
+    /* Of several bases at the same revision, prefer the one that this process has sent last. They
+     * sort by time, so one from a clock that was ahead would otherwise count as the newest. */
     const struct object *base = &history->bases[history->base_count - 1];
     const struct object *own = catalog_find(&maintainer->catalog, maintainer->sent.name);
     if (own != NULL && own->history == history->id && own->last == base->last)
         base = own;
-    const enum varve_status status =
-        catalog_get_complete_base(&maintainer->catalog, base, &maintainer->newest, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(
+        catalog_get_complete_base(&maintainer->catalog, base, &maintainer->newest, ret_error));
 
+    /* span.begin is where the subscriber began after a gap, so an older base does not lead
+     * there. */
     const struct chain chain = chain_end(history, base);
     if (chain.revision < max_u64(history->highest, sent_revision) ||
         base->last < maintainer->span.begin)
         return bucket_fail(maintainer->bucket, NULL, VARVE_CORRUPT, ret_error,
                            "the changes after its newest base have a gap, or are archived");
 
-    /* Continue the schedule of an earlier process. A base from the future has an unknown age. */
+    /* After a start, schedule the next base by the age of this one. If it lies in the future, its
+     * age is not known, and the next one is due at once. */
     const uint64_t now_ms = env_wall_ms(env_posix());
     const uint64_t age_ms = base->time_ms <= now_ms ? now_ms - base->time_ms : UINT64_MAX;
     if (maintainer->due_ms == 0)
@@ -67,20 +73,26 @@ static enum varve_status newest_check(struct maintainer *maintainer, uint64_t se
     return VARVE_OK;
 }
 
-/* VARVE_CONFLICT: the listing has a revision that the server has not reached even now. */
-static enum varve_status ahead_check(struct maintainer *maintainer, struct varve_error *ret_error)
+/* Checks that the bucket has no revision that the server has not reached. VARVE_CONFLICT: it has,
+ * so a clone of the server has written here too. That is then recorded in the bucket, as a fork. */
+static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
+                                            struct varve_error *ret_error)
 {
     const struct history *history = maintainer->history;
-    struct server_position server = {0};
     if (history->highest <= job_read(maintainer->job).sent_revision)
         return VARVE_OK;
-    enum varve_status status = server_ask(maintainer->client, &server, ret_error);
-    if (status != VARVE_OK || server.history != maintainer->span.history ||
-        history->highest <= server.revision)
-        return status;
 
-    /* Tell restores, to which the other line looks like a continuation. A server that was rolled
-     * back is behind too, but then the subscriber does not confirm its revision. */
+    /* A second command may have sent the later commits from the same server, so ask that. */
+    struct server_position server = {0};
+    RETURN_UNLESS_OK(server_ask(maintainer->client, &server, ret_error));
+    if (server.history != maintainer->span.history) /* its revision says nothing about this store */
+        return VARVE_OK;
+    if (history->highest <= server.revision)
+        return VARVE_OK;
+
+    /* Record the fork, or a restore would take the clone's commits for this server's. A server that
+     * was rolled back is behind the bucket too. But then the subscriber does not send its revision
+     * on this connection, and nothing is recorded. */
     job_set_restorable(maintainer->job, maintainer->span, false);
     if (job_wait_sent(maintainer->job, maintainer->connection, server.revision)) {
         struct object fork = {.kind = OBJECT_FORK,
@@ -88,37 +100,37 @@ static enum varve_status ahead_check(struct maintainer *maintainer, struct varve
                               .last = job_read(maintainer->job).sent_revision,
                               .time_ms = env_wall_ms(env_posix())};
         object_name_write(&fork);
-        status = bucket_put(maintainer->bucket, fork.name, varve_slice_str(""), ret_error);
+        RETURN_UNLESS_OK(bucket_put(maintainer->bucket, fork.name, varve_slice_str(""), ret_error));
     }
-    if (status != VARVE_OK)
-        return status;
     return bucket_fail(maintainer->bucket, NULL, VARVE_CONFLICT, ret_error,
                        "is at revision %" PRIu64 ", ahead of the server: a clone of it has written "
                        "here too. Stop the clone, and back up to another place",
                        history->highest);
 }
 
-/* Lists the bucket, and tells the job whether it can be restored. Succeeds also if it cannot, but a
- * base would fix that. */
-static enum varve_status inspect(struct maintainer *maintainer, struct varve_error *ret_error)
+/* Lists the bucket, checks whether it can be restored, and tells the job. Also succeeds if it
+ * cannot, as long as a new base would fix that; maintainer->flaw then has the reason. */
+static enum varve_status bucket_inspect(struct maintainer *maintainer,
+                                        struct varve_error *ret_error)
 {
-    /* What was sent before the listing begins must be in it. */
+    /* Read this first: what was sent before the listing begins must be in it. */
     const uint64_t sent_revision = job_read(maintainer->job).sent_revision;
     struct catalog *catalog = &maintainer->catalog;
     base_deinit(&maintainer->newest);
     enum varve_status status = catalog_read(catalog, maintainer->bucket, ret_error);
-
     maintainer->history = catalog_find_history(catalog, maintainer->span.line);
+
+    /* Check that no clone of the server writes to the same folder. */
     if (status == VARVE_OK && maintainer->history != NULL) {
         status =
             lines_check(catalog, maintainer->history, &maintainer->job->options->log, ret_error);
         if (status == VARVE_OK)
-            status = ahead_check(maintainer, ret_error);
+            status = bucket_ahead_check(maintainer, ret_error);
     }
 
     bool needs_base = false;
     if (status == VARVE_OK) {
-        status = newest_check(maintainer, sent_revision, ret_error);
+        status = newest_base_check(maintainer, sent_revision, ret_error);
         needs_base = status == VARVE_CORRUPT;
         maintainer->flaw = *ret_error;
     }
@@ -135,19 +147,21 @@ static uint64_t due_in_ms(const struct maintainer *maintainer)
     return maintainer->is_restorable ? left_of(maintainer->due_ms, monotonic_ms()) : 0;
 }
 
-/* For each base, the server reads its whole store. So the first bases in a row follow each other at
- * once, but a cause that lasts gets only one an hour. */
-static void base_pace(struct maintainer *maintainer)
+/* Sets the least pause before the next base, after one has ended. For each base the server reads
+ * its whole store. So the first bases in a row follow each other at once, but the pause grows
+ * fourfold, until a cause that lasts gets only one base an hour. */
+static void base_pause_update(struct maintainer *maintainer)
 {
     const uint64_t now_ms = monotonic_ms();
-    const bool is_in_row = now_ms - maintainer->base_ended_ms < 2 * HOUR_MS;
+    const bool is_soon_after_last = now_ms - maintainer->base_ended_ms < 2 * HOUR_MS;
     maintainer->base_pause_ms =
-        max_u64(is_in_row ? 4 * maintainer->base_pause_ms : 0, PAUSE_MS_MIN);
+        max_u64(is_soon_after_last ? 4 * maintainer->base_pause_ms : 0, PAUSE_MS_MIN);
     maintainer->base_pause_ms =
         min_u64(maintainer->base_pause_ms, min_u64(maintainer->job->options->every_ms, HOUR_MS));
     maintainer->base_ended_ms = now_ms;
 }
 
+/* Logs why a new base is made, sends it, schedules the next one, and inspects the bucket again. */
 static enum varve_status base_renew(struct maintainer *maintainer, struct varve_error *ret_error)
 {
     const struct log *log = &maintainer->job->options->log;
@@ -167,20 +181,22 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
 
     const uint64_t begun_ms = monotonic_ms();
     const enum varve_status status = base_send(&request, ret_error);
-    if (request.is_made)
-        base_pace(maintainer);
+    if (request.is_made) /* the server has done the work, even if the upload has failed */
+        base_pause_update(maintainer);
     if (status != VARVE_OK)
         return status;
 
     maintainer->sent = request.sent;
     maintainer->due_ms = begun_ms + maintainer->job->options->every_ms;
-    return inspect(maintainer, ret_error);
+    return bucket_inspect(maintainer, ret_error);
 }
 
-/* A bucket that refuses removals is still a backup, so that is only logged. */
+/* Prunes the bucket, and inspects it again if anything was removed. A failure to prune is only
+ * logged, because a bucket that refuses removals is still a backup. */
 static enum varve_status prune_and_inspect(struct maintainer *maintainer,
                                            struct varve_error *ret_error)
 {
+    assert(maintainer->is_restorable);
     const struct job_options *options = maintainer->job->options;
     size_t removed = 0;
     if (prune(&maintainer->catalog, maintainer->history, options->keep_ms, options->every_ms,
@@ -191,37 +207,40 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
 
     /* A second command may have completed a base with one of these files meanwhile. */
     log_write(&options->log, VARVE_LOG_INFO, "pruned %zu objects", removed);
-    return inspect(maintainer, ret_error);
+    return bucket_inspect(maintainer, ret_error);
 }
 
-/* A base waits on the server's disk until the changes before it are sent, and keeps old tables from
- * being deleted meanwhile. So none begins while the bucket refuses changes. */
+/* True if a base is due, the pause after the last one is over, and the bucket accepts changes. A
+ * base waits on the server's disk until the changes before it are sent, and meanwhile keeps old
+ * tables from being deleted. */
 static bool base_may_begin(struct maintainer *maintainer)
 {
     return due_in_ms(maintainer) == 0 && !job_read(maintainer->job).is_refused &&
            monotonic_ms() >= maintainer->base_ended_ms + maintainer->base_pause_ms;
 }
 
+/* Runs one round: inspects and prunes the bucket, and sends a base if one is due or needed. */
 static enum varve_status round_run(struct maintainer *maintainer, struct varve_error *ret_error)
 {
-    enum varve_status status = inspect(maintainer, ret_error);
+    RETURN_UNLESS_OK(bucket_inspect(maintainer, ret_error));
 
     /* Pruning comes first, because a full bucket takes no base. */
-    if (status == VARVE_OK && maintainer->is_restorable)
-        status = prune_and_inspect(maintainer, ret_error);
-    if (status != VARVE_OK || !base_may_begin(maintainer))
-        return status;
+    if (maintainer->is_restorable)
+        RETURN_UNLESS_OK(prune_and_inspect(maintainer, ret_error));
+    if (!base_may_begin(maintainer))
+        return VARVE_OK;
 
-    status = base_renew(maintainer, ret_error);
-    if (status == VARVE_OK && maintainer->is_restorable)
-        status = prune_and_inspect(maintainer, ret_error);
-    return status;
+    RETURN_UNLESS_OK(base_renew(maintainer, ret_error));
+    if (!maintainer->is_restorable)
+        return VARVE_OK;
+    return prune_and_inspect(maintainer, ret_error);
 }
 
 /* Returns the time until the next round, after one that has ended with `status`. Each round costs a
  * listing, so failures in a row wait four times as long each. */
 static uint64_t round_pause_ms(struct maintainer *maintainer, enum varve_status status)
 {
+    /* After a success, wait until the next base may begin, but inspect the bucket once an hour. */
     if (status == VARVE_OK && !job_read(maintainer->job).is_refused) {
         const uint64_t paced_ms =
             left_of(maintainer->base_ended_ms + maintainer->base_pause_ms, monotonic_ms());
@@ -229,7 +248,8 @@ static uint64_t round_pause_ms(struct maintainer *maintainer, enum varve_status 
         return min_u64(max_u64(due_in_ms(maintainer), paced_ms), HOUR_MS);
     }
 
-    /* There is no hurry if the backup is current, or if only the operator can help. */
+    /* There is no hurry if the backup is current, or if only the operator can help, as when a clone
+     * of the server writes to the bucket too (VARVE_CONFLICT). */
     const bool may_wait = maintainer->is_restorable || status == VARVE_CONFLICT;
     maintainer->failure_pause_ms = min_u64(max_u64(4 * maintainer->failure_pause_ms, PAUSE_MS_MIN),
                                            may_wait ? HOUR_MS : JOB_LISTING_PAUSE_MS_MAX);
@@ -246,14 +266,15 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
     uint64_t next_round_ms = 0;
     bool was_refused = false;
     while (job_wait(job, JOB_TICK_MS)) {
-        /* A new connection, or a bucket that takes changes again, may have ended the failures. */
+        /* Run a round at once if the subscriber has a new connection, or the bucket accepts changes
+         * again after failed rounds. Either may have ended the cause of the failures. */
         const struct job_state state = job_read(job);
         if (state.connection != maintainer.connection ||
             (was_refused && !state.is_refused && maintainer.failure_pause_ms > 0))
             next_round_ms = maintainer.failure_pause_ms = 0;
         was_refused = state.is_refused;
 
-        /* A base needs the changes from before it, so the subscriber comes first. */
+        /* A base needs the changes from before it, so wait until the subscriber is connected. */
         if (state.connection == 0 || monotonic_ms() < next_round_ms)
             continue;
         maintainer.span = state.span;

@@ -3,9 +3,9 @@
 
 #include "base/hash.h"
 
-/* It leaves out the expiry, which depends on the clock of the node that sends the line. */
 uint64_t change_hash_add(uint64_t hash, const struct varve_client_change *change)
 {
+    /* Leave out the expiry, which depends on the clock of the node that sends the change. */
     const uint64_t parts[] = {hash,
                               change->kind,
                               change->item.revision,
@@ -16,7 +16,8 @@ uint64_t change_hash_add(uint64_t hash, const struct varve_client_change *change
     return hash_slice(varve_slice_of(parts, sizeof parts));
 }
 
-static enum varve_status last_commit_take(void *context, const struct varve_client_change *change)
+/* The callback for each change of an object. It leaves the last commit's hash in `expected`. */
+static enum varve_status last_commit_hash(void *context, const struct varve_client_change *change)
 {
     struct overlap *overlap = context;
     if (overlap->since != change->item.revision - 1) /* another commit begins */
@@ -27,8 +28,8 @@ static enum varve_status last_commit_take(void *context, const struct varve_clie
     return VARVE_OK;
 }
 
-/* Returns the changes that end last among those that end from `low` to `high`, or NULL. Of several
- * it is the one that begins first. */
+/* Returns the object of changes with the highest last revision from `low` to `high`, or NULL. Of
+ * several it is the one that begins first. */
 static const struct object *latest_find(const struct history *history, uint64_t low, uint64_t high)
 {
     const struct object *latest = NULL;
@@ -48,10 +49,11 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
     enum varve_status status = VARVE_OK;
     *ret_overlap = (struct overlap){.end = end};
 
-    /* Where revisions jump, changes have no commit. Go back over those, but not over a gap. */
+    /* An object has no commit if the store's revision has only jumped. Go back over such objects
+     * until one has a commit, but not over a gap. */
     const struct object *changes = latest_find(history, end, end);
     while (changes != NULL) {
-        status = catalog_get_changes(catalog, changes, last_commit_take, ret_overlap, ret_error);
+        status = catalog_get_changes(catalog, changes, last_commit_hash, ret_overlap, ret_error);
         if (changes->since == 0) /* all stores are alike before their first commit */
             ret_overlap->state = OVERLAP_COMPARING;
         if (status != VARVE_OK || ret_overlap->state == OVERLAP_COMPARING)
@@ -59,7 +61,7 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
         changes = latest_find(history, changes->since, changes->last - 1);
     }
 
-    if (status == VARVE_CORRUPT) {
+    if (status == VARVE_CORRUPT) { /* a damaged object leaves nothing to compare */
         ret_overlap->state = OVERLAP_NONE;
         return VARVE_OK;
     }
@@ -79,8 +81,8 @@ void overlap_compare(struct overlap *overlap, const struct varve_client_change *
         overlap->state = overlap->seen == overlap->expected ? OVERLAP_PASSED : OVERLAP_DIFFERS;
 }
 
-/* VARVE_END: the result is known. */
-static enum varve_status probe_take(void *context, const struct varve_client_change *change)
+/* The feed's callback for overlap_probe. Ends the feed with VARVE_END once the result is known. */
+static enum varve_status on_probe_change(void *context, const struct varve_client_change *change)
 {
     struct overlap *overlap = context;
     if (change->kind == VARVE_CLIENT_CHANGE_RETRY)
@@ -96,22 +98,23 @@ enum varve_status overlap_probe(const struct catalog *catalog, const struct hist
 {
     struct overlap overlap;
     *ret_match = MATCH_NONE;
-    if (server->revision < line->highest)
+    if (server->revision < line->highest) /* the server lacks commits of the line */
         return VARVE_OK;
     RETURN_UNLESS_OK(overlap_read(catalog, line, line->highest, &overlap, ret_error));
 
-    /* Ask for the last commit. If the server no longer has it, ask only for the position. */
+    /* Have the server repeat the line's last commit. If there is none to compare, or the server no
+     * longer has it (VARVE_HISTORY_GONE), only see whether it can continue from the line's end. */
     enum varve_status status = VARVE_HISTORY_GONE;
     if (overlap.state == OVERLAP_COMPARING)
-        status = server_follow(client, server, overlap.since, probe_take, &overlap);
+        status = server_follow(client, server, overlap.since, on_probe_change, &overlap);
     if (status == VARVE_HISTORY_GONE) {
         overlap.state = OVERLAP_NONE;
-        status = server_follow(client, server, line->highest, probe_take, &overlap);
+        status = server_follow(client, server, line->highest, on_probe_change, &overlap);
     }
 
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
-        return VARVE_OK;
-    if (status != VARVE_END)
+        return VARVE_OK;     /* the server cannot continue from the line's end */
+    if (status != VARVE_END) /* the callback has not reached a result */
         return server_fail(client, status, ret_error);
     if (overlap.state != OVERLAP_DIFFERS)
         *ret_match = overlap.state == OVERLAP_PASSED ? MATCH_COMMIT : MATCH_POSITION;

@@ -20,15 +20,18 @@ struct overlap {
     uint64_t expected, seen; /* hashes of those commits, in the bucket and in the feed */
 };
 
-/* Finds the last commit of the changes that end at the revision `end`. The state is then
- * OVERLAP_COMPARING, or OVERLAP_NONE if there is none, or it is damaged. Fails like bucket_get. */
+/* Prepares the check that a server continues the bucket: hashes the last commit of the changes that
+ * end at the revision `end`, so that it can be compared with the server's. The state is then
+ * OVERLAP_COMPARING, or OVERLAP_NONE if there is no such commit, or it is damaged. Fails like
+ * bucket_get. */
 MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
                                           const struct history *history, uint64_t end,
                                           struct overlap *ret_overlap,
                                           struct varve_error *ret_error);
 
-/* Takes a part of a commit, or a heartbeat, while the state is OVERLAP_COMPARING. The first one
- * that shows the feed to be past `end` changes the state, so the server must have reached that. */
+/* Hashes a change that the feed repeats, while the state is OVERLAP_COMPARING. The first change or
+ * heartbeat that shows the feed to be past `end` sets the state to OVERLAP_PASSED or
+ * OVERLAP_DIFFERS, so the server must have reached `end`. */
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change);
 
 /* How certain it is that a server continues a line; a later one is more certain. */
@@ -37,8 +40,9 @@ enum overlap_match {
     MATCH_POSITION, /* it has the changes after the line's end, but no commit to compare */
     MATCH_COMMIT,   /* it has the line's last commit */
 };
-/* Makes the check on a connection of its own, which may take a second. Fails like bucket_get and
- * varve_client_follow. */
+/* Finds out how certain it is that the server continues `line`, a folder of the bucket. It follows
+ * the server's changes on a connection of its own, which may take a second. Fails like bucket_get
+ * and varve_client_follow. */
 MUST_CHECK enum varve_status overlap_probe(const struct catalog *catalog,
                                            const struct history *line, struct varve_client *client,
                                            const struct server_position *server,

@@ -1,6 +1,7 @@
 /* Everything is decided before anything is removed. */
 #include "offsite/prune.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/minmax.h"
@@ -20,7 +21,8 @@ struct pruner {
     struct varve_error *error;
 };
 
-/* Reads a base that stays, and marks its files. */
+/* Reads a base that stays, and marks the files that it names, so that they stay too. Sets
+ * `*ret_is_complete` if the bucket has all of them. */
 static enum varve_status base_keep(struct pruner *pruner, const struct object *object,
                                    bool *ret_is_complete)
 {
@@ -38,11 +40,13 @@ static enum varve_status base_keep(struct pruner *pruner, const struct object *o
     return status;
 }
 
-/* Returns how many bases, from the oldest on, are from before the retention period. A clock can
- * jump, so the age of a base is the sum of the steps from it to the newest one. No step counts for
- * more than `every_ms`, and the longest, which may be a jump, does not count at all. */
+/* Returns how many bases, from the oldest on, are older than the retention period `keep_ms`. Clocks
+ * can jump, so the age of a base is not read from a clock. It is the sum of the time steps between
+ * the bases from it to the newest one. No step counts for more than `every_ms`, the planned time
+ * between two bases, and the longest, which may be a jump, does not count at all. */
 static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms, uint64_t every_ms)
 {
+    assert(pruner->history->base_count > 0);
     const struct object *bases = pruner->history->bases;
     uint64_t sum_ms = 0, longest_ms = 0;
     for (size_t count = pruner->history->base_count - 1; count > 0; count--) {
@@ -51,7 +55,7 @@ static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms, uin
         sum_ms += step_ms;
         longest_ms = max_u64(longest_ms, step_ms);
 
-        /* This machine's clock can still keep a base, but not one from its future. */
+        /* Also keep a base that is recent by this machine's clock, unless it lies in the future. */
         const bool is_recent = time_ms <= pruner->now_ms && pruner->now_ms - time_ms < keep_ms;
         if (sum_ms - longest_ms >= keep_ms && !is_recent)
             return count;
@@ -59,16 +63,15 @@ static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms, uin
     return 0;
 }
 
-/* Keeps the bases of the pruned history from the newest back to the anchor. The first `old_count`
- * may be the anchor, but only with all their files. */
+/* Finds the anchor, the oldest base that stays: it is the newest of the first `old_count` bases
+ * that has all its files. Marks the files of that base and of all newer ones as needed. If there is
+ * no anchor, all bases stay. */
 static enum varve_status bases_keep(struct pruner *pruner, size_t old_count)
 {
     const struct history *history = pruner->history;
     for (size_t i = history->base_count; i-- > 0;) {
         bool is_complete = false;
-        const enum varve_status status = base_keep(pruner, &history->bases[i], &is_complete);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(base_keep(pruner, &history->bases[i], &is_complete));
         if (i < old_count && is_complete) {
             pruner->anchor = &history->bases[i];
             break;
@@ -77,7 +80,8 @@ static enum varve_status bases_keep(struct pruner *pruner, size_t old_count)
     return VARVE_OK;
 }
 
-/* Keeps all bases of another history: it may be the only copy of a lost store. */
+/* Marks the files of all bases of another history as needed. It is never pruned, because it may be
+ * the only copy of a lost store. */
 static enum varve_status other_history_keep(struct pruner *pruner, const struct history *history)
 {
     for (size_t i = 0; i < history->base_count; i++) {
@@ -85,8 +89,9 @@ static enum varve_status other_history_keep(struct pruner *pruner, const struct 
         bool is_complete = false;
         const enum varve_status status = base_keep(pruner, base, &is_complete);
 
-        /* An archived base can name only files that were sent before it. A store that was restored
-         * from it has sent those again soon afterwards, so allow some time for that. */
+        /* VARVE_CORRUPT: the base is archived or damaged, so its files are not known. It can name
+         * only files that were sent before it, so keep all of those. Allow some more time, because
+         * a store that was restored from it has sent them again soon afterwards. */
         if (status == VARVE_CORRUPT)
             pruner->protected_until_ms =
                 max_u64(pruner->protected_until_ms, base->modified_ms + PRUNE_GRACE_MS);
@@ -105,17 +110,21 @@ static bool has_archived_file(const struct catalog *catalog)
     return false;
 }
 
+/* True if the object can be removed. Bases and changes of the pruned history can if they are before
+ * the anchor, the oldest base that stays. A file can if no base that stays names it, and it is too
+ * old to belong to an upload that is still running. */
 static bool is_obsolete(const struct pruner *pruner, const struct object *object)
 {
-    const bool may_go = pruner->anchor != NULL && object->history == pruner->history->id;
+    const bool is_prunable = pruner->anchor != NULL && object->history == pruner->history->id;
     const bool is_old = left_of(pruner->bucket_now_ms, object->modified_ms) > PRUNE_GRACE_MS;
     switch (object->kind) {
     case OBJECT_BASE:
-        return may_go && object < pruner->anchor;
+        return is_prunable && object < pruner->anchor;
     case OBJECT_CHANGES: /* those that end at the anchor tell a sender where to continue */
     case OBJECT_IDLE:
-        return may_go && object->last < pruner->anchor->last;
+        return is_prunable && object->last < pruner->anchor->last;
     case OBJECT_FILE:
+        /* A base that cannot be read may name any file from before protected_until_ms. */
         return is_old && !pruner->is_named[object - pruner->catalog->objects] &&
                object->modified_ms >= pruner->protected_until_ms;
     case OBJECT_TEMPORARY:
@@ -127,6 +136,7 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     return false;
 }
 
+/* Removes the obsolete objects of one kind. */
 static enum varve_status kind_remove(struct pruner *pruner, enum object_kind kind)
 {
     const struct catalog *catalog = pruner->catalog;
@@ -134,12 +144,31 @@ static enum varve_status kind_remove(struct pruner *pruner, enum object_kind kin
         const struct object *object = &catalog->objects[i];
         if (object->kind != kind || !is_obsolete(pruner, object))
             continue;
-        const enum varve_status status =
-            bucket_remove(catalog->bucket, object->name, pruner->error);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(bucket_remove(catalog->bucket, object->name, pruner->error));
         pruner->removed++;
     }
+    return VARVE_OK;
+}
+
+/* Decides which bases and files stay, and records that in the pruner. Removes nothing. */
+static enum varve_status needed_find(struct pruner *pruner, uint64_t keep_ms, uint64_t every_ms)
+{
+    /* Measure the age of objects by the bucket's own clock, as its newest object shows it. If this
+     * machine's clock were ahead, running uploads would look old. */
+    const struct catalog *catalog = pruner->catalog;
+    for (size_t i = 0; i < catalog->count; i++)
+        pruner->bucket_now_ms = max_u64(pruner->bucket_now_ms, catalog->objects[i].modified_ms);
+    pruner->bucket_now_ms = min_u64(pruner->bucket_now_ms, pruner->now_ms);
+
+    RETURN_UNLESS_OK(bases_keep(pruner, old_bases_count(pruner, keep_ms, every_ms)));
+    for (size_t i = 0; i < catalog->history_count; i++)
+        if (&catalog->histories[i] != pruner->history)
+            RETURN_UNLESS_OK(other_history_keep(pruner, &catalog->histories[i]));
+
+    /* The files of a base that cannot be read are protected by their time. But archived files are
+     * sent again, and then have a newer time, so in that case all files stay. */
+    if (pruner->protected_until_ms != 0 && has_archived_file(catalog))
+        pruner->protected_until_ms = UINT64_MAX;
     return VARVE_OK;
 }
 
@@ -155,23 +184,11 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
                             .now_ms = env_wall_ms(env_posix()),
                             .is_named = calloc(catalog->count, sizeof(bool)),
                             .error = ret_error};
-    enum varve_status status = pruner.is_named != NULL ? VARVE_OK : error_no_memory(ret_error);
+    *ret_removed = 0;
+    if (pruner.is_named == NULL)
+        return error_no_memory(ret_error);
 
-    /* The bucket has a clock of its own. If this machine's is ahead, running uploads look old. */
-    for (size_t i = 0; i < catalog->count; i++)
-        pruner.bucket_now_ms = max_u64(pruner.bucket_now_ms, catalog->objects[i].modified_ms);
-    pruner.bucket_now_ms = min_u64(pruner.bucket_now_ms, pruner.now_ms);
-
-    if (status == VARVE_OK)
-        status = bases_keep(&pruner, old_bases_count(&pruner, keep_ms, every_ms));
-    for (size_t i = 0; status == VARVE_OK && i < catalog->history_count; i++)
-        if (&catalog->histories[i] != history)
-            status = other_history_keep(&pruner, &catalog->histories[i]);
-
-    /* The time of a file that was sent again does not show which bases may name it. */
-    if (pruner.protected_until_ms != 0 && has_archived_file(catalog))
-        pruner.protected_until_ms = UINT64_MAX;
-
+    enum varve_status status = needed_find(&pruner, keep_ms, every_ms);
     for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(order); i++)
         status = kind_remove(&pruner, order[i]);
 

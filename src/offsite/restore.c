@@ -5,6 +5,7 @@
  */
 #include "offsite/restore.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <ftw.h>
 #include <stdio.h>
@@ -25,7 +26,7 @@
 #include "json/slot_map.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)
-#define SIZE_OF_DAMAGED UINT64_MAX /* in the catalog; no base expects it */
+#define SIZE_OF_DAMAGED UINT64_MAX /* marks a file in the catalog: no base expects this size */
 
 struct restore {
     const struct restore_request *request;
@@ -35,17 +36,18 @@ struct restore {
     bool salvage;  /* this attempt accepts loss */
     bool has_base; /* its files are in place, so a later failure is not one of the base */
     uint64_t done_bytes, total_bytes;
-    struct buf memory; /* of the object in hand */
+    struct buf memory; /* the bytes of the object that is being used */
 
     struct varve_db *db;
     struct varve_batch *batch;
-    unsigned batch_ranges;
-    enum varve_status write_status;
-    bool is_joined; /* the object in hand is known to continue what has been applied */
+    unsigned batch_ranges;          /* range deletions in `batch` */
+    enum varve_status write_status; /* tells a failure of the new store from one of the bucket */
+    bool is_continuous; /* the present object is known to continue what has been applied */
     struct restore_result result;
 };
 
-/* Opens a copy for the first time, which chooses its history and its next revision. */
+/* Opens the restored files as a store for the first time. That gives it a new history, and makes
+ * its revisions continue far above `above`. The caller closes `*ret_db`, also after a failure. */
 static enum varve_status store_open(const char *path, uint64_t above, struct env *env,
                                     struct varve_db **ret_db, struct varve_error *ret_error)
 {
@@ -57,12 +59,10 @@ static enum varve_status store_open(const char *path, uint64_t above, struct env
     options.sync_writes = false;
     options.max_value_bytes = VARVE_VALUE_BYTES_MAX;
     options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * BATCH_BYTES;
-    const enum varve_status status =
-        db_open(path, &options, env != NULL ? env : env_posix(), false, ret_db, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(db_open(path, &options, env != NULL ? env : env_posix(), /* stepped */ false,
+                             ret_db, ret_error));
 
-    /* On a full disk a store opens without recording that choice. */
+    /* On a full disk the store opens too, but has not recorded its new history and revision. */
     varve_stats_read(*ret_db, &stats);
     if (stats.state != VARVE_STATE_OK)
         return error_set_path(ret_error, VARVE_NO_SPACE, path, "the disk is too full");
@@ -80,17 +80,22 @@ static enum varve_status store_close(const char *path, struct varve_db *db,
                                      enum varve_status status, struct varve_error *ret_error)
 {
     const enum varve_status closed = varve_close(db);
-    return status == VARVE_OK && closed != VARVE_OK ? store_fail(path, closed, ret_error) : status;
+    if (status == VARVE_OK && closed != VARVE_OK)
+        return store_fail(path, closed, ret_error);
+    return status;
 }
 
-static bool is_past(const struct restore *restore, uint64_t revision, uint64_t time_ms)
+/* True if the commit is beyond the revision or the time at which the restore stops. Times up to
+ * `corrected_revision` are ignored, because they may come from a clock that was ahead. */
+static bool is_past_limit(const struct restore *restore, uint64_t revision, uint64_t time_ms)
 {
     return revision > restore->request->until_revision ||
-           (revision > restore->until->corrected && time_ms > restore->until->time_ms);
+           (revision > restore->until->corrected_revision && time_ms > restore->until->time_ms);
 }
 
-/* Adds to the error up to when a restore is possible. */
-static enum varve_status advise(uint64_t revision, uint64_t time_ms, struct varve_error *error)
+/* Appends to the error's text up to which revision a restore is possible. Returns its status. */
+static enum varve_status append_restorable_end(uint64_t revision, uint64_t time_ms,
+                                               struct varve_error *error)
 {
     char time[UTC_TEXT_BYTES];
     const struct varve_error cause = *error;
@@ -105,10 +110,11 @@ static bool was_idle_at_limit(const struct restore_request *request, const struc
     return request->until_ms <= history_idle_until(request->history, chain->revision);
 }
 
-/* Decides whether a restore may stop where `chain` ends, short of a commit that is past the limit.
- */
-static enum varve_status end_check(const struct restore_request *request, const struct chain *chain,
-                                   struct varve_error *ret_error)
+/* Decides whether the restore is complete when `chain`, the unbroken run of changes after its base,
+ * has ended. VARVE_CORRUPT: the bucket has later revisions, so there is a gap. VARVE_NOT_FOUND: the
+ * bucket ends before the requested revision. */
+static enum varve_status chain_end_check(const struct restore_request *request,
+                                         const struct chain *chain, struct varve_error *ret_error)
 {
     const struct history *history = request->history;
     const struct bucket *bucket = request->catalog->bucket;
@@ -124,24 +130,27 @@ static enum varve_status end_check(const struct restore_request *request, const 
         (void)bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error, "has no revision %" PRIu64,
                           request->until_revision);
     else
-        return VARVE_OK;
-    return advise(chain->revision, chain->time_ms, ret_error);
+        return VARVE_OK; /* no revision was requested, and the bucket has nothing later */
+    return append_restorable_end(chain->revision, chain->time_ms, ret_error);
 }
 
-/* Goes through the names of the changes, to find a gap before a large base is downloaded. */
-static enum varve_status plan(struct restore *restore, struct varve_error *ret_error)
+/* Checks, by the names of the objects alone, that changes lead from the base to the restore's
+ * limit. So a gap is found before a large base is downloaded. Also adds up total_bytes. */
+static enum varve_status chain_precheck(struct restore *restore, struct varve_error *ret_error)
 {
     const struct restore_request *request = restore->request;
     struct chain chain = chain_begin(request->history, restore->base_object);
     restore->total_bytes = base_bytes(&restore->base);
 
     while (chain.revision < request->until_revision &&
-           !is_past(restore, chain.revision, chain.time_ms)) {
+           !is_past_limit(restore, chain.revision, chain.time_ms)) {
         const struct object *changes = chain_next(&chain);
-        if (changes == NULL)
-            return restore->salvage || was_idle_at_limit(request, &chain)
-                       ? VARVE_OK
-                       : end_check(request, &chain, ret_error);
+        if (changes == NULL) {
+            /* A salvage skips gaps. Nothing is missing if the store was idle up to the limit. */
+            if (restore->salvage || was_idle_at_limit(request, &chain))
+                return VARVE_OK;
+            return chain_end_check(request, &chain, ret_error);
+        }
         restore->total_bytes += changes->bytes;
     }
     return VARVE_OK;
@@ -155,7 +164,8 @@ static void progress_add(struct restore *restore, uint64_t bytes)
         request->progress(request->context, restore->done_bytes, restore->total_bytes);
 }
 
-/* Gets the file with this index into restore->memory, and checks it against its name. */
+/* Downloads the base's file with this index into restore->memory, and checks it against the SHA-256
+ * in its object's name. VARVE_CORRUPT: it is missing or damaged. */
 static enum varve_status file_get(struct restore *restore, size_t index,
                                   struct varve_error *ret_error)
 {
@@ -174,15 +184,19 @@ static enum varve_status file_get(struct restore *restore, size_t index,
         status = bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
                              "is damaged: its SHA-256 differs from its name");
 
-    /* Older bases share most files. Those that need this one then fail without a download. */
-    if (status == VARVE_CORRUPT && !restore->salvage)
-        catalog_find(catalog, name)->bytes = SIZE_OF_DAMAGED;
+    /* Mark the file in the catalog, so that older bases that share it fail without a download. */
+    if (status == VARVE_CORRUPT && !restore->salvage) {
+        struct object *listed = catalog_find(catalog, name);
+        assert(listed != NULL); /* catalog_check_base has passed */
+        listed->bytes = SIZE_OF_DAMAGED;
+    }
     return status;
 }
 
-/* Whether a salvage continues after this failure to read an object. If so, logs the failure. */
-static bool is_tolerated(const struct restore *restore, enum varve_status status,
-                         const struct varve_error *error)
+/* Returns true, and logs the error, if the restore may continue after this failure. Only a salvage
+ * does, and only after a missing or damaged object in the bucket. */
+static bool tolerate_and_log(const struct restore *restore, enum varve_status status,
+                             const struct varve_error *error)
 {
     if (!restore->salvage || status != VARVE_CORRUPT || restore->write_status != VARVE_OK)
         return false;
@@ -191,7 +205,7 @@ static bool is_tolerated(const struct restore *restore, enum varve_status status
 }
 
 /* Reports that a salvage lacks the commits after `since`, up to `last`. */
-static void commits_lose(struct restore *restore, uint64_t since, uint64_t last)
+static void commits_report_lost(struct restore *restore, uint64_t since, uint64_t last)
 {
     restore->result.has_loss = true;
     log_write(&restore->request->log, VARVE_LOG_WARNING,
@@ -212,7 +226,8 @@ static int entry_remove(const char *path, const struct stat *info, int kind, str
     return remove(path);
 }
 
-/* Repairs the files of a damaged base. */
+/* Repairs the downloaded files of a base in `path` for a salvage. Logs what is lost, and records
+ * that in the result. */
 static enum varve_status base_repair(struct restore *restore, const char *path, uint64_t above,
                                      struct varve_error *ret_error)
 {
@@ -224,14 +239,19 @@ static enum varve_status base_repair(struct restore *restore, const char *path, 
     const enum varve_status status = store_repair(env_posix(), path, &options, &result, ret_error);
     restore->result.has_loss |= result.is_uncertain;
 
-    /* A repair keeps the damaged originals, but the bucket has those already. */
+    /* Remove the directory in which the repair has kept the damaged files. The bucket still has
+     * those. */
     char lost[FILENAME_BYTES_MAX];
-    if (filename_path(lost, path, FILE_LOST_DIR, 0) == VARVE_OK &&
-        nftw(lost, entry_remove, 4, FTW_DEPTH | FTW_PHYS) != 0 && errno != ENOENT)
+    if (filename_path(lost, path, FILE_LOST_DIR, 0) != VARVE_OK)
+        return status;
+    if (nftw(lost, entry_remove, /* open directories */ 4, FTW_DEPTH | FTW_PHYS) != 0 &&
+        errno != ENOENT)
         return store_fail(lost, status_of_errno(errno), ret_error);
     return status;
 }
 
+/* Downloads all files of the base into `dir`. A salvage continues after a damaged or missing
+ * one. */
 static enum varve_status files_fetch(struct restore *restore, const char *dir,
                                      struct varve_error *ret_error)
 {
@@ -239,10 +259,11 @@ static enum varve_status files_fetch(struct restore *restore, const char *dir,
         const struct backup_file *file = &restore->base.list.files[i];
         char path[FILENAME_BYTES_MAX];
         enum varve_status status = file_get(restore, i, ret_error);
-        if (status != VARVE_OK && !is_tolerated(restore, status, ret_error))
+        if (status != VARVE_OK && !tolerate_and_log(restore, status, ret_error))
             return status;
 
-        /* The repair takes the intact blocks of a damaged file, and reports a missing one. */
+        /* Skip a file of which nothing was read; the repair will report it. A damaged file is
+         * written, because the repair can use its intact blocks. */
         if (status != VARVE_OK && restore->memory.size == 0)
             continue;
 
@@ -265,7 +286,8 @@ static enum varve_status batch_write(struct restore *restore)
     return restore->write_status;
 }
 
-/* A put that has expired since is written too, because it hides the older value of its key. */
+/* Adds the change to the batch, even a put that has expired since: it hides the key's older
+ * value. */
 static enum varve_status batch_add(struct restore *restore,
                                    const struct varve_client_change *change)
 {
@@ -278,35 +300,40 @@ static enum varve_status batch_add(struct restore *restore,
     return varve_batch_delete_range(restore->batch, item->key, change->end);
 }
 
-/* VARVE_END: the change is past the limit. */
+/* The callback for each change in an object: writes it to the new store, in batches. VARVE_END: the
+ * change is past the restore's limit. VARVE_HISTORY_CHANGED: the object overlaps what has been
+ * applied, but lacks the last applied commit, so it does not continue that. */
 static enum varve_status change_apply(void *context, const struct varve_client_change *change)
 {
     struct restore *restore = context;
     struct restore_result *result = &restore->result;
     const uint64_t revision = change->item.revision;
 
-    /* The base, or an object that overlaps this one, had the commit already. */
+    /* Skip a commit that the base, or an object that overlaps this one, has had already. */
     if (revision <= result->revision) {
-        restore->is_joined = restore->is_joined || revision == result->revision;
+        if (revision == result->revision)
+            restore->is_continuous = true;
         return VARVE_OK;
     }
-    if (is_past(restore, revision, change->time_ms))
+    if (is_past_limit(restore, revision, change->time_ms))
         return VARVE_END;
-    if (!restore->is_joined)
+    if (!restore->is_continuous)
         return status_raise(VARVE_HISTORY_CHANGED);
 
-    enum varve_status status = batch_add(restore, change);
-    if (status == VARVE_OK && (varve_batch_bytes(restore->batch) >= BATCH_BYTES ||
-                               restore->batch_ranges == VARVE_BATCH_RANGES_MAX))
-        status = batch_write(restore);
-    if (status == VARVE_OK && !change->more) {
+    RETURN_UNLESS_OK(batch_add(restore, change));
+    if (varve_batch_bytes(restore->batch) >= BATCH_BYTES ||
+        restore->batch_ranges == VARVE_BATCH_RANGES_MAX)
+        RETURN_UNLESS_OK(batch_write(restore));
+    if (!change->more) { /* the commit's last change */
         result->revision = revision;
         result->time_ms = change->time_ms;
     }
-    return status;
+    return VARVE_OK;
 }
 
-/* VARVE_END: the limit is reached. The caller explains a failure of the store. */
+/* Downloads one object of changes, and applies its commits to the new store. VARVE_END: the
+ * restore's limit is reached. VARVE_CORRUPT: the object cannot be used; a salvage reports its
+ * commits as lost instead. After a failed write (`write_status`), the caller sets the error. */
 static enum varve_status changes_apply(struct restore *restore, const struct object *object,
                                        struct varve_error *ret_error)
 {
@@ -314,16 +341,17 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
     const struct restore_result *result = &restore->result;
     struct varve_slice content = {0};
 
-    /* A power outage can undo commits that one command has sent, while a second command continues
-     * from before them. So an object that overlaps must have the last commit that was applied. The
-     * commits of a base were durable. */
-    restore->is_joined =
+    /* An object that overlaps the applied commits must prove that it continues them, by having the
+     * last of them too. The reason: a power outage can undo commits that one backup command has
+     * sent, while a second command continues from before them. The commits of a base were durable,
+     * so they need no proof. */
+    restore->is_continuous =
         object->since >= result->revision || result->revision == result->base_revision;
 
     enum varve_status status = catalog_get(catalog, object, &restore->memory, &content, ret_error);
     if (status == VARVE_OK) {
         status = changes_decode(object, content, change_apply, restore);
-        if (status == VARVE_OK && !restore->is_joined)
+        if (status == VARVE_OK && !restore->is_continuous) /* it has ended without that proof */
             status = VARVE_HISTORY_CHANGED;
         if (status == VARVE_NO_MEMORY)
             return error_no_memory(ret_error);
@@ -334,39 +362,48 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
                                      : "is damaged: a line is not a valid change");
     }
     progress_add(restore, object->bytes);
-    if (is_tolerated(restore, status, ret_error)) {
-        commits_lose(restore, max_u64(object->since, result->revision), object->last);
+
+    if (tolerate_and_log(restore, status, ret_error)) {
+        commits_report_lost(restore, max_u64(object->since, result->revision), object->last);
         return VARVE_OK;
     }
     if (status == VARVE_CORRUPT && restore->write_status == VARVE_OK)
-        return advise(result->revision, result->time_ms, ret_error);
+        return append_restorable_end(result->revision, result->time_ms, ret_error);
     return status;
 }
 
+/* Applies the objects of changes that follow the base, one after the other, up to the restore's
+ * limit or the end of the bucket. Fails at a gap between them, unless this is a salvage. */
 static enum varve_status chain_apply(struct restore *restore, struct varve_error *ret_error)
 {
     const struct restore_request *request = restore->request;
-    const struct history *history = request->history;
-    struct chain chain = chain_begin(history, restore->base_object);
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && chain.revision < request->until_revision) {
+    struct chain chain = chain_begin(request->history, restore->base_object);
+    while (chain.revision < request->until_revision) {
         const struct object *changes = chain_next(&chain);
-        const uint64_t reached = chain.revision;
         if (changes != NULL) {
-            status = changes_apply(restore, changes, ret_error);
-        } else if (was_idle_at_limit(request, &chain)) {
-            return VARVE_OK;
-        } else if (restore->salvage && chain_skip_gap(&chain)) {
-            commits_lose(restore, reached, chain.revision);
-        } else {
-            restore->result.is_at_end = true;
-            return end_check(request, &chain, ret_error);
+            const enum varve_status status = changes_apply(restore, changes, ret_error);
+            if (status != VARVE_OK)
+                return status == VARVE_END ? VARVE_OK : status; /* VARVE_END: the limit */
+            continue;
         }
+
+        /* No object continues from here. That is fine if the store was idle up to the limit. */
+        if (was_idle_at_limit(request, &chain))
+            return VARVE_OK;
+
+        /* A salvage jumps over a gap. Otherwise the restore ends here, complete or not. */
+        const uint64_t reached = chain.revision;
+        if (restore->salvage && chain_skip_gap(&chain)) {
+            commits_report_lost(restore, reached, chain.revision);
+            continue;
+        }
+        restore->result.is_at_end = true;
+        return chain_end_check(request, &chain, ret_error);
     }
-    return status == VARVE_END ? VARVE_OK : status;
+    return VARVE_OK;
 }
 
-/* Deletes all keys of the slots that `move` names. */
+/* Deletes all keys of the slots that `move` names. The last deletes stay in restore->batch. */
 static enum varve_status slots_delete(struct restore *restore, const struct slot_move *move)
 {
     const struct varve_iterator_options options = {.keys_only = true};
@@ -389,8 +426,9 @@ static enum varve_status slots_delete(struct restore *restore, const struct slot
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* The base of a group may have keys that it has just given away, or copies that it is importing.
- * The changes leave those slots out, so the keys would stay as they were in the base. */
+/* Deletes the keys of slots that the group did not own, if the base was made during a move of
+ * slots: keys that it had given away, or copies that it was importing. The changes in the bucket
+ * leave those slots out, so the keys would stay as they were in the base. */
 static enum varve_status foreign_keys_delete(struct restore *restore, const char *path,
                                              struct varve_error *ret_error)
 {
@@ -404,7 +442,8 @@ static enum varve_status foreign_keys_delete(struct restore *restore, const char
     enum varve_status status = slot_map_parse(metadata->bytes, map, NULL);
     varve_metadata_release(metadata);
 
-    /* A map from an earlier history may be in a store that has been a single server since. */
+    /* Ignore a map from an earlier history. The store may have been a single server since then,
+     * which owns all its keys. */
     if (status == VARVE_OK && lines_share_store(map->history, restore->request->history->id) &&
         (map->move.phase == SLOT_GIVEN || map->move.phase == SLOT_IMPORTING))
         status = slots_delete(restore, &map->move);
@@ -416,80 +455,88 @@ static enum varve_status foreign_keys_delete(struct restore *restore, const char
     return VARVE_OK;
 }
 
-static enum varve_status store_build(void *context, const char *path, struct varve_error *ret_error)
+/* Downloads the base into the directory `path`, opens it as restore->db, and applies the changes.
+ * The caller frees the batch and closes the store, also after a failure. */
+static enum varve_status store_fill(struct restore *restore, const char *path,
+                                    struct varve_error *ret_error)
 {
-    struct restore *restore = context;
+    /* The new store must not use a revision again that any history in the bucket has. */
     const struct catalog *catalog = restore->request->catalog;
     uint64_t above = restore->request->above;
     for (size_t i = 0; i < catalog->history_count; i++)
         above = max_u64(above, catalog->histories[i].highest);
 
-    enum varve_status status = files_fetch(restore, path, ret_error);
-    restore->has_base = status == VARVE_OK;
-    if (status == VARVE_OK && restore->salvage)
-        status = base_repair(restore, path, above, ret_error);
-    if (status == VARVE_OK)
-        status = store_open(path, above, restore->request->env, &restore->db, ret_error);
-    if (status == VARVE_OK && varve_batch_new(&restore->batch) != VARVE_OK)
-        status = error_no_memory(ret_error);
-    if (status == VARVE_OK)
-        status = foreign_keys_delete(restore, path, ret_error);
-    if (status == VARVE_OK)
-        status = chain_apply(restore, ret_error);
-    if (status == VARVE_OK)
-        status = batch_write(restore);
+    RETURN_UNLESS_OK(files_fetch(restore, path, ret_error));
+    restore->has_base = true;
+    if (restore->salvage)
+        RETURN_UNLESS_OK(base_repair(restore, path, above, ret_error));
 
+    RETURN_UNLESS_OK(store_open(path, above, restore->request->env, &restore->db, ret_error));
+    if (varve_batch_new(&restore->batch) != VARVE_OK)
+        return error_no_memory(ret_error);
+    RETURN_UNLESS_OK(foreign_keys_delete(restore, path, ret_error));
+    RETURN_UNLESS_OK(chain_apply(restore, ret_error));
+    return batch_write(restore);
+}
+
+/* The callback of staged_dir_build_store: leaves the restored store in `path`, closed. */
+static enum varve_status store_build(void *context, const char *path, struct varve_error *ret_error)
+{
+    struct restore *restore = context;
+    enum varve_status status = store_fill(restore, path, ret_error);
     if (restore->write_status != VARVE_OK)
         status = store_fail(path, restore->write_status, ret_error);
     varve_batch_free(restore->batch);
     return store_close(path, restore->db, status, ret_error);
 }
 
-/* Restores from `object`. Sets `*ret_is_damaged` if the fault lies with that base. */
-static enum varve_status base_try(const struct restore_request *request, const struct until *until,
-                                  const struct object *object, bool salvage, const char *store_path,
-                                  struct restore_result *ret_result, bool *ret_is_damaged,
-                                  struct varve_error *ret_error)
+/* Creates the store `store_path` from restore->base_object and the changes after it. Sets
+ * `*ret_is_damaged` if it fails because of that base, so that an older one is worth trying. */
+static enum varve_status base_try(struct restore *restore, const char *store_path,
+                                  bool *ret_is_damaged, struct varve_error *ret_error)
 {
-    struct restore restore = {.request = request,
-                              .until = until,
-                              .base_object = object,
-                              .salvage = salvage,
-                              .result = {.revision = object->last,
-                                         .time_ms = object->time_ms,
-                                         .base_revision = object->last}};
-    enum varve_status status = catalog_get_base(request->catalog, object, &restore.base, ret_error);
-    if (status == VARVE_OK && !salvage)
-        status = catalog_check_base(request->catalog, &restore.base, ret_error);
+    const struct restore_request *request = restore->request;
+    enum varve_status status =
+        catalog_get_base(request->catalog, restore->base_object, &restore->base, ret_error);
+    if (status == VARVE_OK && !restore->salvage) /* a salvage accepts missing files */
+        status = catalog_check_base(request->catalog, &restore->base, ret_error);
     *ret_is_damaged = status == VARVE_CORRUPT;
+    if (status != VARVE_OK)
+        return status;
 
-    if (status == VARVE_OK && request->base_bytes_max != 0 &&
-        base_bytes(&restore.base) > request->base_bytes_max)
-        status = error_set(ret_error, VARVE_NO_SPACE, "the base has %" PRIu64 " bytes",
-                           base_bytes(&restore.base));
-    if (status == VARVE_OK)
-        status = plan(&restore, ret_error);
-    if (status == VARVE_OK) {
-        status = staged_dir_build_store(env_posix(), store_path, store_build, &restore, ret_error);
-        *ret_is_damaged = status == VARVE_CORRUPT && !restore.has_base;
-    }
-    *ret_result = restore.result;
-    base_deinit(&restore.base);
-    buf_deinit(&restore.memory);
+    const uint64_t bytes = base_bytes(&restore->base);
+    if (request->base_bytes_max != 0 && bytes > request->base_bytes_max)
+        return error_set(ret_error, VARVE_NO_SPACE, "the base has %" PRIu64 " bytes", bytes);
+    RETURN_UNLESS_OK(chain_precheck(restore, ret_error));
+
+    /* Damage that is found after the base's files are in place is not the base's fault. */
+    status = staged_dir_build_store(env_posix(), store_path, store_build, restore, ret_error);
+    *ret_is_damaged = status == VARVE_CORRUPT && !restore->has_base;
     return status;
 }
 
-/* Tries the first `count` bases, the newest first. An older one leads to the same state, with more
- * changes. */
+/* Restores from the newest of the history's first `count` bases that is not damaged. An older base
+ * leads to the same state, with more changes. VARVE_CORRUPT also if all are damaged. */
 static enum varve_status bases_try(const struct restore_request *request, const struct until *until,
                                    size_t count, bool salvage, const char *store_path,
                                    struct restore_result *ret_result, struct varve_error *ret_error)
 {
+    assert(count <= request->history->base_count);
     for (size_t damaged = 0; damaged < count; damaged++) {
+        const struct object *base = &request->history->bases[count - 1 - damaged];
+        struct restore restore = {.request = request,
+                                  .until = until,
+                                  .base_object = base,
+                                  .salvage = salvage,
+                                  .result = {.revision = base->last,
+                                             .time_ms = base->time_ms,
+                                             .base_revision = base->last}};
         bool is_damaged = false;
-        const enum varve_status status =
-            base_try(request, until, &request->history->bases[count - 1 - damaged], salvage,
-                     store_path, ret_result, &is_damaged, ret_error);
+        const enum varve_status status = base_try(&restore, store_path, &is_damaged, ret_error);
+        base_deinit(&restore.base);
+        buf_deinit(&restore.memory);
+
+        *ret_result = restore.result;
         ret_result->damaged_bases = damaged;
         if (!is_damaged)
             return status;
@@ -508,15 +555,14 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
     const struct bucket *bucket = request->catalog->bucket;
     char time[UTC_TEXT_BYTES];
 
-    /* A retrieved object is still listed as archived, so only reading it tells. */
+    /* S3 still lists an object as archived after it has been retrieved, so just try to read it. */
     for (size_t i = 0; i < request->catalog->count; i++)
         request->catalog->objects[i].is_archived = false;
 
     struct until until = {.time_ms = request->until_ms};
-    enum varve_status status = until_find(request->catalog, history, &until, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(until_find(request->catalog, history, &until, ret_error));
 
+    /* Only a base that is not past the limit can be used. */
     const size_t count = until_count_bases(&until, history, request->until_revision);
     if (history->base_count == 0)
         return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
@@ -527,11 +573,13 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
                            history->bases[0].last, utc_format(history->bases[0].time_ms, time));
 
     /* Even a salvage tries the exact restore first, because an older base may be intact. */
-    status = bases_try(request, &until, count, false, store_path, ret_result, ret_error);
+    enum varve_status status =
+        bases_try(request, &until, count, /* salvage */ false, store_path, ret_result, ret_error);
     if (status == VARVE_CORRUPT && request->salvage)
-        status = bases_try(request, &until, count, true, store_path, ret_result, ret_error);
+        status = bases_try(request, &until, count, /* salvage */ true, store_path, ret_result,
+                           ret_error);
     ret_result->is_ambiguous = until_is_ambiguous(&until, history);
-    ret_result->passed_future = until.corrected != 0;
+    ret_result->passed_future = until.corrected_revision != 0;
     return status;
 }
 
@@ -541,6 +589,8 @@ struct plain_restore {
     struct varve_backup_info *info;
 };
 
+/* The callback of staged_dir_build_store: restores a backup, and opens it once to set its
+ * revisions. */
 static enum varve_status plain_build(void *context, const char *path, struct varve_error *ret_error)
 {
     const struct plain_restore *restore = context;

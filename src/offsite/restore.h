@@ -22,7 +22,7 @@ struct restore_request {
     uint64_t base_bytes_max; /* a larger base fails with VARVE_NO_SPACE; 0: no limit */
     bool salvage;    /* if no exact restore is possible, repair the base and skip lost changes */
     struct env *env; /* for the open store, whose clock decides what has expired; NULL: the real */
-    /* Is told of each damaged base that the restore passes over, and of each loss. */
+    /* Gets a warning for each damaged base that the restore skips, and for each loss. */
     struct log log;
     /* Called with the bytes that are read from the bucket so far, and in all. May be NULL. */
     void (*progress)(void *context, uint64_t done_bytes, uint64_t total_bytes);
@@ -39,9 +39,11 @@ struct restore_result {
     size_t damaged_bases; /* newer ones that could not be used */
 };
 
-/* VARVE_CORRUPT: an object is missing or damaged, or the changes have a gap before the limit; the
- * text says up to when a restore is possible. VARVE_NOT_FOUND: the limit is before the oldest base,
- * or is a revision after the newest commit. Fails also like bucket_get and varve_backup_restore. */
+/* Creates the store `store_path` from the newest usable base (a full backup) in the bucket, and the
+ * changes after it up to the request's limit. VARVE_CORRUPT: an object is missing or damaged, or
+ * the changes have a gap before the limit; the text says up to when a restore is possible.
+ * VARVE_NOT_FOUND: the limit is before the oldest base, or is a revision after the newest commit.
+ * Also fails like bucket_get and varve_backup_restore. */
 MUST_CHECK enum varve_status restore_from_bucket(const struct restore_request *request,
                                                  const char *store_path,
                                                  struct restore_result *ret_result,

@@ -5,6 +5,7 @@
  */
 #include "offsite/sender.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -50,16 +51,14 @@ struct subscriber {
     uint64_t current_ms;
 };
 
-/* Puts the next object, and begins the one after it. */
+/* Uploads the buffered whole commits as the object subscriber->next, and begins an empty one. */
 static enum varve_status changes_put(struct subscriber *subscriber, struct varve_error *ret_error)
 {
+    assert(subscriber->whole_bytes <= subscriber->lines.size);
     struct object *next = &subscriber->next;
     object_name_write(next);
-    const enum varve_status status =
-        catalog_put(&subscriber->bucket, next,
-                    varve_slice_of(subscriber->lines.data, subscriber->whole_bytes), ret_error);
-    if (status != VARVE_OK)
-        return status;
+    const struct varve_slice commits = {subscriber->lines.data, subscriber->whole_bytes};
+    RETURN_UNLESS_OK(catalog_put(&subscriber->bucket, next, commits, ret_error));
 
     next->since = next->last;
     subscriber->whole_bytes = 0;
@@ -67,11 +66,11 @@ static enum varve_status changes_put(struct subscriber *subscriber, struct varve
     return VARVE_OK;
 }
 
-/* Sends what has been collected, however long that takes. Fails only if the job ends first, or with
- * VARVE_CONFLICT if the bucket is on another disk. */
+/* Uploads the buffered commits, and tries again with growing pauses until that succeeds. Fails only
+ * if the job ends first, or with VARVE_CONFLICT if the bucket's folder is on another disk now. */
 static enum varve_status changes_flush(struct subscriber *subscriber, struct varve_error *ret_error)
 {
-    if (subscriber->next.last == subscriber->next.since)
+    if (subscriber->next.last == subscriber->next.since) /* the object is empty */
         return VARVE_OK;
 
     for (uint64_t pause_ms = 0;;) {
@@ -90,28 +89,36 @@ static enum varve_status changes_flush(struct subscriber *subscriber, struct var
     return VARVE_OK;
 }
 
-/* Extends the next object to the position of a whole commit, or of a heartbeat. */
-static void position_take(struct subscriber *subscriber, const struct varve_client_change *change)
+/* Extends subscriber->next, the object that is being filled, to the revision of `change`. That is
+ * the last change of a commit, or a heartbeat. Also updates `current_ms`, the latest time at which
+ * the store is known to have been at that revision. */
+static void next_object_extend(struct subscriber *subscriber,
+                               const struct varve_client_change *change)
 {
     struct object *next = &subscriber->next;
-    if (next->last == next->since)
+    if (next->last == next->since) /* it was empty */
         subscriber->begun_ms = monotonic_ms();
     next->last = max_u64(next->last, change->item.revision);
 
-    /* A heartbeat says that there is nothing newer. A commit may come from a long backlog. */
+    const bool has_commits = subscriber->whole_bytes > 0;
     const uint64_t now_ms = env_wall_ms(env_posix());
     subscriber->current_ms = monotonic_ms();
-    if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
-        subscriber->current_ms -= left_of(now_ms, change->time_ms);
-        next->time_ms = max_u64(subscriber->whole_bytes > 0 ? next->time_ms : 0, change->time_ms);
-        subscriber->whole_bytes = subscriber->lines.size;
-    } else if (subscriber->whole_bytes == 0) { /* there is no commit whose time it could have */
-        next->time_ms = now_ms;
+    if (change->kind == VARVE_CLIENT_CHANGE_PROGRESS) {
+        /* A heartbeat says that there is nothing newer. An object without commits gets its time. */
+        if (!has_commits)
+            next->time_ms = now_ms;
+        return;
     }
+
+    /* A commit may come from a long backlog, so subtract its age. The object has the latest time of
+     * its commits. */
+    subscriber->current_ms -= left_of(now_ms, change->time_ms);
+    next->time_ms = has_commits ? max_u64(next->time_ms, change->time_ms) : change->time_ms;
+    subscriber->whole_bytes = subscriber->lines.size;
 }
 
-/* Notes that the bucket is current while there is nothing to send, unless its disk has gone.
- * VARVE_CONFLICT: it is on another disk. */
+/* Tells the job that the backup is current while there is nothing to send. If the bucket's disk has
+ * gone, it warns once instead. Fails only with VARVE_CONFLICT: the bucket is on another disk. */
 static enum varve_status idle_confirm(struct subscriber *subscriber, struct varve_error *ret_error)
 {
     const enum varve_status status = bucket_check_disk(&subscriber->bucket, ret_error);
@@ -124,12 +131,31 @@ static enum varve_status idle_confirm(struct subscriber *subscriber, struct varv
     return status == VARVE_CONFLICT ? status : VARVE_OK;
 }
 
-static enum varve_status change_take(void *context, const struct varve_client_change *change)
+/* Appends a change of a commit to the buffer of the next object. VARVE_HISTORY_GONE: the commit may
+ * not be sent, because nothing has shown that the server continues the bucket. */
+static enum varve_status change_buffer(struct subscriber *subscriber,
+                                       const struct varve_client_change *change,
+                                       struct varve_error *ret_error)
+{
+    if (subscriber->overlap.state == OVERLAP_NONE) {
+        subscriber->idle_until_ms = left_of(change->time_ms, 1); /* for idle_record */
+        return VARVE_HISTORY_GONE;
+    }
+
+    /* End the object if the clock was set back, so that the names in the bucket show that. */
+    if (subscriber->whole_bytes > 0 && change->time_ms + UNTIL_SKEW_MS < subscriber->next.time_ms)
+        RETURN_UNLESS_OK(changes_flush(subscriber, ret_error));
+    RETURN_UNLESS_OK(buf_append_slice(&subscriber->lines, change->json));
+    return buf_append_byte(&subscriber->lines, '\n');
+}
+
+/* The callback for each event of the server's change feed: buffers commits, and uploads them when
+ * that is due. Any status but VARVE_OK ends the connection. VARVE_END: it was interrupted.
+ * VARVE_HISTORY_CHANGED, VARVE_HISTORY_GONE: the server's commits cannot continue the bucket's. */
+static enum varve_status on_change(void *context, const struct varve_client_change *change)
 {
     struct subscriber *subscriber = context;
-    const struct job_options *options = subscriber->job->options;
     struct varve_error error = {0};
-    enum varve_status status = VARVE_OK;
 
     if (change->kind == VARVE_CLIENT_CHANGE_START) {
         job_set_connection(subscriber->job, ++subscriber->connections);
@@ -152,55 +178,52 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     if (overlap->state == OVERLAP_DIFFERS)
         return VARVE_HISTORY_CHANGED;
 
-    /* Buffer the change. Without that comparison, it may not continue what the bucket has. */
-    if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
-        if (overlap->state == OVERLAP_NONE) {
-            subscriber->idle_until_ms = left_of(change->time_ms, 1);
-            return VARVE_HISTORY_GONE;
-        }
-
-        /* End the object if the clock was set back, so that the names in the bucket show that. */
-        if (subscriber->whole_bytes > 0 &&
-            change->time_ms + UNTIL_SKEW_MS < subscriber->next.time_ms)
-            status = changes_flush(subscriber, &error);
-        if (status == VARVE_OK)
-            status = buf_append_slice(&subscriber->lines, change->json);
-        if (status == VARVE_OK)
-            status = buf_append_byte(&subscriber->lines, '\n');
-        if (status != VARVE_OK || change->more)
-            return status;
+    if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) { /* not a heartbeat */
+        RETURN_UNLESS_OK(change_buffer(subscriber, change, &error));
+        if (change->more) /* the commit continues */
+            return VARVE_OK;
     }
 
-    /* A commit is complete. Upload the buffer when it is large or old enough. */
-    position_take(subscriber, change);
-    if (subscriber->next.last == subscriber->next.since)
-        status = idle_confirm(subscriber, &error);
-    else if (subscriber->lines.size >= CHANGES_BYTES ||
-             monotonic_ms() - subscriber->begun_ms >= options->interval_ms)
-        status = changes_flush(subscriber, &error);
-    return status;
+    /* Between two commits, upload the buffer if it is large or old enough. */
+    next_object_extend(subscriber, change);
+    if (subscriber->next.last == subscriber->next.since) /* there is nothing to send */
+        return idle_confirm(subscriber, &error);
+    if (subscriber->lines.size >= CHANGES_BYTES ||
+        monotonic_ms() - subscriber->begun_ms >= subscriber->job->options->interval_ms)
+        return changes_flush(subscriber, &error);
+    return VARVE_OK;
 }
 
-/* Whether it is certain that the server lacks commits of `line`, as after a rollback. */
+/* True if it is certain that the server lacks commits that `line`, a folder of the bucket, has.
+ * That happens after a rollback, and after a power outage has undone unsynced writes. */
 static bool server_lacks_commits(const struct subscriber *subscriber, const struct history *line)
 {
-    /* The server was asked after the listing, and a node of a cluster catches up before it
-     * responds. So neither a second command nor a lagging node explains this. */
+    /* The server is behind the bucket. It was asked after the listing, and a node of a cluster
+     * catches up before it responds. So neither a second backup command nor a lagging node explains
+     * this. */
     const struct server_position *server = &subscriber->server;
     if (server->revision < line->highest)
         return true;
 
+    /* Otherwise there is proof only if the last connection could not continue this line. */
     const struct refusal *refusal = &subscriber->refusal;
     if (refusal->line != line->id)
         return false;
 
-    /* A store refuses to continue from a revision that it has skipped, or has only just reached. A
-     * group of a sharded store gives the same status after a move of slots, which loses nothing. */
-    return refusal->has_other_commits || server->revision <= refusal->revision ||
-           (refusal->status == VARVE_HISTORY_CHANGED && server->group[0] == '\0');
+    /* The server has repeated the bucket's last commit with other content. Or it has refused a
+     * revision that it is not past even now, so discarded changes cannot be the reason. */
+    if (refusal->has_other_commits || server->revision <= refusal->revision)
+        return true;
+
+    /* VARVE_HISTORY_CHANGED means that the store has skipped that revision after a crash. But a
+     * group of a sharded store also gives that status after a move of slots, which loses
+     * nothing. */
+    const bool is_sharded = server->group[0] != '\0';
+    return refusal->status == VARVE_HISTORY_CHANGED && !is_sharded;
 }
 
-/* Continues the changes in the bucket from their end, once the overlap check has passed. */
+/* Prepares the subscriber to continue the folder `line` from its end. Reads its last commit, which
+ * the server must repeat before anything is sent. */
 static enum varve_status line_continue(struct subscriber *subscriber, const struct catalog *catalog,
                                        const struct history *line, struct varve_error *ret_error)
 {
@@ -213,8 +236,8 @@ static enum varve_status line_continue(struct subscriber *subscriber, const stru
     return overlap_read(catalog, line, line->highest, &subscriber->overlap, ret_error);
 }
 
-/* Begins a span in the folder `id`, at the server's present position. An object without commits
- * shows that in the bucket at once. */
+/* Begins a span (an unbroken run of changes) in the bucket's folder `id`, at the server's present
+ * revision. It uploads an empty object at once, so that the bucket shows where the span begins. */
 static enum varve_status line_begin_span(struct subscriber *subscriber,
                                          const struct catalog *catalog, uint64_t id,
                                          struct varve_error *ret_error)
@@ -234,13 +257,14 @@ static enum varve_status line_begin_span(struct subscriber *subscriber,
     return VARVE_OK;
 }
 
-/* Begins a new line, because the server lacks commits of `old`. That one stays as it is. */
+/* Continues the backup in a new folder (a "line"), because the server lacks commits of `old`. That
+ * folder stays as it is, and can still be restored. */
 static enum varve_status line_fork(struct subscriber *subscriber, const struct catalog *catalog,
                                    const struct history *old, struct varve_error *ret_error)
 {
     const uint64_t store = subscriber->server.history;
     const uint64_t id = lines_next_id(lines_find_newest(catalog, store)->id, store);
-    if (id == 0)
+    if (id == 0) /* the serial numbers are used up */
         return bucket_fail(&subscriber->bucket, NULL, VARVE_TOO_LARGE, ret_error,
                            "has too many lines of this store; back it up to another place");
     RETURN_UNLESS_OK(line_begin_span(subscriber, catalog, id, ret_error));
@@ -253,8 +277,9 @@ static enum varve_status line_fork(struct subscriber *subscriber, const struct c
     return VARVE_OK;
 }
 
-/* Sets `*line` to the line of this store that the server most certainly continues, if there is one.
- * Of equal ones it takes `newest`. */
+/* Compares the server with each of its store's folders ("lines") in the bucket, and sets `*line` to
+ * the one that it most certainly continues. Of equal matches it prefers `newest`. If none matches,
+ * `*line` is unchanged. */
 static enum varve_status line_match(struct subscriber *subscriber, const struct catalog *catalog,
                                     const struct history *newest, const struct history **line,
                                     struct varve_error *ret_error)
@@ -274,25 +299,30 @@ static enum varve_status line_match(struct subscriber *subscriber, const struct 
     return VARVE_OK;
 }
 
-/* Finds the line that the server belongs to, or else the one that it has left. NULL: the bucket has
- * none of this store. */
+/* Finds the folder (a "line") of the bucket that the server's commits belong to, or else the one
+ * that it has left by a rollback. `*ret_line` is NULL if the bucket has no folder of this store. */
 static enum varve_status line_find(struct subscriber *subscriber, const struct catalog *catalog,
                                    const struct history **ret_line, struct varve_error *ret_error)
 {
+    /* By default, take the folder of the previous connection, or else the newest. */
     const uint64_t store = subscriber->server.history;
     const struct history *newest = lines_find_newest(catalog, store);
     const struct history *previous = catalog_find_history(catalog, subscriber->next.history);
     const bool has_previous = previous != NULL && lines_share_store(previous->id, store);
     *ret_line = has_previous ? previous : newest;
-    if (newest == NULL || !lines_has_sibling(catalog, newest) ||
-        (has_previous && !server_lacks_commits(subscriber, previous)))
+    if (newest == NULL || !lines_has_sibling(catalog, newest)) /* there is no choice */
+        return VARVE_OK;
+    if (has_previous && !server_lacks_commits(subscriber, previous))
         return VARVE_OK;
 
-    /* The newest line may be that of a snapshot which was only booted for a test. */
+    /* Compare with all folders. The newest may be that of a snapshot which was booted for a
+     * test. */
     return line_match(subscriber, catalog, newest, ret_line, ret_error);
 }
 
-/* Chooses the line to write to, and the position to follow from. */
+/* Chooses the folder (a "line") of the bucket to write to, and the revision from which the next
+ * connection follows the server. That is the folder's end if possible, and otherwise the server's
+ * present revision. */
 static enum varve_status position_choose(struct subscriber *subscriber,
                                          const struct catalog *catalog,
                                          struct varve_error *ret_error)
@@ -310,38 +340,51 @@ static enum varve_status position_choose(struct subscriber *subscriber,
     if (server_lacks_commits(subscriber, line))
         return line_fork(subscriber, catalog, line, ret_error);
 
-    /* A refused position means a gap, unless a second command has sent what follows it. */
+    /* If the last connection could not continue from the folder's end, there is a gap, unless a
+     * second backup command has sent the missing changes since. */
     if (subscriber->refusal.line == line->id && line->highest <= subscriber->refusal.revision)
         return line_begin_span(subscriber, catalog, line->id, ret_error);
     return line_continue(subscriber, catalog, line, ret_error);
 }
 
+/* Lists the bucket into `catalog`, and asks the server for its position. With `is_first`, at the
+ * command's start, it also writes the mark that identifies the bucket, if that is missing. */
+static enum varve_status bucket_and_server_read(struct subscriber *subscriber, bool is_first,
+                                                struct catalog *catalog,
+                                                struct varve_error *ret_error)
+{
+    struct bucket *bucket = &subscriber->bucket;
+
+    /* A listing is expensive, so make none while the server is down. */
+    subscriber->has_listed_s3 = false;
+    RETURN_UNLESS_OK(server_ask(subscriber->client, &subscriber->server, ret_error));
+    RETURN_UNLESS_OK(catalog_read(catalog, bucket, ret_error));
+    subscriber->has_listed_s3 = bucket->s3 != NULL;
+
+    /* A folder's disk is identified by its mark. If another command has written that during the
+     * listing, `disk` is still 0, and bucket_mark sets it. */
+    const bool was_marked =
+        catalog_find(catalog, bucket->mark) != NULL && (bucket->s3 != NULL || bucket->disk != 0);
+
+    /* Mark it only at the start: a folder that loses its mark later is no longer the same
+     * folder. */
+    if (is_first && !was_marked)
+        RETURN_UNLESS_OK(bucket_mark(bucket, ret_error));
+    RETURN_UNLESS_OK(bucket_check_disk(bucket, ret_error));
+
+    /* Ask again, because a second command may have sent later commits before the listing. */
+    return server_ask(subscriber->client, &subscriber->server, ret_error);
+}
+
+/* Prepares a new connection to the feed: drops the buffer, and chooses where the backup
+ * continues. */
 static enum varve_status span_begin(struct subscriber *subscriber, bool is_first,
                                     struct varve_error *ret_error)
 {
     struct catalog catalog = {0};
     subscriber->whole_bytes = subscriber->lines.size = 0;
     subscriber->idle_until_ms = 0;
-
-    /* A listing is expensive, so make none while the server is down. */
-    enum varve_status status = server_ask(subscriber->client, &subscriber->server, ret_error);
-    if (status == VARVE_OK)
-        status = catalog_read(&catalog, &subscriber->bucket, ret_error);
-    subscriber->has_listed_s3 = status == VARVE_OK && subscriber->bucket.s3 != NULL;
-
-    /* Another command may have marked a folder during the listing, which then knows no disk. */
-    const bool was_marked = catalog_find(&catalog, subscriber->bucket.mark) != NULL &&
-                            (subscriber->bucket.s3 != NULL || subscriber->bucket.disk != 0);
-
-    /* Only at the start: a folder that loses its mark later is no longer the same folder. */
-    if (status == VARVE_OK && is_first && !was_marked)
-        status = bucket_mark(&subscriber->bucket, ret_error);
-    if (status == VARVE_OK)
-        status = bucket_check_disk(&subscriber->bucket, ret_error);
-
-    /* Ask again, because a second command may have sent later commits before the listing. */
-    if (status == VARVE_OK)
-        status = server_ask(subscriber->client, &subscriber->server, ret_error);
+    enum varve_status status = bucket_and_server_read(subscriber, is_first, &catalog, ret_error);
     if (status == VARVE_OK)
         status = position_choose(subscriber, &catalog, ret_error);
     catalog_deinit(&catalog);
@@ -352,17 +395,19 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
 static enum varve_status connection_follow(struct subscriber *subscriber, uint64_t revision)
 {
     const enum varve_status status =
-        server_follow(subscriber->client, &subscriber->server, revision, change_take, subscriber);
+        server_follow(subscriber->client, &subscriber->server, revision, on_change, subscriber);
     job_set_connection(subscriber->job, 0);
     return status;
 }
 
+/* True if the feed has ended because the server cannot continue from the position in the bucket. */
 static bool is_gap(enum varve_status status)
 {
     return status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED;
 }
 
-/* Subscribes to the changes after those in the bucket, and returns when the connection ends. */
+/* Follows the server's changes after those in the bucket, and returns the status with which the
+ * connection has ended. */
 static enum varve_status span_resume(struct subscriber *subscriber)
 {
     struct overlap *overlap = &subscriber->overlap;
@@ -374,14 +419,15 @@ static enum varve_status span_resume(struct subscriber *subscriber)
     if (!is_gap(status) || overlap->state != OVERLAP_COMPARING)
         return status;
 
-    /* The server no longer keeps that commit. The span can still continue while the store is idle,
-     * and change_take ends it at the next commit. */
+    /* The server no longer keeps that commit, so follow without the check. The backup then stays
+     * current while the store is idle, and its next commit ends the connection as a gap. */
     overlap->state = OVERLAP_NONE;
     return connection_follow(subscriber, subscriber->next.since);
 }
 
-/* Records until when the store stayed at the end of the span, if its next commit has shown that.
- * Otherwise a restore could not tell a quiet time from the gap that follows it. */
+/* Uploads an empty object whose name says until when the store stayed at the last revision that was
+ * sent, if its next commit has shown that. Otherwise a restore could not tell that quiet time from
+ * the gap that follows it. */
 static enum varve_status idle_record(struct subscriber *subscriber, struct varve_error *ret_error)
 {
     if (subscriber->idle_until_ms == 0)
@@ -396,7 +442,9 @@ static enum varve_status idle_record(struct subscriber *subscriber, struct varve
     return bucket_put(&subscriber->bucket, idle.name, varve_slice_str(""), ret_error);
 }
 
-/* Ends the span, because the server cannot continue it. The next span begins with a new base. */
+/* Ends the span (the unbroken run of changes in the bucket), because the server cannot continue it,
+ * as the feed's `status` says. Warns, and records the refusal for the next connection. The next
+ * span needs a new base. */
 static void span_end_at_gap(struct subscriber *subscriber, enum varve_status status,
                             struct varve_error *ret_error)
 {
@@ -419,13 +467,16 @@ static void span_end_at_gap(struct subscriber *subscriber, enum varve_status sta
     job_set_span(subscriber->job, (struct span_id){0});
 }
 
-/* Sends changes until the connection or the job ends. Fails only if commits stay unsent. */
+/* Sends the server's changes to the bucket until the connection or the job ends. Logs why the feed
+ * has ended. Fails only if buffered commits stay unsent. */
 static enum varve_status span_follow(struct subscriber *subscriber, struct varve_error *ret_error)
 {
     log_write(&subscriber->job->options->log, VARVE_LOG_INFO,
               "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s",
               subscriber->next.history, subscriber->next.since, subscriber->bucket.address);
 
+    /* VARVE_END is an interruption, which has been logged. VARVE_CONFLICT means that the bucket is
+     * on another disk, which is handled below. */
     enum varve_status status = span_resume(subscriber);
     if (is_gap(status)) {
         span_end_at_gap(subscriber, status, ret_error);
@@ -444,38 +495,40 @@ static enum varve_status span_follow(struct subscriber *subscriber, struct varve
     return VARVE_OK;
 }
 
+/* Follows the server's changes and uploads them, with a new connection after each failure, until
+ * the job ends. Fails if the first attempt to begin does, or if commits stay unsent at the end. */
 static enum varve_status subscriber_run(struct subscriber *subscriber,
                                         struct varve_error *ret_error)
 {
-    enum varve_status status = span_begin(subscriber, true, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(span_begin(subscriber, /* is_first */ true, ret_error));
 
+    bool has_begun = true;
     for (uint64_t pause_ms = 0;;) {
         const uint64_t begun_ms = monotonic_ms();
-        if (status == VARVE_OK) {
-            status = span_follow(subscriber, ret_error);
-            if (status != VARVE_OK)
-                return status;
-        } else {
+        if (has_begun)
+            RETURN_UNLESS_OK(span_follow(subscriber, ret_error));
+        else
             job_warn(subscriber->job, "no changes are sent; trying again", ret_error);
-        }
 
-        /* Failures count as a row only while nothing works in between. */
-        pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > WORKING_MS ? 0 : pause_ms,
-                                     subscriber->has_listed_s3 ? JOB_LISTING_PAUSE_MS_MAX
-                                                               : JOB_PAUSE_MS_MAX);
+        /* The pause grows with each failure, and starts over after a connection that has lasted. It
+         * may grow further if each attempt lists S3, which is expensive. */
+        if (monotonic_ms() - begun_ms > WORKING_MS)
+            pause_ms = 0;
+        pause_ms = job_next_pause_ms(pause_ms, subscriber->has_listed_s3 ? JOB_LISTING_PAUSE_MS_MAX
+                                                                         : JOB_PAUSE_MS_MAX);
         if (!job_wait(subscriber->job, pause_ms))
             return VARVE_OK;
-        status = span_begin(subscriber, false, ret_error);
+        has_begun = span_begin(subscriber, /* is_first */ false, ret_error) == VARVE_OK;
     }
 }
 
 /* The reporter. It tells every node, so that each one's console knows the age. */
 
-/* Returns whether all nodes that are up have accepted the report. */
-static bool report(struct varve_client *client, const struct job_state *state,
-                   struct varve_error *ret_error)
+/* Tells each node how old the newest restorable state in the bucket is. Returns false, with the
+ * reason in `ret_error`, if a node refuses the report (VARVE_INVALID). A node that is down is
+ * ignored. */
+static bool age_report(struct varve_client *client, const struct job_state *state,
+                       struct varve_error *ret_error)
 {
     bool is_accepted = true;
     for (size_t i = 0; i < client->named.count; i++) {
@@ -509,6 +562,9 @@ struct helper {
     bool is_started;
 };
 
+/* The reporter's thread: tells the nodes the backup's age at regular intervals. It is silent while
+ * the bucket cannot be restored, so that their alerts fire. Warns once when they begin to
+ * refuse. */
 static void *reporter_main(void *context)
 {
     struct helper *helper = context;
@@ -521,7 +577,7 @@ static void *reporter_main(void *context)
             continue;
 
         struct varve_error error = {0};
-        const bool is_accepted = report(helper->client, &state, &error);
+        const bool is_accepted = age_report(helper->client, &state, &error);
         if (was_accepted && !is_accepted)
             job_warn(job, "cannot report the backup's age to a node, so its alert may fire",
                      &error);
@@ -538,10 +594,11 @@ static void *maintainer_main(void *context)
     return NULL;
 }
 
-/* Makes a client for one thread. Each thread has its own pauses, so the client needs none. */
-static enum varve_status client_make(struct varve_client *model, const struct job_options *options,
-                                     struct varve_client **ret_client,
-                                     struct varve_error *ret_error)
+/* Copies the client for one thread. Each thread makes its own pauses, so the copy does not
+ * retry. */
+static enum varve_status client_clone(struct varve_client *model, const struct job_options *options,
+                                      struct varve_client **ret_client,
+                                      struct varve_error *ret_error)
 {
     if (client_copy(model, ret_client) != VARVE_OK)
         return error_no_memory(ret_error);
@@ -560,12 +617,36 @@ static enum varve_status helper_start(struct helper *helper, void *(*run)(void *
     return VARVE_OK;
 }
 
-static void helper_end(struct helper *helper)
+static void helper_join(struct helper *helper)
 {
     if (helper->is_started)
         pthread_join(helper->thread, NULL);
     varve_client_close(helper->client);
     bucket_close(&helper->bucket);
+}
+
+/* Opens the buckets and clients of the three threads, and starts the maintainer and the reporter.
+ * The caller releases all of that, also after a failure. */
+static enum varve_status sender_start(struct varve_client *client, struct subscriber *subscriber,
+                                      struct helper *maintainer, struct helper *reporter,
+                                      struct varve_error *ret_error)
+{
+    /* The subscriber's bucket ignores `stop_requested`, because it still sends its last commits. */
+    const struct job_options *options = subscriber->job->options;
+    struct bucket_options place = {.address = options->address, .key_file = options->key_file};
+    RETURN_UNLESS_OK(bucket_open(&subscriber->bucket, &place, ret_error));
+    place.retry.stop_requested = options->stop_requested;
+    RETURN_UNLESS_OK(bucket_open(&maintainer->bucket, &place, ret_error));
+
+    RETURN_UNLESS_OK(client_clone(client, options, &subscriber->client, ret_error));
+    RETURN_UNLESS_OK(client_clone(client, options, &maintainer->client, ret_error));
+    RETURN_UNLESS_OK(client_clone(client, options, &reporter->client, ret_error));
+
+    /* Remove what an earlier run has left on the server. This also fails early on a wrong token. */
+    RETURN_UNLESS_OK(base_clear(maintainer->client, &maintainer->bucket, ret_error));
+    RETURN_UNLESS_OK(bucket_create(&subscriber->bucket, ret_error));
+    RETURN_UNLESS_OK(helper_start(maintainer, maintainer_main, ret_error));
+    return helper_start(reporter, reporter_main, ret_error);
 }
 
 enum varve_status sender_run(struct varve_client *client, const struct job_options *options,
@@ -576,37 +657,18 @@ enum varve_status sender_run(struct varve_client *client, const struct job_optio
     struct helper maintainer = {.job = &job}, reporter = {.job = &job};
     mutex_init(&job.mu.lock);
 
-    /* The subscriber's bucket ignores `stop_requested`, because the last commits are sent after
-     * that. */
-    struct bucket_options place = {.address = options->address, .key_file = options->key_file};
-    enum varve_status status = bucket_open(&subscriber.bucket, &place, ret_error);
-    place.retry.stop_requested = options->stop_requested;
-    if (status == VARVE_OK)
-        status = bucket_open(&maintainer.bucket, &place, ret_error);
-    if (status == VARVE_OK)
-        status = client_make(client, options, &subscriber.client, ret_error);
-    if (status == VARVE_OK)
-        status = client_make(client, options, &maintainer.client, ret_error);
-    if (status == VARVE_OK)
-        status = client_make(client, options, &reporter.client, ret_error);
-
-    if (status == VARVE_OK)
-        status = base_clear(maintainer.client, &maintainer.bucket, ret_error);
-    if (status == VARVE_OK)
-        status = bucket_create(&subscriber.bucket, ret_error);
-    if (status == VARVE_OK)
-        status = helper_start(&maintainer, maintainer_main, ret_error);
-    if (status == VARVE_OK)
-        status = helper_start(&reporter, reporter_main, ret_error);
+    enum varve_status status = sender_start(client, &subscriber, &maintainer, &reporter, ret_error);
     if (status == VARVE_OK)
         status = subscriber_run(&subscriber, ret_error);
 
-    atomic_store(options->stop_requested, true);
-    helper_end(&maintainer);
-    helper_end(&reporter);
+    atomic_store(options->stop_requested, true); /* after a failure, this ends the other threads */
+    helper_join(&maintainer);
+    helper_join(&reporter);
     varve_client_close(subscriber.client);
     bucket_close(&subscriber.bucket);
     buf_deinit(&subscriber.lines);
     mutex_deinit(&job.mu.lock);
+
+    /* A stop during the start is no failure. */
     return status == VARVE_CANCELLED ? VARVE_OK : status;
 }

@@ -8,9 +8,11 @@
 
 #include "offsite/job.h"
 
-/* Runs until `options->stops` is set, sends the commits that it still holds, and returns VARVE_OK.
- * It fails only at its start, where a wrong setting is the likely cause: like bucket_put, or like
- * any call of the client. Later it logs failures and tries again. `client` is only copied. */
+/* Backs the server up to the bucket continuously. When `options->stop_requested` is set, it sends
+ * the commits that it still holds, and returns VARVE_OK. It fails at its start, where a wrong
+ * setting is the likely cause: like bucket_put, or like any call of the client. Later it logs
+ * failures and tries again, and fails only if commits stay unsent at the stop. `client` is only
+ * copied. */
 MUST_CHECK enum varve_status sender_run(struct varve_client *client,
                                         const struct job_options *options,
                                         struct varve_error *ret_error);

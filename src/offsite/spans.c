@@ -8,7 +8,9 @@
 #include "base/minmax.h"
 #include "offsite/storage/utc.h"
 
-/* Adds a complete base to the last span, or begins another. `spans` has room for it. */
+/* Records a complete base in `spans`, the periods that can be restored. It belongs to the last span
+ * if the changes of that reach it, and otherwise begins a new one. Bases must come in the order of
+ * their revisions, and `spans` must have room. */
 static void base_add(struct spans *spans, const struct history *history,
                      const struct object *object, const struct base *base)
 {
@@ -27,7 +29,8 @@ static void base_add(struct spans *spans, const struct history *history,
     if (object->last == span->last_revision) /* nobody has written since */
         span->last_ms = max_u64(span->last_ms, object->time_ms);
 
-    /* A store that was empty at its base has all its data in the changes. */
+    /* Count the changes after the base too: a store that was empty at its base has all its data
+     * there. */
     span->bytes = base_bytes(base);
     for (size_t i = 0; i < history->changes_count; i++) {
         const struct object *changes = &history->changes[i];
@@ -36,6 +39,8 @@ static void base_add(struct spans *spans, const struct history *history,
     }
 }
 
+/* Adds the periods of `history` that can be restored to `spans`. A base that is damaged or lacks
+ * files (VARVE_CORRUPT) is logged, counted and skipped. */
 static enum varve_status history_add(const struct catalog *catalog, const struct history *history,
                                      const struct log *log, struct spans *spans,
                                      struct varve_error *ret_error)
@@ -66,10 +71,10 @@ static int earliest_first(const void *a, const void *b)
 enum varve_status spans_find(const struct catalog *catalog, const struct log *log,
                              struct spans *spans, struct varve_error *ret_error)
 {
-    size_t most = 1; /* calloc may refuse 0 */
+    size_t room = 1; /* calloc may refuse 0 */
     for (size_t i = 0; i < catalog->history_count; i++)
-        most += catalog->histories[i].base_count;
-    spans->at = calloc(most, sizeof *spans->at);
+        room += catalog->histories[i].base_count;
+    spans->at = calloc(room, sizeof *spans->at);
     if (spans->at == NULL)
         return error_no_memory(ret_error);
 

@@ -21,8 +21,9 @@ struct spans {
     size_t damaged_bases;
 };
 
-/* Reads every base, but of files and changes it sees only names and sizes. Logs each damaged base,
- * and continues. Fails like catalog_get_base. */
+/* Fills `spans` with the periods that the bucket can restore. It downloads every base's list of
+ * files, but of files and changes it sees only names and sizes. Logs each damaged base, and
+ * continues. Fails like catalog_get_base. */
 MUST_CHECK enum varve_status spans_find(const struct catalog *catalog, const struct log *log,
                                         struct spans *spans, struct varve_error *ret_error);
 

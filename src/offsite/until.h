@@ -14,22 +14,27 @@
 struct until {
     uint64_t time_ms; /* the limit; the caller sets it */
 
-    /* Up to this revision, later times come from a clock that was ahead, and do not count; or 0. */
-    uint64_t corrected;
-    /* The first commit above that which is later than the limit, and its time; or UNTIL_NONE. */
-    uint64_t late, late_ms;
+    /* The revision at which a clock that was ahead had been corrected; 0: none was. Up to here,
+     * times later than the limit do not count. */
+    uint64_t corrected_revision;
+    /* The first commit after that whose time is later than the limit, or UNTIL_NONE; and that
+     * time. */
+    uint64_t late_revision, late_ms;
 };
 
-/* Sets the other members. Fails like bucket_get, but not on damage. */
+/* Finds the first commit that is later than until->time_ms, and sets the other members. It passes
+ * over times from a clock that was ahead and then corrected. Fails like bucket_get, but not on
+ * damage. */
 MUST_CHECK enum varve_status until_find(const struct catalog *catalog,
                                         const struct history *history, struct until *until,
                                         struct varve_error *ret_error);
 
-/* Returns how many bases, from the oldest on, are within the limit, and at most at `revision`. */
+/* Returns how many of the history's bases, from the oldest on, a restore may begin with: those that
+ * are past neither the time limit nor `revision`. */
 size_t until_count_bases(const struct until *until, const struct history *history,
                          uint64_t revision);
 
-/* Whether anything from the late commit on has a time that is within the limit. */
+/* True if a clock has gone back: an object after the late commit has a time within the limit. */
 bool until_is_ambiguous(const struct until *until, const struct history *history);
 
 #endif

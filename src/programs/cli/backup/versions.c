@@ -381,10 +381,10 @@ static enum varve_status choose_start(struct lister *lister)
         return VARVE_OK;
     }
 
-    /* until.late is the first commit after the time. */
+    /* until.late_revision is the first commit after the time. */
     lister->base = count - 1;
-    lister->first_listed =
-        request->until_revision != RESTORE_NO_LIMIT ? request->until_revision + 1 : until.late;
+    lister->first_listed = request->until_revision != RESTORE_NO_LIMIT ? request->until_revision + 1
+                                                                       : until.late_revision;
     return VARVE_OK;
 }
 
