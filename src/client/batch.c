@@ -1,10 +1,8 @@
 /* Operations are sent one per line, so that the server can parse them one by one. A put with an
  * absolute expiry time is sent in the format of an exported item, without "op". */
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/slice.h"
 #include "client/groups.h"
 #include "client/item.h"
 #include "os/sync.h"
@@ -12,9 +10,11 @@
 #include "json/digits.h"
 #include "json/operation.h"
 
+/* Appends an operation to `body` as one line of JSON, with the members that its type has. */
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
 {
     const struct operation_type *type = operation_type_of(op->kind);
+    /* Only the format of an exported item, which has no "op", can give an absolute expiry time. */
     const bool is_item = (type->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0;
     struct item_writer writer;
     writer_init(&writer, body);
@@ -51,44 +51,46 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
         writer_member_uint(&writer, "ttl_ms", op->ttl_ms);
 
     writer_object_end(&writer);
-    enum varve_status status = writer_status(&writer);
-    return status == VARVE_OK ? buf_append_byte(body, '\n') : status;
+    RETURN_UNLESS_OK(writer_status(&writer));
+    return buf_append_byte(body, '\n');
 }
 
-/* Decodes the values of all results into one buffer. Its size is known in advance, so it
- * never moves. */
+/* Copies the value, revision and attributes from each of the `results` to its operation, if that is
+ * a get or an add. The values are decoded into `bytes`. VARVE_INVALID: a result is malformed. */
 static enum varve_status read_values(struct buf *bytes, json_t *results,
                                      struct varve_client_op *ops, size_t count)
 {
+    /* Reserve room for all values first, so that earlier ones do not move. */
     size_t size = 0;
     for (size_t i = 0; i < count; i++)
         size += json_string_length(json_object_get(json_array_get(results, i), "value"));
     buf_clear(bytes);
-    enum varve_status status = buf_reserve(bytes, size + BASE64_DECODE_SLACK);
-    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
-        json_t *result = json_array_get(results, i), *value = json_object_get(result, "value");
-        size_t from = bytes->size;
-        struct varve_slice text =
-            varve_slice_of(json_string_value(value), json_string_length(value));
+    RETURN_UNLESS_OK(buf_reserve(bytes, size + BASE64_DECODE_SLACK));
+
+    for (size_t i = 0; i < count; i++) {
         const enum operation_result_form form = operation_type_of(ops[i].kind)->result;
         if (form == RESULT_NOTHING)
             continue;
-        if (value != NULL)
-            status =
-                form == RESULT_TEXT ? buf_append_slice(bytes, text) : base64_decode(text, bytes);
+        json_t *result = json_array_get(results, i), *value = json_object_get(result, "value");
+        const size_t from = bytes->size;
+        if (value != NULL && form == RESULT_TEXT)
+            RETURN_UNLESS_OK(buf_append_slice(bytes, tree_slice(value)));
+        else if (value != NULL)
+            RETURN_UNLESS_OK(base64_decode(tree_slice(value), bytes));
         ops[i].value = varve_slice_of(bytes->data + from, bytes->size - from);
         ops[i].revision = (uint64_t)json_integer_value(json_object_get(result, "revision"));
         if (!item_read_attributes(result, &ops[i].attributes))
-            status = status_raise(VARVE_INVALID);
+            return status_raise(VARVE_INVALID);
     }
-    return status;
+    return VARVE_OK;
 }
 
+/* Parses the response to a successful batch, and stores the results in `ops`. VARVE_CORRUPT: the
+ * response is malformed. */
 static enum varve_status read_results(struct varve_client *client, struct varve_client_op *ops,
                                       size_t count)
 {
-    json_t *response =
-        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    json_t *response = request_parse_response(client, 0);
     json_t *results = json_object_get(response, "results");
     enum varve_status status = VARVE_CORRUPT;
     if (json_is_array(results) && json_array_size(results) == count)
@@ -106,8 +108,7 @@ static void read_failed_checks(struct varve_client *client, struct varve_client_
 {
     size_t at = 0;
     json_t *failed = NULL;
-    json_t *response =
-        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    json_t *response = request_parse_response(client, 0);
     json_array_foreach(json_object_get(response, "failed_ops"), at, failed)
     {
         json_int_t index = json_integer_value(json_object_get(failed, "index"));
@@ -131,8 +132,8 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
         .headers = {"Content-Type: application/x-ndjson"},
     };
     buf_clear(&client->body);
-    enum varve_status status = target_begin(client, "/kv/batch");
-    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
+    RETURN_UNLESS_OK(target_begin(client, "/kv/batch"));
+    for (size_t i = 0; i < count; i++) {
         const struct operation_type *type = operation_type_of(ops[i].kind);
         if (type == NULL)
             return request_fail(client, VARVE_INVALID, "operation %zu is of no known kind", i);
@@ -142,25 +143,25 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
                                 "operation %zu: a touch takes ttl_ms, not expires_at_ms", i);
         request.writes |= type->writes;
         ops[i].failed = false;
-        status = write_op(&client->body, &ops[i]);
-        if (status != VARVE_OK)
+        if (write_op(&client->body, &ops[i]) != VARVE_OK)
             return request_no_memory(client);
     }
-    if (status == VARVE_OK)
-        status = target_add_sync(client, sync);
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
+    RETURN_UNLESS_OK(target_add_sync(client, sync));
+
+    const enum varve_status status = request_perform(client, &request);
     if (status == VARVE_CONFLICT)
         read_failed_checks(client, ops, count);
-    if (status == VARVE_OK)
-        status = read_results(client, ops, count);
-    if (status == VARVE_OK && ret_revision != NULL)
+    if (status != VARVE_OK)
+        return status;
+    RETURN_UNLESS_OK(read_results(client, ops, count));
+    if (ret_revision != NULL)
         *ret_revision = request.revision;
-    return status;
+    return VARVE_OK;
 }
 
-/* Moves the operations of the first key's group to the front, and returns their number. `others`
- * has room for all. */
+/* Moves the operations that belong to the same group as the first one to the front, in their order,
+ * and returns their number. `owners` has the group of each slot. `others` is scratch memory for
+ * `count` operations. */
 static size_t gather_first_group(const uint8_t *owners, struct varve_client_op *ops, size_t count,
                                  struct varve_client_op *others)
 {
@@ -176,7 +177,10 @@ static size_t gather_first_group(const uint8_t *owners, struct varve_client_op *
     return gathered;
 }
 
-/* A group refuses a batch that has another's slot. The keys are then divided anew. */
+/* Sends the operations that belong to the same group as the first one to that group, as one batch.
+ * They move to the front of `ops`, and `*ret_count` receives their number. If the client's map
+ * proves to be outdated, divides the operations anew and tries again. `others` is scratch
+ * memory. */
 static enum varve_status send_first_group(struct varve_client *client, struct varve_client_op *ops,
                                           size_t count, struct varve_client_op *others,
                                           enum varve_client_sync sync, size_t *ret_count)
@@ -184,13 +188,11 @@ static enum varve_status send_first_group(struct varve_client *client, struct va
     const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
     for (unsigned hops = 0;; hops++) {
         struct group *group = NULL;
-        enum varve_status status = groups_find_owner(client, ops[0].key, &group);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(groups_find_owner(client, ops[0].key, &group));
 
         *ret_count = gather_first_group(client->groups->owners, ops, count, others);
         groups_enter(client, group);
-        status = varve_client_batch(client, ops, *ret_count, sync, NULL);
+        enum varve_status status = varve_client_batch(client, ops, *ret_count, sync, NULL);
         groups_enter(client, NULL);
         if (!groups_may_try_again(client, &status, group, hops, end_ms))
             return status;
@@ -209,6 +211,8 @@ enum varve_status varve_client_batch_some(struct varve_client *client, struct va
                                 "a range deletion in a batch cannot be sent to a single group");
     }
 
+    /* Send everything as it is, unless the store is known to be sharded and there is something to
+     * divide. The error "cross_slot" then reveals a sharded store. */
     if (client->groups == NULL || count < 2) {
         enum varve_status status = varve_client_batch(client, ops, count, sync, NULL);
         if (status == VARVE_OK || !request_failed_with(client, "cross_slot"))
@@ -231,12 +235,10 @@ enum varve_status varve_client_delete_range(struct varve_client *client,
     if (bounds.prefix.size == 0 && (bounds.start.size == 0 || bounds.end.size == 0))
         return request_fail(client, VARVE_INVALID, "a deletion needs a prefix, or both bounds");
 
-    enum varve_status status = target_begin_range(client, "/kv", &bounds);
-    if (status == VARVE_OK)
-        status = target_add_sync(client, sync);
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
-    if (status == VARVE_OK && ret_revision != NULL)
+    RETURN_UNLESS_OK(target_begin_range(client, "/kv", &bounds));
+    RETURN_UNLESS_OK(target_add_sync(client, sync));
+    RETURN_UNLESS_OK(request_perform(client, &request));
+    if (ret_revision != NULL)
         *ret_revision = request.revision;
-    return status;
+    return VARVE_OK;
 }

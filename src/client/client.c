@@ -1,5 +1,6 @@
 /* Keys are sent in the query, which can contain any byte. In a path, libraries and proxies would
  * interpret dots and double slashes as directories. */
+#include <assert.h>
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,10 +28,12 @@ void varve_client_options_init(struct varve_client_options *options)
     };
 }
 
-/* Takes the token from the first line of `text`. `path` may be NULL. */
+/* Builds the client's Authorization header from the token in the first line of `text`. `path` names
+ * the source of the text in an error, and may be NULL. */
 static enum varve_status set_token(struct varve_client *client, struct varve_slice text,
                                    const char *path, struct varve_error *ret_error)
 {
+    /* The token is a run of printable ASCII. Only white space may follow it in its line. */
     size_t size = 0;
     while (size < text.size && text.data[size] > ' ' && text.data[size] < 0x7f)
         size++;
@@ -60,9 +63,10 @@ static enum varve_status read_token(struct varve_client *client, const char *pat
     return status;
 }
 
-static enum varve_status set_up(struct varve_client *client,
-                                const struct varve_client_options *options,
-                                struct varve_error *ret_error)
+/* Initializes a zeroed client from the options. After a failure the caller closes the client. */
+static enum varve_status client_init(struct varve_client *client,
+                                     const struct varve_client_options *options,
+                                     struct varve_error *ret_error)
 {
     client->nodes = &client->named;
     client->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_DEFAULT_MS;
@@ -76,13 +80,10 @@ static enum varve_status set_up(struct varve_client *client,
         return error_no_memory(ret_error);
 
     /* The token comes first, because it decides which URLs are allowed. */
-    enum varve_status status = VARVE_OK;
     if (options->token != NULL)
-        status = set_token(client, varve_slice_str(options->token), NULL, ret_error);
+        RETURN_UNLESS_OK(set_token(client, varve_slice_str(options->token), NULL, ret_error));
     else if (options->token_file != NULL)
-        status = read_token(client, options->token_file, ret_error);
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(read_token(client, options->token_file, ret_error));
     return nodes_add(&client->named, client, options->url != NULL ? options->url : URL_DEFAULT,
                      ret_error);
 }
@@ -97,7 +98,8 @@ enum varve_status varve_client_open(const struct varve_client_options *options,
         free(client);
         return error_no_memory(ret_error);
     }
-    enum varve_status status = set_up(client, options != NULL ? options : &defaults, ret_error);
+    enum varve_status status =
+        client_init(client, options != NULL ? options : &defaults, ret_error);
     if (status == VARVE_OK)
         *ret_client = client;
     else
@@ -112,6 +114,9 @@ enum varve_status client_copy(struct varve_client *client, struct varve_client *
                                                  .timeout_ms = client->timeout_ms,
                                                  .retry = client->retry,
                                                  .insecure = client->insecure};
+
+    /* The options carry only one URL and no token, so the other URLs and the header with the token
+     * are copied afterwards. */
     struct varve_client *copy = NULL;
     if (varve_client_open(&options, &copy, NULL) != VARVE_OK ||
         buf_assign(&copy->named.urls, buf_slice(&client->named.urls)) != VARVE_OK ||
@@ -136,7 +141,8 @@ void varve_client_close(struct varve_client *client)
     if (client == NULL)
         return;
     groups_free(client->groups);
-    if (client->generation == process_generation()) /* see own_handle in request.c */
+    /* A forked child leaves an inherited handle alone: freeing it ends the parent's session. */
+    if (client->generation == process_generation())
         curl_easy_cleanup(client->curl);
     curl_global_cleanup();
     buf_deinit(&client->authorization);
@@ -157,53 +163,55 @@ const struct varve_client_failure *varve_client_failure(const struct varve_clien
 }
 
 /* Starts the request URL for a key. VARVE_INVALID: the key is empty. */
-static enum varve_status begin_key(struct varve_client *client, struct varve_slice key)
+static enum varve_status target_begin_key(struct varve_client *client, struct varve_slice key)
 {
     if (key.size == 0)
         return request_fail(client, VARVE_INVALID, "the key is empty");
-    enum varve_status status = target_begin(client, "/kv");
-    return status == VARVE_OK ? target_add_bytes(client, "key", key) : status;
+    RETURN_UNLESS_OK(target_begin(client, "/kv"));
+    return target_add_bytes(client, "key", key);
 }
 
 enum varve_status varve_client_get(struct varve_client *client, struct varve_slice key,
                                    struct varve_slice *ret_value, uint64_t *ret_revision)
 {
     struct request request = {.method = "GET", .headers = {"Accept: application/octet-stream"}};
-    enum varve_status status = begin_key(client, key);
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(target_begin_key(client, key));
+    RETURN_UNLESS_OK(request_perform(client, &request));
     *ret_value = buf_slice(&client->response);
     if (ret_revision != NULL)
         *ret_revision = request.revision;
     return VARVE_OK;
 }
 
+/* Performs `request`, a put or delete of one key, with the expiry, sync mode and condition in
+ * `how`. `how` and `ret_revision` may be NULL. */
 static enum varve_status write_key(struct varve_client *client, struct varve_slice key,
                                    const struct varve_client_write *how, struct request *request,
                                    uint64_t *ret_revision)
 {
-    static const struct varve_client_write always;
-    char condition[HEADER_BYTES];
-    enum varve_status status = begin_key(client, key);
+    static const struct varve_client_write defaults;
     if (how == NULL)
-        how = &always;
+        how = &defaults;
     if (how->if_absent && how->if_revision != 0)
         return request_fail(client, VARVE_INVALID, "if_absent and if_revision cannot be combined");
-    if (status == VARVE_OK && how->ttl_ms != 0)
-        status = target_add_uint(client, "ttl_ms", how->ttl_ms);
-    if (status == VARVE_OK)
-        status = target_add_sync(client, how->sync);
+
+    RETURN_UNLESS_OK(target_begin_key(client, key));
+    if (how->ttl_ms != 0)
+        RETURN_UNLESS_OK(target_add_uint(client, "ttl_ms", how->ttl_ms));
+    RETURN_UNLESS_OK(target_add_sync(client, how->sync));
+
+    /* The condition becomes the last header line. A key's ETag is its revision. */
+    char condition[HEADER_BYTES] = "If-None-Match: *";
+    assert(request->headers[REQUEST_HEADERS_MAX - 1] == NULL);
     if (how->if_revision != 0)
         snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", how->if_revision);
     if (how->if_absent || how->if_revision != 0)
-        request->headers[REQUEST_HEADERS_MAX - 1] = how->if_absent ? "If-None-Match: *" : condition;
-    if (status == VARVE_OK)
-        status = request_perform(client, request);
-    if (status == VARVE_OK && ret_revision != NULL)
+        request->headers[REQUEST_HEADERS_MAX - 1] = condition;
+
+    RETURN_UNLESS_OK(request_perform(client, request));
+    if (ret_revision != NULL)
         *ret_revision = request->revision;
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status varve_client_put(struct varve_client *client, struct varve_slice key,
@@ -235,18 +243,20 @@ enum varve_status varve_client_read(struct varve_client *client, enum varve_clie
 {
     static const char *const paths[] = {"/health", "/stats", "/version"};
     struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
-    bool retry = client->retry;
+    RETURN_UNLESS_OK(target_begin(client, paths[which]));
+
+    /* "Not ready" (VARVE_BUSY) is a result of a health check. It is returned, not retried. */
+    const bool retry = client->retry;
     client->retry = retry && which != VARVE_CLIENT_HEALTH;
-    enum varve_status status = target_begin(client, paths[which]);
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
+    const enum varve_status status = request_perform(client, &request);
     client->retry = retry;
     if (status == VARVE_OK || (status == VARVE_BUSY && which == VARVE_CLIENT_HEALTH))
         *ret_json = buf_slice(&client->response);
     return status;
 }
 
-static enum varve_status run_job(struct varve_client *client)
+/* Posts client->body to client->target, and waits as long as the server works on it. */
+static enum varve_status post_admin_job(struct varve_client *client)
 {
     struct request request = {
         .method = "POST",
@@ -261,24 +271,23 @@ static enum varve_status run_job(struct varve_client *client)
 enum varve_status varve_client_flush(struct varve_client *client)
 {
     buf_clear(&client->body);
-    enum varve_status status = target_begin(client, "/admin/flush?wait=true");
-    return status == VARVE_OK ? run_job(client) : status;
+    RETURN_UNLESS_OK(target_begin(client, "/admin/flush?wait=true"));
+    return post_admin_job(client);
 }
 
 enum varve_status varve_client_compact(struct varve_client *client, struct varve_slice start,
                                        struct varve_slice end)
 {
     buf_clear(&client->body);
-    enum varve_status status = target_begin(client, "/admin/compact?wait=true");
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "start", start);
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "end", end);
-    return status == VARVE_OK ? run_job(client) : status;
+    RETURN_UNLESS_OK(target_begin(client, "/admin/compact?wait=true"));
+    RETURN_UNLESS_OK(target_add_bytes(client, "start", start));
+    RETURN_UNLESS_OK(target_add_bytes(client, "end", end));
+    return post_admin_job(client);
 }
 
-/* VARVE_INVALID: `item` is malformed. */
-static enum varve_status loss_tell(json_t *item, varve_loss_fn each, void *context)
+/* Decodes one element of "losses", the range of keys that a damaged table loses, and passes it to
+ * `each`. VARVE_INVALID: `item` is malformed. VARVE_NO_MEMORY. */
+static enum varve_status report_loss(json_t *item, varve_loss_fn each, void *context)
 {
     json_int_t table = 0, first_revision = 0, last_revision = 0, keys_deleted = 0;
     const char *first_text = NULL, *last_text = NULL;
@@ -306,23 +315,23 @@ enum varve_status varve_client_discard_damaged(struct varve_client *client, bool
                                                varve_loss_fn each, void *context)
 {
     buf_clear(&client->body);
-    enum varve_status status =
-        target_begin(client, accept_data_loss ? "/admin/discard-damaged?accept_data_loss=true"
-                                              : "/admin/discard-damaged");
-    if (status == VARVE_OK)
-        status = run_job(client);
-    if (status != VARVE_OK)
-        return status;
-    json_t *response = json_loadb((const char *)client->response.data, client->response.size,
-                                  JSON_ALLOW_NUL, NULL);
+    RETURN_UNLESS_OK(target_begin(client, "/admin/discard-damaged"));
+    if (accept_data_loss)
+        RETURN_UNLESS_OK(target_add_bytes(client, "accept_data_loss", varve_slice_str("true")));
+    RETURN_UNLESS_OK(post_admin_job(client));
+
+    /* The response lists what is lost, or would be. VARVE_INVALID means that it is malformed. */
+    json_t *response = request_parse_response(client, JSON_ALLOW_NUL);
     json_t *losses = json_object_get(response, "losses");
-    status = json_is_array(losses) ? VARVE_OK : VARVE_INVALID;
+    enum varve_status status = json_is_array(losses) ? VARVE_OK : VARVE_INVALID;
     for (size_t i = 0; status == VARVE_OK && each != NULL && i < json_array_size(losses); i++)
-        status = loss_tell(json_array_get(losses, i), each, context);
+        status = report_loss(json_array_get(losses, i), each, context);
     json_decref(response);
     if (status == VARVE_INVALID)
-        return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
-    return status == VARVE_OK ? VARVE_OK : request_no_memory(client);
+        return request_unexpected_response(client);
+    if (status != VARVE_OK)
+        return request_no_memory(client);
+    return VARVE_OK;
 }
 
 enum varve_status varve_client_backup(struct varve_client *client, const char *name, unsigned flags,
@@ -335,19 +344,14 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
     tree_set(&body, "name", tree_text(name));
     if ((flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0)
         tree_set(&body, "salvage", json_boolean(true));
-    enum varve_status status = tree_write(body, &client->body);
-    if (status == VARVE_OK)
-        status = target_begin(client, "/admin/backup");
-    if (status == VARVE_OK && (flags & VARVE_CLIENT_BACKUP_STALE) != 0)
-        status = target_add_bytes(client, "consistency", varve_slice_str("stale"));
-    if (status == VARVE_OK)
-        status = run_job(client);
-    if (status != VARVE_OK)
-        return status;
-    json_t *response =
-        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    RETURN_UNLESS_OK(tree_write(body, &client->body));
+    RETURN_UNLESS_OK(target_begin(client, "/admin/backup"));
+    if ((flags & VARVE_CLIENT_BACKUP_STALE) != 0)
+        RETURN_UNLESS_OK(target_add_bytes(client, "consistency", varve_slice_str("stale")));
+    RETURN_UNLESS_OK(post_admin_job(client));
+
+    json_t *response = request_parse_response(client, 0);
     bool is_read =
-        response != NULL &&
         json_unpack(response, "{s:I, s:I, s:I, s?I, s:s}", "revision", &revision, "files", &files,
                     "bytes", &bytes, "tables_damaged", &damaged, "history", &history) == 0;
     if (is_read)
@@ -358,6 +362,6 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
                                                    .history = strtoull(history, NULL, 16)};
     json_decref(response);
     if (!is_read)
-        return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+        return request_unexpected_response(client);
     return VARVE_OK;
 }

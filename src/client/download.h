@@ -37,15 +37,16 @@ struct download {
     struct varve_client *client;
     const char *route; /* a file is at ROUTE/ID/NAME */
     const char *dir;   /* the directory that receives the files */
-    const atomic_bool
-        *stop_requested;     /* ends a call within a second, with VARVE_CANCELLED; may be NULL */
+    /* Ends a call within a second, with VARVE_CANCELLED. May be NULL. */
+    const atomic_bool *stop_requested;
     _Atomic uint64_t *bytes; /* counts what has been received; may be NULL */
     /* Called as a file is received or compared, with its bytes so far; may be NULL. */
     void (*progress)(void *context, uint64_t bytes);
     void *context;
 };
 
-/* Asks `route` for a list. The server has `wait_ms` to begin its response. */
+/* Requests the list of files from `download->route`, and decodes it. The server has `wait_ms` to
+ * begin its response, or the client's timeout if that is 0. The caller frees `ret_list`. */
 MUST_CHECK enum varve_status download_list(const struct download *download, const char *method,
                                            uint32_t wait_ms, struct download_list *ret_list);
 

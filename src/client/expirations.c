@@ -12,6 +12,7 @@
 
 #define PROBE_KEYS 100u        /* in one request */
 #define PROBE_INTERVAL_MS 500u /* shorter than the heartbeat, so that each one brings a probe */
+#define REVISION_UNKNOWN UINT64_MAX /* no feed passes it, so nothing is reported */
 
 struct expiring_key {
     struct varve_slice key; /* first, so that the tree compares it like a bare slice */
@@ -92,7 +93,8 @@ static void forget_key(struct expirations *tracker, struct expiring_key *entry)
     free(entry);
 }
 
-/* Begins to track an item, if it has a time to live. Its key must not be tracked already. */
+/* Adds an item to the heap and the tree, if it has a time to live. Its key must not be tracked
+ * already. */
 static enum varve_status track_item(void *context, const struct varve_client_item *item)
 {
     struct expirations *tracker = context;
@@ -136,8 +138,8 @@ void expirations_deinit(struct expirations *tracker)
 
 /* Changes */
 
-/* Begins anew with the keys that the range has now. The feed has begun already, so it brings every
- * change that this scan misses. */
+/* Forgets all keys, and tracks those that the range has now. The feed has begun already, so it
+ * brings every change that this scan misses. */
 static enum varve_status track_present_keys(struct expirations *tracker)
 {
     const struct varve_client_follow *follow = tracker->follow;
@@ -167,8 +169,9 @@ static bool expired_before(const struct expiring_key *entry,
 }
 
 /* Stops tracking a key that `change` overwrites or deletes. Reports it if it had expired. */
-static enum varve_status end_version(struct expirations *tracker, struct expiring_key *entry,
-                                     const struct varve_client_change *change)
+static enum varve_status untrack_changed_key(struct expirations *tracker,
+                                             struct expiring_key *entry,
+                                             const struct varve_client_change *change)
 {
     enum varve_status status = VARVE_OK;
     if (expired_before(entry, change))
@@ -177,32 +180,34 @@ static enum varve_status end_version(struct expirations *tracker, struct expirin
     return status;
 }
 
-static enum varve_status take_write(struct expirations *tracker,
-                                    const struct varve_client_change *change)
+static enum varve_status apply_write(struct expirations *tracker,
+                                     const struct varve_client_change *change)
 {
     struct expiring_key *entry = find_key(tracker, change->item.key);
-    const enum varve_status status = entry != NULL ? end_version(tracker, entry, change) : VARVE_OK;
-    if (status != VARVE_OK || change->kind == VARVE_CLIENT_CHANGE_DELETE)
-        return status;
+    if (entry != NULL)
+        RETURN_UNLESS_OK(untrack_changed_key(tracker, entry, change));
+    if (change->kind == VARVE_CLIENT_CHANGE_DELETE)
+        return VARVE_OK;
     return track_item(tracker, &change->item);
 }
 
-static enum varve_status take_range_deletion(struct expirations *tracker,
-                                             const struct varve_client_change *change)
+/* Stops tracking the keys that a range deletion covers, and reports those that had expired. */
+static enum varve_status apply_range_deletion(struct expirations *tracker,
+                                              const struct varve_client_change *change)
 {
-    /* Goes backwards. A removal may move a parent down into the place, so that is checked again. */
-    enum varve_status status = VARVE_OK;
-    for (size_t left = tracker->count; left > 0 && status == VARVE_OK;) {
+    /* Walk the heap's array backwards. Removing a key may move its parent, which is not checked
+     * yet, down into its place. So that place is checked again. */
+    for (size_t left = tracker->count; left > 0;) {
         struct expiring_key *entry = tracker->heap[left - 1];
         if (varve_slice_compare(entry->key, change->item.key) >= 0 &&
             (change->end.size == 0 || varve_slice_compare(entry->key, change->end) < 0)) {
-            status = end_version(tracker, entry, change);
+            RETURN_UNLESS_OK(untrack_changed_key(tracker, entry, change));
             left = min_u64(left, tracker->count);
         } else {
             left--;
         }
     }
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status expirations_take(struct expirations *tracker,
@@ -213,9 +218,9 @@ enum varve_status expirations_take(struct expirations *tracker,
         return track_present_keys(tracker);
     case VARVE_CLIENT_CHANGE_PUT:
     case VARVE_CLIENT_CHANGE_DELETE:
-        return take_write(tracker, change);
+        return apply_write(tracker, change);
     case VARVE_CLIENT_CHANGE_DELETE_RANGE:
-        return take_range_deletion(tracker, change);
+        return apply_range_deletion(tracker, change);
     default:
         return VARVE_OK;
     }
@@ -223,8 +228,14 @@ enum varve_status expirations_take(struct expirations *tracker,
 
 /* Probes */
 
-/* Takes the next keys to expire out of the heap, and marks those that the server does not have.
- * Returns VARVE_END once it has met a key that is unchanged: all later ones are alive too. */
+static bool has_absent_keys(const struct expirations *tracker)
+{
+    return tracker->count > 0 && tracker->heap[0]->is_absent; /* they come first in the heap */
+}
+
+/* Takes the next keys to expire out of the heap, asks the server about them, and marks those that
+ * are absent. Returns VARVE_OK if the following keys need a probe too. Returns VARVE_END if none is
+ * left, or if a key is unchanged: keys that expire later are then alive too. */
 static enum varve_status probe_next_keys(struct expirations *tracker)
 {
     struct varve_client_op checks[PROBE_KEYS];
@@ -235,18 +246,21 @@ static enum varve_status probe_next_keys(struct expirations *tracker)
             .kind = VARVE_CLIENT_CHECK, .key = entry->key, .revision = entry->revision};
     }
 
-    bool has_met_unchanged = count == 0;
+    /* In a sharded store each group needs a batch. VARVE_CONFLICT only says that a check failed. */
     for (size_t done = 0, sent = 0; done < count; done += sent) {
         const enum varve_status status = varve_client_batch_some(
             tracker->client, checks + done, count - done, VARVE_CLIENT_SYNC_DEFAULT, &sent);
         if (status != VARVE_OK && status != VARVE_CONFLICT)
             return status;
     }
+
+    /* A failed check has the key's current revision, and 0 for an absent key. */
+    bool is_done = count == 0;
     for (size_t i = 0; i < count; i++) {
         find_key(tracker, checks[i].key)->is_absent = checks[i].failed && checks[i].revision == 0;
-        has_met_unchanged |= !checks[i].failed;
+        is_done |= !checks[i].failed;
     }
-    return has_met_unchanged ? VARVE_END : VARVE_OK;
+    return is_done ? VARVE_END : VARVE_OK;
 }
 
 static enum varve_status ignore_item(void *context, const struct varve_client_item *item)
@@ -255,20 +269,20 @@ static enum varve_status ignore_item(void *context, const struct varve_client_it
     return VARVE_OK;
 }
 
-/* Marks the keys that the server no longer has, and notes a revision at which that was so. */
+/* Marks the tracked keys that the server no longer has. If there are any, stores a revision at
+ * which they were absent. They are reported once the change feed has passed it. */
 static enum varve_status probe(struct expirations *tracker)
 {
     const size_t count = tracker->count;
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK)
         status = probe_next_keys(tracker);
-    while (tracker->count < count)
+    while (tracker->count < count) /* put back the keys that were taken out for probing */
         heap_extend(tracker);
-    if (count == 0 || !tracker->heap[0]->is_absent)
+    if (!has_absent_keys(tracker))
         return status == VARVE_END ? VARVE_OK : status;
 
-    /* A failed check does not tell the store's revision, but any range does. Until it is known,
-     * nothing is reported. */
+    /* A failed check does not tell the store's revision, so read any small range for it. */
     const struct varve_client_range range = {.prefix = tracker->heap[0]->key,
                                              .group = tracker->follow->group,
                                              .limit = 1,
@@ -276,7 +290,7 @@ static enum varve_status probe(struct expirations *tracker)
                                              .paged = true};
     uint64_t revision = 0;
     status = varve_client_range(tracker->client, &range, ignore_item, NULL, &revision);
-    tracker->absent_at_revision = status == VARVE_OK ? revision : UINT64_MAX;
+    tracker->absent_at_revision = status == VARVE_OK ? revision : REVISION_UNKNOWN;
     return status;
 }
 
@@ -285,7 +299,7 @@ static enum varve_status probe(struct expirations *tracker)
 static enum varve_status report_absent_keys(struct expirations *tracker, uint64_t feed_revision)
 {
     enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && tracker->count > 0 && tracker->heap[0]->is_absent &&
+    while (status == VARVE_OK && has_absent_keys(tracker) &&
            feed_revision >= tracker->absent_at_revision) {
         struct expiring_key *entry = tracker->heap[0];
         status = tracker->each(tracker->context, entry->key, entry->attributes.expires_at_ms);
@@ -296,18 +310,18 @@ static enum varve_status report_absent_keys(struct expirations *tracker, uint64_
 
 enum varve_status expirations_check(struct expirations *tracker, uint64_t feed_revision)
 {
-    enum varve_status status = report_absent_keys(tracker, feed_revision);
-    if (status != VARVE_OK || monotonic_ms() < tracker->next_probe_ms)
-        return status;
-
-    /* Another probe would raise the revision that marked keys wait for, perhaps for ever. */
-    if (tracker->count > 0 && tracker->heap[0]->is_absent &&
-        tracker->absent_at_revision != UINT64_MAX)
+    RETURN_UNLESS_OK(report_absent_keys(tracker, feed_revision));
+    if (monotonic_ms() < tracker->next_probe_ms)
         return VARVE_OK;
 
-    status = probe(tracker);
+    /* Absent keys are waiting for the feed to pass the revision of their probe. Another probe would
+     * raise that revision, so that the feed might never catch up. */
+    if (has_absent_keys(tracker) && tracker->absent_at_revision != REVISION_UNKNOWN)
+        return VARVE_OK;
+
+    const enum varve_status status = probe(tracker);
     tracker->next_probe_ms = monotonic_ms() + PROBE_INTERVAL_MS;
     if (status != VARVE_OK)
-        return request_failure_may_pass(tracker->client) ? VARVE_OK : status;
+        return request_failure_is_transient(tracker->client) ? VARVE_OK : status;
     return report_absent_keys(tracker, feed_revision);
 }

@@ -35,15 +35,16 @@ struct expirations {
     uint64_t next_probe_ms;      /* on the monotonic clock */
 };
 
-/* Takes the next change of the feed. Calls `each` for the keys that it overwrites or deletes, if
- * they had expired before. The first change makes it read the present keys. A failure is the
- * callback's, or is stored in `client`. */
+/* Updates the tracked keys with the next change of the feed. Calls `each` for the keys that it
+ * overwrites or deletes, if they had expired before. The feed's first change makes it read the
+ * present keys. A failure is the callback's, or is stored in `client`. */
 MUST_CHECK enum varve_status expirations_take(struct expirations *tracker,
                                               const struct varve_client_change *change);
 
-/* Asks the server for expired keys, at most twice a second, and calls `each` for them. Call it
- * whenever all changes up to `feed_revision` have been taken. While the server is out of reach it
- * returns VARVE_OK, and catches up later. Otherwise it fails like expirations_take. */
+/* Probes for expired keys, at most twice a second, and calls `each` for them. A probe asks the
+ * server which tracked keys are absent. Call this whenever all changes up to `feed_revision` have
+ * been taken. While the server is out of reach it returns VARVE_OK, and catches up later. Otherwise
+ * it fails like expirations_take. */
 MUST_CHECK enum varve_status expirations_check(struct expirations *tracker, uint64_t feed_revision);
 
 /* Frees the keys. */

@@ -1,7 +1,7 @@
 /*
- * A group's map is the truth about its own slots, and a hint about the others. A batch needs no
- * truth: it follows the hints, and a group refuses what is not its own. A refresh, in which each
- * slot is claimed by its owner, is for those who change the maps.
+ * A group's map is reliable about its own slots, and only a hint about the others. Hints are enough
+ * for a batch, because a group refuses keys that are not its own. Code that changes the maps needs
+ * the true owners, so it calls groups_refresh first.
  */
 #include "client/groups.h"
 
@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "os/sync.h"
 
 #define HOPS_WITHOUT_PAUSE 4u
@@ -39,12 +40,15 @@ static uint8_t index_of(const struct varve_client *client, const struct group *g
     return (uint8_t)(group - client->groups->at);
 }
 
-/* Begins with the node that the user has named. Otherwise clients spread over the nodes. */
+/* Fills the empty `nodes` with the addresses of the group `listed`, and chooses the first to use.
+ * That is the node that the user has named, if it is in this group. Otherwise it is an arbitrary
+ * one, so that clients spread over the nodes. */
 static enum varve_status make_nodes(struct varve_client *client, const struct slot_group *listed,
                                     struct nodes *nodes)
 {
     const char *named = nodes_url(&client->named);
     struct varve_error error = {0};
+    assert(listed->node_count > 0);
     size_t first = monotonic_ms() % listed->node_count;
     for (size_t i = 0; i < listed->node_count; i++) {
         const char *url = listed->nodes[i].url;
@@ -55,7 +59,8 @@ static enum varve_status make_nodes(struct varve_client *client, const struct sl
                                 listed->name, url);
         if (nodes_add(nodes, client, url, &error) != VARVE_OK)
             return request_fail(client, VARVE_CORRUPT, "group %s: %s", listed->name, error.text);
-        first = strcmp(url, named) == 0 ? i : first;
+        if (strcmp(url, named) == 0)
+            first = i;
     }
     while (first-- > 0)
         nodes_advance(nodes);
@@ -83,6 +88,8 @@ enum varve_status groups_set(struct varve_client *client, const struct slot_grou
     }
     if (group == NULL)
         group = &client->groups->at[client->groups->count++];
+
+    /* If the addresses are unchanged, stay with the node in use. */
     if (varve_slice_compare(buf_slice(&nodes.urls), buf_slice(&group->nodes.urls)) == 0)
         nodes.at = group->nodes.at;
     buf_deinit(&group->nodes.urls);
@@ -92,21 +99,21 @@ enum varve_status groups_set(struct varve_client *client, const struct slot_grou
     return VARVE_OK;
 }
 
-/* Takes the claims of a group's map, and its hints where the client has none that is better. */
-static enum varve_status learn(struct varve_client *client, const struct slot_map *map,
-                               unsigned self)
+/* Updates the client's groups and slot owners from `map`, the own map of its group `self`. That map
+ * is reliable about `self`, and only a hint about the other groups. */
+static enum varve_status merge_map(struct varve_client *client, const struct slot_map *map,
+                                   unsigned self)
 {
-    uint8_t indexes[SLOT_GROUPS_MAX] = {0};
+    uint8_t indexes[SLOT_GROUPS_MAX] = {0}; /* the client's index of each group of the map */
     for (unsigned i = 0; i < map->group_count; i++) {
         struct group *group = groups_find(client, map->groups[i].name);
-        enum varve_status status =
-            group == NULL || (!group->is_pinned && (!group->is_read || i == self))
-                ? groups_set(client, &map->groups[i], &group)
-                : VARVE_OK;
-        if (status != VARVE_OK)
-            return status;
+        /* Addresses that are pinned, or come from the group's own map, outrank a hint. */
+        if (group == NULL || (!group->is_pinned && (!group->is_read || i == self)))
+            RETURN_UNLESS_OK(groups_set(client, &map->groups[i], &group));
         indexes[i] = index_of(client, group);
     }
+
+    /* Follow the map for the slots that its group has or has lost, and for unknown ones. */
     uint8_t *owners = client->groups->owners;
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
         if (map->owners[slot] == self || owners[slot] == indexes[self] ||
@@ -116,7 +123,8 @@ static enum varve_status learn(struct varve_client *client, const struct slot_ma
     return VARVE_OK;
 }
 
-/* Leaves client->target as it is, because a request may be waiting to be sent again. */
+/* Requests the slot map from `nodes`, into client->response. Preserves client->target, because a
+ * request may be waiting to be sent again. */
 static enum varve_status request_map(struct varve_client *client, struct nodes *nodes)
 {
     struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
@@ -140,8 +148,10 @@ enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
         return request_fail(client, VARVE_INVALID, "%s is not sharded", nodes_url(nodes));
     if (status != VARVE_OK)
         return status;
-    const char *name = request_header(client, "X-Varve-Group"),
-               *tag = request_header(client, "ETag");
+
+    /* The header names the group that has responded, and its ETag is the map's revision. */
+    const char *name = request_header(client, "X-Varve-Group");
+    const char *tag = request_header(client, "ETag");
     struct slot_map *map = malloc(sizeof *map);
     int self = -1;
     if (map == NULL)
@@ -149,9 +159,11 @@ enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
     if (name != NULL && tag != NULL && tag[0] == '"' &&
         slot_map_parse(buf_slice(&client->response), map, NULL) == VARVE_OK)
         self = slot_map_find(map, varve_slice_str(name));
-    status = self >= 0 ? learn(client, map, (unsigned)self)
-                       : request_fail(client, VARVE_CORRUPT, "%s has sent a malformed map of slots",
-                                      nodes_url(nodes));
+    if (self >= 0)
+        status = merge_map(client, map, (unsigned)self);
+    else
+        status = request_fail(client, VARVE_CORRUPT, "%s has sent a malformed map of slots",
+                              nodes_url(nodes));
     if (status != VARVE_OK) {
         free(map);
         return status;
@@ -171,11 +183,11 @@ enum varve_status group_read(struct varve_client *client, struct group *group)
 {
     struct group *found = NULL;
     group->is_asked = true;
-    enum varve_status status = groups_read(client, &group->nodes, &found);
-    if (status == VARVE_OK && found != group)
+    RETURN_UNLESS_OK(groups_read(client, &group->nodes, &found));
+    if (found != group)
         return request_fail(client, VARVE_CORRUPT, "group %s responds at the address of group %s",
                             found->listed.name, group->listed.name);
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status group_write(struct varve_client *client, struct group *group)
@@ -185,6 +197,7 @@ enum varve_status group_write(struct varve_client *client, struct group *group)
                               .writes = true,
                               .has_body = true,
                               .headers = {"Content-Type: application/json", condition}};
+    assert(group->map != NULL);
     if (group->map_revision != 0)
         snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", group->map_revision);
     buf_clear(&client->body);
@@ -202,9 +215,9 @@ enum varve_status group_write(struct varve_client *client, struct group *group)
         return status;
     const char *tag = request_header(client, "ETag");
     group->map_revision = tag != NULL && tag[0] == '"' ? strtoull(tag + 1, NULL, 10) : 0;
-    return group->map_revision != 0
-               ? VARVE_OK
-               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    if (group->map_revision == 0)
+        return request_unexpected_response(client);
+    return VARVE_OK;
 }
 
 static bool is_claimed(const struct groups *groups, unsigned slot)
@@ -222,7 +235,8 @@ static unsigned find_unclaimed(const struct groups *groups)
     return slot;
 }
 
-/* Groups that are said to have slots come first: an emptied one may have been shut down. */
+/* Returns a group whose map has not been requested in this refresh, or NULL. Prefers one that is
+ * believed to have slots, because an emptied group may have been shut down. */
 static struct group *find_unasked(struct groups *groups)
 {
     struct group *found = NULL;
@@ -246,6 +260,8 @@ const struct group *groups_find_importer(const struct groups *groups, unsigned s
     return NULL;
 }
 
+/* Fails with VARVE_BUSY because no group claims the slot `first`. The message names the group to
+ * which the slot is moving, or else the whole run of slots without an owner. */
 static enum varve_status fail_unclaimed(struct varve_client *client, unsigned first)
 {
     const struct groups *groups = client->groups;
@@ -270,10 +286,12 @@ enum varve_status groups_refresh(struct varve_client *client, bool asks_all)
     struct group *group = NULL;
     for (unsigned i = 0; client->groups != NULL && i < client->groups->count; i++)
         client->groups->at[i].is_asked = client->groups->at[i].is_read = false;
+
+    /* A group that fails matters only if a slot stays unclaimed, so keep the failure for then. */
     if (groups_read(client, &client->named, &group) != VARVE_OK)
         failure = client->failure;
     struct groups *groups = client->groups;
-    if (groups == NULL)
+    if (groups == NULL) /* no other group is known that could be asked */
         return failure.status;
 
     while (asks_all || find_unclaimed(groups) < SLOT_COUNT) {
@@ -284,7 +302,7 @@ enum varve_status groups_refresh(struct varve_client *client, bool asks_all)
             failure = client->failure;
     }
 
-    const unsigned slot = find_unclaimed(groups);
+    const unsigned slot = find_unclaimed(groups); /* SLOT_COUNT: there is none */
     if (slot < SLOT_COUNT && failure.status != VARVE_OK) {
         client->failure = failure;
         return failure.status;
@@ -325,48 +343,54 @@ enum varve_status groups_find_owner(struct varve_client *client, struct varve_sl
                                     struct group **ret_group)
 {
     const unsigned slot = slot_of_key(key);
-    if (client->groups == NULL || client->groups->owners[slot] == GROUP_UNKNOWN) {
-        const enum varve_status status = groups_read(client, &client->named, ret_group);
-        if (status != VARVE_OK)
-            return status;
-    }
+    if (client->groups == NULL || client->groups->owners[slot] == GROUP_UNKNOWN)
+        RETURN_UNLESS_OK(groups_read(client, &client->named, ret_group));
+    assert(client->groups->owners[slot] != GROUP_UNKNOWN); /* a map has an owner for each slot */
     *ret_group = &client->groups->at[client->groups->owners[slot]];
     return VARVE_OK;
 }
 
-/* Reads the problem of a 421. Returns false if it is malformed. */
-static bool read_hint(struct varve_slice text, unsigned *ret_slot, struct slot_group *ret_listed)
+/* Returns false if `text` is NULL, or does not fit into `size` bytes. */
+static bool copy_text(char *to, size_t size, const char *text)
 {
-    json_t *problem = json_loadb((const char *)text.data, text.size, 0, NULL), *urls = NULL;
-    json_int_t slot = -1;
-    const char *name = "";
-    bool is_read = json_unpack(problem, "{s:I, s:s, s:o}", "slot", &slot, "group", &name, "urls",
-                               &urls) == 0 &&
-                   slot >= 0 && slot < SLOT_COUNT && json_array_size(urls) > 0 &&
-                   snprintf(ret_listed->name, SLOT_NAME_BYTES, "%s", name) < (int)SLOT_NAME_BYTES;
-    for (size_t i = 0; is_read && i < json_array_size(urls) && i < SLOT_NODES_MAX; i++) {
-        const char *url = json_string_value(json_array_get(urls, ret_listed->node_count++));
-        is_read = url != NULL && snprintf(ret_listed->nodes[i].url, SLOT_ADDRESS_BYTES, "%s", url) <
-                                     (int)SLOT_ADDRESS_BYTES;
-    }
-    json_decref(problem);
-    *ret_slot = (unsigned)slot;
-    return is_read;
+    return text != NULL && snprintf(to, size, "%s", text) < (int)size;
 }
 
-/* The new owner's map saves a 421 for each of its other slots. */
-static enum varve_status follow_hint(struct varve_client *client)
+/* Parses the last response, a 421 "wrong_group". It names the slot of the refused key, and the
+ * group that has it, which goes to the zeroed `ret_owner`. Returns false if it is malformed. */
+static bool parse_refusal(const struct varve_client *client, unsigned *ret_slot,
+                          struct slot_group *ret_owner)
+{
+    json_t *problem = request_parse_response(client, 0), *urls = NULL;
+    json_int_t slot = -1;
+    const char *name = "";
+    bool is_valid = json_unpack(problem, "{s:I, s:s, s:o}", "slot", &slot, "group", &name, "urls",
+                                &urls) == 0 &&
+                    slot >= 0 && slot < SLOT_COUNT && json_array_size(urls) > 0 &&
+                    copy_text(ret_owner->name, SLOT_NAME_BYTES, name);
+    ret_owner->node_count = (unsigned)min_u64(json_array_size(urls), SLOT_NODES_MAX);
+    for (size_t i = 0; is_valid && i < ret_owner->node_count; i++)
+        is_valid = copy_text(ret_owner->nodes[i].url, SLOT_ADDRESS_BYTES,
+                             json_string_value(json_array_get(urls, i)));
+    json_decref(problem);
+    *ret_slot = (unsigned)slot;
+    return is_valid;
+}
+
+/* After a "wrong_group" response, records the owner that it names for the slot. Also reads that
+ * group's map, which saves such a refusal for each of its other slots. */
+static enum varve_status learn_owner_from_refusal(struct varve_client *client)
 {
     struct slot_group listed = {0};
     struct group *group = NULL, *found = NULL;
     unsigned slot = 0;
-    if (!read_hint(buf_slice(&client->response), &slot, &listed))
+    if (!parse_refusal(client, &slot, &listed))
         return request_fail(client, VARVE_CORRUPT, "the server names no group for the key");
-    enum varve_status status = groups_set(client, &listed, &group);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(groups_set(client, &listed, &group));
 
-    /* Behind a load balancer, the groups' own addresses may be out of reach. */
+    /* Behind a load balancer, the group's own addresses may be out of reach. From then on, the
+     * nodes that the user has named forward all requests. */
+    enum varve_status status = VARVE_OK;
     if (!client->needs_forwarding) {
         status = group_read(client, group);
         client->needs_forwarding = status == VARVE_UNREACHABLE;
@@ -380,7 +404,7 @@ static enum varve_status follow_hint(struct varve_client *client)
     return status;
 }
 
-static void forget(struct groups *groups, uint8_t index)
+static void forget_slots_of(struct groups *groups, uint8_t index)
 {
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
         if (groups->owners[slot] == index)
@@ -391,10 +415,11 @@ static void forget(struct groups *groups, uint8_t index)
 bool groups_may_try_again(struct varve_client *client, enum varve_status *status,
                           struct group *group, unsigned hops, uint64_t end_ms)
 {
-    /* The group may have been removed, have other addresses now, or be out of this client's reach.
-     * The node that the user has named knows better. */
+    /* The group may have been removed or have new addresses, so its slots are looked up again at
+     * the node that the user has named. If this was not the first try, the group may be out of this
+     * client's reach, so that node forwards from now on. */
     if (*status == VARVE_UNREACHABLE && !client->needs_forwarding) {
-        forget(client->groups, index_of(client, group));
+        forget_slots_of(client->groups, index_of(client, group));
         client->needs_forwarding = hops > 0;
         return true;
     }
@@ -404,6 +429,6 @@ bool groups_may_try_again(struct varve_client *client, enum varve_status *status
         return false;
     if (hops >= HOPS_WITHOUT_PAUSE) /* during a hand-over, two groups point at each other */
         sleep_us(PAUSE_US);
-    *status = follow_hint(client);
+    *status = learn_owner_from_refusal(client);
     return *status == VARVE_OK;
 }

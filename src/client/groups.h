@@ -38,27 +38,31 @@ void groups_free(struct groups *groups); /* accepts NULL */
 
 /* Returns NULL if the client knows no such group. */
 struct group *groups_find(const struct varve_client *client, const char *name);
-/* Adds a group, or renews its addresses. */
+/* Adds the group `listed` to those that the client knows, or renews its addresses. */
 MUST_CHECK enum varve_status groups_set(struct varve_client *client,
                                         const struct slot_group *listed, struct group **ret_group);
-/* Reads the map of the group that these nodes belong to. The failure has HTTP status 404 if their
- * store is not sharded. */
+/* Reads the slot map of the group that `nodes` belong to, and updates the client's list of groups
+ * and owners from it. Sets `*ret_group` to that group, which keeps the map. The failure has HTTP
+ * status 404 if the store is not sharded. */
 MUST_CHECK enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
                                          struct group **ret_group);
 /* Like groups_read for a known group. VARVE_CORRUPT: another group responds at its address. */
 MUST_CHECK enum varve_status group_read(struct varve_client *client, struct group *group);
-/* Replaces the group's map by group->map, if it still has group->map_revision, or with 0 if there
- * is none. Updates that revision. VARVE_CONFLICT: it has changed. */
+/* Sends group->map to the group, as a compare-and-swap: the map there must still have the revision
+ * group->map_revision, or be absent if that is 0. Updates that revision. VARVE_CONFLICT: the map
+ * there has changed. */
 MUST_CHECK enum varve_status group_write(struct varve_client *client, struct group *group);
-/* Reads the groups' maps until each slot has been claimed by its owner; with `asks_all`, those of
- * the other groups too, as far as they respond. VARVE_BUSY: no group has a slot. */
+/* Finds the true owner of every slot, and fills each group's `slots`. A map is reliable only about
+ * the slots that its own group claims, so this reads maps until each slot is claimed. With
+ * `asks_all` it reads the remaining maps too, as far as their groups respond. VARVE_BUSY: no group
+ * claims some slot. */
 MUST_CHECK enum varve_status groups_refresh(struct varve_client *client, bool asks_all);
 
 /* After a refresh: returns the group that is about to take the slot in a move, or NULL. */
 const struct group *groups_find_importer(const struct groups *groups, unsigned slot);
 
-/* After a refresh: returns another group that claims the slot, or else one that is moving it, or
- * NULL. */
+/* After a refresh: returns a group other than `group` whose own map claims the slot. If there is
+ * none, returns one whose map has a move of that slot, or else NULL. */
 const struct group *groups_find_contender(const struct groups *groups, const struct group *group,
                                           unsigned slot);
 
@@ -69,9 +73,10 @@ void groups_enter(struct varve_client *client, struct group *group);
 MUST_CHECK enum varve_status groups_find_owner(struct varve_client *client, struct varve_slice key,
                                                struct group **ret_group);
 
-/* Call it after a request to `group` has ended with `*status`. Returns true if
- * nothing was done, and the client has learned something that may help. `hops` counts the earlier
- * tries, and `end_ms` limits them. */
+/* Decides whether to repeat a request to `group` that has ended with `*status`. Returns true if the
+ * request had no effect, and the client has corrected its routing. If that correction fails,
+ * `*status` receives the failure. `hops` counts the earlier tries. After a few of them, it gives up
+ * at `end_ms`. */
 bool groups_may_try_again(struct varve_client *client, enum varve_status *status,
                           struct group *group, unsigned hops, uint64_t end_ms);
 

@@ -2,7 +2,6 @@
 #include "client/item.h"
 
 #include <stdio.h>
-#include <string.h>
 
 #include <varve/options.h>
 
@@ -52,8 +51,10 @@ struct members {
     struct varve_slice key64, encoding;
 };
 
-static enum varve_status decode(const struct members *members, struct buf *bytes,
-                                struct varve_client_item *ret_item)
+/* Decodes the key and the value of an item into `bytes`, which it clears first. VARVE_INVALID: one
+ * of them is malformed. VARVE_NO_MEMORY. */
+static enum varve_status decode_item(const struct members *members, struct buf *bytes,
+                                     struct varve_client_item *ret_item)
 {
     struct varve_client_item item = members->item;
     const struct varve_slice key64 = members->key64, value = item.value;
@@ -66,28 +67,29 @@ static enum varve_status decode(const struct members *members, struct buf *bytes
     if (!is_text && !is_document && encoding.size > 0 && !slice_is(encoding, "base64"))
         return status_raise(VARVE_INVALID);
 
-    /* Text needs no decoding, and stays where it is. */
+    /* Reserve first, so that decoding the value does not move the key. Text stays where it is. */
     buf_clear(bytes);
-    enum varve_status status =
-        buf_reserve(bytes, key64.size + value.size + 2 * BASE64_DECODE_SLACK);
-    if (status == VARVE_OK && key64.size > 0) {
-        status = base64url_decode(key64, bytes);
+    RETURN_UNLESS_OK(buf_reserve(bytes, key64.size + value.size + 2 * BASE64_DECODE_SLACK));
+    if (key64.size > 0) {
+        RETURN_UNLESS_OK(base64url_decode(key64, bytes));
         item.key = buf_slice(bytes);
     }
-    if (status == VARVE_OK && value.size > 0 && !is_text) {
-        size_t from = bytes->size;
-        status = is_document ? buf_append_slice(bytes, value) : base64_decode(value, bytes);
+    if (value.size > 0 && !is_text) {
+        const size_t from = bytes->size;
+        if (is_document)
+            RETURN_UNLESS_OK(buf_append_slice(bytes, value));
+        else
+            RETURN_UNLESS_OK(base64_decode(value, bytes));
         item.value = varve_slice_of(bytes->data + from, bytes->size - from);
     }
     if (value.data != NULL) /* otherwise the item has only a "size" */
         item.value_size = item.value.size;
 
     /* Reject oversized keys, because callers rely on the size limit. */
-    if (status == VARVE_OK && item.key.size > VARVE_KEY_BYTES_MAX)
-        status = status_raise(VARVE_INVALID);
-    if (status == VARVE_OK)
-        *ret_item = item;
-    return status;
+    if (item.key.size > VARVE_KEY_BYTES_MAX)
+        return status_raise(VARVE_INVALID);
+    *ret_item = item;
+    return VARVE_OK;
 }
 
 enum varve_status item_read(const struct envelope *envelope, struct buf *bytes,
@@ -98,16 +100,21 @@ enum varve_status item_read(const struct envelope *envelope, struct buf *bytes,
                               .key64 = text_of(object, "key64"),
                               .encoding = text_of(object, "encoding")};
     struct varve_client_item *item = &members.item;
+
+    /* A JSON document is taken as its text. In other encodings "value" must be a string: if it is
+     * something else, item->value has no data although the member is there. */
     item->value = slice_is(members.encoding, "json") ? envelope->value : envelope->string;
     if (!item_read_number(object, "revision", &item->revision) ||
         !item_read_attributes(object, &item->attributes) ||
         !item_read_number(object, "size", &item->value_size) ||
         (json_object_get(object, "value") != NULL) != (item->value.data != NULL))
         return status_raise(VARVE_INVALID);
-    return decode(&members, bytes, ret_item);
+    return decode_item(&members, bytes, ret_item);
 }
 
-/* `bytes` has room for a key already. */
+/* Reads a bound from the member `name`, or decodes it from NAME64 into `bytes`. The caller has
+ * reserved room there, so that an earlier bound does not move. VARVE_INVALID: the object has both
+ * forms, or the bound is malformed or too long. */
 static enum varve_status read_bound(json_t *object, const char *name, struct buf *bytes,
                                     struct varve_slice *ret_bound)
 {
@@ -118,9 +125,10 @@ static enum varve_status read_bound(json_t *object, const char *name, struct buf
     if ((text.size > 0 && text64.size > 0) || text.size > VARVE_KEY_BYTES_MAX ||
         text64.size > 2 * VARVE_KEY_BYTES_MAX)
         return status_raise(VARVE_INVALID);
-    enum varve_status status = text64.size > 0 ? base64url_decode(text64, bytes) : VARVE_OK;
+    if (text64.size > 0)
+        RETURN_UNLESS_OK(base64url_decode(text64, bytes));
     *ret_bound = text64.size > 0 ? varve_slice_of(bytes->data + from, bytes->size - from) : text;
-    return status;
+    return VARVE_OK;
 }
 
 /* Reads the members "start" and "end", or their forms in base64url. One that is absent is empty. */
@@ -128,12 +136,13 @@ static enum varve_status read_bounds(json_t *object, struct buf *bytes,
                                      struct varve_slice *ret_start, struct varve_slice *ret_end)
 {
     buf_clear(bytes);
-    enum varve_status status = buf_reserve(bytes, 4 * VARVE_KEY_BYTES_MAX);
-    if (status == VARVE_OK)
-        status = read_bound(object, "start", bytes, ret_start);
-    return status == VARVE_OK ? read_bound(object, "end", bytes, ret_end) : status;
+    RETURN_UNLESS_OK(buf_reserve(bytes, 4 * VARVE_KEY_BYTES_MAX));
+    RETURN_UNLESS_OK(read_bound(object, "start", bytes, ret_start));
+    return read_bound(object, "end", bytes, ret_end);
 }
 
+/* Converts `envelope`, the parsed `line` of the change feed, into a change. Decoded keys and values
+ * go to `bytes`. VARVE_INVALID: its "op" is unknown, or a member is malformed. */
 static enum varve_status read_change(struct varve_slice line, const struct envelope *envelope,
                                      struct buf *bytes, struct varve_client_change *ret_change)
 {
@@ -145,6 +154,8 @@ static enum varve_status read_change(struct varve_slice line, const struct envel
                                          .more = json_is_true(json_object_get(object, "more"))};
     while (change.kind < ARRAY_COUNT(ops) && !slice_is(text_of(object, "op"), ops[change.kind]))
         change.kind++;
+
+    /* A line without "more" is a position to resume from, so it must have a revision. */
     if (change.kind == ARRAY_COUNT(ops) ||
         !item_read_number(object, "revision", &change.item.revision) ||
         !item_read_number(object, "time_ms", &change.time_ms) ||
@@ -164,9 +175,7 @@ enum varve_status item_read_change(struct varve_slice line, struct change_memory
                                    struct varve_client_change *ret_change)
 {
     struct syntax_error error;
-    const enum varve_status status = envelope_parse(&memory->envelope, line, &error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(envelope_parse(&memory->envelope, line, &error));
     return read_change(line, &memory->envelope, &memory->bytes, ret_change);
 }
 
@@ -226,6 +235,6 @@ enum varve_status item_text_write(struct buf *line, const struct varve_client_it
     writer_member_uint(&writer, "revision", item->revision);
     writer_attributes(&writer, &item->attributes);
     writer_object_end(&writer);
-    enum varve_status status = writer_status(&writer);
-    return status == VARVE_OK ? buf_append_byte(line, '\n') : status;
+    RETURN_UNLESS_OK(writer_status(&writer));
+    return buf_append_byte(line, '\n');
 }

@@ -40,8 +40,9 @@ struct change_memory {
 };
 void change_memory_deinit(struct change_memory *memory);
 
-/* Parses a line of the change feed, except "end". `position` stays NULL. The change is valid until
- * the next call with the same `memory`. Fails like item_read. */
+/* Parses a line of the change feed, and leaves `position` NULL. The change is valid until the next
+ * call with the same `memory`. Fails like item_read, also for the feed's line "end", which is no
+ * change. */
 MUST_CHECK enum varve_status item_read_change(struct varve_slice line, struct change_memory *memory,
                                               struct varve_client_change *ret_change);
 

@@ -2,6 +2,7 @@
  * wrong with a ticket costs order and time, but never safety. */
 #include "client/lock.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -18,7 +19,7 @@
 #define TICKET_TTL_MS_MAX 15000u
 #define RETRY_PAUSE_US 200000u
 
-static bool may_pass(enum varve_status status)
+static bool is_transient(enum varve_status status)
 {
     return status == VARVE_UNREACHABLE || status == VARVE_BUSY || status == VARVE_OUTCOME_UNKNOWN;
 }
@@ -33,18 +34,9 @@ static enum varve_status make_random(struct varve_client *client, char ret_id[RA
     return VARVE_OK;
 }
 
-static enum varve_status make_id(struct lock *lock, char ret_id[LOCK_ID_BYTES])
-{
-    char random[RANDOM_BYTES];
-    const enum varve_status status = make_random(lock->client, random);
-    if (status == VARVE_OK)
-        snprintf(ret_id, LOCK_ID_BYTES, "%s:%s", lock->owner, random);
-    return status;
-}
-
 /* The key */
 
-/* What is left of `at_least_ms`. */
+/* Returns how much longer the key has to stay for `at_least_ms`. */
 static uint64_t minimum_left_ms(const struct lock *lock)
 {
     const uint64_t held_ms = lock->acquired_ms == 0 ? 0 : boottime_ms() - lock->acquired_ms;
@@ -56,7 +48,8 @@ static uint64_t key_ttl_ms(const struct lock *lock)
     return max_u64(lock->ttl_ms, minimum_left_ms(lock));
 }
 
-/* If the key still has the holder's id, gives it `ttl_ms` to live. 0 deletes it. */
+/* Gives the lock's key `ttl_ms` to live, or deletes it for 0, provided that its value is still this
+ * holder's id. VARVE_CONFLICT: it is not. */
 static enum varve_status write_as_holder(struct lock *lock, uint64_t ttl_ms, uint64_t *ret_revision)
 {
     const enum varve_client_op_kind kind = ttl_ms > 0 ? VARVE_CLIENT_TOUCH : VARVE_CLIENT_DELETE;
@@ -65,7 +58,7 @@ static enum varve_status write_as_holder(struct lock *lock, uint64_t ttl_ms, uin
         {.kind = kind, .key = lock->key, .ttl_ms = ttl_ms},
     };
 
-    /* If a node hangs, there must be time left to try another. */
+    /* Shorten the timeout, so that another node can be tried before the lock expires. */
     struct varve_client *client = lock->client;
     const uint32_t timeout_ms = client->timeout_ms;
     const uint64_t sent_ms = boottime_ms();
@@ -74,7 +67,7 @@ static enum varve_status write_as_holder(struct lock *lock, uint64_t ttl_ms, uin
         varve_client_batch(client, ops, ARRAY_COUNT(ops), VARVE_CLIENT_SYNC_ON, ret_revision);
     client->timeout_ms = timeout_ms;
 
-    if (status == VARVE_OK)
+    if (status == VARVE_OK) /* to be safe, the time to live counts from the sending */
         lock->written_ms = sent_ms;
     return status;
 }
@@ -84,34 +77,39 @@ enum varve_status lock_renew(struct lock *lock)
     return write_as_holder(lock, key_ttl_ms(lock), NULL);
 }
 
-/* VARVE_CONFLICT: somebody else has the lock. */
-static enum varve_status try_to_take(struct lock *lock)
+/* Tries once to acquire the lock, by creating its key with a new holder id as the value.
+ * VARVE_CONFLICT: somebody else has the lock. */
+static enum varve_status try_acquire(struct lock *lock)
 {
     /* Each attempt has a new id. So a request that arrives late never revives a lost lock. */
-    char id[LOCK_ID_BYTES];
+    char random[RANDOM_BYTES], id[LOCK_ID_BYTES];
+    RETURN_UNLESS_OK(make_random(lock->client, random));
+    snprintf(id, sizeof id, "%s:%s", lock->owner, random);
+
     const struct varve_client_write how = {
         .ttl_ms = key_ttl_ms(lock), .if_absent = true, .sync = VARVE_CLIENT_SYNC_ON};
-    enum varve_status status = make_id(lock, id);
     lock->written_ms = boottime_ms();
-    if (status == VARVE_OK)
-        status =
-            varve_client_put(lock->client, lock->key, varve_slice_str(id), &how, &lock->revision);
-
+    const enum varve_status status =
+        varve_client_put(lock->client, lock->key, varve_slice_str(id), &how, &lock->revision);
     if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN) {
         memcpy(lock->id, id, sizeof id);
-        lock->is_doubtful = true;
+        lock->may_own_key = true;
     }
     if (status == VARVE_OK && boottime_ms() < lock_renewal_due_ms(lock))
         return VARVE_OK;
 
-    /* A response was lost or has come late. Only a renewal shows whether the key is ours. */
-    const bool is_refused = status != VARVE_OK && status != VARVE_CONFLICT && !may_pass(status);
-    if (!lock->is_doubtful || is_refused)
+    const bool is_permanent_failure =
+        status != VARVE_OK && status != VARVE_CONFLICT && !is_transient(status);
+    if (!lock->may_own_key || is_permanent_failure)
         return status;
+
+    /* The response to this put or an earlier one was lost, or came so late that the key may have
+     * expired. Only a renewal shows whether the key is ours. */
     return write_as_holder(lock, key_ttl_ms(lock), &lock->revision);
 }
 
-/* Returns VARVE_OK when `key` is absent, or after `wait_s`. */
+/* Long-polls `key`. Returns VARVE_OK as soon as it is absent, and also if it still exists after
+ * `wait_s`, to which the server responds with 304. */
 static enum varve_status wait_until_gone(struct lock *lock, struct varve_slice key, uint64_t wait_s)
 {
     struct varve_client *client = lock->client;
@@ -121,13 +119,10 @@ static enum varve_status wait_until_gone(struct lock *lock, struct varve_slice k
         .stop_requested = lock->stop_requested,
         .headers = {"If-None-Match: *"},
     };
-    enum varve_status status = target_begin(client, "/kv");
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "key", key);
-    if (status == VARVE_OK)
-        status = target_add_uint(client, "wait", wait_s);
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
+    RETURN_UNLESS_OK(target_begin(client, "/kv"));
+    RETURN_UNLESS_OK(target_add_bytes(client, "key", key));
+    RETURN_UNLESS_OK(target_add_uint(client, "wait", wait_s));
+    const enum varve_status status = request_perform(client, &request);
     return status == VARVE_NOT_FOUND || client->failure.http_status == 304 ? VARVE_OK : status;
 }
 
@@ -141,9 +136,10 @@ static uint64_t ticket_ttl_ms(const struct lock *lock)
 /* Replaces `ret_key` by the key of the queue's entry `name`. */
 static enum varve_status name_in_queue(struct lock *lock, const char *name, struct buf *ret_key)
 {
-    const bool is_made = buf_assign(ret_key, lock->key) == VARVE_OK &&
-                         buf_append_format(ret_key, QUEUE "%s", name) == VARVE_OK;
-    return is_made ? VARVE_OK : request_no_memory(lock->client);
+    if (buf_assign(ret_key, lock->key) != VARVE_OK ||
+        buf_append_format(ret_key, QUEUE "%s", name) != VARVE_OK)
+        return request_no_memory(lock->client);
+    return VARVE_OK;
 }
 
 static enum varve_status keep_key(void *context, const struct varve_client_item *item)
@@ -151,9 +147,10 @@ static enum varve_status keep_key(void *context, const struct varve_client_item 
     return buf_assign(context, item->key);
 }
 
-/* Finds the last ticket before this waiter's own, or of all if it has none yet. `ret_ahead` is
- * empty if there is no such ticket. */
-static enum varve_status find_ahead(struct lock *lock, struct buf *ret_ahead)
+/* Finds the waiter that is directly ahead of this one in the lock's queue, or the last of all if
+ * this one has not joined yet. Each waiter has a key there, its ticket, whose name begins with a
+ * number. `ret_ahead` receives that key, and is empty if nobody is ahead. */
+static enum varve_status find_ticket_ahead(struct lock *lock, struct buf *ret_ahead)
 {
     struct buf start = {0}, end = {0};
     enum varve_status status = name_in_queue(lock, "0", &start);
@@ -176,7 +173,8 @@ static enum varve_status find_ahead(struct lock *lock, struct buf *ret_ahead)
     return status;
 }
 
-/* Names a ticket behind `last`, which may be empty. The id orders waiters that come at once. */
+/* Chooses lock->ticket, this waiter's key in the lock's queue. Its number follows that of the
+ * ticket `last`, or is 1 if that is empty. A random id orders waiters that pick the same number. */
 static enum varve_status name_ticket(struct lock *lock, struct varve_slice last)
 {
     uint64_t number = 0;
@@ -187,92 +185,107 @@ static enum varve_status name_ticket(struct lock *lock, struct varve_slice last)
     }
 
     char id[RANDOM_BYTES], name[2 * RANDOM_BYTES];
-    const enum varve_status status = make_random(lock->client, id);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(make_random(lock->client, id));
     snprintf(name, sizeof name, "%0*" PRIu64 "-%s", (int)TICKET_DIGITS, number + 1, id);
     return name_in_queue(lock, name, &lock->ticket);
 }
 
-/* Writes the ticket if that is due, and finds the one before it. A waiter whose ticket has expired
- * gets its old place back. */
-static enum varve_status stand_in_line(struct lock *lock, struct buf *ret_ahead)
+/* Writes this waiter's ticket, its key in the lock's queue, if it is new or a third of its time to
+ * live is over. A ticket that has expired gets its old place back. */
+static enum varve_status renew_ticket(struct lock *lock)
 {
     const struct varve_client_write how = {.ttl_ms = ticket_ttl_ms(lock)};
     const uint64_t now_ms = boottime_ms();
-    enum varve_status status = VARVE_OK;
-    if (lock->ticket_ms == 0 || now_ms >= lock->ticket_ms + how.ttl_ms / 3) {
-        lock->ticket_ms = now_ms;
-        status = varve_client_put(lock->client, buf_slice(&lock->ticket), varve_slice_str(""), &how,
-                                  NULL);
-        if (status != VARVE_OK)
-            lock->ticket_ms = 0;
-    }
-    return status == VARVE_OK ? find_ahead(lock, ret_ahead) : status;
+    assert(lock->ticket.size > 0);
+    if (lock->ticket_ms != 0 && now_ms < lock->ticket_ms + how.ttl_ms / 3)
+        return VARVE_OK;
+
+    lock->ticket_ms = 0; /* after a failure, the next call writes it again */
+    RETURN_UNLESS_OK(
+        varve_client_put(lock->client, buf_slice(&lock->ticket), varve_slice_str(""), &how, NULL));
+    lock->ticket_ms = now_ms;
+    return VARVE_OK;
 }
 
-/* If the ticket cannot be deleted, it expires. So the client keeps its earlier failure. */
+/* Deletes and frees this waiter's ticket. A ticket that cannot be deleted expires, so such a
+ * failure is ignored, and does not replace the client's earlier one. */
 static void leave_queue(struct lock *lock)
 {
     const struct varve_client_failure earlier = lock->client->failure;
-    enum varve_status status = VARVE_OK;
     if (lock->ticket.size > 0)
-        status = varve_client_delete(lock->client, buf_slice(&lock->ticket), NULL, NULL);
-    (void)status;
+        (void)!varve_client_delete(lock->client, buf_slice(&lock->ticket), NULL, NULL);
     lock->client->failure = earlier;
     buf_deinit(&lock->ticket);
 }
 
 /* Acquiring */
 
-/* Takes the lock if nobody is ahead. Otherwise waits for a while, and returns VARVE_CONFLICT. */
-static enum varve_status take_turn(struct lock *lock, uint64_t left_ms, struct buf *ahead)
+/* Tries the lock if no waiter is ahead in its queue. Unless that acquires it, waits a while for the
+ * holder or the waiter ahead to leave, and returns VARVE_CONFLICT. `ahead` is scratch memory. */
+static enum varve_status try_or_wait(struct lock *lock, uint64_t left_ms, struct buf *ahead)
 {
-    enum varve_status status = lock->ticket.size > 0 ? stand_in_line(lock, ahead) : VARVE_OK;
-    if (may_pass(status))
-        return status;
-    if (status != VARVE_OK) /* the store refuses tickets, for example as too long */
-        buf_deinit(&lock->ticket);
+    if (lock->ticket.size > 0) {
+        enum varve_status queued = renew_ticket(lock);
+        if (queued == VARVE_OK)
+            queued = find_ticket_ahead(lock, ahead);
+        if (is_transient(queued))
+            return queued;
+        /* If the store refuses the ticket, for example as too long, continue without the queue. */
+        if (queued != VARVE_OK)
+            buf_deinit(&lock->ticket);
+    }
 
     const bool is_first = lock->ticket.size == 0 || ahead->size == 0;
-    status = is_first ? try_to_take(lock) : VARVE_CONFLICT;
-    if (status != VARVE_CONFLICT || left_ms == 0)
-        return status;
+    if (is_first) {
+        const enum varve_status status = try_acquire(lock);
+        if (status != VARVE_CONFLICT)
+            return status;
+    }
 
+    /* Wake up in time to renew the ticket. The server waits for whole seconds. */
     const uint64_t wait_s = (min_u64(left_ms, ticket_ttl_ms(lock) / 3) + 999) / 1000;
-    status = wait_until_gone(lock, is_first ? lock->key : buf_slice(ahead), wait_s);
-    return status == VARVE_OK ? VARVE_CONFLICT : status;
+    if (left_ms > 0)
+        RETURN_UNLESS_OK(wait_until_gone(lock, is_first ? lock->key : buf_slice(ahead), wait_s));
+    return VARVE_CONFLICT;
 }
 
-static enum varve_status wait_for_turn(struct lock *lock, uint64_t end_ms, struct buf *ahead)
+/* Repeats try_or_wait while the lock is taken (VARVE_CONFLICT) or a failure is transient. The last
+ * try is at `end_ms`. */
+static enum varve_status retry_until_acquired(struct lock *lock, uint64_t end_ms, struct buf *ahead)
 {
     for (;;) {
         const uint64_t left_ms = left_of(end_ms, boottime_ms());
-        const enum varve_status status = take_turn(lock, left_ms, ahead);
+        const enum varve_status status = try_or_wait(lock, left_ms, ahead);
         if (status != VARVE_OK && atomic_load(lock->stop_requested))
             return request_fail(lock->client, VARVE_CANCELLED, "interrupted");
-        if (left_ms == 0 || (status != VARVE_CONFLICT && !may_pass(status)))
+        if (left_ms == 0 || (status != VARVE_CONFLICT && !is_transient(status)))
             return status;
-        if (status != VARVE_CONFLICT)
+        if (status != VARVE_CONFLICT) /* after a conflict, try_or_wait has waited already */
             sleep_us(RETRY_PAUSE_US);
     }
 }
 
-static enum varve_status wait_and_take(struct lock *lock, uint64_t wait_ms)
+/* Acquires the lock within `wait_ms`. Waiters are served in order: each has a ticket, a key in the
+ * lock's queue. VARVE_CONFLICT: somebody else still has the lock. */
+static enum varve_status acquire_through_queue(struct lock *lock, uint64_t wait_ms)
 {
     const uint64_t now_ms = boottime_ms(), end_ms = now_ms + min_u64(wait_ms, UINT64_MAX - now_ms);
     struct buf ahead = {0};
-    enum varve_status status = find_ahead(lock, &ahead);
-    if (may_pass(status))
+    enum varve_status status = find_ticket_ahead(lock, &ahead);
+    if (is_transient(status)) /* retries begin only once the store has been reached */
         return status;
+    const bool can_use_queue = status == VARVE_OK; /* the lock also works without it */
 
-    /* A lock that nobody waits for needs no ticket. */
-    const bool has_queue = status == VARVE_OK;
-    status = ahead.size == 0 ? try_to_take(lock) : VARVE_CONFLICT;
-    if (status == VARVE_CONFLICT || may_pass(status)) {
-        status = has_queue ? name_ticket(lock, buf_slice(&ahead)) : VARVE_OK;
+    /* If nobody waits, try the lock at once. Otherwise, or if that fails, join the queue. */
+    status = VARVE_CONFLICT;
+    if (ahead.size == 0)
+        status = try_acquire(lock);
+    if (status == VARVE_CONFLICT || is_transient(status)) {
+        status = VARVE_OK;
+        if (can_use_queue)
+            status = name_ticket(lock, buf_slice(&ahead));
         if (status == VARVE_OK)
-            status = wait_for_turn(lock, end_ms, &ahead);
+            status = retry_until_acquired(lock, end_ms, &ahead);
     }
 
     /* A holder keeps its ticket, so that the next waiter wakes only when the lock is free. */
@@ -284,11 +297,12 @@ static enum varve_status wait_and_take(struct lock *lock, uint64_t wait_ms)
 
 enum varve_status lock_acquire(struct lock *lock, uint64_t wait_ms)
 {
-    const enum varve_status status =
-        wait_ms == 0 ? try_to_take(lock) : wait_and_take(lock, wait_ms);
-    if (status == VARVE_OK)
-        lock->acquired_ms = boottime_ms();
-    return status;
+    if (wait_ms == 0)
+        RETURN_UNLESS_OK(try_acquire(lock));
+    else
+        RETURN_UNLESS_OK(acquire_through_queue(lock, wait_ms));
+    lock->acquired_ms = boottime_ms();
+    return VARVE_OK;
 }
 
 enum varve_status lock_release(struct lock *lock)

@@ -28,13 +28,13 @@ struct lock {
     uint64_t written_ms;    /* when the last acknowledged write of the key was sent */
 
     /* While it waits. */
-    bool is_doubtful;   /* the key may have been created with `id`, or may still be */
-    struct buf ticket;  /* owned: its key in the queue; empty: it goes without */
+    bool may_own_key;   /* the key may have been created with `id`, or may still be */
+    struct buf ticket;  /* owned: its key in the queue of waiters; empty: it has none */
     uint64_t ticket_ms; /* when the ticket was last written; 0: never */
 };
 
-/* Waits until the lock is held. Once the store has been reached, it outlasts failures that may
- * pass. Call lock_release after a success. VARVE_CONFLICT: another holder still has it after
+/* Waits until the lock is held. Once the store has been reached, it retries after transient
+ * failures. Call lock_release after a success. VARVE_CONFLICT: another holder still has it after
  * `wait_ms`, which is rounded up to seconds. VARVE_CANCELLED: by `stop_requested`. */
 MUST_CHECK enum varve_status lock_acquire(struct lock *lock, uint64_t wait_ms);
 

@@ -6,13 +6,14 @@
  */
 #include "client/request.h"
 
-#include <jansson.h>
+#include <assert.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 
+#include "base/decimal.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/utf8.h"
@@ -40,6 +41,11 @@ enum varve_status request_fail(struct varve_client *client, enum varve_status st
 enum varve_status request_no_memory(struct varve_client *client)
 {
     return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+}
+
+enum varve_status request_unexpected_response(struct varve_client *client)
+{
+    return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
 }
 
 bool url_may_carry_secret(const char *url, bool insecure)
@@ -74,6 +80,8 @@ enum varve_status nodes_add(struct nodes *nodes, const struct varve_client *clie
         const char *url = (const char *)urls->data + from, *wrong = url_check(client, url);
         if (wrong != NULL)
             return error_set_path(ret_error, VARVE_INVALID, url, "%s", wrong);
+
+        /* Drop the slashes before the URL's NUL, because each target begins with one. */
         while (urls->data[urls->size - 2] == '/')
             urls->data[--urls->size - 1] = 0;
     }
@@ -87,20 +95,24 @@ const char *nodes_url(const struct nodes *nodes)
 
 void nodes_advance(struct nodes *nodes)
 {
+    assert(nodes->at < nodes->urls.size);
     nodes->at += strlen(nodes_url(nodes)) + 1;
     nodes->at %= nodes->urls.size;
 }
 
+/* One transfer with one node. It is the context of libcurl's callbacks. */
 struct attempt {
     struct varve_client *client;
     struct request *request;
-    unsigned begun_count;
-    curl_off_t moved; /* bytes transferred in both directions, and when that number last changed */
-    uint64_t moved_ms;
-    char own_error[64]; /* why a callback has ended the request */
+    unsigned begun_count;      /* how often libcurl has been about to send the request */
+    curl_off_t transferred;    /* bytes, in both directions */
+    uint64_t last_progress_ms; /* when `transferred` last changed */
+    char own_error[64];        /* why a callback has ended the request */
     char error[CURL_ERROR_SIZE];
 };
 
+/* libcurl calls this each time that it is about to send the request. Notes that the server may
+ * receive it, and keeps libcurl from sending a write a second time on a new connection. */
 static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int from_port)
 {
     struct attempt *attempt = context;
@@ -115,37 +127,42 @@ static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int 
 #define SLOW_LINK_BYTES_PER_MS 32u
 #define BUFFERED_BYTES_MAX (8u << 20)
 
-/* Aborts a request that has transferred no data for client->timeout_ms, unless `may_take_long` is
- * set. A fixed limit for the whole request would be too short for large values. */
+static bool is_cancelled(const struct request *request)
+{
+    return request->stop_requested != NULL && atomic_load(request->stop_requested);
+}
+
+/* Aborts the request, by returning 1 to libcurl, if it is cancelled or has transferred no data for
+ * too long. A fixed limit for the whole request would be too short for large values. */
 static int on_progress(void *context, curl_off_t down_total, curl_off_t down, curl_off_t up_total,
                        curl_off_t up)
 {
     struct attempt *attempt = context;
-    const struct varve_client *client = attempt->client;
-    (void)down_total, (void)up_total;
-    if (down + up != attempt->moved) {
-        attempt->moved = down + up;
-        attempt->moved_ms = monotonic_ms();
-    }
     const struct request *request = attempt->request;
-    uint32_t timeout_ms = request->wait_ms != 0 ? request->wait_ms : client->timeout_ms;
-
-    /* What counts as sent may still be in the buffers of a slow link, where no progress shows. */
-    if (down == 0)
-        timeout_ms = (uint32_t)min_u64(timeout_ms + min_u64((uint64_t)up, BUFFERED_BYTES_MAX) /
-                                                        SLOW_LINK_BYTES_PER_MS,
-                                       UINT32_MAX);
-
-    if (request->stop_requested != NULL && atomic_load(request->stop_requested))
+    (void)down_total, (void)up_total;
+    if (down + up != attempt->transferred) {
+        attempt->transferred = down + up;
+        attempt->last_progress_ms = monotonic_ms();
+    }
+    if (is_cancelled(request))
         return 1;
-    if (request->may_take_long || monotonic_ms() - attempt->moved_ms < timeout_ms)
+
+    /* Until the response begins, allow extra time for the upload: what libcurl counts as sent may
+     * still be in the buffers of a slow link, where no progress shows. */
+    uint32_t timeout_ms = request->wait_ms != 0 ? request->wait_ms : attempt->client->timeout_ms;
+    if (down == 0) {
+        const uint64_t buffered = min_u64((uint64_t)up, BUFFERED_BYTES_MAX);
+        timeout_ms = (uint32_t)min_u64(timeout_ms + buffered / SLOW_LINK_BYTES_PER_MS, UINT32_MAX);
+    }
+    if (request->may_take_long || monotonic_ms() - attempt->last_progress_ms < timeout_ms)
         return 0;
     snprintf(attempt->own_error, sizeof attempt->own_error, "no data was transferred for %u ms",
              timeout_ms);
     return 1;
 }
 
-/* Keeps a line of the response's header. libcurl does that itself only since version 7.84. */
+/* Appends a line of the response's header to client->header_lines, without trailing white space.
+ * Returning 0 makes libcurl abort. libcurl keeps the header itself only since version 7.84. */
 static size_t on_header(char *data, size_t one, size_t size, void *context)
 {
     struct attempt *attempt = context;
@@ -188,6 +205,21 @@ const char *request_header(const struct varve_client *client, const char *name)
     return NULL;
 }
 
+json_t *request_parse_response(const struct varve_client *client, size_t flags)
+{
+    return json_loadb((const char *)client->response.data, client->response.size, flags, NULL);
+}
+
+/* Returns the decimal number in a header field of the last response, or 0 if there is none. */
+static uint64_t header_number(const struct varve_client *client, const char *name)
+{
+    const char *value = request_header(client, name);
+    return value != NULL ? strtoull(value, NULL, 10) : 0;
+}
+
+/* Receives a part of the response's body from libcurl. The body of a 200 is streamed to
+ * request->part, if there is one. Any other body, such as an error's, is collected in
+ * client->response. Returning 0 makes libcurl abort. */
 static size_t on_body(char *data, size_t one, size_t size, void *context)
 {
     struct attempt *attempt = context;
@@ -206,47 +238,46 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
     return request->part_status == VARVE_OK ? size : 0;
 }
 
-static enum varve_status status_of(int http_status, const char *code, bool try_again)
+/* Maps an error response to a status: by varved's error `code` if that has a status of its own, and
+ * otherwise by the HTTP status. */
+static enum varve_status status_of_response(int http_status, const char *code, bool has_retry_after)
 {
-    if (strcmp(code, "outcome_unknown") == 0)
-        return VARVE_OUTCOME_UNKNOWN;
-    if (strcmp(code, "read_only") == 0)
-        return VARVE_READ_ONLY;
-    if (strcmp(code, "corruption") == 0)
-        return VARVE_CORRUPT;
-    if (strcmp(code, "not_found") == 0)
-        return VARVE_NOT_FOUND;
-    if (strcmp(code, "conflict") == 0)
-        return VARVE_EXISTS;
-    if (strcmp(code, "history_gone") == 0)
-        return VARVE_HISTORY_GONE;
-    if (strcmp(code, "history_changed") == 0)
-        return VARVE_HISTORY_CHANGED;
+    static const struct {
+        const char *code;
+        enum varve_status status;
+    } by_code[] = {
+        {"outcome_unknown", VARVE_OUTCOME_UNKNOWN},
+        {"read_only", VARVE_READ_ONLY},
+        {"corruption", VARVE_CORRUPT},
+        {"not_found", VARVE_NOT_FOUND},
+        {"conflict", VARVE_EXISTS},
+        {"history_gone", VARVE_HISTORY_GONE},
+        {"history_changed", VARVE_HISTORY_CHANGED},
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(by_code); i++)
+        if (strcmp(code, by_code[i].code) == 0)
+            return by_code[i].status;
 
-    switch (http_status) {
-    case 412:
+    if (http_status == 412) /* Precondition Failed */
         return VARVE_CONFLICT;
-    case 413:
+    if (http_status == 413) /* Content Too Large */
         return VARVE_TOO_LARGE;
-    case 507:
+    if (http_status == 507) /* Insufficient Storage */
         return VARVE_NO_SPACE;
-    default:
-        if (try_again || http_status == 503)
-            return VARVE_BUSY;
-        return http_status >= 500 ? VARVE_IO : VARVE_INVALID;
-    }
+    if (http_status == 503 || has_retry_after) /* Service Unavailable */
+        return VARVE_BUSY;
+    return http_status >= 500 ? VARVE_IO : VARVE_INVALID;
 }
 
-/* Parses the problem document of an error response (RFC 9457), if there is one. */
+/* Copies the code, message and revision from the JSON body of an error response (RFC 9457) into
+ * client->failure. Changes nothing if the body is something else, such as a proxy's page. */
 static void read_problem(struct varve_client *client)
 {
     struct varve_client_failure *failure = &client->failure;
     const char *code = NULL, *title = NULL, *detail = NULL;
     json_int_t revision = 0;
-    json_t *problem = json_loadb((const char *)client->response.data, client->response.size,
-                                 JSON_ALLOW_NUL, NULL);
-    if (problem != NULL &&
-        json_unpack(problem, "{s?s, s?s, s?s, s?I}", "code", &code, "title", &title, "detail",
+    json_t *problem = request_parse_response(client, JSON_ALLOW_NUL);
+    if (json_unpack(problem, "{s?s, s?s, s?s, s?I}", "code", &code, "title", &title, "detail",
                     &detail, "current_revision", &revision) == 0) {
         snprintf(failure->code, sizeof failure->code, "%s", code != NULL ? code : "");
         if (detail != NULL)
@@ -266,20 +297,20 @@ static bool is_proxy_error(const struct varve_client_failure *failure)
            (failure->http_status >= 500 && failure->code[0] == '\0');
 }
 
-/* Evaluates the response. Sets `*ret_wait_ms` if the server says that trying again may help. */
+/* Evaluates a complete response. Returns VARVE_OK for 2xx, and otherwise stores the failure in the
+ * client. `*ret_wait_ms` then receives the server's Retry-After, or 0 if there is none. */
 static enum varve_status read_response(struct varve_client *client, struct request *request,
                                        uint64_t *ret_wait_ms)
 {
     struct varve_client_failure *failure = &client->failure;
-    const char *revision = request_header(client, "X-Varve-Revision");
-    const char *wait = request_header(client, "Retry-After");
     long http_status = 0;
     curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &http_status);
     failure->http_status = (int)http_status;
-    request->revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
+    request->revision = header_number(client, "X-Varve-Revision");
     if (http_status >= 200 && http_status < 300)
         return VARVE_OK;
 
+    /* This text stays only if the body has no better one. */
     snprintf(failure->text, sizeof failure->text, "the server responded with HTTP status %ld",
              http_status);
     read_problem(client);
@@ -289,14 +320,14 @@ static enum varve_status read_response(struct varve_client *client, struct reque
                             "not have happened",
                             nodes_url(client->nodes), http_status);
 
-    const uint64_t wait_s = wait != NULL ? strtoull(wait, NULL, 10) : 0;
-    *ret_wait_ms = (wait_s < UINT32_MAX ? wait_s : UINT32_MAX) * 1000;
-    failure->status = status_of(failure->http_status, failure->code, wait != NULL);
+    const bool has_retry_after = request_header(client, "Retry-After") != NULL;
+    *ret_wait_ms = min_u64(header_number(client, "Retry-After"), UINT32_MAX) * 1000;
+    failure->status = status_of_response(failure->http_status, failure->code, has_retry_after);
     return status_raise(failure->status);
 }
 
 /* Returns the most precise text for a failure of libcurl. */
-static const char *reason_of(const struct attempt *attempt, CURLcode result)
+static const char *transfer_error_text(const struct attempt *attempt, CURLcode result)
 {
     if (attempt->own_error[0] != '\0')
         return attempt->own_error;
@@ -311,12 +342,14 @@ static const char *guess_wrong_port(const char *url, CURLcode result)
     return result == CURLE_SSL_CONNECT_ERROR ? " (is this an http:// port?)" : "";
 }
 
-/* Reports a request that ended without a complete response. */
-static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
+/* Stores in the client why a transfer ended without a complete response, and returns the status for
+ * that. `result` is libcurl's error. */
+static enum varve_status report_failed_transfer(struct attempt *attempt, CURLcode result)
 {
     struct varve_client *client = attempt->client;
     struct request *request = attempt->request;
-    const char *reason = reason_of(attempt, result);
+    const char *url = nodes_url(client->nodes);
+    const char *reason = transfer_error_text(attempt, result);
 
     /* The client itself has ended the request, or could not begin it. */
     if (request->part_status != VARVE_OK)
@@ -325,30 +358,33 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
     if (result == CURLE_OUT_OF_MEMORY)
         return request_no_memory(client);
     if (result == CURLE_URL_MALFORMAT || result == CURLE_UNSUPPORTED_PROTOCOL)
-        return request_fail(client, VARVE_INVALID, "%s: %s", nodes_url(client->nodes), reason);
+        return request_fail(client, VARVE_INVALID, "%s: %s", url, reason);
 
     /* Once a write may have reached the server, its outcome is unknown, whatever the reason. */
     if (request->writes && request->begun)
         return request_fail(client, VARVE_OUTCOME_UNKNOWN,
                             "the request was sent to %s, but there was no response, so the write "
                             "may or may not have happened: %s",
-                            nodes_url(client->nodes), reason);
-    if (request->stop_requested != NULL && atomic_load(request->stop_requested))
-        return request_fail(client, VARVE_CANCELLED, "%s: %s", nodes_url(client->nodes), reason);
+                            url, reason);
+    if (is_cancelled(request))
+        return request_fail(client, VARVE_CANCELLED, "%s: %s", url, reason);
 
-    /* A stream that was cut off has told its revision, so that the caller can continue it. */
-    const char *revision = request_header(client, "X-Varve-Revision");
-    client->failure.revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
-    if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && revision != NULL))
+    /* If the header has a revision, varved had begun to respond before the connection broke. The
+     * caller needs that revision to continue a stream. */
+    const bool has_revision = request_header(client, "X-Varve-Revision") != NULL;
+    client->failure.revision = header_number(client, "X-Varve-Revision");
+    if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && has_revision))
         return request_fail(
             client, VARVE_UNREACHABLE,
             "%s: the response was cut off, because its reader paused or was too slow, or else the "
             "server stopped or found damaged data: see its /health and its server log",
-            nodes_url(client->nodes));
-    return request_fail(client, VARVE_UNREACHABLE, "%s: %s%s", nodes_url(client->nodes), reason,
-                        guess_wrong_port(nodes_url(client->nodes), result));
+            url);
+    return request_fail(client, VARVE_UNREACHABLE, "%s: %s%s", url, reason,
+                        guess_wrong_port(url, result));
 }
 
+/* Returns libcurl's list of the request's header lines, after the token's line if there is one.
+ * NULL means that there is no memory, because each request has at least one line. */
 static struct curl_slist *make_headers(struct varve_client *client, const struct request *request)
 {
     struct curl_slist *list = NULL;
@@ -358,9 +394,10 @@ static struct curl_slist *make_headers(struct varve_client *client, const struct
     memcpy(lines + 1, request->headers, sizeof request->headers);
 
     for (size_t i = 0; i < ARRAY_COUNT(lines); i++) {
-        const char *line = lines[i];
-        struct curl_slist *longer = line != NULL ? curl_slist_append(list, line) : list;
-        if (line != NULL && longer == NULL) {
+        if (lines[i] == NULL)
+            continue;
+        struct curl_slist *longer = curl_slist_append(list, lines[i]);
+        if (longer == NULL) {
             curl_slist_free_all(list);
             return NULL;
         }
@@ -383,8 +420,9 @@ bool tls_set_trust(CURL *curl, const char *ca_file)
            curl_easy_setopt(curl, CURLOPT_CAINFO, ca_file) == CURLE_OK;
 }
 
-/* Returns false if there is no memory. */
-static bool set_options(struct attempt *attempt, struct curl_slist *headers, uint64_t left_ms)
+/* Configures the client's libcurl handle for one attempt, which has `connect_ms` to connect.
+ * Returns false if libcurl refuses the CAs, which the caller reports as a lack of memory. */
+static bool set_options(struct attempt *attempt, struct curl_slist *headers, uint64_t connect_ms)
 {
     struct varve_client *client = attempt->client;
     struct request *request = attempt->request;
@@ -405,11 +443,11 @@ static bool set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_setopt(curl, CURLOPT_USERAGENT, "varve/" VARVE_VERSION_TEXT);
     curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
     curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, attempt->error);
-    curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS, (long)left_ms);
+    curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS, (long)connect_ms);
     curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
     curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
     curl_easy_setopt(curl, CURLOPT_XFERINFODATA, attempt);
-    if (client->signing.scope != NULL) {
+    if (client->signing.scope != NULL) { /* the server is S3 */
         curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, client->signing.scope);
         curl_easy_setopt(curl, CURLOPT_USERNAME, client->signing.key_id);
         curl_easy_setopt(curl, CURLOPT_PASSWORD, client->signing.secret);
@@ -432,22 +470,28 @@ static bool set_options(struct attempt *attempt, struct curl_slist *headers, uin
     return true;
 }
 
+/* Returns the character that has to precede the next parameter of `target`. */
+static char query_separator(const struct buf *target)
+{
+    return memchr(target->data, '?', target->size) != NULL ? '&' : '?';
+}
+
+/* Builds client->url from the node in use, the target, and the group if the client names one. */
 static enum varve_status make_url(struct varve_client *client)
 {
     const char *target = (const char *)client->target.data;
     buf_clear(&client->url);
-    enum varve_status status =
-        buf_append_format(&client->url, "%s%s", nodes_url(client->nodes), target);
-    if (status == VARVE_OK && client->group != NULL)
-        status = buf_append_format(&client->url, "%cgroup=%s",
-                                   strchr(target, '?') != NULL ? '&' : '?', client->group);
-    return status;
+    RETURN_UNLESS_OK(buf_append_format(&client->url, "%s%s", nodes_url(client->nodes), target));
+    if (client->group == NULL)
+        return VARVE_OK;
+    return buf_append_format(&client->url, "%cgroup=%s", query_separator(&client->target),
+                             client->group);
 }
 
 /* Gives a forked child a handle of its own, since the inherited connections are shared with the
  * parent. The old handle is not freed: libcurl would end the parent's TLS sessions. Returns false
  * if there is no memory. */
-static bool own_handle(struct varve_client *client)
+static bool renew_handle_after_fork(struct varve_client *client)
 {
     if (client->generation == process_generation())
         return true;
@@ -460,43 +504,52 @@ static bool own_handle(struct varve_client *client)
     return true;
 }
 
+/* Sends the request once, to the node in use, and evaluates the result. An error response sets
+ * `*ret_wait_ms` to its Retry-After. */
 static enum varve_status try_once(struct varve_client *client, struct request *request,
-                                  uint64_t left_ms, uint64_t *ret_wait_ms)
+                                  uint64_t connect_ms, uint64_t *ret_wait_ms)
 {
-    struct attempt attempt = {.client = client, .request = request, .moved_ms = monotonic_ms()};
-    struct curl_slist *headers = make_headers(client, request);
-    struct pipe_guard guard;
+    struct attempt attempt = {
+        .client = client, .request = request, .last_progress_ms = monotonic_ms()};
+    /* Forget the results of the previous attempt. */
     client->failure = (struct varve_client_failure){0};
     buf_clear(&client->header_lines);
     buf_clear(&client->response);
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;
-    if (client->is_confined && strcmp(nodes_url(client->nodes), nodes_url(&client->named)) != 0) {
-        curl_slist_free_all(headers);
+
+    /* A confined client may send its token only to the URL that it was opened with. */
+    if (client->is_confined && strcmp(nodes_url(client->nodes), nodes_url(&client->named)) != 0)
         return request_fail(client, VARVE_UNREACHABLE,
                             "the token from this machine's secret does not go to %s; give a token "
                             "with --token-file or VARVE_CLIENT_TOKEN",
                             nodes_url(client->nodes));
-    }
-    if (headers == NULL || make_url(client) != VARVE_OK || !own_handle(client) ||
-        !set_options(&attempt, headers, left_ms)) {
+
+    struct curl_slist *headers = make_headers(client, request);
+    if (headers == NULL || make_url(client) != VARVE_OK || !renew_handle_after_fork(client) ||
+        !set_options(&attempt, headers, connect_ms)) {
         curl_slist_free_all(headers);
         return request_no_memory(client);
     }
 
+    struct pipe_guard guard; /* a broken connection must not raise SIGPIPE in the host program */
     pipe_guard_begin(&guard);
-    CURLcode result = curl_easy_perform(client->curl);
+    const CURLcode result = curl_easy_perform(client->curl);
     pipe_guard_end(&guard);
-    enum varve_status status = result == CURLE_OK ? read_response(client, request, ret_wait_ms)
-                                                  : explain_end(&attempt, result);
-    curl_easy_setopt(client->curl, CURLOPT_ERRORBUFFER, NULL);
+
+    enum varve_status status;
+    if (result == CURLE_OK)
+        status = read_response(client, request, ret_wait_ms);
+    else
+        status = report_failed_transfer(&attempt, result);
+    curl_easy_setopt(client->curl, CURLOPT_ERRORBUFFER, NULL); /* it points into `attempt` */
     curl_slist_free_all(headers);
     return status;
 }
 
-/* Whether the failure lies with this node, so that the next request goes to another. A node that
- * has fetched its store lacks changes that the others may have. */
-static bool is_of_node(const struct varve_client_failure *failure)
+/* Returns whether the failure concerns only this node, so that another may succeed. That includes
+ * "history_gone": a node that has fetched its store from a peer lacks older changes. */
+static bool is_node_failure(const struct varve_client_failure *failure)
 {
     static const char *const codes[] = {"recovering", "draining", "no_quorum", "history_gone"};
     for (size_t i = 0; i < ARRAY_COUNT(codes); i++)
@@ -505,43 +558,52 @@ static bool is_of_node(const struct varve_client_failure *failure)
     return failure->status == VARVE_UNREACHABLE || failure->status == VARVE_OUTCOME_UNKNOWN;
 }
 
-/* Tries each node at most once. If all fail, a node's refusal says more than another's absence. */
+/* Sends the request to one node after the other, each at most once, until it succeeds or fails in a
+ * way that another node cannot help with. The nodes share `left_ms` for connecting. */
 static enum varve_status try_nodes(struct varve_client *client, struct request *request,
                                    uint64_t left_ms, uint64_t *ret_wait_ms)
 {
     struct varve_client_failure refusal = {0};
     const size_t count = client->nodes->count;
-    for (size_t tried = 1;; tried++) {
-        enum varve_status status =
+    assert(count > 0);
+    for (size_t i = 0; i < count; i++) {
+        const enum varve_status status =
             try_once(client, request, max_u64(left_ms / count, 1), ret_wait_ms);
-        if (status == VARVE_OK || request->part_status != VARVE_OK || !is_of_node(&client->failure))
+        if (status == VARVE_OK || request->part_status != VARVE_OK ||
+            !is_node_failure(&client->failure))
             return status;
 
-        /* The next request avoids this node, even if this one must not be sent again. */
+        /* Later requests avoid this node in any case. But this request must not be repeated if it
+         * may have written, or if the caller has got a part of its response. */
         nodes_advance(client->nodes);
         if (status == VARVE_OUTCOME_UNKNOWN || request->has_part)
             return status;
-
         if (client->failure.http_status != 0)
             refusal = client->failure;
-        if (tried == count && refusal.http_status != 0)
-            client->failure = refusal;
-        if (tried == count)
-            return client->failure.status;
     }
+
+    /* All nodes have failed. An error response says more than a failed connection. */
+    if (refusal.http_status != 0)
+        client->failure = refusal;
+    return client->failure.status;
 }
 
 enum varve_status request_perform(struct varve_client *client, struct request *request)
 {
-    uint64_t end_ms = monotonic_ms() + client->timeout_ms;
+    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
     if (request->stop_requested == NULL)
         request->stop_requested = client->stop_requested;
     for (;;) {
-        uint64_t begun_ms = monotonic_ms(), wait_ms = 0;
-        uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;
-        enum varve_status status = try_nodes(client, request, left_ms, &wait_ms);
-        if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN || request->has_part ||
-            wait_ms == 0 || !client->retry || monotonic_ms() + wait_ms >= end_ms)
+        uint64_t wait_ms = 0;
+        const enum varve_status status =
+            try_nodes(client, request, left_of(end_ms, monotonic_ms()), &wait_ms);
+
+        /* A repeat could write twice, or give the caller a part of the response twice. */
+        if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN || request->has_part)
+            return status;
+
+        /* Retry only if a server has sent Retry-After, and that wait ends before the timeout. */
+        if (wait_ms == 0 || !client->retry || monotonic_ms() + wait_ms >= end_ms)
             return status;
         sleep_us(wait_ms * 1000);
     }
@@ -567,35 +629,29 @@ enum varve_status request_split_lines(void *context, struct varve_slice part)
         struct varve_slice line = varve_slice_of(part.data, size);
         if (lines->rest.size + size > REQUEST_BODY_BYTES_MAX)
             return status_raise(VARVE_CORRUPT);
-        if (feed == NULL || lines->rest.size > 0) {
-            enum varve_status status = buf_append_slice(&lines->rest, line);
-            if (status != VARVE_OK || feed == NULL)
-                return status;
+        if (feed == NULL) /* the line continues in the next part */
+            return buf_append_slice(&lines->rest, line);
+        if (lines->rest.size > 0) { /* the line began in an earlier part */
+            RETURN_UNLESS_OK(buf_append_slice(&lines->rest, line));
             line = buf_slice(&lines->rest);
         }
-        enum varve_status status = lines->each(lines->context, line);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(lines->each(lines->context, line));
         buf_clear(&lines->rest);
         part = varve_slice_of(feed + 1, part.size - size - 1);
     }
     return VARVE_OK;
 }
 
-/* Short text is percent-encoded, so that it is readable in the server's log. Everything else is
- * sent as base64url, which is shorter: even two bounds of 4 KiB fit into a request target. */
+/* The target */
 
 #define PERCENT_BYTES_MAX 1024u
-
-static enum varve_status checked(struct varve_client *client, enum varve_status status)
-{
-    return status == VARVE_OK ? VARVE_OK : request_no_memory(client);
-}
 
 enum varve_status target_begin(struct varve_client *client, const char *path)
 {
     buf_clear(&client->target);
-    return checked(client, buf_append_format(&client->target, "%s", path));
+    if (buf_append_format(&client->target, "%s", path) != VARVE_OK)
+        return request_no_memory(client);
+    return VARVE_OK;
 }
 
 enum varve_status target_begin_range(struct varve_client *client, const char *path,
@@ -604,73 +660,71 @@ enum varve_status target_begin_range(struct varve_client *client, const char *pa
     if (range->prefix.size > 0 && (range->start.size > 0 || range->end.size > 0))
         return request_fail(client, VARVE_INVALID,
                             "a range can have a prefix or bounds, but not both");
-    enum varve_status status = target_begin(client, path);
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "prefix", range->prefix);
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "start", range->start);
-    if (status == VARVE_OK && range->group != NULL)
-        status = range->group[0] != '\0'
-                     ? target_add_bytes(client, "group", varve_slice_str(range->group))
-                     : request_fail(client, VARVE_INVALID, "the group's name is empty");
-    if (status == VARVE_OK && range->stale)
-        status = target_add_bytes(client, "consistency", varve_slice_str("stale"));
-    return status == VARVE_OK ? target_add_bytes(client, "end", range->end) : status;
+    if (range->group != NULL && range->group[0] == '\0')
+        return request_fail(client, VARVE_INVALID, "the group's name is empty");
+
+    RETURN_UNLESS_OK(target_begin(client, path));
+    RETURN_UNLESS_OK(target_add_bytes(client, "prefix", range->prefix));
+    RETURN_UNLESS_OK(target_add_bytes(client, "start", range->start));
+    if (range->group != NULL)
+        RETURN_UNLESS_OK(target_add_bytes(client, "group", varve_slice_str(range->group)));
+    if (range->stale)
+        RETURN_UNLESS_OK(target_add_bytes(client, "consistency", varve_slice_str("stale")));
+    return target_add_bytes(client, "end", range->end);
 }
 
-static enum varve_status add_name(struct varve_client *client, const char *name)
-{
-    struct buf *target = &client->target;
-    bool has_query = memchr(target->data, '?', target->size) != NULL;
-    return buf_append_format(target, "%c%s=", has_query ? '&' : '?', name);
-}
-
+/* Appends the bytes with percent-encoding. Slashes and colons are legal in a query, and stay. */
 static enum varve_status append_percent(struct buf *out, struct varve_slice bytes)
 {
     static const uint8_t hex[] = "0123456789ABCDEF";
-    enum varve_status status = buf_reserve(out, 3 * bytes.size);
-    for (size_t i = 0; status == VARVE_OK && i < bytes.size; i++) {
+    RETURN_UNLESS_OK(buf_reserve(out, 3 * bytes.size));
+    for (size_t i = 0; i < bytes.size; i++) {
         uint8_t byte = bytes.data[i];
         bool is_plain = (byte >= '0' && byte <= '9') || (byte >= 'A' && byte <= 'Z') ||
                         (byte >= 'a' && byte <= 'z') || (byte != 0 && strchr("-._~/:", byte));
         const uint8_t escape[] = {'%', hex[byte >> 4], hex[byte & 0xf]};
-        status = is_plain ? buf_append_byte(out, byte) : buf_append(out, escape, sizeof escape);
+        if (is_plain)
+            RETURN_UNLESS_OK(buf_append_byte(out, byte));
+        else
+            RETURN_UNLESS_OK(buf_append(out, escape, sizeof escape));
     }
-    return status;
+    return VARVE_OK;
+}
+
+/* Appends a parameter to the query. Short text is percent-encoded, so that it is readable in the
+ * server's log. Everything else is sent as NAME64 in base64url, which is shorter: even two bounds
+ * of 4 KiB fit into a request target. */
+static enum varve_status append_parameter(struct buf *target, const char *name,
+                                          struct varve_slice bytes)
+{
+    if (bytes.size <= PERCENT_BYTES_MAX && utf8_is_text(bytes)) {
+        RETURN_UNLESS_OK(buf_append_format(target, "%c%s=", query_separator(target), name));
+        RETURN_UNLESS_OK(append_percent(target, bytes));
+    } else {
+        RETURN_UNLESS_OK(buf_append_format(target, "%c%s64=", query_separator(target), name));
+        RETURN_UNLESS_OK(base64url_encode(bytes, target));
+    }
+    return buf_append_format(target, "%s", ""); /* adds a NUL */
 }
 
 enum varve_status target_add_bytes(struct varve_client *client, const char *name,
                                    struct varve_slice bytes)
 {
-    if (bytes.size == 0)
-        return VARVE_OK;
-    char name64[32];
-    bool is_short = bytes.size <= PERCENT_BYTES_MAX && utf8_is_text(bytes);
-    snprintf(name64, sizeof name64, "%s64", name);
-    enum varve_status status = add_name(client, is_short ? name : name64);
-    if (status == VARVE_OK)
-        status = is_short ? append_percent(&client->target, bytes)
-                          : base64url_encode(bytes, &client->target);
-    if (status == VARVE_OK)
-        status = buf_append_format(&client->target, "%s", ""); /* adds a NUL */
-    return checked(client, status);
+    if (bytes.size > 0 && append_parameter(&client->target, name, bytes) != VARVE_OK)
+        return request_no_memory(client);
+    return VARVE_OK;
 }
 
 enum varve_status target_add_uint(struct varve_client *client, const char *name, uint64_t number)
 {
-    enum varve_status status = add_name(client, name);
-    if (status == VARVE_OK)
-        status = buf_append_format(&client->target, "%" PRIu64, number);
-    return checked(client, status);
+    char digits[DIGITS_MAX];
+    return target_add_bytes(client, name, varve_slice_of(digits, digits_write(number, digits)));
 }
 
 enum varve_status target_add_sync(struct varve_client *client, enum varve_client_sync sync)
 {
     if (sync == VARVE_CLIENT_SYNC_DEFAULT)
         return VARVE_OK;
-    enum varve_status status = add_name(client, "sync");
-    if (status == VARVE_OK)
-        status = buf_append_format(&client->target, "%s",
-                                   sync == VARVE_CLIENT_SYNC_ON ? "true" : "false");
-    return checked(client, status);
+    const char *value = sync == VARVE_CLIENT_SYNC_ON ? "true" : "false";
+    return target_add_bytes(client, "sync", varve_slice_str(value));
 }

@@ -6,6 +6,7 @@
 #define CLIENT_REQUEST_H
 
 #include <curl/curl.h>
+#include <jansson.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -34,9 +35,8 @@ bool url_may_carry_secret(const char *url, bool insecure);
  * CAs. Returns false if libcurl refuses that; the handle must not be used then. */
 MUST_CHECK bool tls_set_trust(CURL *curl, const char *ca_file);
 
-/* Adds the URLs in `text`, which commas separate, for requests of `client`. Every URL that a client
- * uses passes through here. VARVE_INVALID: one is malformed, or must not get the client's token.
- * VARVE_NO_MEMORY. */
+/* Appends the comma-separated URLs in `text` to `nodes`. Every URL that a client uses is checked
+ * here. VARVE_INVALID: one is malformed, or must not get the token of `client`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status nodes_add(struct nodes *nodes, const struct varve_client *client,
                                        const char *text, struct varve_error *ret_error);
 const char *nodes_url(const struct nodes *nodes); /* the one in use */
@@ -46,8 +46,8 @@ void nodes_advance(struct nodes *nodes);
 struct varve_client {
     CURL *curl;
     unsigned generation;   /* process_generation of the only process that may use or free `curl` */
-    struct nodes named;    /* those of the options */
-    struct nodes *nodes;   /* those that get the next request */
+    struct nodes named;    /* the URLs that the user has named in the options */
+    struct nodes *nodes;   /* where the next request goes: `named`, or the nodes of a group */
     struct buf url;        /* of the last attempt, with the target */
     struct groups *groups; /* NULL until the store proves to be sharded; see groups.h */
     const char *group;     /* if not NULL, each request names this group */
@@ -56,8 +56,8 @@ struct varve_client {
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
     bool retry, insecure;
-    const atomic_bool
-        *stop_requested; /* for requests without `stop_requested` of their own; may be NULL */
+    /* Applies to requests without a `stop_requested` of their own. May be NULL. */
+    const atomic_bool *stop_requested;
     /* For a client of S3 instead of varved: libcurl signs each request. Borrowed, or all NULL. */
     struct {
         const char *scope; /* as CURLOPT_AWS_SIGV4 takes it */
@@ -99,7 +99,9 @@ struct request {
     enum varve_status part_status;
 };
 
-/* Sends client->target to client->nodes. VARVE_OK: the HTTP status is 2xx. Failures are stored in
+/* Sends the request for client->target to client->nodes, and receives the response. If a node fails
+ * without having done anything, tries the next one. With client->retry, also obeys Retry-After
+ * until client->timeout_ms is over. VARVE_OK: the HTTP status is 2xx. Failures are stored in
  * client->failure. */
 MUST_CHECK enum varve_status request_perform(struct varve_client *client, struct request *request);
 
@@ -108,10 +110,13 @@ MUST_CHECK enum varve_status request_perform(struct varve_client *client, struct
 MUST_CHECK enum varve_status request_perform_in_turn(struct varve_client *client,
                                                      struct request *request);
 
-/* A header field of the last response, or NULL. */
+/* Returns the value of a header field of the last response, or NULL. */
 const char *request_header(const struct varve_client *client, const char *name);
+/* Parses the body of the last response with jansson's `flags`. Returns NULL if that fails, which
+ * jansson's getters accept. The caller frees the tree with json_decref. */
+json_t *request_parse_response(const struct varve_client *client, size_t flags);
 /* Returns whether the last failure is an outage, of the server or behind a proxy. */
-static inline bool request_failure_may_pass(const struct varve_client *client)
+static inline bool request_failure_is_transient(const struct varve_client *client)
 {
     const struct varve_client_failure *failure = &client->failure;
     return failure->status == VARVE_UNREACHABLE || failure->status == VARVE_BUSY ||
@@ -129,6 +134,8 @@ struct request_lines {
     void *context;
     struct buf rest; /* the beginning of a line that is not complete yet */
 };
+/* Splits a response body that arrives in parts into lines. `context` is a struct request_lines.
+ * VARVE_CORRUPT: a line is longer than any that varved sends. */
 MUST_CHECK enum varve_status request_split_lines(void *context, struct varve_slice part);
 
 /* Stores the failure in the client and returns `status`. */
@@ -136,6 +143,8 @@ enum varve_status request_fail(struct varve_client *client, enum varve_status st
                                const char *format, ...) PRINTF_LIKE(3, 4);
 /* The same with VARVE_NO_MEMORY. */
 enum varve_status request_no_memory(struct varve_client *client);
+/* The same with VARVE_CORRUPT, for a response that varved would not send. */
+enum varve_status request_unexpected_response(struct varve_client *client);
 
 /*
  * Builds the path and query of a request in client->target. A failure (VARVE_NO_MEMORY) is
@@ -145,8 +154,8 @@ enum varve_status request_no_memory(struct varve_client *client);
 /* Starts a new target with `path`, which may contain a query. */
 MUST_CHECK enum varve_status target_begin(struct varve_client *client, const char *path);
 
-/* The same, with the range's prefix or bounds, `stale` and `group`. VARVE_INVALID: it has both a
- * prefix and a bound. */
+/* Like target_begin, and adds the range's prefix or bounds, `group` and `stale` to the query.
+ * VARVE_INVALID: the range has both a prefix and a bound, or an empty group name. */
 MUST_CHECK enum varve_status target_begin_range(struct varve_client *client, const char *path,
                                                 const struct varve_client_range *range);
 

@@ -447,7 +447,7 @@ BUGS = [
     ("node-trims-what-one-disk-has", "cluster/replication/maintenance.c",
      "second != 0 ? second : highest;", "highest;", "unit/cluster/test_cluster_trim"),
     ("node-keeps-a-wrong-file", "client/download.c",
-     "offset == file->bytes && crc == file->crc ?", "offset == file->bytes ?",
+     "(offset != file->bytes || crc != file->crc)", "offset != file->bytes",
      "unit/cluster/test_cluster_snapshot_transfer"),
     ("node-opens-a-checkpoint-that-is-too-old", "cluster/replication/node.c",
      "    if (status != VARVE_HISTORY_GONE)\n", "    if (true)\n",
