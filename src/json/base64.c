@@ -42,10 +42,9 @@ enum varve_status base64_encode(struct varve_slice bytes, struct buf *out)
 {
     /* libb64 1.2 ends each chunk with a line feed, and 2.0 does not. The line feed needs one byte
      * of space, but is never counted, so the next chunk overwrites it. */
-    enum varve_status status = buf_reserve(out, base64_encoded_size(bytes.size) + 1);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(out, base64_encoded_size(bytes.size) + 1));
 
+    /* Encode less than a line at a time, so that libb64 1.2 inserts no line breaks. */
     for (size_t at = 0; at < bytes.size; at += ENCODE_CHUNK_BYTES) {
         const size_t size = min_u64(bytes.size - at, ENCODE_CHUNK_BYTES);
         char *to = (char *)out->data + out->size;
@@ -61,9 +60,7 @@ enum varve_status base64_encode(struct varve_slice bytes, struct buf *out)
 enum varve_status base64url_encode(struct varve_slice bytes, struct buf *out)
 {
     const size_t from = out->size;
-    enum varve_status status = base64_encode(bytes, out);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(base64_encode(bytes, out));
 
     while (out->size > from && out->data[out->size - 1] == '=')
         out->size--;
@@ -103,12 +100,14 @@ static bool validate(struct varve_slice text, const struct alphabet *alphabet,
     if (rest == 0)
         return true;
 
-    /* The bits of the last digit that belong to no byte must be zero. */
+    /* The last digit's unused bits must be zero: 4 in a group of two digits, 2 in one of three. */
     uint8_t last = digits.data[digits.size - 1];
     translate(&last, 1, alphabet, &standard);
     return (base64_decode_value((char)last) & (rest == 2 ? 0xf : 0x3)) == 0;
 }
 
+/* Decodes `text` in this alphabet, and appends the bytes to `out`. VARVE_INVALID: it is not
+ * canonical base64. That is checked first, because libb64 skips what it does not know. */
 static enum varve_status decode(struct varve_slice text, const struct alphabet *alphabet,
                                 struct buf *out)
 {
@@ -117,10 +116,9 @@ static enum varve_status decode(struct varve_slice text, const struct alphabet *
         return status_raise(VARVE_INVALID);
 
     /* libb64 also writes to the byte after the decoded ones. */
-    enum varve_status status = buf_reserve(out, digits.size * 3 / 4 + BASE64_DECODE_SLACK);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(out, digits.size * 3 / 4 + BASE64_DECODE_SLACK));
 
+    /* libb64 knows only the standard alphabet, so each chunk is translated in a copy. */
     for (size_t at = 0; at < digits.size; at += DECODE_CHUNK_CHARS) {
         const size_t size = min_u64(digits.size - at, DECODE_CHUNK_CHARS);
         uint8_t chunk[DECODE_CHUNK_CHARS];

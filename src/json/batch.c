@@ -5,6 +5,7 @@
  */
 #include "json/batch.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -25,10 +26,9 @@ static void write_op_pointer(size_t index, char ret_pointer[OP_POINTER_BYTES])
     ret_pointer[sizeof parent - 1 + size] = '\0';
 }
 
-/*
- * Parses the next operation, and fails if `text` cannot be parsed as JSON. Valid JSON that is not a
- * valid operation returns VARVE_OK, with the errors recorded in `validator`.
- */
+/* Parses `text` into the batch's next operation, at the JSON pointer `parent`. Fails if it cannot
+ * be parsed as JSON. Valid JSON that is not a valid operation returns VARVE_OK, with the errors
+ * recorded in `validator`. */
 static enum varve_status read_op(struct validator *validator, struct varve_slice text,
                                  const char *parent, bool is_line, struct batch_ops *batch)
 {
@@ -74,8 +74,8 @@ static bool take_line(struct scanner *cursor, struct varve_slice *ret_text)
     return true;
 }
 
-/* Finds and counts the elements. Returns false unless `array` is a list of values with commas
- * between them, in square brackets. */
+/* Counts the elements of `array`, and points `ret_list` at the first. Returns false unless it is a
+ * list of values with commas between them, in square brackets. */
 static bool find_elements(struct varve_slice array, struct op_list *ret_list)
 {
     struct scanner scanner = scanner_of(array);
@@ -101,7 +101,8 @@ static bool is_outer_member(struct varve_slice name)
     return slice_is(name, "ops");
 }
 
-/* Checks the members of the body. `list` is NULL if the body has no array "ops". */
+/* Checks that the body's outer object has only the member "ops", an array that is not empty. `list`
+ * is NULL if it is no array. Errors are recorded in `validator`. */
 static void check_outer_members(struct validator *validator, json_t *root,
                                 const struct op_list *list)
 {
@@ -124,28 +125,33 @@ static void check_outer_members(struct validator *validator, json_t *root,
         validator_report(validator, "", "ops", "\"ops\" is empty");
 }
 
-/* Finds the operations in {"ops":[…]}, and parses the text around them. */
+/* Finds and counts the operations of a body {"ops":[…]}, without parsing them yet, and checks the
+ * text around them. Errors about members are only recorded in `validator`. */
 static enum varve_status find_ops(struct validator *validator, struct op_list *list)
 {
     struct scanner scanner = scanner_of(validator->body);
-    enum varve_status status = validator_check_shape(validator, validator->body);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(validator_check_shape(validator, validator->body));
     if (!scanner_is_next(&scanner, '{'))
         return validator_stop(validator, BODY_FAULT_SYNTAX, "the body is not an object");
 
-    /* If the scanner cannot cut the array, jansson gets the whole body and says what is wrong. */
+    /* jansson parses the body without the array. If the scanner cannot split the array into its
+     * elements, jansson gets the whole body and says what is wrong. */
     const struct varve_slice ops = scanner_find_member(validator->body, "ops");
     const bool is_array = ops.size > 0 && find_elements(ops, list);
     json_t *root = NULL;
     struct syntax_error error;
-    status = tree_parse(validator->body, is_array ? ops : (struct varve_slice){0}, &root, &error);
+    const enum varve_status status =
+        tree_parse(validator->body, is_array ? ops : (struct varve_slice){0}, &root, &error);
+
+    /* Two mistakes get better messages than jansson's: a body that is NDJSON, and a syntax error
+     * inside a member that is unknown anyway. */
     if (status == VARVE_INVALID && error.code == json_error_end_of_input_expected &&
         *error.at == '{')
         return validator_refuse(validator, error.at,
                                 "there is another object after the first" LINES_HINT);
     if (status == VARVE_INVALID &&
-        validator_blame_unknown(validator, "", validator->body, &error, is_outer_member, true))
+        validator_blame_unknown(validator, "", validator->body, &error, is_outer_member,
+                                /* includes_value */ true))
         return status;
 
     if (status == VARVE_OK)
@@ -189,6 +195,7 @@ static enum varve_status check_stream_end(struct validator *validator, struct va
     validator->pointer = NULL;
     if (status != VARVE_OK)
         return status;
+
     const json_t *truncated = json_object_get(end, "truncated");
     const json_t *counted = json_object_get(end, "count");
     if (truncated != NULL && !json_is_false(truncated))
@@ -209,7 +216,8 @@ static enum varve_status check_stream_end(struct validator *validator, struct va
     return VARVE_OK;
 }
 
-/* Finds the operations of an NDJSON body, one per line. The last line feed may be missing. */
+/* Finds and counts the operations of an NDJSON body, one per line, without parsing them yet. The
+ * last line feed may be missing. */
 static enum varve_status find_lines(struct validator *validator, struct op_list *list)
 {
     char pointer[OP_POINTER_BYTES];
@@ -224,14 +232,18 @@ static enum varve_status find_lines(struct validator *validator, struct op_list 
             return validator_refuse(validator, text.data, "the line is blank");
         }
     }
+
+    /* The last line of an export is a trailer with the number of lines, and no operation. */
     if (!is_stream_end(text))
         return VARVE_OK;
     list->count--;
     return check_stream_end(validator, text, pointer, list->count);
 }
 
-static enum varve_status next_op(struct validator *validator, struct op_list *list,
-                                 struct varve_slice *ret_text)
+/* Takes the text of the next operation, which is known to be there. A line is checked against the
+ * limits on nesting and values now; for an array, the whole body has been. */
+static enum varve_status take_op_text(struct validator *validator, struct op_list *list,
+                                      struct varve_slice *ret_text)
 {
     if (list->in_lines) {
         (void)take_line(&list->cursor, ret_text);
@@ -242,8 +254,8 @@ static enum varve_status next_op(struct validator *validator, struct op_list *li
     return VARVE_OK;
 }
 
-static enum varve_status begin_ops(struct validator *validator, const struct op_list *list,
-                                   struct batch_ops *batch)
+static enum varve_status allocate_ops(struct validator *validator, const struct op_list *list,
+                                      struct batch_ops *batch)
 {
     if (list->count > LIMIT_BATCH_OPS)
         return validator_too_many(validator, "a batch", LIMIT_BATCH_OPS, list->count, "operations");
@@ -256,23 +268,20 @@ static enum varve_status begin_ops(struct validator *validator, const struct op_
     return VARVE_OK;
 }
 
+/* Parses the operations of `list` into `batch`. Fails on a syntax error or a limit. Errors about
+ * members are only recorded in `validator`, and parsing continues until its list is full. */
 static enum varve_status read_ops(struct validator *validator, struct op_list *list,
                                   struct batch_ops *batch)
 {
     size_t ranges = 0;
-    enum varve_status status = begin_ops(validator, list, batch);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(allocate_ops(validator, list, batch));
 
     for (; batch->count < list->count && !validator->full; batch->count++) {
         char parent[OP_POINTER_BYTES];
         struct varve_slice text = {0};
         write_op_pointer(batch->count, parent);
-        status = next_op(validator, list, &text);
-        if (status == VARVE_OK)
-            status = read_op(validator, text, parent, list->in_lines, batch);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(take_op_text(validator, list, &text));
+        RETURN_UNLESS_OK(read_op(validator, text, parent, list->in_lines, batch));
         if (operation_has_range(operation_type_of(batch->ops[batch->count].kind)))
             ranges++;
     }
@@ -305,6 +314,7 @@ enum varve_status batch_parse(struct varve_slice body, enum batch_form form, siz
         *ret_ops = batch;
         return VARVE_OK;
     }
+    assert(validator.status != VARVE_OK); /* each failure is recorded there */
     batch_ops_deinit(&batch);
     *ret_refusal = validator.refusal;
     return validator.status;

@@ -35,15 +35,15 @@ enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice t
 {
     envelope_deinit(envelope);
     const struct varve_slice value = scanner_find_member(text, "value");
-    enum varve_status status = tree_parse(text, value, &envelope->tree, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(tree_parse(text, value, &envelope->tree, ret_error));
 
     /* The scanner misses a member only if there is no memory to unescape its name. */
+    if (value.size == 0 && json_object_get(envelope->tree, "value") != NULL)
+        return status_raise(VARVE_NO_MEMORY);
     if (value.size == 0)
-        return json_object_get(envelope->tree, "value") == NULL ? VARVE_OK
-                                                                : status_raise(VARVE_NO_MEMORY);
+        return VARVE_OK;
 
+    /* A string without escapes, or any other valid value, is used where it is in the text. */
     envelope->value = value;
     const bool is_string = value.data[0] == '"';
     if (is_string && is_literal_string(scanner_string_content(value))) {
@@ -54,7 +54,8 @@ enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice t
         return VARVE_OK;
 
     /* jansson unescapes the string, or says what is wrong with the value. */
-    status = tree_parse(value, (struct varve_slice){0}, &envelope->parsed, ret_error);
+    const enum varve_status status =
+        tree_parse(value, (struct varve_slice){0}, &envelope->parsed, ret_error);
     envelope->string = tree_slice(envelope->parsed);
     return status;
 }

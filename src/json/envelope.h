@@ -17,8 +17,9 @@ struct envelope {
 };
 void envelope_deinit(struct envelope *envelope);
 
-/* Replaces the content of `envelope`, which then borrows `text`. The tree may be of any type. Fails
- * like tree_parse. The caller calls envelope_deinit in any case. */
+/* Parses `text` into `envelope`, which drops its old content and borrows `text`. The member "value"
+ * is checked, but stays out of the tree. The tree may be of any type. Fails like tree_parse. The
+ * caller calls envelope_deinit in any case. */
 MUST_CHECK enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice text,
                                             struct syntax_error *ret_error);
 

@@ -26,14 +26,15 @@ enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bo
     struct syntax_error error;
     enum varve_status status = tree_parse(string, (struct varve_slice){0}, &key, &error);
     buf_clear(ret_key);
-    if (status == VARVE_OK && json_is_string(key))
-        status = is_base64 ? base64url_decode(tree_slice(key), ret_key)
-                           : buf_append_slice(ret_key, tree_slice(key));
+    if (json_is_string(key) && is_base64)
+        status = base64url_decode(tree_slice(key), ret_key);
+    else if (json_is_string(key))
+        status = buf_append_slice(ret_key, tree_slice(key));
     json_decref(key);
 
     if (status == VARVE_NO_MEMORY)
         return status;
-    const bool is_key =
-        status == VARVE_OK && ret_key->size > 0 && ret_key->size <= VARVE_KEY_BYTES_MAX;
-    return is_key ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    if (status != VARVE_OK || ret_key->size == 0 || ret_key->size > VARVE_KEY_BYTES_MAX)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }

@@ -17,7 +17,7 @@
 
 void writer_init(struct item_writer *writer, struct buf *out)
 {
-    writer_resume(writer, out, false);
+    writer_resume(writer, out, /* comma */ false);
 }
 
 void writer_resume(struct item_writer *writer, struct buf *out, bool comma)
@@ -32,7 +32,7 @@ enum varve_status writer_status(const struct item_writer *writer)
     return writer->status;
 }
 
-/* Has a fast path for the usual case: a few bytes that fit into the buffer. */
+/* Appends bytes, unless the writer has failed. Has a fast path for the usual case that they fit. */
 static inline void append(struct item_writer *writer, const void *data, size_t size)
 {
     struct buf *out = writer->out;
@@ -112,7 +112,7 @@ void writer_name(struct item_writer *writer, const char *name)
 }
 
 /* The bytes that need an escape, and the first bytes of Unicode's line breaks. */
-static const bool needs_look[256] = {
+static const bool may_need_escape[256] = {
     [0 ... 0x1f] = true, ['"'] = true, ['\\'] = true, [0xc2] = true, [0xe2] = true};
 
 /* Returns the code of the character at the front of `text` if it is U+0085 (next line), U+2028
@@ -131,13 +131,14 @@ bool text_is_one_line(struct varve_slice json)
 {
     for (size_t at = 0; at < json.size; at++) {
         uint8_t byte = json.data[at];
-        if (needs_look[byte] &&
+        if (may_need_escape[byte] &&
             (byte == '\n' || byte == '\r' || unicode_line_break(slice_skip(json, at)) != 0))
             return false;
     }
     return true;
 }
 
+/* Appends the JSON escape of the character `code`: a short one such as \n, or else \uNNNN. */
 static void append_escape(struct item_writer *writer, unsigned code)
 {
     static const char short_forms[] = "\"\"\\\\\bb\ff\nn\rr\tt"; /* pairs: byte, escape letter */
@@ -149,7 +150,7 @@ static void append_escape(struct item_writer *writer, unsigned code)
         }
     }
 
-    /* A value may consist of such bytes, and snprintf would take seconds for it. */
+    /* Format by hand: a large value may consist of such characters, and snprintf is too slow. */
     static const char digits[] = "0123456789ABCDEF";
     char text[] = "\\u0000";
     for (size_t at = sizeof text - 2; code != 0; at--, code >>= 4)
@@ -164,7 +165,7 @@ static void append_escaped(struct item_writer *writer, struct varve_slice utf8)
     size_t from = 0;
     for (size_t at = 0; at < utf8.size; at++) {
         unsigned code = utf8.data[at];
-        if (!needs_look[code])
+        if (!may_need_escape[code])
             continue;
         if (code >= 0x80) { /* beyond ASCII, only line breaks are escaped */
             code = unicode_line_break(slice_skip(utf8, at));
@@ -230,11 +231,10 @@ void writer_base64(struct item_writer *writer, struct varve_slice bytes)
 
 void writer_base64url(struct item_writer *writer, struct varve_slice bytes)
 {
-    begin_value(writer);
-    append_byte(writer, '"');
+    writer_string_begin(writer);
     if (writer->status == VARVE_OK)
         writer->status = base64url_encode(bytes, writer->out);
-    append_byte(writer, '"');
+    writer_string_end(writer);
 }
 
 void writer_uint(struct item_writer *writer, uint64_t number)

@@ -86,7 +86,8 @@ static const struct {
     {"modified_at_ms", MEMBER_MODIFIED},
 };
 
-/* Appends the bytes of a key or bound to `decoded`. Returns what is wrong with them, or NULL. */
+/* Appends a key or bound to `decoded`, and points `*ret_key` at it. `member` is text if `is_plain`,
+ * and otherwise base64url. Returns what is wrong with it, as the end of a sentence, or NULL. */
 static const char *decode_key(struct validator *validator, const json_t *member, bool is_plain,
                               struct buf *decoded, struct varve_slice *ret_key)
 {
@@ -96,13 +97,16 @@ static const char *decode_key(struct validator *validator, const json_t *member,
         return "must not contain NUL; send it as base64url, with 64 after its name";
 
     const size_t from = decoded->size;
-    enum varve_status status = is_plain ? buf_append_slice(decoded, tree_slice(member))
-                                        : base64url_decode(tree_slice(member), decoded);
+    enum varve_status status;
+    if (is_plain)
+        status = buf_append_slice(decoded, tree_slice(member));
+    else
+        status = base64url_decode(tree_slice(member), decoded);
     if (status == VARVE_INVALID)
         return "is not base64url (RFC 4648 section 5)";
     if (status != VARVE_OK) {
         (void)validator_out_of_memory(validator);
-        return NULL;
+        return NULL; /* the validator has stopped, and the member is not at fault */
     }
 
     if (decoded->size == from || decoded->size - from > VARVE_KEY_BYTES_MAX)
@@ -111,20 +115,21 @@ static const char *decode_key(struct validator *validator, const json_t *member,
     return NULL;
 }
 
-/* Reads a key or bound from the member `plain`, or else from `encoded`, whose name has 64 appended.
- * Returns false if both are absent. `ret_key` stays empty after an error. */
-static bool read_bytes(struct validator *validator, const char *parent, const char *plain_name,
-                       const json_t *plain, const json_t *encoded, struct buf *decoded,
-                       struct varve_slice *ret_key)
+/* Reads a key or bound that may be given as text, in the member `plain`, or as base64url, in the
+ * member `encoded` whose name ends in 64. Returns whether either is present. Errors are recorded in
+ * `validator`, and leave `ret_key` empty. */
+static bool read_key_member(struct validator *validator, const char *parent, const char *plain_name,
+                            const json_t *plain, const json_t *encoded, struct buf *decoded,
+                            struct varve_slice *ret_key)
 {
     const bool is_plain = plain != NULL;
     const json_t *member = is_plain ? plain : encoded;
-    if (member == NULL || validator->full)
+    if (member == NULL || validator->full) /* `full`: no more errors can be recorded */
         return member != NULL;
 
-    const char *wrong = is_plain && encoded != NULL
-                            ? "cannot be combined with its base64url form"
-                            : decode_key(validator, member, is_plain, decoded, ret_key);
+    const char *wrong = "cannot be combined with its base64url form";
+    if (plain == NULL || encoded == NULL)
+        wrong = decode_key(validator, member, is_plain, decoded, ret_key);
     if (wrong != NULL) {
         char name[sizeof "prefix64"];
         snprintf(name, sizeof name, "%s%s", plain_name, is_plain ? "" : "64");
@@ -140,20 +145,22 @@ static void read_key(struct validator *validator, const char *parent, const json
     if ((key == NULL) == (key64 == NULL))
         validator_report(validator, parent, NULL, "exactly one of \"key\" and \"key64\" is needed");
     else
-        (void)read_bytes(validator, parent, "key", key, key64, decoded, ret_key);
+        (void)read_key_member(validator, parent, "key", key, key64, decoded, ret_key);
 }
 
-/* Also decides between the two kinds of range deletion. */
+/* Reads the prefix or the bounds of a range deletion into `op`, and sets its kind accordingly.
+ * Errors are recorded in `validator`. */
 static void read_range(struct validator *validator, const char *parent, const json_t *object,
                        struct buf *decoded, struct varve_client_op *op)
 {
     struct deletion keys = {0};
-    keys.has_prefix = read_bytes(validator, parent, "prefix", json_object_get(object, "prefix"),
-                                 json_object_get(object, "prefix64"), decoded, &keys.prefix);
-    keys.has_start = read_bytes(validator, parent, "start", json_object_get(object, "start"),
-                                json_object_get(object, "start64"), decoded, &keys.start);
-    keys.has_end = read_bytes(validator, parent, "end", json_object_get(object, "end"),
-                              json_object_get(object, "end64"), decoded, &keys.end);
+    keys.has_prefix =
+        read_key_member(validator, parent, "prefix", json_object_get(object, "prefix"),
+                        json_object_get(object, "prefix64"), decoded, &keys.prefix);
+    keys.has_start = read_key_member(validator, parent, "start", json_object_get(object, "start"),
+                                     json_object_get(object, "start64"), decoded, &keys.start);
+    keys.has_end = read_key_member(validator, parent, "end", json_object_get(object, "end"),
+                                   json_object_get(object, "end64"), decoded, &keys.end);
 
     const char *wrong = deletion_check(&keys);
     if (wrong != NULL && !validator->full)
@@ -169,6 +176,7 @@ static void report_unknown_op(struct validator *validator, const char *parent)
     char names[VALIDATION_DETAIL_BYTES] = "";
     for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
         const size_t used = strlen(names);
+        /* These two kinds share their names with others. */
         if (kind != VARVE_CLIENT_DELETE_PREFIX && kind != VARVE_CLIENT_CHECK_VALUE)
             snprintf(names + used, sizeof names - used, "%s\"%s\"", used > 0 ? ", " : "",
                      types[kind].name);
@@ -176,6 +184,8 @@ static void report_unknown_op(struct validator *validator, const char *parent)
     validator_report(validator, parent, "op", "\"op\" must be one of %s", names);
 }
 
+/* Finds the first kind of operation that has the name in `op`, the member "op". Returns false, and
+ * records an error, if that member is missing or unknown. */
 static bool read_kind(struct validator *validator, const char *parent, const json_t *op,
                       enum varve_client_op_kind *ret_kind)
 {
@@ -226,7 +236,8 @@ static void read_lifetime(struct validator *validator, const char *parent, const
     op->attributes.expires_at_ms = lifetime.expires_at_ms;
 }
 
-/* Reports an error for each member that is given, but not among the `allowed` ones. */
+/* Reports an error for each known member that `object` has, but that is not among the `allowed`
+ * ones, a mask of enum operation_member. */
 static void refuse_members(struct validator *validator, const char *parent, const char *op_name,
                            unsigned allowed, const json_t *object)
 {
@@ -265,8 +276,9 @@ static bool is_null(const struct envelope *envelope, unsigned member, const json
     return member == MEMBER_VALUE ? slice_is(envelope->value, "null") : json_is_null(value);
 }
 
-/* Returns the members that the object has, as a mask of enum operation_member. Reports an error for
- * each name that no operation knows. The mask saves a lookup for each member that is absent. */
+/* Returns the members that the object has, as a mask of enum operation_member, and sets
+ * `*ret_has_null` if one is null. Reports an error for each name that no operation knows. The mask
+ * saves a lookup for each member that is absent. */
 static unsigned collect_members(struct validator *validator, const char *parent,
                                 const struct envelope *envelope, bool *ret_has_null)
 {
@@ -296,8 +308,8 @@ static unsigned members_without_null(enum varve_client_op_kind kind)
     return kind == VARVE_CLIENT_TOUCH ? members | MEMBER_TTL : members;
 }
 
-/* Removes the members that are null and so count as absent. The other nulls stay, and are refused
- * like any value of a wrong type. */
+/* Removes the members that are null, where that means "absent" for this kind of operation. The
+ * other nulls stay, and are refused later like any value of a wrong type. */
 static void drop_null_members(const struct envelope *envelope, enum varve_client_op_kind kind)
 {
     json_t *object = envelope->tree;
@@ -305,11 +317,11 @@ static void drop_null_members(const struct envelope *envelope, enum varve_client
         if (!is_null(envelope, rules[i].is, json_object_get(object, rules[i].name)))
             continue;
 
-        /* Nothing is missing if the member's other form has a value. */
+        /* Even a required member may be null if its other form, as "key64" for "key", is given. */
         const char *other_name = rules[i].other_form;
         const json_t *other = other_name != NULL ? json_object_get(object, other_name) : NULL;
-        if ((rules[i].is & members_without_null(kind)) == 0 ||
-            (other != NULL && !json_is_null(other)))
+        const bool null_means_absent = (rules[i].is & members_without_null(kind)) == 0;
+        if (null_means_absent || (other != NULL && !json_is_null(other)))
             json_object_del(object, rules[i].name);
     }
 }
@@ -321,7 +333,7 @@ void operation_read(struct validator *validator, const char *parent, bool is_lin
     json_t *object = envelope->tree;
     bool has_null = false;
     const unsigned given = collect_members(validator, parent, envelope, &has_null);
-    if (validator->full)
+    if (validator->full) /* no more errors can be recorded */
         return;
 
     const bool is_item = is_line && json_object_get(object, "op") == NULL;
@@ -329,6 +341,7 @@ void operation_read(struct validator *validator, const char *parent, bool is_lin
     if (!is_item && !read_kind(validator, parent, json_object_get(object, "op"), &ret_op->kind))
         return;
 
+    /* Two kinds have the name "check". The member "value" tells them apart. */
     if (ret_op->kind == VARVE_CLIENT_CHECK && json_object_get(object, "value") != NULL) {
         if (json_object_get(object, "revision") != NULL) {
             validator_report(validator, parent, "value",

@@ -40,8 +40,8 @@ struct operation_type {
     unsigned members; /* a set of enum operation_member */
     bool reads;       /* a value, from the batch's snapshot or its earlier writes */
     bool writes;
-    bool
-        discloses_value; /* the client learns something about a value, so it needs the scope read */
+    /* The client learns something about a value, so it needs the scope `read`. */
+    bool discloses_value;
     enum operation_result_form result;
 };
 
@@ -57,7 +57,7 @@ static inline bool operation_has_range(const struct operation_type *type)
 /* What at least one operation of a batch does. */
 struct batch_traits {
     bool reads, writes, discloses_value;
-    bool updates; /* writes the key that it has read, so that it contends with its like */
+    bool updates; /* writes the key that it has read, so concurrent batches may conflict */
 };
 /* All kinds must exist. */
 struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t count);

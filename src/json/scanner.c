@@ -31,7 +31,7 @@ static const uint8_t *string_end(const uint8_t *at, const uint8_t *end)
         const uint8_t *before = quote;
         while (before > from && before[-1] == '\\')
             before--;
-        if ((quote - before) % 2 == 0)
+        if ((quote - before) % 2 == 0) /* an odd number of backslashes would escape the quote */
             return quote;
         at = from = quote + 1;
     }
@@ -46,7 +46,8 @@ static const uint8_t *scalar_end(const uint8_t *at, const uint8_t *end)
     return at;
 }
 
-/* A closing bracket counts even if it does not match the opening one. jansson reports that. */
+/* Returns the position after the array or object that begins at `at`, or NULL if it is not closed.
+ * A closing bracket counts even if it is of the wrong kind; jansson reports that later. */
 static const uint8_t *brackets_end(const uint8_t *at, const uint8_t *end)
 {
     size_t depth = 0;
@@ -57,7 +58,7 @@ static const uint8_t *brackets_end(const uint8_t *at, const uint8_t *end)
             depth++;
         else if ((*at == '}' || *at == ']') && --depth == 0)
             return at + 1;
-        if (at == end)
+        if (at == end) /* a string is not closed */
             break;
     }
     return NULL;
@@ -88,6 +89,7 @@ bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text)
 static bool is_name(struct varve_slice quoted, const char *name)
 {
     const struct varve_slice content = scanner_string_content(quoted);
+    /* Compare directly if there are no escapes, or if even escapes cannot make `name` that long. */
     if (content.size > strlen(name) * strlen("\\uNNNN") ||
         memchr(content.data, '\\', content.size) == NULL)
         return slice_is(content, name);
@@ -135,13 +137,15 @@ struct varve_slice scanner_cut_after_values(struct varve_slice text, size_t *bud
 {
     const uint8_t *end = text.data + text.size;
     for (const uint8_t *at = text.data; at < end; at++) {
-        if (*at == '"' && (at = string_end(at + 1, end)) == end)
-            break;
-        if (*at != '{' && *at != '[' && *at != ',')
-            continue;
-        if (*budget == 0)
-            return varve_slice_of(text.data, (size_t)(at - text.data));
-        --*budget;
+        if (*at == '"') {
+            at = string_end(at + 1, end);
+            if (at == end)
+                break;
+        } else if (*at == '{' || *at == '[' || *at == ',') {
+            if (*budget == 0)
+                return varve_slice_of(text.data, (size_t)(at - text.data));
+            --*budget;
+        }
     }
     return text;
 }
@@ -189,7 +193,8 @@ static bool skip_short_number(struct scanner *scanner)
     return skip_digits(scanner, EXPONENT_DIGITS_MAX);
 }
 
-/* jansson decides on a number that is long or malformed. */
+/* Skips a number, and returns whether it is valid. jansson decides on one that is long or
+ * malformed. */
 static bool skip_number(struct scanner *scanner)
 {
     const uint8_t *from = scanner->at;
@@ -222,7 +227,7 @@ static bool skip_code_unit(struct scanner *scanner, int *ret_unit)
     return true;
 }
 
-/* Begins at the backslash. */
+/* Skips an escape in a string, beginning at its backslash. Returns false if it is invalid. */
 static bool skip_escape(struct scanner *scanner)
 {
     static const char letters[] = "\"\\/bfnrt";
@@ -241,7 +246,8 @@ static bool skip_escape(struct scanner *scanner)
     return unit < 0xdc00 && skip_code_unit(scanner, &unit) && unit >= 0xdc00 && unit <= 0xdfff;
 }
 
-/* Begins after the opening quote. */
+/* Skips the rest of a string, after its opening quote. Returns false if it is not closed, or has a
+ * control character or an invalid escape. */
 static inline bool skip_string(struct scanner *scanner)
 {
     for (;;) {
@@ -257,7 +263,8 @@ static inline bool skip_string(struct scanner *scanner)
     }
 }
 
-/* Skips the name of a member, and appends its hash to `hashes`, an array of uint64_t. */
+/* Skips the name of a member, and appends its hash to `hashes`, an array of uint64_t that serves to
+ * find duplicate names. Returns false if the name is invalid, or if there is no memory. */
 static bool skip_name(struct scanner *scanner, struct buf *hashes)
 {
     scanner_skip_blanks(scanner);
@@ -265,7 +272,7 @@ static bool skip_name(struct scanner *scanner, struct buf *hashes)
     if (!skip_byte(scanner, '"') || !skip_string(scanner))
         return false;
 
-    /* Two spellings of one name need the same hash. jansson refuses a name with \u0000 here. */
+    /* Unescape the name, so that all its spellings have one hash. That also refuses \u0000. */
     const struct varve_slice quoted = varve_slice_of(from, (size_t)(scanner->at - from));
     struct varve_slice name = scanner_string_content(quoted);
     json_t *unescaped = NULL;
@@ -287,7 +294,8 @@ static int hash_compare(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Removes the hashes from the offset `from` on, and returns whether they all differ. */
+/* Removes the hashes of one object's names, which begin at the byte offset `from`, from `hashes`.
+ * Returns whether they all differ. */
 static bool pop_unique_hashes(struct buf *hashes, size_t from)
 {
     uint64_t *all = (uint64_t *)(void *)(hashes->data + from);
@@ -297,7 +305,7 @@ static bool pop_unique_hashes(struct buf *hashes, size_t from)
     if (sorts)
         qsort(all, count, sizeof *all, hash_compare);
 
-    /* Among sorted hashes, only neighbours can be equal. */
+    /* Compare all pairs of a few hashes. Among sorted ones, only neighbours can be equal. */
     for (size_t i = 1; i < count; i++) {
         for (size_t j = sorts ? i - 1 : 0; j < i; j++) {
             if (all[i] == all[j])
@@ -307,7 +315,6 @@ static bool pop_unique_hashes(struct buf *hashes, size_t from)
     return true;
 }
 
-/* `hashes` has the names so far of each object that is open, the innermost last. */
 static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes);
 
 /* Skips at least one member, and the closing brace. */
@@ -332,6 +339,9 @@ static bool skip_elements(struct scanner *scanner, size_t depth, struct buf *has
     return false;
 }
 
+/* Skips one value of any type that lies inside `depth` levels. Returns false if it is invalid or
+ * nested too deeply. To find duplicate names, `hashes` has the names so far of each open object,
+ * the innermost last. */
 static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes)
 {
     if (scanner_is_at_end(scanner))
@@ -345,7 +355,7 @@ static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes
     if (skip_byte(scanner, '['))
         return depth < LIMIT_JSON_DEPTH &&
                (scanner_take(scanner, ']') || skip_elements(scanner, depth + 1, hashes));
-    if (*scanner->at >= 'a')
+    if (*scanner->at >= 'a') /* digits and the minus sign sort before the letters */
         return skip_word(scanner, "true") || skip_word(scanner, "false") ||
                skip_word(scanner, "null");
     return skip_number(scanner);

@@ -62,8 +62,8 @@ static inline bool text_has_nul(struct varve_slice text)
     return text.size > 0 && memchr(text.data, 0, text.size) != NULL;
 }
 
-/* Takes the text of the next value, of any type. Returns false if there is none or if it is
- * incomplete. */
+/* Moves past the next value, of any type, and sets `*ret_text` to its text. Does not check its
+ * syntax. Returns false if there is none or if it is incomplete. */
 bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text);
 
 /* Takes the next member of an object, with the brace or comma before it. The name has its quotes.
@@ -91,15 +91,15 @@ static inline struct varve_slice scanner_string_content(struct varve_slice value
  * total depth exceeds LIMIT_JSON_DEPTH. */
 bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count);
 
-/* Returns the text up to the opening bracket or comma that exceeds `*budget`, or else all of it.
- * Subtracts those that it has passed from `*budget`. */
+/* Truncates the text to about `*budget` values, and subtracts those that it keeps from `*budget`.
+ * Each opening bracket or comma outside strings counts as one value. */
 struct varve_slice scanner_cut_after_values(struct varve_slice text, size_t *budget);
 
 /*
- * Returns NULL if jansson would accept the text as one value without duplicate names, and if it
- * stays within LIMIT_JSON_DEPTH inside of `depth` levels. Otherwise returns where the check has
- * stopped: for a duplicate name at the end of its object, and for invalid UTF-8 at the beginning of
- * the text. `text` must not be empty.
+ * Checks the syntax of `text`, which must not be empty. Returns NULL if jansson would accept it as
+ * one value without duplicate names, and if it stays within LIMIT_JSON_DEPTH inside of `depth`
+ * levels. Otherwise returns where the check has stopped: for a duplicate name at the end of its
+ * object, and for invalid UTF-8 at the beginning of the text.
  *
  * It takes 8 bytes of memory for each name of the objects that are open. It also stops if that is
  * not available, and at two names with the same hash of 64 bits.

@@ -1,6 +1,7 @@
 /* Maps come from clients, peers and the disk, so all of their content is checked. */
 #include "json/slot_map.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <jansson.h>
 #include <stdio.h>
@@ -55,6 +56,7 @@ void slot_map_slots_of(const struct slot_map *map, unsigned group, struct slot_s
 void slot_map_give(struct slot_map *map)
 {
     const struct slot_move *move = &map->move;
+    assert(move->first <= move->last && move->last < SLOT_COUNT);
     memset(map->owners + move->first, (int)move->to, move->last - move->first + 1);
 }
 
@@ -77,6 +79,8 @@ static bool has_port(const char *address)
     return port > 0 && port <= UINT16_MAX;
 }
 
+/* Reads a node's "url", and "resp", the optional address of its Redis port. Returns false if either
+ * is malformed. */
 static bool read_node(json_t *object, struct slot_node *ret_node)
 {
     const char *url;
@@ -91,6 +95,7 @@ static bool read_node(json_t *object, struct slot_node *ret_node)
                                             json_string_value(resp), HOST_CHARACTERS));
 }
 
+/* Reads the member "groups" into the map: each group's name and the addresses of its nodes. */
 static enum varve_status read_groups(json_t *groups, struct slot_map *map,
                                      struct varve_error *ret_error)
 {
@@ -121,6 +126,8 @@ static bool is_range(json_int_t first, json_int_t last)
     return first >= 0 && first <= last && last < SLOT_COUNT;
 }
 
+/* Reads the member "slots", a list of [first, last, group], into map->owners. Each slot must have
+ * exactly one owner among the map's groups. */
 static enum varve_status read_slots(json_t *ranges, struct slot_map *map,
                                     struct varve_error *ret_error)
 {
@@ -144,7 +151,9 @@ static enum varve_status read_slots(json_t *ranges, struct slot_map *map,
         }
     }
     const uint8_t *gap = memchr(map->owners, NO_OWNER, sizeof map->owners);
-    return gap != NULL ? REFUSE("slot %u has no owner", (unsigned)(gap - map->owners)) : VARVE_OK;
+    if (gap != NULL)
+        return REFUSE("slot %u has no owner", (unsigned)(gap - map->owners));
+    return VARVE_OK;
 }
 
 static bool read_resume(json_t *object, struct slot_resume *ret_resume)
@@ -158,6 +167,8 @@ static bool read_resume(json_t *object, struct slot_resume *ret_resume)
             copy_text(ret_resume->after64, SLOT_KEY64_BYTES, after64, BASE64_CHARACTERS));
 }
 
+/* Reads the "progress" of a move of slots: the node that drives it, what it has copied, why it is
+ * stuck, and where to resume. Returns false if that is malformed. */
 static bool read_progress(json_t *object, struct slot_move *move)
 {
     const char *driver, *problem = "";
@@ -177,6 +188,8 @@ static bool read_progress(json_t *object, struct slot_move *move)
            (resume == NULL || read_resume(resume, &move->resume));
 }
 
+/* Reads the member "move", a transfer of slots between two groups, into map->move. Checks it
+ * against the map's groups and owners, which must have been read. */
 static enum varve_status read_move(json_t *object, struct slot_map *map,
                                    struct varve_error *ret_error)
 {
@@ -192,6 +205,7 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
         !is_range(first, last))
         return REFUSE("\"move\" must have \"id\", \"slots\" as [first, last], \"from\", \"to\" and "
                       "\"phase\", and may have \"above\" and \"progress\"");
+
     if (progress != NULL && !read_progress(progress, move))
         return REFUSE("a move's \"progress\" is not as the nodes write it");
     if (!copy_text(move->id, sizeof move->id, id, NAME_CHARACTERS))
@@ -201,19 +215,21 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
     if (from < 0 || to < 0 || from == to)
         return REFUSE("\"from\" and \"to\" must be two different members of \"groups\"");
     for (enum slot_phase p = SLOT_COPYING; p <= SLOT_GIVEN; p++)
-        move->phase = strcmp(phase, phase_names[p]) == 0 ? p : move->phase;
+        if (strcmp(phase, phase_names[p]) == 0)
+            move->phase = p;
     if (move->phase == SLOT_NO_MOVE)
         return REFUSE("\"phase\" must be copying, importing, frozen or given");
     if (above < 0 || above >= ABOVE_END)
         return REFUSE("\"above\" must be a revision below 2^52");
+
     move->first = (unsigned)first;
     move->last = (unsigned)last;
     move->from = (unsigned)from;
     move->to = (unsigned)to;
     move->above = (uint64_t)above;
 
-    /* The target does not have the slots yet, and what its map says about other groups is only a
-     * hint. */
+    /* In the source's map, the slots belong to the source until they are given. The target's map
+     * (SLOT_IMPORTING) has only hints about other groups, so any owner but the target is valid. */
     const unsigned expected = move->phase == SLOT_GIVEN ? move->to : move->from;
     for (unsigned slot = move->first; slot <= move->last; slot++) {
         unsigned owner = map->owners[slot];
@@ -224,13 +240,28 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
     return VARVE_OK;
 }
 
-static enum varve_status read_confirmation(const char *unconfirmed, const char *history,
-                                           struct slot_map *map, struct varve_error *ret_error)
+/* Reads the members of a map's JSON object into `map`. */
+static enum varve_status read_map(json_t *root, struct slot_map *map, struct varve_error *ret_error)
 {
+    map->group_count = 0;
+    map->move = (struct slot_move){0};
+    json_t *groups, *ranges, *move = json_null();
+    const char *unconfirmed = "", *history = "";
+    tree_drop_null(root, "unconfirmed");
+    tree_drop_null(root, "history");
+    if (json_unpack(root, "{s:o, s:o, s?o, s?s, s?s !}", "groups", &groups, "slots", &ranges,
+                    "move", &move, "unconfirmed", &unconfirmed, "history", &history) != 0)
+        return REFUSE("a map must have \"groups\" and \"slots\", and may have \"move\" and "
+                      "\"unconfirmed\"");
+
+    RETURN_UNLESS_OK(read_groups(groups, map, ret_error));
     map->history = strtoull(history, NULL, 16);
     if (!slot_set_parse(varve_slice_str(unconfirmed), &map->unconfirmed))
         return REFUSE("\"unconfirmed\" must be a text such as 0-99,200-299");
-    return VARVE_OK;
+    RETURN_UNLESS_OK(read_slots(ranges, map, ret_error));
+    if (json_is_null(move))
+        return VARVE_OK;
+    return read_move(move, map, ret_error);
 }
 
 enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_map,
@@ -241,30 +272,15 @@ enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_m
         return REFUSE("a map must have 1 to %u bytes", 4 * SLOT_MAP_BYTES_MAX);
     json_error_t failure;
     json_t *root = json_loadb((const char *)json.data, json.size, JSON_REJECT_DUPLICATES, &failure);
+
+    /* Most of jansson's failed allocations leave the error without a text. */
     if (root == NULL &&
         (failure.text[0] == 0 || json_error_code(&failure) == json_error_out_of_memory))
         return error_no_memory(ret_error);
     if (root == NULL)
         return REFUSE("the map is not valid JSON at byte %d", failure.position);
 
-    ret_map->group_count = 0;
-    ret_map->move = (struct slot_move){0};
-    json_t *groups, *ranges, *move = json_null();
-    const char *unconfirmed = "", *history = "";
-    tree_drop_null(root, "unconfirmed");
-    tree_drop_null(root, "history");
-    enum varve_status status =
-        json_unpack(root, "{s:o, s:o, s?o, s?s, s?s !}", "groups", &groups, "slots", &ranges,
-                    "move", &move, "unconfirmed", &unconfirmed, "history", &history) == 0
-            ? read_groups(groups, ret_map, ret_error)
-            : REFUSE("a map must have \"groups\" and \"slots\", and may have \"move\" and "
-                     "\"unconfirmed\"");
-    if (status == VARVE_OK)
-        status = read_confirmation(unconfirmed, history, ret_map, ret_error);
-    if (status == VARVE_OK)
-        status = read_slots(ranges, ret_map, ret_error);
-    if (status == VARVE_OK && !json_is_null(move))
-        status = read_move(move, ret_map, ret_error);
+    const enum varve_status status = read_map(root, ret_map, ret_error);
     json_decref(root);
     return status;
 }
@@ -282,6 +298,7 @@ static void add_group(json_t **groups, const struct slot_group *group)
     tree_set(groups, group->name, nodes);
 }
 
+/* Adds the member "progress" to the JSON object of a move of slots. */
 static void add_progress(json_t **object, const struct slot_move *move, bool is_public)
 {
     json_t *progress = json_object();
@@ -291,7 +308,8 @@ static void add_progress(json_t **object, const struct slot_move *move, bool is_
     if (move->problem[0] != '\0')
         tree_set(&progress, "problem", tree_text(move->problem));
 
-    /* A map that comes back without `resume` costs a new copy. Half of it would lose keys. */
+    /* A public map omits `resume`, because that contains a key. It omits the position too: if the
+     * map is written back with only that, the copy would skip keys instead of beginning anew. */
     if (!is_public && move->resume.position[0] != '\0') {
         json_t *resume = json_pack("{s:s}", "position", move->resume.position);
         if (move->resume.after64[0] != '\0')
@@ -301,6 +319,7 @@ static void add_progress(json_t **object, const struct slot_move *move, bool is_
     tree_set(object, "progress", progress);
 }
 
+/* Adds the member "move", the transfer of slots that is under way, to a map's JSON object. */
 static void add_move(json_t **root, const struct slot_map *map, bool is_public)
 {
     const struct slot_move *move = &map->move;
@@ -330,6 +349,7 @@ static void add_confirmation(json_t **root, const struct slot_map *map, bool is_
     buf_deinit(&slots);
 }
 
+/* Appends the map as JSON. A public map omits its history, and where its move resumes. */
 static enum varve_status write_map(const struct slot_map *map, bool is_public, struct buf *out)
 {
     json_t *groups = json_object();
@@ -352,10 +372,10 @@ static enum varve_status write_map(const struct slot_map *map, bool is_public, s
 
 enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)
 {
-    return write_map(map, false, out);
+    return write_map(map, /* is_public */ false, out);
 }
 
 enum varve_status slot_map_write_public(const struct slot_map *map, struct buf *out)
 {
-    return write_map(map, true, out);
+    return write_map(map, /* is_public */ true, out);
 }

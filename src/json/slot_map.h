@@ -60,14 +60,15 @@ struct slot_map {
     unsigned group_count;
     uint8_t owners[SLOT_COUNT]; /* indexes into `groups` */
     struct slot_move move;
-    struct slot_set unconfirmed; /* of the keeper's own slots: it does not serve them */
+    struct slot_set unconfirmed; /* slots that this group owns, but does not serve yet */
     uint64_t history;            /* of the store that the map was written to; 0: not set */
     struct slot_group groups[SLOT_GROUPS_MAX];
 };
 
-/* Reads a map. Each slot must have exactly one owner. The slots of a move must belong to its
- * source, and in phase SLOT_GIVEN to its target; in phase SLOT_IMPORTING, to any but the target.
- * Returns VARVE_INVALID, with the reason in `ret_error` (which may be NULL), or VARVE_NO_MEMORY. */
+/* Parses and validates a map. Each slot must have exactly one owner. The slots of a move must
+ * belong to its source, and in phase SLOT_GIVEN to its target; in phase SLOT_IMPORTING, to any but
+ * the target. Returns VARVE_INVALID, with the reason in `ret_error` (which may be NULL), or
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_map,
                                             struct varve_error *ret_error);
 /* Appends the map as JSON. */

@@ -1,9 +1,9 @@
 /* What jansson leaves to its callers: NUL bytes, large numbers, and text that is not UTF-8. */
 #include "json/tree.h"
 
+#include <assert.h>
 #include <math.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "base/escape.h"
@@ -16,6 +16,7 @@
 /* \u0000 and values that are no objects are allowed, because callers explain those better. */
 #define PARSE_FLAGS (JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY)
 #define WRITE_FLAGS (JSON_COMPACT | JSON_ENCODE_ANY | JSON_REAL_PRECISION(15))
+#define REPLACEMENT_CHARACTER "\xef\xbf\xbd" /* U+FFFD */
 
 /* Parsing */
 
@@ -43,12 +44,12 @@ static json_t *input_load(struct input input, size_t flags, json_error_t *ret_er
     return json_load_callback(input_read, &input, flags, ret_error);
 }
 
-/* Ends the input after LIMIT_TREE_VALUES, which bounds the memory of its tree. Returns whether
- * anything is left out. */
-static bool input_cut(struct input *input)
+/* Truncates the input after LIMIT_TREE_VALUES values, which bounds the memory of its tree. Returns
+ * whether anything is left out. */
+static bool input_truncate(struct input *input)
 {
     size_t budget = LIMIT_TREE_VALUES;
-    bool is_cut = false;
+    bool is_truncated = false;
 
     /* A text cannot have more values than bytes, so most need not be counted. */
     if (input->parts[0].size + input->parts[2].size <= budget)
@@ -56,10 +57,13 @@ static bool input_cut(struct input *input)
     for (size_t i = 0; i < ARRAY_COUNT(input->parts); i++) {
         struct varve_slice *part = &input->parts[i];
         const size_t size = part->size;
-        part->size = is_cut || size == 0 ? 0 : scanner_cut_after_values(*part, &budget).size;
-        is_cut |= part->size < size;
+        if (is_truncated) /* in an earlier part */
+            part->size = 0;
+        else if (size > 0)
+            *part = scanner_cut_after_values(*part, &budget);
+        is_truncated |= part->size < size;
     }
-    return is_cut;
+    return is_truncated;
 }
 
 /* Refuses a text that has too many values for a tree, and no error among the first of them. */
@@ -76,8 +80,9 @@ static enum varve_status refuse_large(struct varve_slice text, struct syntax_err
     return status_raise(VARVE_INVALID);
 }
 
-/* Turns the members of `object` that fit into 64 bits back from reals into integers, so that only
- * the member that overflows is refused. jansson keeps members in the order of `text`. */
+/* Repairs an object that was parsed with all integers as reals, because one has overflowed. Parses
+ * each real member again from `text`, so that those that fit into 64 bits are integers again.
+ * jansson keeps the members in the order of `text`. */
 static void restore_integers(json_t *object, struct varve_slice text)
 {
     struct scanner scanner = scanner_of(text);
@@ -98,6 +103,7 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
 {
     struct input input = {{text}};
     if (hole.size > 0) {
+        assert(hole.data >= text.data && hole.data + hole.size <= text.data + text.size);
         input.parts[0].size = (size_t)(hole.data - text.data);
         input.parts[1] = varve_slice_str("null");
         input.parts[2] = slice_skip(text, input.parts[0].size + hole.size);
@@ -116,15 +122,17 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
 
     json_error_t error = {0};
     struct input bounded = input;
-    const bool is_cut = input_cut(&bounded);
+    const bool is_truncated = input_truncate(&bounded);
     *ret_tree = input_load(bounded, PARSE_FLAGS, &error);
+
+    /* An integer beyond 64 bits is valid JSON, but jansson accepts it only as a real. */
     if (*ret_tree == NULL && json_error_code(&error) == json_error_numeric_overflow) {
         *ret_tree = input_load(bounded, PARSE_FLAGS | JSON_DECODE_INT_AS_REAL, &error);
         restore_integers(*ret_tree, text);
     }
 
-    /* jansson has got as far as the cut, so what it says is not about the whole text. */
-    if (is_cut &&
+    /* jansson has found no error before the truncation, so the text is refused for its size. */
+    if (is_truncated &&
         (*ret_tree != NULL || json_error_code(&error) == json_error_premature_end_of_input)) {
         json_decref(*ret_tree);
         *ret_tree = NULL;
@@ -137,7 +145,8 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
     if (error.text[0] == '\0' || json_error_code(&error) == json_error_out_of_memory)
         return status_raise(VARVE_NO_MEMORY);
 
-    /* jansson has counted the bytes of "null" instead of those of the hole. */
+    /* Convert jansson's position to one in `text`. If it lies after the hole, jansson has counted
+     * the bytes of "null" instead of those of the hole. */
     size_t offset = error.position > 0 ? (size_t)error.position - 1 : 0;
     if (offset + 1 >= input.parts[0].size + input.parts[1].size)
         offset = offset + hole.size - input.parts[1].size;
@@ -167,7 +176,8 @@ json_t *tree_real(double number)
     return is_whole ? json_integer((json_int_t)number) : json_real(number);
 }
 
-/* Frees `text`. `status` says whether it is complete. */
+/* Turns `text` into a JSON string, and frees it. Returns NULL if `status`, the result of building
+ * the text, is a failure. */
 static json_t *string_of(struct buf *text, enum varve_status status)
 {
     const char *data = text->size > 0 ? (const char *)text->data : "";
@@ -181,10 +191,12 @@ json_t *tree_bytes(struct varve_slice bytes)
     struct buf text = {0};
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && bytes.size > 0) {
-        const size_t size = utf8_char_size(bytes);
-        status = size > 0 ? buf_append(&text, bytes.data, size)
-                          : buf_append_slice(&text, varve_slice_str("\xef\xbf\xbd"));
-        bytes = slice_skip(bytes, size > 0 ? size : 1);
+        const size_t size = utf8_char_size(bytes); /* 0: not UTF-8 */
+        if (size > 0)
+            status = buf_append(&text, bytes.data, size);
+        else
+            status = buf_append_slice(&text, varve_slice_str(REPLACEMENT_CHARACTER));
+        bytes = slice_skip(bytes, max_u64(size, 1));
     }
     return string_of(&text, status);
 }
@@ -223,8 +235,9 @@ struct output {
     enum varve_status status; /* jansson ignores a failure while it writes the name of a member */
 };
 
-/* Receives whole characters. jansson escapes only those of ASCII, so the others are checked here.
- */
+/* Appends a piece of jansson's output, which consists of whole characters, to the buffer. jansson
+ * escapes only ASCII, so longer characters that could mislead a terminal are escaped here. Returns
+ * -1 if there is no memory. */
 static int output_write(const char *data, size_t size, void *context)
 {
     struct output *output = context;

@@ -27,8 +27,9 @@ struct syntax_error {
 };
 
 /*
- * Parses one value of any type, without duplicate names. Unless `hole` is empty, it is a part of
- * `text` that is read as null. The caller frees `ret_tree` with json_decref.
+ * Parses one value of any type, without duplicate names. `hole` is empty, or a part of `text` that
+ * is skipped and read as null, such as a large value that the caller handles itself. The caller
+ * frees `ret_tree` with json_decref.
  *
  * An integer beyond 64 bits becomes a real. So do the other integers of such a text, except for the
  * members of the outermost object. A text with more than LIMIT_TREE_VALUES outside the hole is

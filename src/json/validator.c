@@ -9,7 +9,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/slice.h"
 #include "json/base64.h"
 #include "json/limits.h"
 
@@ -68,8 +67,8 @@ enum varve_status validator_check_shape(struct validator *validator, struct varv
     return VARVE_OK;
 }
 
-/* Returns false if no further error can be added. Without memory this one is left out too;
- * the refusal's detail still says what is wrong. */
+/* Appends an error to the refusal's list. Returns false if no further one can be added. Without
+ * memory this one is left out too; the refusal's detail still says what is wrong. */
 static bool add_error(struct body_refusal *refusal, const char *pointer, const char *detail)
 {
     if (refusal->errors == NULL)
@@ -83,7 +82,8 @@ static bool add_error(struct body_refusal *refusal, const char *pointer, const c
     return refusal->error_count < LIMIT_PROBLEM_ERRORS;
 }
 
-/* Writes `parent`/`member` as a JSON pointer (RFC 6901). */
+/* Writes `parent`/`member` as a JSON pointer (RFC 6901), in which a member's ~ becomes ~0 and its /
+ * becomes ~1. `member` may be NULL. Truncates a pointer that is too long. */
 static void write_pointer(const char *parent, const char *member, char ret_pointer[POINTER_BYTES])
 {
     snprintf(ret_pointer, POINTER_BYTES, "%s%s", parent, member != NULL ? "/" : "");
@@ -158,7 +158,9 @@ enum varve_status validator_check_syntax(struct validator *validator, enum varve
 {
     if (status == VARVE_INVALID)
         return validator_refuse(validator, error->at, error->detail);
-    return status == VARVE_OK ? VARVE_OK : validator_out_of_memory(validator);
+    if (status != VARVE_OK)
+        return validator_out_of_memory(validator);
+    return VARVE_OK;
 }
 
 enum varve_status validator_parse(struct validator *validator, struct varve_slice text,
@@ -183,8 +185,10 @@ bool validator_blame_unknown(struct validator *validator, const char *parent,
 {
     struct scanner scanner = scanner_of(object);
     struct varve_slice quoted, value;
-    if (error->code == json_error_premature_end_of_input)
+    if (error->code == json_error_premature_end_of_input) /* no member is to blame */
         return false;
+
+    /* Find the member that contains the error. */
     do {
         if (!scanner_take_member(&scanner, &quoted, &value) || error->at < quoted.data)
             return false;
@@ -207,9 +211,10 @@ enum varve_status validator_parse_envelope(struct validator *validator, const ch
     struct syntax_error error;
     const enum varve_status status = envelope_parse(ret_envelope, text, &error);
 
-    /* A member that is unknown is refused as that, however often it occurs. */
+    /* If an unknown member occurs twice, say that it is unknown, not that it is a duplicate. */
     if (status == VARVE_INVALID && error.code == json_error_duplicate_key &&
-        validator_blame_unknown(validator, parent, text, &error, is_known, false))
+        validator_blame_unknown(validator, parent, text, &error, is_known,
+                                /* includes_value */ false))
         return status;
     return validator_check_syntax(validator, status, &error);
 }
@@ -224,7 +229,8 @@ bool validator_read_encoding(struct validator *validator, const char *parent, co
     return false;
 }
 
-/* Appends the value's bytes to `bytes`. Returns false if there was an error. */
+/* Decodes the envelope's "value" according to `encoding`, and appends it to `bytes`. Returns false
+ * after it has recorded an error in `validator`. */
 static bool decode_value(struct validator *validator, const char *parent,
                          const struct envelope *envelope, enum value_encoding encoding,
                          struct buf *bytes)
@@ -241,12 +247,12 @@ static bool decode_value(struct validator *validator, const char *parent,
         return false;
     }
 
-    enum varve_status status = VARVE_OK;
+    const struct varve_slice text = encoding == VALUE_JSON ? envelope->value : envelope->string;
+    enum varve_status status;
     if (encoding == VALUE_BASE64)
-        status = base64_decode(envelope->string, bytes);
+        status = base64_decode(text, bytes);
     else
-        status =
-            buf_append_slice(bytes, encoding == VALUE_JSON ? envelope->value : envelope->string);
+        status = buf_append_slice(bytes, text);
     if (status == VARVE_INVALID)
         validator_report(
             validator, parent, "value",
@@ -262,13 +268,13 @@ void validator_read_value(struct validator *validator, const char *parent,
                           struct varve_slice *ret_value)
 {
     enum value_encoding encoding = VALUE_BASE64;
-    bool is_known = validator_read_encoding(validator, parent, envelope->tree, &encoding);
+    bool is_encoding_valid = validator_read_encoding(validator, parent, envelope->tree, &encoding);
     size_t from = bytes->size;
     if (envelope->value.size == 0) {
         validator_report(validator, parent, NULL, "the member \"value\" is missing");
         return;
     }
-    if (!is_known || !decode_value(validator, parent, envelope, encoding, bytes))
+    if (!is_encoding_valid || !decode_value(validator, parent, envelope, encoding, bytes))
         return;
     struct varve_slice value = varve_slice_of(bytes->data + from, bytes->size - from);
     if (value.size > validator->value_bytes_max)
@@ -304,11 +310,12 @@ void validator_read_lifetime(struct validator *validator, const char *parent, co
     const uint64_t at_ms = validator_read_time(validator, parent, "expires_at_ms", object,
                                                LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
 
-    /* An item whose seconds are rounded has both forms of the time, and the exact one counts. */
+    /* An exported item may have both "expires_at", which is rounded, and the exact "expires_at_ms".
+     * The exact one counts. */
     *ret_lifetime = (struct lifetime){.ttl_ms = ttl_ms > 0 ? ttl_ms : ttl_s * 1000,
                                       .expires_at_ms = at_ms > 0 ? at_ms : at_s * 1000};
 
-    /* Any other combination is ambiguous. */
+    /* A time to live cannot be combined with an expiry time, nor with its other unit. */
     const char *first = ttl_s > 0 ? "ttl" : "ttl_ms", *second = NULL;
     if (ret_lifetime->ttl_ms > 0 && ret_lifetime->expires_at_ms > 0)
         second = at_ms > 0 ? "expires_at_ms" : "expires_at";

@@ -75,7 +75,8 @@ enum varve_status validator_check_syntax(struct validator *validator, enum varve
 enum varve_status validator_refuse(struct validator *validator, const uint8_t *at,
                                    const char *detail);
 
-/* Stops the checks, and replaces the errors that were found so far. Returns `validator->status`. */
+/* Refuses the body with `fault` and a formatted detail, and stops all further checks. This replaces
+ * the errors that were found so far. Returns the status that goes with `fault`. */
 enum varve_status validator_stop(struct validator *validator, enum body_fault fault,
                                  const char *format, ...) PRINTF_LIKE(3, 4);
 /* The same for BODY_FAULT_TOO_MANY: "`whole` has at most `limit` `parts`". */
@@ -84,13 +85,14 @@ enum varve_status validator_too_many(struct validator *validator, const char *wh
 /* The same for BODY_FAULT_NO_MEMORY. */
 enum varve_status validator_out_of_memory(struct validator *validator);
 
-/* Adds an error about the value at `parent`/`member`; `member` may be NULL. */
+/* Adds an error about the value at `parent`/`member` to the refusal; `member` may be NULL. Checks
+ * continue until the list of errors is full. */
 void validator_report(struct validator *validator, const char *parent, const char *member,
                       const char *format, ...) PRINTF_LIKE(4, 5);
 
-/* Reports the member of `object` in which jansson has found `error` as unknown, if it is: removing
- * that member is the fix then. Returns false if the error lies elsewhere. An error in the member's
- * value counts only with `includes_value`. */
+/* Replaces a syntax error by a more useful one. If jansson's `error` lies in a member of `object`
+ * that is unknown anyway, reports that member as unknown, and returns true: removing it is the fix.
+ * An error in the member's value counts only with `includes_value`. */
 bool validator_blame_unknown(struct validator *validator, const char *parent,
                              struct varve_slice object, const struct syntax_error *error,
                              bool (*is_known)(struct varve_slice name), bool includes_value);
@@ -124,7 +126,8 @@ struct lifetime {
     uint64_t ttl_ms;
     uint64_t expires_at_ms; /* Unix time */
 };
-/* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms". Errors are recorded in `validator`. */
+/* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms" from the object at the JSON pointer
+ * `parent`. Errors, such as members that cannot be combined, are recorded in `validator`. */
 void validator_read_lifetime(struct validator *validator, const char *parent, const json_t *object,
                              struct lifetime *ret_lifetime);
 
