@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 
+#include "base/minmax.h"
 #include "os/pages.h"
 
 #define PIECE_ALIGN 8u
@@ -78,20 +79,22 @@ static struct arena_chunk *chunk_alloc(size_t bytes, bool huge)
     return chunk;
 }
 
+/* Allocates a chunk for the arena. Only the first has small pages, so that a small arena uses
+ * little memory. It gets huge pages too once a second chunk is needed. */
 static struct arena_chunk *chunk_new(struct arena *arena, size_t bytes)
 {
     struct arena_chunk *first = arena->chunks;
-    struct arena_chunk *chunk = chunk_alloc(bytes, first != NULL);
+    struct arena_chunk *chunk = chunk_alloc(bytes, /* huge */ first != NULL);
     if (chunk != NULL)
         arena->reserved_bytes += bytes;
     if (chunk != NULL && first != NULL && first->next == NULL)
-        pages_advise(first, sizeof *first + first->bytes, true);
+        pages_advise(first, sizeof *first + first->bytes, /* huge */ true);
     return chunk;
 }
 
 enum varve_status arena_chunks_add(struct arena_chunks *chunks, size_t chunk_bytes)
 {
-    struct arena_chunk *chunk = chunk_alloc(chunk_bytes, true);
+    struct arena_chunk *chunk = chunk_alloc(chunk_bytes, /* huge */ true);
     if (chunk == NULL)
         return status_raise(VARVE_NO_MEMORY);
     volatile uint8_t *bytes = chunk->data;
@@ -151,8 +154,7 @@ enum varve_status arena_reserve(struct arena *arena, size_t size)
     arena->promised_bytes = size;
     if (!arena_needs_memory(arena, size))
         return VARVE_OK;
-    size_t bytes = size > arena->chunk_bytes ? size : arena->chunk_bytes;
-    struct arena_chunk *chunk = chunk_new(arena, bytes);
+    struct arena_chunk *chunk = chunk_new(arena, max_u64(size, arena->chunk_bytes));
     if (chunk == NULL) {
         arena->promised_bytes = 0;
         return status_raise(VARVE_NO_MEMORY);
@@ -168,7 +170,7 @@ static bool arena_open_chunk(struct arena *arena, size_t size)
     if (arena->spare.first != NULL && size <= arena->spare.first->bytes)
         chunk = chunks_pop(&arena->spare);
     else
-        chunk = chunk_new(arena, size > arena->chunk_bytes ? size : arena->chunk_bytes);
+        chunk = chunk_new(arena, max_u64(size, arena->chunk_bytes));
     if (chunk == NULL)
         return false;
     chunk->next = arena->chunks;
@@ -203,6 +205,7 @@ void *arena_alloc(struct arena *arena, size_t size)
     size = piece_bytes(size);
     bool promised = size <= arena->promised_bytes;
     if (size > (size_t)(arena->end - arena->at)) {
+        /* A large piece gets its own chunk, so that the rest of the current one is not wasted. */
         if (!promised && size > arena->chunk_bytes / OWN_CHUNK_FRACTION)
             return arena_alloc_own(arena, size);
         if (!arena_open_chunk(arena, size))
@@ -225,6 +228,8 @@ void *arena_alloc_beside(struct arena *arena, size_t size)
     /* Use a separate chunk if growing the reservation would need a new oversized chunk. */
     if (promised + size > arena->chunk_bytes && arena_needs_memory(arena, promised + size))
         return arena_alloc_own(arena, size);
+
+    /* Grow the reservation by `size`, and allocate that part of it. */
     void *piece = NULL;
     if (arena_reserve(arena, promised + size) == VARVE_OK)
         piece = arena_alloc(arena, size);

@@ -57,12 +57,12 @@ bool arena_needs_memory(const struct arena *arena, size_t size);
 /* Moves the first chunk of `from` to the arena's spare chunks, if it has the regular size. */
 void arena_take_chunk(struct arena *arena, struct arena_chunks *from);
 
-/* Returns memory aligned to 8, or NULL when out of memory. Uses reserved memory first. Without a
- * reservation, allocations larger than a quarter of a chunk get their own chunk if they do not fit
- * into the current one. */
+/* Returns memory aligned to 8, or NULL when out of memory. Uses the memory that arena_reserve has
+ * promised first. Beyond that, an allocation larger than a quarter of a chunk gets its own chunk if
+ * it does not fit into the current one. */
 void *arena_alloc(struct arena *arena, size_t size);
 
-/* Like arena_alloc, but does not use reserved memory. */
+/* Like arena_alloc, but leaves the memory that arena_reserve has promised available. */
 void *arena_alloc_beside(struct arena *arena, size_t size);
 
 #endif

@@ -5,31 +5,29 @@
 #include "os/env.h"
 
 #include "base/buf.h"
+#include "base/minmax.h"
 
 #define SECTOR_BYTES 4096u
 #define TEMPORARY_SUFFIX ".tmp"
+
+/* Reads all of an open file into the empty `content`. */
+static enum varve_status read_whole(struct env_file *file, size_t max_bytes, struct buf *content)
+{
+    uint64_t bytes = 0;
+    RETURN_UNLESS_OK(env_file_size(file, &bytes));
+    if (bytes > max_bytes)
+        return status_raise(VARVE_TOO_LARGE);
+    RETURN_UNLESS_OK(buf_reserve(content, (size_t)bytes));
+    return env_file_read(file, 0, content->data, (size_t)bytes, &content->size);
+}
 
 enum varve_status env_read_file(struct env *env, const char *path, size_t max_bytes,
                                 struct buf *ret)
 {
     struct env_file *file = NULL;
-    enum varve_status status = env_open(env, path, ENV_OPEN_READ, &file);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(env_open(env, path, ENV_OPEN_READ, &file));
     struct buf content = {0};
-    uint64_t bytes = 0;
-    status = env_file_size(file, &bytes);
-    if (status != VARVE_OK)
-        goto out;
-    if (bytes > max_bytes) {
-        status = status_raise(VARVE_TOO_LARGE);
-        goto out;
-    }
-    status = buf_reserve(&content, (size_t)bytes);
-    if (status != VARVE_OK)
-        goto out;
-    status = env_file_read(file, 0, content.data, (size_t)bytes, &content.size);
-out:
+    const enum varve_status status = read_whole(file, max_bytes, &content);
     env_file_close(file); /* opened for reading only */
     if (status != VARVE_OK) {
         buf_deinit(&content);
@@ -46,9 +44,8 @@ enum varve_status env_write_file(struct env *env, const char *path, struct varve
     struct env_file *file = NULL;
     enum varve_status status = env_open(env, path, flags, &file);
     if (status == VARVE_EXISTS) { /* left over from an interrupted replacement */
-        status = env_remove(env, path);
-        if (status == VARVE_OK)
-            status = env_open(env, path, flags, &file);
+        RETURN_UNLESS_OK(env_remove(env, path));
+        status = env_open(env, path, flags, &file);
     }
     if (status != VARVE_OK)
         return status;
@@ -63,19 +60,15 @@ enum varve_status env_replace_file(struct env *env, const char *dir, const char 
                                    struct varve_slice content)
 {
     struct buf name = {0};
-    enum varve_status status = buf_append_format(&name, "%s" TEMPORARY_SUFFIX, path);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_append_format(&name, "%s" TEMPORARY_SUFFIX, path));
     const char *temporary = (const char *)name.data;
-    status = env_write_file(env, temporary, content);
+    enum varve_status status = env_write_file(env, temporary, content);
     if (status == VARVE_OK)
         status = env_rename(env, temporary, path);
-    if (status == VARVE_OK) {
+    if (status == VARVE_OK)
         status = env_sync_dir(env, dir);
-    } else {
-        enum varve_status removed = env_remove(env, temporary);
-        (void)removed; /* on failure, the next replacement removes the file */
-    }
+    else
+        (void)!env_remove(env, temporary); /* if this fails, the next replacement removes it */
     buf_deinit(&name);
     return status;
 }
@@ -86,16 +79,18 @@ enum varve_status env_file_salvage(struct env_file *file, uint64_t offset, void 
     size_t got = 0;
     if (size == 0 || (env_file_read(file, offset, data, size, &got) == VARVE_OK && got == size))
         return VARVE_OK;
+
+    /* Read again sector by sector, so that a bad one costs only its own bytes. */
     for (size_t at = 0, piece = 0; at < size; at += piece) {
-        piece = SECTOR_BYTES - (size_t)((offset + at) % SECTOR_BYTES);
-        piece = piece < size - at ? piece : size - at;
+        piece = min_u64(SECTOR_BYTES - (offset + at) % SECTOR_BYTES, size - at);
         enum varve_status status = env_file_read(file, offset + at, (char *)data + at, piece, &got);
         if (status == VARVE_IO) {
             memset((char *)data + at, 0, piece);
-            if (*unreadable_end < offset + at + piece)
-                *unreadable_end = offset + at + piece;
-        } else if (status != VARVE_OK || got < piece) {
-            return status != VARVE_OK ? status : status_raise(VARVE_IO);
+            *unreadable_end = max_u64(*unreadable_end, offset + at + piece);
+        } else if (status != VARVE_OK) {
+            return status;
+        } else if (got < piece) { /* the file is too short */
+            return status_raise(VARVE_IO);
         }
     }
     return VARVE_OK;

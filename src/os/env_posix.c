@@ -90,17 +90,21 @@ static enum varve_status status_of_result(int result)
     return result == 0 ? VARVE_OK : posix_status(errno);
 }
 
-/* If no descriptor is free, closes cached idle files and tries again. */
+/* Calls openat, and repeats that if it is interrupted. If no descriptor is free, closes cached idle
+ * files and tries again. */
 int posix_open_at(const struct posix_name *at, int flags)
 {
-    int fd = -1, tries = OPEN_TRIES;
-    bool again = false;
-    do {
-        fd = openat(at->dir_fd, at->name, flags | O_CLOEXEC, FILE_MODE);
-        again = fd < 0 && (errno == EINTR || ((errno == EMFILE || errno == ENFILE) && tries-- > 0 &&
-                                              process_close_idle_fds()));
-    } while (again);
-    return process_move_fd(fd);
+    for (int tries = 0;;) {
+        const int fd = openat(at->dir_fd, at->name, flags | O_CLOEXEC, FILE_MODE);
+        if (fd >= 0)
+            return process_move_fd(fd);
+        if (errno == EINTR)
+            continue;
+        const bool may_retry = (errno == EMFILE || errno == ENFILE) && tries < OPEN_TRIES;
+        if (!may_retry || !process_close_idle_fds())
+            return -1;
+        tries++;
+    }
 }
 
 /* Keeps a new file in a held directory accessible to everybody who may write to the directory: if
@@ -121,8 +125,10 @@ static void inherit_access(const struct posix_name *at, int fd)
         (void)fchmod(fd, (file.st_mode & 07777) | S_IWGRP);
 }
 
-/* Never blocks on a pipe and never follows a symbolic link to create a file. In held directories
- * only regular files are allowed. */
+/* Opens a file with precautions against what others may have put in its place: it never blocks on a
+ * pipe, and never follows a symbolic link to create a file. In a directory that is held
+ * (env_hold_dir), it refuses anything but a regular file. Returns the descriptor, or -1 with
+ * errno. */
 int posix_open_file(const struct posix_name *at, int flags)
 {
     struct stat st;
@@ -134,15 +140,15 @@ int posix_open_file(const struct posix_name *at, int flags)
     (void)fcntl(fd, F_SETFL, 0); /* some file systems apply O_NONBLOCK to reads, too */
     if ((flags & O_CREAT) != 0)
         inherit_access(at, fd);
-    if (at->dir_fd == AT_FDCWD)
+    if (at->dir_fd == AT_FDCWD) /* not in a held directory */
         return fd;
-    int error = fstat(fd, &st) != 0 ? errno : 0;
-    if (error == 0 && S_ISREG(st.st_mode))
-        return fd;
-    close(fd);
-    if (error == 0)
-        error = S_ISDIR(st.st_mode) ? EISDIR : ENXIO; /* "No such device or address" */
-    errno = error;
+
+    if (fstat(fd, &st) == 0) {
+        if (S_ISREG(st.st_mode))
+            return fd;
+        errno = S_ISDIR(st.st_mode) ? EISDIR : ENXIO; /* "No such device or address" */
+    }
+    close_keeping_errno(fd);
     return -1;
 }
 
@@ -151,6 +157,7 @@ static struct posix_file *posix_file(struct env_file *file)
     return (struct posix_file *)file;
 }
 
+/* Reads `size` bytes at `offset`, and fewer only at the end of the file. */
 static enum varve_status file_read(struct env_file *file, uint64_t offset, void *data, size_t size,
                                    size_t *ret_size)
 {
@@ -191,6 +198,7 @@ static void file_will_read(struct env_file *file, uint64_t offset, uint64_t size
     posix_fadvise(posix_file(file)->fd, (off_t)offset, (off_t)size, POSIX_FADV_WILLNEED);
 }
 
+/* Writes all of `data` at `offset`, continuing after short and interrupted writes. */
 static enum varve_status file_write(struct env_file *file, uint64_t offset, struct varve_slice data)
 {
     size_t done = 0;
@@ -308,27 +316,28 @@ static enum varve_status posix_open(struct env *env, const char *path, unsigned 
     return VARVE_OK;
 }
 
+/* Calls `each` for the entries of a directory except "." and "..", until it returns a failure. */
 static enum varve_status posix_list(struct env *env, const char *path, env_list_fn each,
                                     void *context)
 {
     const struct posix_name at = posix_name_of(env, path);
     int fd = posix_open_at(&at, O_RDONLY | O_DIRECTORY);
-    DIR *dir = fd >= 0 ? fdopendir(fd) : NULL;
+    if (fd < 0)
+        return posix_status(errno);
+    DIR *dir = fdopendir(fd);
     if (dir == NULL) {
-        int error = errno;
-        if (fd >= 0)
-            close(fd);
-        return posix_status(error);
+        close_keeping_errno(fd);
+        return posix_status(errno);
     }
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
         errno = 0;
         struct dirent *entry = readdir(dir);
-        if (entry == NULL) {
-            status = errno != 0 ? posix_status(errno) : VARVE_OK;
+        if (entry == NULL && errno == 0) /* the end of the directory */
             break;
-        }
-        if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0)
+        if (entry == NULL)
+            status = posix_status(errno);
+        else if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0)
             status = each(context, entry->d_name);
     }
     closedir(dir);
@@ -340,15 +349,17 @@ static int make_dir_at(const struct posix_name *at, int flags)
     return mkdirat(at->dir_fd, at->name, DIRECTORY_MODE);
 }
 
-/* A directory that root creates outside of a store stays root's: it may be a backup of root's
- * data. */
+/* Creates a directory. Inside a held directory (env_hold_dir), such as a store, it gets that
+ * directory's owner and group access. Elsewhere, what root creates stays root's: it may be a backup
+ * of root's data. */
 static enum varve_status posix_make_dir(struct env *env, const char *path)
 {
     const struct posix_name at = posix_name_of(env, path);
-    if ((at.dir_fd == AT_FDCWD ? make_dir_at(&at, 0) : posix_call_as_owner(&at, make_dir_at, 0)) !=
-        0)
-        return posix_status(errno);
-    int fd = at.dir_fd != AT_FDCWD ? posix_open_at(&at, O_RDONLY | O_DIRECTORY | O_NOFOLLOW) : -1;
+    if (at.dir_fd == AT_FDCWD)
+        return status_of_result(make_dir_at(&at, 0));
+
+    RETURN_UNLESS_OK(status_of_result(posix_call_as_owner(&at, make_dir_at, 0)));
+    int fd = posix_open_at(&at, O_RDONLY | O_DIRECTORY | O_NOFOLLOW);
     if (fd >= 0) {
         inherit_access(&at, fd);
         close(fd);
@@ -368,14 +379,13 @@ static enum varve_status posix_sync_dir(struct env *env, const char *path)
     int fd = posix_open_at(&at, O_RDONLY | O_DIRECTORY);
     if (fd < 0)
         return posix_status(errno);
-    int result = -1, error = 0;
+    int result = -1;
     do
         result = fsync(fd);
     while (result != 0 && errno == EINTR);
-    error = errno;
-    close(fd);
+    close_keeping_errno(fd);
     /* Ignore EINVAL: file systems such as CIFS do not need or support syncing directories. */
-    return result == 0 || error == EINVAL ? VARVE_OK : posix_status(error);
+    return result == 0 || errno == EINVAL ? VARVE_OK : posix_status(errno);
 }
 
 static enum varve_status posix_rename(struct env *env, const char *from, const char *to)
@@ -416,7 +426,7 @@ static enum varve_status posix_info(struct env *env, const char *path,
         return posix_status(errno);
     *ret_info = (struct env_file_info){
         .size_bytes = (uint64_t)st.st_size,
-        .allocated_bytes = (uint64_t)st.st_blocks * 512,
+        .allocated_bytes = (uint64_t)st.st_blocks * 512, /* the unit of st_blocks */
         .link_count = (uint64_t)st.st_nlink,
         .device = (uint64_t)st.st_dev,
         .inode = (uint64_t)st.st_ino,
@@ -426,6 +436,8 @@ static enum varve_status posix_info(struct env *env, const char *path,
     return VARVE_OK;
 }
 
+/* Reports the size of the file system that contains `path`, and the space that an unprivileged user
+ * may still take. It opens the path, because statvfs has no variant like openat. */
 static enum varve_status posix_space(struct env *env, const char *path, uint64_t *ret_free_bytes,
                                      uint64_t *ret_total_bytes)
 {
@@ -434,14 +446,13 @@ static enum varve_status posix_space(struct env *env, const char *path, uint64_t
     int fd = posix_open_at(&at, O_PATH);
     if (fd < 0)
         return posix_status(errno);
-    int result = -1, error = 0;
+    int result = -1;
     do
         result = fstatvfs(fd, &fs);
     while (result != 0 && errno == EINTR);
-    error = errno;
-    close(fd);
+    close_keeping_errno(fd);
     if (result != 0)
-        return posix_status(error);
+        return posix_status(errno);
     *ret_free_bytes = (uint64_t)fs.f_bavail * fs.f_frsize;
     *ret_total_bytes = (uint64_t)fs.f_blocks * fs.f_frsize;
     return VARVE_OK;
@@ -495,6 +506,8 @@ static void posix_release_dir(struct env *env)
     free(held);
 }
 
+/* Opens the directory `path`, and returns a new environment around `env` that resolves the paths
+ * below it through that descriptor. So they stay valid if the directory is renamed. */
 static enum varve_status posix_hold_dir(struct env *env, const char *path, unsigned flags,
                                         struct env **ret_env)
 {
@@ -540,7 +553,7 @@ struct env_lock {
     bool dir_locked;
 };
 
-static int lock_call(int fd, int operation)
+static int flock_retrying(int fd, int operation)
 {
     int result = -1;
     do
@@ -549,8 +562,9 @@ static int lock_call(int fd, int operation)
     return result;
 }
 
-/* Falls back to flock if the kernel lacks open file description locks (EINVAL). */
-static int file_lock_call(int fd, short type)
+/* Locks (F_WRLCK) or unlocks (F_UNLCK) a whole file without waiting. Returns 0, or -1 with errno.
+ * Falls back to flock if the kernel lacks open file description locks (EINVAL). */
+static int set_file_lock(int fd, short type)
 {
     struct flock whole = {.l_type = type, .l_whence = SEEK_SET};
     int result = -1;
@@ -558,7 +572,7 @@ static int file_lock_call(int fd, short type)
         result = fcntl(fd, F_OFD_SETLK, &whole);
     while (result != 0 && errno == EINTR);
     if (result != 0 && errno == EINVAL)
-        result = lock_call(fd, type == F_UNLCK ? LOCK_UN : LOCK_EX | LOCK_NB);
+        result = flock_retrying(fd, type == F_UNLCK ? LOCK_UN : LOCK_EX | LOCK_NB);
     return result;
 }
 
@@ -567,12 +581,17 @@ static bool is_held_by_another(int error)
     return error == EWOULDBLOCK || error == EAGAIN || error == EACCES;
 }
 
-/* Locks the directory `at` if `is_dir`, otherwise the directory that contains `at`. */
-static enum varve_status dir_lock(struct env_lock *lock, const struct posix_name *at, bool is_dir)
+/* Locks the directory `at` if `is_dir`, otherwise the directory that contains `at`. VARVE_LOCKED:
+ * somebody else has that lock. If the file system cannot lock directories, returns VARVE_OK and
+ * leaves lock->dir_locked false. */
+static enum varve_status lock_directory(struct env_lock *lock, const struct posix_name *at,
+                                        bool is_dir)
 {
     char *dir = strdup(at->name);
     if (dir == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
+    /* Cut off a file's name: "a/LOCK" is in "a", "/LOCK" in "/", and "LOCK" in ".". */
     char *slash = strrchr(dir, '/');
     if (slash != NULL && !is_dir)
         slash[slash == dir ? 1 : 0] = '\0';
@@ -584,34 +603,69 @@ static enum varve_status dir_lock(struct env_lock *lock, const struct posix_name
     if (fd < 0)
         return posix_status(error);
     process_fd_init(&lock->dir, fd);
-    lock->dir_locked = lock_call(fd, LOCK_EX | LOCK_NB) == 0;
-    return lock->dir_locked || errno != EWOULDBLOCK ? VARVE_OK : status_raise(VARVE_LOCKED);
+    lock->dir_locked = flock_retrying(fd, LOCK_EX | LOCK_NB) == 0;
+    if (!lock->dir_locked && errno == EWOULDBLOCK)
+        return status_raise(VARVE_LOCKED);
+    return VARVE_OK;
 }
 
-/* Opens or creates the file and locks it. Sets *ret_again if the file was removed or replaced
- * before it was locked. Such a lock excludes nobody, so the caller must retry. */
-static enum varve_status file_lock(struct env_lock *lock, const struct posix_name *at,
-                                   bool *ret_again)
+/* Opens or creates the file and locks it. Sets *ret_was_replaced if the file was removed or
+ * replaced before it was locked. Such a lock excludes nobody, so the caller must retry. */
+static enum varve_status lock_file(struct env_lock *lock, const struct posix_name *at,
+                                   bool *ret_was_replaced)
 {
     struct stat locked, named;
     int fd = posix_open_file(at, O_RDWR | O_CREAT);
     if (fd < 0)
         return posix_status(errno);
     process_fd_init(&lock->file, fd);
-    bool locked_file = file_lock_call(fd, F_WRLCK) == 0;
+    bool locked_file = set_file_lock(fd, F_WRLCK) == 0;
     if (!locked_file && is_held_by_another(errno))
         return status_raise(VARVE_LOCKED);
     if (!locked_file && !lock->dir_locked) /* at least one lock is required */
         return posix_status(errno);
     if (fstat(fd, &locked) != 0)
         return posix_status(errno);
-    *ret_again = fstatat(at->dir_fd, at->name, &named, AT_SYMLINK_NOFOLLOW) != 0 ||
-                 named.st_ino != locked.st_ino || named.st_dev != locked.st_dev;
+    *ret_was_replaced = fstatat(at->dir_fd, at->name, &named, AT_SYMLINK_NOFOLLOW) != 0 ||
+                        named.st_ino != locked.st_ino || named.st_dev != locked.st_dev;
     return VARVE_OK;
 }
 
-static void posix_unlock(struct env *env, struct env_lock *lock);
+/* Takes the locks for `at`: that of its directory, and that of the file unless `at` is itself a
+ * directory. The caller releases `lock` after a failure. */
+static enum varve_status take_locks(struct env_lock *lock, const struct posix_name *at, bool is_dir)
+{
+    RETURN_UNLESS_OK(lock_directory(lock, at, is_dir));
+    if (is_dir) /* there is no file lock that could stand in for the directory's */
+        return lock->dir_locked ? VARVE_OK : status_raise(VARVE_UNSUPPORTED);
 
+    for (int tries = 0; tries < FILE_TRIES; tries++) {
+        bool was_replaced = false;
+        RETURN_UNLESS_OK(lock_file(lock, at, &was_replaced));
+        if (!was_replaced)
+            return VARVE_OK;
+        process_fd_close(&lock->file); /* a lock on a removed file excludes nobody */
+    }
+    return status_raise(VARVE_LOCKED);
+}
+
+static void posix_unlock(struct env *env, struct env_lock *lock)
+{
+    (void)env;
+    if (lock == NULL)
+        return;
+
+    /* Unlock explicitly: closing is not enough if a forked child has kept a copy. */
+    if (lock->file.fd > 0)
+        (void)set_file_lock(lock->file.fd, F_UNLCK);
+    if (lock->dir.fd > 0)
+        (void)flock_retrying(lock->dir.fd, LOCK_UN);
+    process_fd_close(&lock->file);
+    process_fd_close(&lock->dir);
+    free(lock);
+}
+
+/* Locks the file or directory `path` without waiting. VARVE_LOCKED: somebody else has the lock. */
 static enum varve_status posix_lock(struct env *env, const char *path, struct env_lock **ret_lock)
 {
     const struct posix_name at = posix_name_of(env, path);
@@ -620,34 +674,13 @@ static enum varve_status posix_lock(struct env *env, const char *path, struct en
     struct env_lock *lock = calloc(1, sizeof *lock);
     if (lock == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = dir_lock(lock, &at, is_dir);
-    if (status == VARVE_OK && is_dir && !lock->dir_locked)
-        status = status_raise(VARVE_UNSUPPORTED);
-    bool again = !is_dir;
-    for (int tries = 0; again && status == VARVE_OK; tries++) {
-        process_fd_close(&lock->file);
-        status = tries < FILE_TRIES ? file_lock(lock, &at, &again) : status_raise(VARVE_LOCKED);
-    }
+    const enum varve_status status = take_locks(lock, &at, is_dir);
     if (status != VARVE_OK) {
         posix_unlock(env, lock);
         return status;
     }
     *ret_lock = lock;
     return VARVE_OK;
-}
-
-static void posix_unlock(struct env *env, struct env_lock *lock)
-{
-    (void)env;
-    if (lock == NULL)
-        return;
-    if (lock->file.fd > 0)
-        (void)file_lock_call(lock->file.fd, F_UNLCK);
-    if (lock->dir.fd > 0)
-        (void)lock_call(lock->dir.fd, LOCK_UN);
-    process_fd_close(&lock->file);
-    process_fd_close(&lock->dir);
-    free(lock);
 }
 
 static const struct env_ops posix_ops = {

@@ -12,18 +12,21 @@ struct posix_name {
     const char *name;
     bool no_links; /* see ENV_HOLD_NO_LINKS */
 };
-/* The result is valid as long as `env` and `path` are. */
+/* Makes `path` relative to the innermost directory of `env` that is held (env_hold_dir) and
+ * contains it, if any. The result is valid as long as `env` and `path` are. */
 struct posix_name posix_name_of(const struct env *env, const char *path);
 
 MUST_CHECK enum varve_status posix_status(int error);
 
-/* Returns a descriptor above 2 with O_CLOEXEC, or -1 with errno. */
+/* Both open `at`, and return a descriptor above 2 with O_CLOEXEC, or -1 with errno. */
 int posix_open_at(const struct posix_name *at, int flags);
 int posix_open_file(const struct posix_name *at, int flags);
 
-/* Calls `call`, which opens or creates `at` and returns -1 with errno if it fails. For root it runs
- * with the rights of the directory's owner, and with O_NOFOLLOW among its `flags`. */
+/* Opens or creates `at`. Returns -1 with errno if that fails. */
 typedef int (*posix_call_fn)(const struct posix_name *at, int flags);
+/* Runs `call` for `at`, and returns its result. If this process is root, the call has only the
+ * rights of the directory's owner, and follows no symbolic link of another user. So that user
+ * cannot trick root into opening one of root's files. */
 int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int flags);
 /* Returns an O_PATH descriptor, or -1 with errno. No other user's link misleads root. */
 int posix_open_dir(const struct posix_name *at, bool no_links);

@@ -4,6 +4,7 @@
  */
 #include "os/mmap_window.h"
 
+#include <assert.h>
 #include <fcntl.h>
 #include <pthread.h>
 #include <setjmp.h>
@@ -26,27 +27,28 @@ struct guarded_copy {
     const uint8_t *to;
     size_t size;
 };
-static _Thread_local struct guarded_copy *volatile running;
-static struct sigaction before;
-static bool guard_works;
+static _Thread_local struct guarded_copy *volatile current_copy;
+static struct sigaction previous_action;
+static bool is_handler_installed;
 
-static void pass_on(int number, siginfo_t *info, void *context)
+/* Passes a SIGBUS that is not ours to the action that the program had set before. */
+static void call_previous_handler(int number, siginfo_t *info, void *context)
 {
-    if ((before.sa_flags & SA_SIGINFO) != 0) {
-        before.sa_sigaction(number, info, context);
-    } else if (before.sa_handler != SIG_DFL && before.sa_handler != SIG_IGN) {
-        before.sa_handler(number);
+    if ((previous_action.sa_flags & SA_SIGINFO) != 0) {
+        previous_action.sa_sigaction(number, info, context);
+    } else if (previous_action.sa_handler != SIG_DFL && previous_action.sa_handler != SIG_IGN) {
+        previous_action.sa_handler(number);
     } else {
         /* Restores the previous action (SIG_DFL or SIG_IGN) and raises the signal again. It is
          * delivered when this handler returns. */
-        sigaction(SIGBUS, &before, NULL);
+        sigaction(SIGBUS, &previous_action, NULL);
         raise(number);
     }
 }
 
 /* Jumps out of the signal handler. SIGBUS is blocked during the handler, so it must be unblocked
  * here; saving the mask with each copy would cost a system call. */
-static _Noreturn void leave(struct guarded_copy *copy)
+static _Noreturn void abort_copy(struct guarded_copy *copy)
 {
     sigset_t blocked;
     sigemptyset(&blocked);
@@ -57,36 +59,37 @@ static _Noreturn void leave(struct guarded_copy *copy)
 
 static void on_bus_error(int number, siginfo_t *info, void *context)
 {
-    struct guarded_copy *copy = running;
+    struct guarded_copy *copy = current_copy;
     uintptr_t at = (uintptr_t)info->si_addr;
     if (copy != NULL && at >= (uintptr_t)copy->to && at - (uintptr_t)copy->to < copy->size)
-        leave(copy);
-    pass_on(number, info, context);
+        abort_copy(copy);
+    call_previous_handler(number, info, context);
 }
 
 /* Installs the SIGBUS handler. The handler runs on the thread's alternate signal stack if there is
  * one, because the normal stack may be too small. */
-static void install_guard(void)
+static void install_handler(void)
 {
     struct sigaction action = {.sa_sigaction = on_bus_error, .sa_flags = SA_SIGINFO | SA_ONSTACK};
     sigemptyset(&action.sa_mask);
-    guard_works = sigaction(SIGBUS, &action, &before) == 0;
+    is_handler_installed = sigaction(SIGBUS, &action, &previous_action) == 0;
 }
 
-/* The fences keep the compiler from moving code across memcpy, so a signal during the copy finds
- * `running` set. */
+/* Copies `data` into mapped memory. Returns VARVE_IO if that raises SIGBUS, whose handler jumps
+ * back here. The fences keep the compiler from moving code across memcpy, so a signal during the
+ * copy finds `current_copy` set. */
 static enum varve_status copy_guarded(uint8_t *to, struct varve_slice data)
 {
     struct guarded_copy copy = {.to = to, .size = data.size};
     if (sigsetjmp(copy.failed, 0) != 0) {
-        running = NULL;
+        current_copy = NULL;
         return status_raise(VARVE_IO);
     }
-    running = &copy;
+    current_copy = &copy;
     atomic_signal_fence(memory_order_seq_cst);
     memcpy(to, data.data, data.size);
     atomic_signal_fence(memory_order_seq_cst);
-    running = NULL;
+    current_copy = NULL;
     return VARVE_OK;
 }
 
@@ -120,8 +123,9 @@ static void *map_writable(int fd, uint64_t offset, size_t size)
     return NULL;
 }
 
-/* Moves the window to `offset`, rounded down to a multiple of PAGE_BYTES_MAX. Maps WINDOW_BYTES,
- * or more if needed to reach offset + size, but never past the end of the file. */
+/* Maps a new part of the file that covers `size` bytes at `offset`, in place of the old one. It
+ * begins at a multiple of PAGE_BYTES_MAX, and has WINDOW_BYTES or as many as needed, but never
+ * reaches past the end of the file. VARVE_UNSUPPORTED: the caller has to use a normal write. */
 static enum varve_status window_move(struct mmap_window *window, int fd, uint64_t offset,
                                      size_t size)
 {
@@ -131,8 +135,8 @@ static enum varve_status window_move(struct mmap_window *window, int fd, uint64_
     /* A mapping needs the handler for SIGBUS, and cannot extend the file. */
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     struct stat file;
-    pthread_once(&once, install_guard);
-    if (!guard_works || size > WINDOW_BYTES || fstat(fd, &file) != 0 ||
+    pthread_once(&once, install_handler);
+    if (!is_handler_installed || size > WINDOW_BYTES || fstat(fd, &file) != 0 ||
         offset + size > (uint64_t)file.st_size)
         return VARVE_UNSUPPORTED;
 
@@ -155,9 +159,8 @@ enum varve_status mmap_window_write(struct mmap_window *window, int fd, uint64_t
     if (!window_holds(window, offset, data.size)) {
         if (window->unsupported)
             return VARVE_UNSUPPORTED;
-        enum varve_status status = window_move(window, fd, offset, data.size);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(window_move(window, fd, offset, data.size));
+        assert(window_holds(window, offset, data.size));
     }
     return copy_guarded(window->memory + (offset - window->offset), data);
 }

@@ -44,38 +44,38 @@ struct buffer {
  * reuse, a few of each size and BUFFER_SPARE_BYTES in all. There are four sizes for each power of
  * two. Larger buffers than SPARE_BYTES_MAX are mapped anew, in huge pages. */
 #define SPARE_BYTES_MAX ((size_t)4 << 20)
-#define SPARE_SIZES 25u /* from PAGES_BYTES_MIN to SPARE_BYTES_MAX */
+#define SIZE_CLASSES 25u /* from PAGES_BYTES_MIN to SPARE_BYTES_MAX */
 #define SPARE_EACH 4u
 
-static _Atomic(struct buffer *) spares[SPARE_SIZES][SPARE_EACH];
+static _Atomic(struct buffer *) spares[SIZE_CLASSES][SPARE_EACH];
 static _Atomic size_t spare_bytes;
 
-static size_t spare_size(size_t number)
+static size_t size_class_bytes(size_t size_class)
 {
-    return PAGES_BYTES_MIN / 4 * (4 + number % 4) << number / 4;
+    return PAGES_BYTES_MIN / 4 * (4 + size_class % 4) << size_class / 4;
 }
 
-/* The number of the smallest size that holds `bytes`; SPARE_SIZES if there is none. */
-static size_t spare_number(size_t bytes)
+/* Returns the smallest size class that holds `bytes`, or SIZE_CLASSES if there is none. */
+static size_t size_class_of(size_t bytes)
 {
-    size_t number = 0;
-    while (number < SPARE_SIZES && spare_size(number) < bytes)
-        number++;
-    return number;
+    size_t size_class = 0;
+    while (size_class < SIZE_CLASSES && size_class_bytes(size_class) < bytes)
+        size_class++;
+    return size_class;
 }
 
 static size_t mapped_size(size_t bytes)
 {
-    return bytes <= SPARE_BYTES_MAX
-               ? spare_size(spare_number(bytes))
-               : (bytes + PAGES_BYTES_MIN - 1) / PAGES_BYTES_MIN * PAGES_BYTES_MIN;
+    if (bytes <= SPARE_BYTES_MAX)
+        return size_class_bytes(size_class_of(bytes));
+    return (bytes + PAGES_BYTES_MIN - 1) / PAGES_BYTES_MIN * PAGES_BYTES_MIN;
 }
 
-static struct buffer *spare_take(size_t number)
+static struct buffer *spare_take(size_t size_class)
 {
     struct buffer *buffer = NULL;
-    for (size_t i = 0; buffer == NULL && number < SPARE_SIZES && i < SPARE_EACH; i++)
-        buffer = atomic_exchange(&spares[number][i], NULL);
+    for (size_t i = 0; buffer == NULL && size_class < SIZE_CLASSES && i < SPARE_EACH; i++)
+        buffer = atomic_exchange(&spares[size_class][i], NULL);
     if (buffer != NULL)
         atomic_fetch_sub(&spare_bytes, buffer->mapped_bytes);
     return buffer;
@@ -83,15 +83,17 @@ static struct buffer *spare_take(size_t number)
 
 void buffer_spares_free(void)
 {
-    for (size_t number = 0; number < SPARE_SIZES; number++)
-        for (struct buffer *buffer = spare_take(number); buffer != NULL;
-             buffer = spare_take(number))
+    for (size_t size_class = 0; size_class < SIZE_CLASSES; size_class++)
+        for (struct buffer *buffer = spare_take(size_class); buffer != NULL;
+             buffer = spare_take(size_class))
             pages_free(buffer, buffer->mapped_bytes);
 }
 
+/* Returns a buffer of at least `bytes`: a spare one of that size class, or else a new mapping. NULL
+ * if there is no memory. */
 static struct buffer *mapped_alloc(size_t bytes)
 {
-    struct buffer *buffer = spare_take(spare_number(bytes));
+    struct buffer *buffer = spare_take(size_class_of(bytes));
     if (buffer != NULL)
         return buffer;
     bytes = mapped_size(bytes);
@@ -104,16 +106,19 @@ static struct buffer *mapped_alloc(size_t bytes)
     return buffer;
 }
 
+/* Keeps a freed buffer for reuse if its size class has a free place, and otherwise unmaps it. */
 static void mapped_free(struct buffer *buffer)
 {
-    const size_t bytes = buffer->mapped_bytes, number = spare_number(bytes);
-    if (number < SPARE_SIZES) {
-        struct buffer *none = NULL;
+    const size_t bytes = buffer->mapped_bytes, size_class = size_class_of(bytes);
+    if (size_class < SIZE_CLASSES) {
+        /* Over the budget, drop all spares. The sizes that are still in use come back. */
         if (atomic_fetch_add(&spare_bytes, bytes) + bytes > BUFFER_SPARE_BYTES)
-            buffer_spares_free(); /* the sizes that are still in use come back */
-        for (size_t i = 0; i < SPARE_EACH; i++, none = NULL)
-            if (atomic_compare_exchange_strong(&spares[number][i], &none, buffer))
+            buffer_spares_free();
+        for (size_t i = 0; i < SPARE_EACH; i++) {
+            struct buffer *none = NULL;
+            if (atomic_compare_exchange_strong(&spares[size_class][i], &none, buffer))
                 return;
+        }
         atomic_fetch_sub(&spare_bytes, bytes);
     }
     pages_free(buffer, bytes);

@@ -23,16 +23,10 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* Closes `fd`, and returns -1 with `error` in errno. */
-static int fail(int fd, int error)
-{
-    if (fd >= 0)
-        close(fd);
-    errno = error;
-    return -1;
-}
+#include "os/process.h"
 
-/* Returns the user who decides where `name` leads; 0 for root. */
+/* Returns the user who controls where the link `name` leads: the directory's owner, or in a
+ * directory of root the link's own. Returns 0 for root, and -1 after a failure. */
 static uid_t link_owner(int dir_fd, const char *name)
 {
     struct stat dir, link;
@@ -42,37 +36,77 @@ static uid_t link_owner(int dir_fd, const char *name)
     return dir.st_uid != 0 ? dir.st_uid : link.st_uid;
 }
 
-static int step(int dir_fd, const char *name)
+/* Opens the directory `name`, one component of a path, with O_PATH. A symbolic link that another
+ * user controls is followed only to a directory of that user, and fails with ELOOP otherwise.
+ * Returns the descriptor, or -1 with errno. */
+static int open_component(int dir_fd, const char *name)
 {
     const struct posix_name at = {dir_fd, name};
     struct stat target;
     int fd = posix_open_at(&at, O_PATH | O_DIRECTORY | O_NOFOLLOW);
-    if (fd >= 0 || errno != ENOTDIR)
+    if (fd >= 0 || errno != ENOTDIR) /* with these flags, a link gives ENOTDIR */
         return fd;
+
     const uid_t owner = link_owner(dir_fd, name);
     fd = posix_open_at(&at, O_PATH | O_DIRECTORY);
-    if (fd >= 0 && owner != 0 && (fstat(fd, &target) != 0 || target.st_uid != owner))
-        return fail(fd, ELOOP);
+    if (fd >= 0 && owner != 0 && (fstat(fd, &target) != 0 || target.st_uid != owner)) {
+        close(fd);
+        errno = ELOOP;
+        return -1;
+    }
     return fd;
 }
 
-/* Opens the directory that the first `size` bytes of the name lead to. */
-static int walk(const struct posix_name *at, size_t size)
+/* Opens the directory that the first `size` bytes of at->name lead to, one component at a time, so
+ * that each symbolic link on the way is checked. Returns an O_PATH descriptor, or -1 with errno. */
+static int walk_to_dir(const struct posix_name *at, size_t size)
 {
     char path[PATH_MAX], *rest = path;
-    if (size >= sizeof path || at->name[0] == '\0')
-        return fail(-1, size > 0 ? ENAMETOOLONG : ENOENT);
+    if (size >= sizeof path || at->name[0] == '\0') {
+        errno = size > 0 ? ENAMETOOLONG : ENOENT;
+        return -1;
+    }
     snprintf(path, sizeof path, "%.*s", (int)size, at->name);
-    int fd = step(at->dir_fd, path[0] == '/' ? "/" : ".");
+    int fd = open_component(at->dir_fd, path[0] == '/' ? "/" : ".");
     while (fd >= 0 && rest != NULL) {
         const char *name = strsep(&rest, "/");
-        if (name[0] == '\0')
+        if (name[0] == '\0') /* a leading, trailing or doubled slash */
             continue;
-        const int next = step(fd, name);
-        (void)fail(fd, errno);
+        const int next = open_component(fd, name);
+        close_keeping_errno(fd);
         fd = next;
     }
     return fd;
+}
+
+/* For root: runs `call` for `at` as the user who owns the directory at->dir_fd, and follows no link
+ * that another user controls. Returns the result of `call`, or -1 with errno. */
+static int call_as_dir_owner(const struct posix_name *at, posix_call_fn call, int flags)
+{
+    struct stat dir;
+    if (fstatat(at->dir_fd, "", &dir, AT_EMPTY_PATH) != 0)
+        return -1;
+
+    /* In root's own directory, a symbolic link (ELOOP) is followed if it is root's too. */
+    if (dir.st_uid == 0) {
+        const int result = call(at, flags | O_NOFOLLOW);
+        if (result < 0 && errno == ELOOP && link_owner(at->dir_fd, at->name) == 0)
+            return call(at, flags);
+        return result;
+    }
+
+    /* Take the owner's file system identity, in this thread and for this call only. */
+    int death_signal = 0;
+    (void)prctl(PR_GET_PDEATHSIG, &death_signal); /* a change of identity clears it */
+    const gid_t group = (gid_t)setfsgid(dir.st_gid);
+    const uid_t user = (uid_t)setfsuid(dir.st_uid);
+    const int result = call(at, flags | O_NOFOLLOW);
+    const int error = errno;
+    (void)setfsuid(user);
+    (void)setfsgid(group);
+    (void)prctl(PR_SET_PDEATHSIG, death_signal);
+    errno = error;
+    return result;
 }
 
 int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int flags)
@@ -80,30 +114,15 @@ int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int fla
     if (geteuid() != 0)
         return call(at, flags);
     const char *slash = strrchr(at->name, '/');
-    const bool walks = slash != NULL && slash[1] != '\0';
-    const struct posix_name leaf = {walks ? walk(at, (size_t)(slash - at->name) + 1) : at->dir_fd,
-                                    walks ? slash + 1 : at->name};
-    struct stat dir;
-    int result = -1, death_signal = 0;
-    if (leaf.dir_fd == -1 || fstatat(leaf.dir_fd, "", &dir, AT_EMPTY_PATH) != 0) {
-        /* errno says why */
-    } else if (dir.st_uid == 0) {
-        result = call(&leaf, flags | O_NOFOLLOW);
-        if (result < 0 && errno == ELOOP && link_owner(leaf.dir_fd, leaf.name) == 0)
-            result = call(&leaf, flags);
-    } else {
-        (void)prctl(PR_GET_PDEATHSIG, &death_signal); /* a change of identity clears it */
-        const gid_t group = (gid_t)setfsgid(dir.st_gid);
-        const uid_t user = (uid_t)setfsuid(dir.st_uid);
-        result = call(&leaf, flags | O_NOFOLLOW);
-        const int error = errno;
-        (void)setfsuid(user);
-        (void)setfsgid(group);
-        (void)prctl(PR_SET_PDEATHSIG, death_signal);
-        errno = error;
-    }
-    if (walks)
-        (void)fail(leaf.dir_fd, errno);
+    if (slash == NULL || slash[1] == '\0')
+        return call_as_dir_owner(at, call, flags);
+
+    /* It is the owner of the name's last directory who counts, so open that first. */
+    const struct posix_name leaf = {walk_to_dir(at, (size_t)(slash - at->name) + 1), slash + 1};
+    if (leaf.dir_fd < 0)
+        return -1;
+    const int result = call_as_dir_owner(&leaf, call, flags);
+    close_keeping_errno(leaf.dir_fd);
     return result;
 }
 
@@ -112,15 +131,17 @@ int posix_open_dir(const struct posix_name *at, bool no_links)
     const int flags = O_PATH | O_DIRECTORY | (no_links ? O_NOFOLLOW : 0);
     if (geteuid() != 0)
         return posix_open_at(at, flags);
-    return no_links ? posix_call_as_owner(at, posix_open_at, flags) : walk(at, strlen(at->name));
+    if (no_links)
+        return posix_call_as_owner(at, posix_open_at, flags);
+    return walk_to_dir(at, strlen(at->name));
 }
 
 int env_posix_open_dir(const char *path)
 {
-    const int dir_fd = posix_open_dir(&(struct posix_name){AT_FDCWD, path}, false);
+    const int dir_fd = posix_open_dir(&(struct posix_name){AT_FDCWD, path}, /* no_links */ false);
     if (dir_fd < 0)
         return -1;
     const int fd = posix_open_at(&(struct posix_name){dir_fd, "."}, O_RDONLY | O_DIRECTORY);
-    (void)fail(dir_fd, errno);
+    close_keeping_errno(dir_fd);
     return fd;
 }

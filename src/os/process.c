@@ -41,7 +41,7 @@ static void in_child(void)
     pthread_mutex_unlock(&list_lock);
 }
 
-static void watch(void)
+static void install_fork_handlers(void)
 {
     /* If this fails for lack of memory, forks are not detected. */
     (void)pthread_atfork(before_fork, in_parent, in_child);
@@ -50,7 +50,14 @@ static void watch(void)
 void process_watch_forks(void)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, watch);
+    pthread_once(&once, install_fork_handlers);
+}
+
+void close_keeping_errno(int fd)
+{
+    const int error = errno;
+    close(fd);
+    errno = error;
 }
 
 int process_move_fd(int fd)
@@ -58,9 +65,7 @@ int process_move_fd(int fd)
     if (fd < 0 || fd >= FD_MIN)
         return fd;
     int moved = fcntl(fd, F_DUPFD_CLOEXEC, FD_MIN);
-    int error = errno;
-    close(fd);
-    errno = error;
+    close_keeping_errno(fd);
     return moved;
 }
 

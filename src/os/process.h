@@ -23,6 +23,9 @@ static inline unsigned process_generation(void)
 /* Starts detecting forks. May be called repeatedly. */
 void process_watch_forks(void);
 
+/* Closes `fd`, and preserves errno. */
+void close_keeping_errno(int fd);
+
 /* Moves `fd` to a descriptor above 2 and returns it. `fd` may be -1 from a failed call. On failure
  * closes `fd` and returns -1 with errno. */
 int process_move_fd(int fd);

@@ -28,6 +28,7 @@ static enum varve_status system_error(const char *path, struct varve_error *ret_
                           path, "cannot be read: %s", strerror(errno));
 }
 
+/* Checks that the open file is a regular one, satisfies `rule`, and has at most `bytes_max`. */
 static enum varve_status check_file(int fd, const char *path, enum secret_file_rule rule,
                                     size_t bytes_max, struct varve_error *ret_error)
 {
@@ -37,13 +38,14 @@ static enum varve_status check_file(int fd, const char *path, enum secret_file_r
     if (!S_ISREG(info.st_mode))
         return error_set_path(ret_error, VARVE_INVALID, path, "is not a regular file");
 
-    if (is_container_secret(path, &info))
+    if (is_container_secret(path, &info)) /* the container keeps other users out */
         rule = SECRET_FILE_ANY;
     if (rule == SECRET_FILE_PRIVATE && info.st_uid != 0 && info.st_uid != geteuid())
         return error_set_path(
             ret_error, VARVE_INVALID, path,
             "belongs to user %u; it must belong to this process's user (%u) or to root",
             (unsigned)info.st_uid, (unsigned)geteuid());
+    /* A file of root may be readable by its group, because Kubernetes mounts secrets like that. */
     const unsigned mask = info.st_uid == 0 ? OTHERS_MASK_OF_ROOT : OTHERS_MASK;
     if (rule == SECRET_FILE_PRIVATE && (info.st_mode & mask) != 0)
         return error_set_path(ret_error, VARVE_INVALID, path,
@@ -56,7 +58,7 @@ static enum varve_status check_file(int fd, const char *path, enum secret_file_r
     return VARVE_OK;
 }
 
-/* Enforces the size limit even if the file grows while it is read. */
+/* Appends the rest of the file to `out`. Enforces `bytes_max` even if the file grows meanwhile. */
 static enum varve_status read_all(int fd, const char *path, size_t bytes_max, struct buf *out,
                                   struct varve_error *ret_error)
 {
@@ -74,8 +76,7 @@ static enum varve_status read_all(int fd, const char *path, size_t bytes_max, st
         if (total > bytes_max)
             return error_set_path(ret_error, VARVE_INVALID, path, "is larger than %zu bytes",
                                   bytes_max);
-        enum varve_status status = buf_append(out, piece, (size_t)size);
-        if (status != VARVE_OK)
+        if (buf_append(out, piece, (size_t)size) != VARVE_OK)
             return error_no_memory(ret_error);
     }
 }

@@ -116,8 +116,7 @@ static struct timespec deadline_after(uint64_t timeout_us)
 {
     struct timespec at = {0};
     must(clock_gettime(CLOCK_MONOTONIC, &at));
-    uint64_t seconds = timeout_us / US_PER_S;
-    at.tv_sec += (time_t)(seconds < WAIT_S_MAX ? seconds : WAIT_S_MAX);
+    at.tv_sec += (time_t)min_u64(timeout_us / US_PER_S, WAIT_S_MAX);
     at.tv_nsec += (long)(timeout_us % US_PER_S) * NS_PER_US;
     if (at.tv_nsec >= NS_PER_S) {
         at.tv_nsec -= NS_PER_S;

@@ -22,12 +22,13 @@ bool host_is_loopback(const char *host)
     char text[INET6_ADDRSTRLEN];
     struct in6_addr ipv6;
     struct in_addr ipv4;
-    if (host[0] == '[') {
+    if (host[0] == '[') { /* an IPv6 address, which may have a zone after % */
         snprintf(text, sizeof text, "%.*s", (int)strcspn(host + 1, "]%"), host + 1);
         return inet_pton(AF_INET6, text, &ipv6) == 1 &&
                (IN6_IS_ADDR_LOOPBACK(&ipv6) || IN6_IS_ADDR_UNSPECIFIED(&ipv6) ||
                 (IN6_IS_ADDR_V4MAPPED(&ipv6) && ipv4_is_loopback(&ipv6.s6_addr[12])));
     }
+
     size_t size = strcspn(host, ":/");
     if (size > 0 && host[size - 1] == '.')
         size--; /* ignore the trailing dot of a fully qualified name */
@@ -35,8 +36,11 @@ bool host_is_loopback(const char *host)
     /* inet_aton also accepts the short, octal and hexadecimal forms, as libcurl does. */
     if (size < sizeof text && inet_aton(text, &ipv4) != 0)
         return ipv4_is_loopback((const uint8_t *)&ipv4);
-    return (size == 9 && strncasecmp(host, "localhost", size) == 0) ||
-           (size > 10 && strncasecmp(host + size - 10, ".localhost", 10) == 0); /* RFC 6761 */
+
+    /* "localhost" and all names below it mean this machine (RFC 6761). */
+    const size_t suffix = strlen(".localhost");
+    return (size == strlen("localhost") && strncasecmp(host, "localhost", size) == 0) ||
+           (size > suffix && strncasecmp(host + size - suffix, ".localhost", suffix) == 0);
 }
 
 bool system_find_own_program(char ret_path[PATH_MAX])

@@ -208,8 +208,8 @@ BUGS = [
      "for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {\n"
      "        for (size_t r = version->levels[l].run_count; r-- > 0;)", "engine/test_model_random"),
     ("lock-hangs-on-a-file", "os/env_posix.c",
-     "lock->dir_locked = lock_call(fd, LOCK_EX | LOCK_NB) == 0;", "lock->dir_locked = true;",
-     "engine/test_core_store_dir"),
+     "lock->dir_locked = flock_retrying(fd, LOCK_EX | LOCK_NB) == 0;",
+     "lock->dir_locked = true;", "engine/test_core_store_dir"),
     ("lock-outlives-the-process", "os/process.c",
      "        close(own->fd);\n        own->fd = -1;", "        own->fd = -1;",
      "engine/test_core_store_dir"),
