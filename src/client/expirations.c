@@ -93,8 +93,8 @@ static void forget_key(struct expirations *tracker, struct expiring_key *entry)
     free(entry);
 }
 
-/* Adds an item to the heap and the tree, if it has a time to live. Its key must not be tracked
- * already. */
+/* Adds an item to the heap and the tree, if it has a time to live. VARVE_CORRUPT: its key is
+ * tracked already. */
 static enum varve_status track_item(void *context, const struct varve_client_item *item)
 {
     struct expirations *tracker = context;
@@ -118,9 +118,12 @@ static enum varve_status track_item(void *context, const struct varve_client_ite
                                    .attributes = item->attributes,
                                    .heap_index = tracker->count};
     memcpy(entry->bytes, item->key.data, item->key.size);
-    if (tsearch(entry, &tracker->by_key, compare_keys) == NULL) {
+    struct expiring_key **in_tree = tsearch(entry, &tracker->by_key, compare_keys);
+    if (in_tree == NULL || *in_tree != entry) {
         free(entry);
-        return request_no_memory(tracker->client);
+        if (in_tree == NULL)
+            return request_no_memory(tracker->client);
+        return request_unexpected_response(tracker->client); /* it has listed the key twice */
     }
     tracker->heap[tracker->count] = entry;
     heap_extend(tracker);

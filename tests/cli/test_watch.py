@@ -101,6 +101,25 @@ class Cut(harness.Case):
         self.assertEqual([target.partition("since=")[2] for target in targets],
                          ["", HISTORY + ".5", HISTORY + ".5", HISTORY + ".6"])
 
+    def test_a_key_that_is_listed_twice_is_refused(self):
+        start = {"op": "start", "history": HISTORY, "revision": 5}
+        item = {"key": "a", "revision": 5, "expires_at_ms": 1000}
+        page = {"items": [item, item], "count": 2, "revision": 5}
+
+        def serve(listener):
+            for body in lines_of(start), lines_of(page):
+                with listener.accept()[0] as peer:
+                    peer.recv(65536)
+                    peer.sendall(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + body)
+            listener.close()
+
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            threading.Thread(target=serve, args=(listener,), daemon=True).start()
+            url = "http://127.0.0.1:%d" % listener.getsockname()[1]
+            done = run_varve(url, "watch", "--expirations")
+        self.assertEqual(done.returncode, 7, done.stderr)
+        self.assertIn(b"damaged", done.stderr)
+
 
 @pytest.mark.quick
 class Writes(Case):
