@@ -344,7 +344,8 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
     tree_set(&body, "name", tree_text(name));
     if ((flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0)
         tree_set(&body, "salvage", json_boolean(true));
-    RETURN_UNLESS_OK(tree_write(body, &client->body));
+    if (tree_write(body, &client->body) != VARVE_OK)
+        return request_no_memory(client);
     RETURN_UNLESS_OK(target_begin(client, "/admin/backup"));
     if ((flags & VARVE_CLIENT_BACKUP_STALE) != 0)
         RETURN_UNLESS_OK(target_add_bytes(client, "consistency", varve_slice_str("stale")));

@@ -70,7 +70,7 @@ enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
             json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
         if (*ret_response != NULL)
             return VARVE_OK;
-        status = request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+        status = request_unexpected_response(client);
     }
 
     /* Reduce the failure to "not found", "refused" (any other 4xx) or "does not serve". */

@@ -116,7 +116,7 @@ static enum varve_status read_view(struct varve_client *client, json_t **ret_vie
         return VARVE_OK;
     json_decref(*ret_view);
     *ret_view = NULL;
-    return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    return request_unexpected_response(client);
 }
 
 /* Does the work of host_ask. `connect_to` is NULL, or a rule of libcurl that redirects the

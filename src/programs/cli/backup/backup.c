@@ -55,7 +55,7 @@ static enum varve_status read_backups(struct varve_client *client, const char *n
     *ret_json = api_parse(buf_slice(&client->response));
     if (json_is_array(json_object_get(*ret_json, name != NULL ? "files" : "backups")))
         return VARVE_OK;
-    return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    return request_unexpected_response(client);
 }
 
 /* Making */

@@ -41,7 +41,7 @@ enum varve_status view_read(struct varve_client *client, struct nodes *nodes, js
         return VARVE_OK;
     if (status != VARVE_OK)
         return status;
-    return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    return request_unexpected_response(client);
 }
 
 /* The status */
