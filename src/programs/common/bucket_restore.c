@@ -13,7 +13,7 @@
 #include "programs/common/progress.h"
 #include "json/digits.h"
 
-#define PATIENCE_MS (UINT64_C(5) * 60 * 1000) /* with each request to the bucket */
+#define RETRY_LIMIT_MS (UINT64_C(5) * 60 * 1000) /* for each request to the bucket */
 
 static void log_line(void *context, enum varve_log_level level, const char *text)
 {
@@ -23,15 +23,16 @@ static void log_line(void *context, enum varve_log_level level, const char *text
 
 #define SAY(job, ...) log_write(&(job)->request.log, VARVE_LOG_WARNING, __VA_ARGS__)
 
-static void progress_show(void *context, uint64_t done_bytes, uint64_t total_bytes)
+static void show_progress(void *context, uint64_t done_bytes, uint64_t total_bytes)
 {
     struct progress *progress = context;
     progress->total = total_bytes;
     progress_set(progress, done_bytes);
 }
 
-/* Sets the request's limit. Returns false if `text` is no revision, time ago or time. */
-static bool until_parse(const char *text, struct restore_request *request)
+/* Sets the point at which the restore stops. `text` is a revision, a duration before now, or a
+ * time. Returns false if it is none of these. */
+static bool parse_until(const char *text, struct restore_request *request)
 {
     int64_t revision = 0;
     if (digits_read_signed(varve_slice_str(text), &revision)) {
@@ -41,14 +42,16 @@ static bool until_parse(const char *text, struct restore_request *request)
 
     char reason[FLAG_TEXT_BYTES];
     uint64_t ago_ms = 0;
-    if (!flag_read(&(struct flag){"until", FLAG_DURATION}, text, &ago_ms, reason))
-        return utc_parse(varve_slice_str(text), &request->until_ms);
-    request->until_ms = left_of(env_wall_ms(env_posix()), ago_ms);
-    return true;
+    if (flag_read(&(struct flag){"until", FLAG_DURATION}, text, &ago_ms, reason)) {
+        request->until_ms = left_of(env_wall_ms(env_posix()), ago_ms);
+        return true;
+    }
+    return utc_parse(varve_slice_str(text), &request->until_ms);
 }
 
-/* Says where each line ends, for the stores that have several. Returns whether there are any. */
-static bool lines_offer(const struct bucket_restore *job)
+/* For each store that has several histories in the bucket, as after a rollback, prints where each
+ * of these lines ends. Returns whether there is such a store. */
+static bool print_diverged_lines(const struct bucket_restore *job)
 {
     const struct catalog *catalog = &job->catalog;
     bool has_lines = false;
@@ -65,9 +68,10 @@ static bool lines_offer(const struct bucket_restore *job)
     return has_lines;
 }
 
-/* Lists what the bucket has, for a user who has to name a history. `matches` is the number of those
- * that may be meant. */
-static enum varve_status histories_offer(const struct bucket_restore *job, size_t matches,
+/* Tells the user why no history (the id of a store) could be chosen, and lists the periods that the
+ * bucket can restore. `matches` is the number of histories that may be meant. Returns VARVE_END,
+ * which callers treat as wrong usage, unless the listing fails. */
+static enum varve_status ask_for_history(const struct bucket_restore *job, size_t matches,
                                          struct varve_error *ret_error)
 {
     if (job->history != NULL)
@@ -77,7 +81,7 @@ static enum varve_status histories_offer(const struct bucket_restore *job, size_
             "%s is not a backup of this server, whose history is " HISTORY_FORMAT
             ". If you do want the values of another store, name it with --history",
             job->address, job->store);
-    else if (lines_offer(job))
+    else if (print_diverged_lines(job))
         SAY(job, "the store was rolled back, or has lost writes; choose one of these lines with "
                  "--history. The newest may be an old snapshot of the machine");
     else
@@ -97,9 +101,10 @@ static enum varve_status histories_offer(const struct bucket_restore *job, size_
     return status == VARVE_OK ? VARVE_END : status;
 }
 
-/* Chooses a whole history, unless a server and its clone have both written to it. */
-static enum varve_status history_take(struct bucket_restore *job, const struct history *history,
-                                      struct varve_error *ret_error)
+/* Selects a whole history for the restore. If a server and its clone have both written to it, asks
+ * the user to choose one of those lines instead, and returns VARVE_END. */
+static enum varve_status use_history(struct bucket_restore *job, const struct history *history,
+                                     struct varve_error *ret_error)
 {
     job->line = *history;
     const enum varve_status status =
@@ -112,8 +117,9 @@ static enum varve_status history_take(struct bucket_restore *job, const struct h
     return VARVE_END;
 }
 
-/* Chooses what the user has named: HISTORY, or the line HISTORY.REVISION within it. */
-static enum varve_status history_choose_named(struct bucket_restore *job,
+/* Selects what the user has named with --history. That is a history's id in hexadecimal, or
+ * ID.REVISION for the line within that history which ends at this revision. */
+static enum varve_status choose_named_history(struct bucket_restore *job,
                                               struct varve_error *ret_error)
 {
     char *rest = NULL;
@@ -121,15 +127,16 @@ static enum varve_status history_choose_named(struct bucket_restore *job,
     const struct history *history =
         catalog_find_history(&job->catalog, strtoull(job->history, &rest, 16));
     if (history != NULL && *rest == '\0')
-        return history_take(job, history, ret_error);
+        return use_history(job, history, ret_error);
     if (history != NULL && *rest == '.' && digits_read_signed(varve_slice_str(rest + 1), &end))
         return lines_select(&job->catalog, history, (uint64_t)end, &job->line_memory, &job->line,
                             ret_error);
-    return histories_offer(job, 0, ret_error);
+    return ask_for_history(job, /* matches */ 0, ret_error);
 }
 
-/* Chooses the only history that can be meant. */
-static enum varve_status history_choose_only(struct bucket_restore *job,
+/* Selects the history if the user has named none: the only one in the bucket, or the only one of
+ * job->store if that is set. If there is not exactly one, asks the user and returns VARVE_END. */
+static enum varve_status choose_only_history(struct bucket_restore *job,
                                              struct varve_error *ret_error)
 {
     const struct history *match = NULL;
@@ -140,8 +147,9 @@ static enum varve_status history_choose_only(struct bucket_restore *job,
             matches++;
         }
     }
-    return matches == 1 ? history_take(job, match, ret_error)
-                        : histories_offer(job, matches, ret_error);
+    if (matches != 1)
+        return ask_for_history(job, matches, ret_error);
+    return use_history(job, match, ret_error);
 }
 
 enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_error *ret_error)
@@ -150,7 +158,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     job->request.catalog = &job->catalog;
     job->request.history = &job->line;
     job->request.until_revision = job->request.until_ms = RESTORE_NO_LIMIT;
-    if (job->until != NULL && !until_parse(job->until, &job->request)) {
+    if (job->until != NULL && !parse_until(job->until, &job->request)) {
         SAY(job,
             "%s takes a revision, a time ago such as 90m, or a time with its zone, such "
             "as 2026-03-01T14:05:30Z or 2026-03-01T15:05+01:00",
@@ -161,14 +169,15 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     const struct bucket_options place = {
         .address = job->address,
         .key_file = job->key_file,
-        .retry = {PATIENCE_MS, job->request.log, job->stop_requested}};
+        .retry = {RETRY_LIMIT_MS, job->request.log, job->stop_requested}};
     RETURN_UNLESS_OK(bucket_open(&job->bucket, &place, ret_error));
     RETURN_UNLESS_OK(catalog_read(&job->catalog, &job->bucket, ret_error));
     if (job->catalog.history_count == 0)
         return bucket_fail(&job->bucket, NULL, VARVE_NOT_FOUND, ret_error,
                            "there is no backup here");
-    return job->history != NULL ? history_choose_named(job, ret_error)
-                                : history_choose_only(job, ret_error);
+    if (job->history != NULL)
+        return choose_named_history(job, ret_error);
+    return choose_only_history(job, ret_error);
 }
 
 void bucket_restore_close(struct bucket_restore *job)
@@ -183,10 +192,10 @@ enum varve_status bucket_restore_run(struct bucket_restore *job, const char *sto
 {
     struct progress progress;
     struct restore_request request = job->request;
-    request.progress = progress_show;
+    request.progress = show_progress;
     request.context = &progress;
 
-    progress_begin(&progress, "bytes", false, 0);
+    progress_begin(&progress, "bytes", /* has_output */ false, /* total */ 0);
     const enum varve_status status =
         restore_from_bucket(&request, store_path, &job->result, ret_error);
     progress_end(&progress);

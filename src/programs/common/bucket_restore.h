@@ -27,14 +27,15 @@ struct bucket_restore {
     struct buf line_memory;
 };
 
-/* Lists the bucket, and chooses the history and the limit. VARVE_END: an option is wrong or
- * missing, and the user has been told. Fails like bucket_open and catalog_read. Call
- * bucket_restore_close after any status. */
+/* Prepares a restore: lists the bucket, and chooses which store's history to restore, and up to
+ * where. VARVE_END: an option is wrong or missing, and the user has been told. Fails like
+ * bucket_open and catalog_read. Call bucket_restore_close after any status. */
 MUST_CHECK enum varve_status bucket_restore_open(struct bucket_restore *job,
                                                  struct varve_error *ret_error);
 void bucket_restore_close(struct bucket_restore *job);
 
-/* Creates the store `store_path`, and sets `result`. Fails like restore_from_bucket. */
+/* Restores what bucket_restore_open has chosen to the new store `store_path`, and sets `result`.
+ * Prints progress and warnings. Fails like restore_from_bucket. */
 MUST_CHECK enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
                                                 struct varve_error *ret_error);
 

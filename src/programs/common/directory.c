@@ -17,6 +17,7 @@
 #include "service/metrics/metrics.h"
 #include "json/tree.h"
 
+/* The open store, which all its handles share. */
 struct shared {
     struct varve_db *db;
     atomic_uint users;
@@ -34,6 +35,8 @@ struct directory {
     struct varve_client_failure failure;
 };
 
+/* Records a failure for directory_failure, and returns `status`. Without a `text`, it uses a
+ * general one for the status. */
 static enum varve_status fail(struct directory *dir, enum varve_status status, const char *text)
 {
     if (text == NULL || text[0] == '\0')
@@ -44,9 +47,11 @@ static enum varve_status fail(struct directory *dir, enum varve_status status, c
     return status;
 }
 
-static enum varve_status check(struct directory *dir, enum varve_status status)
+static enum varve_status fail_unless_ok(struct directory *dir, enum varve_status status)
 {
-    return status == VARVE_OK ? VARVE_OK : fail(dir, status, NULL);
+    if (status != VARVE_OK)
+        return fail(dir, status, NULL);
+    return VARVE_OK;
 }
 
 static enum varve_sync sync_of(enum varve_client_sync sync)
@@ -56,9 +61,9 @@ static enum varve_sync sync_of(enum varve_client_sync sync)
     return sync == VARVE_CLIENT_SYNC_ON ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
 }
 
-/* Begins a transaction. Releases the values that were returned before, and allocates memory for
- * `count` new ones. */
-static enum varve_status begin(struct directory *dir, size_t count)
+/* Begins a new transaction. Releases the values that the last request has returned, and makes room
+ * in dir->pinned for `count` new ones. */
+static enum varve_status begin_request(struct directory *dir, size_t count)
 {
     transaction_clear(&dir->transaction, SIZE_MAX);
     dir->transaction.will_write = false;
@@ -67,14 +72,20 @@ static enum varve_status begin(struct directory *dir, size_t count)
         varve_value_release(&dir->pinned[i]);
     free(dir->pinned);
     dir->pinned_count = 0;
-    dir->pinned = count > 0 ? calloc(count, sizeof *dir->pinned) : NULL;
-    return count == 0 || dir->pinned != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+    dir->pinned = NULL;
+    if (count == 0)
+        return VARVE_OK;
+
+    dir->pinned = calloc(count, sizeof *dir->pinned);
+    if (dir->pinned == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    return VARVE_OK;
 }
 
 enum varve_status directory_get(struct directory *dir, struct varve_slice key,
                                 struct varve_slice *ret_value, uint64_t *ret_revision)
 {
-    enum varve_status status = begin(dir, 1);
+    enum varve_status status = begin_request(dir, 1);
     struct varve_value *value = dir->pinned;
     if (status == VARVE_OK)
         status = transaction_read(&dir->transaction, key, value);
@@ -87,15 +98,17 @@ enum varve_status directory_get(struct directory *dir, struct varve_slice key,
     return VARVE_OK;
 }
 
+/* Returns the time at which the key that `op` writes expires, or 0 for never. */
 static uint64_t expiry_of(struct directory *dir, const struct varve_client_op *op)
 {
-    /* In other operations the attributes are results, perhaps of an earlier attempt. */
+    /* Only some operations take an expiry. In others it is a result, maybe of an earlier try. */
     if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0)
         return op->attributes.expires_at_ms;
     return op->ttl_ms != 0 ? varve_expiry_after_ms(dir->db, op->ttl_ms) : 0;
 }
 
-/* Executes the operation, and stores its result in it. */
+/* Executes one operation of a batch in the transaction. If it has a result, stores that in `op`.
+ * The value stays pinned until the next request. */
 static enum varve_status execute_op(struct directory *dir, struct varve_client_op *op)
 {
     struct operation_result result;
@@ -112,18 +125,20 @@ static enum varve_status execute_op(struct directory *dir, struct varve_client_o
     return status;
 }
 
+/* Executes and commits a batch once. VARVE_CONFLICT: a condition does not hold, or another commit
+ * has changed a key that the batch has read. */
 static enum varve_status attempt_batch(struct directory *dir, struct varve_client_op *ops,
                                        size_t count, enum varve_sync sync, uint64_t *ret_revision)
 {
-    enum varve_status status = begin(dir, count);
-    if (status == VARVE_OK)
-        status = operations_begin(&dir->transaction, ops, count, batch_traits_of(ops, count));
-    for (size_t i = 0; status == VARVE_OK && i < count; i++)
-        status = execute_op(dir, &ops[i]);
-    return status == VARVE_OK ? transaction_commit(&dir->transaction, sync, ret_revision) : status;
+    RETURN_UNLESS_OK(begin_request(dir, count));
+    RETURN_UNLESS_OK(operations_begin(&dir->transaction, ops, count, batch_traits_of(ops, count)));
+    for (size_t i = 0; i < count; i++)
+        RETURN_UNLESS_OK(execute_op(dir, &ops[i]));
+    return transaction_commit(&dir->transaction, sync, ret_revision);
 }
 
-/* Describes the failure of a batch as the client library does. */
+/* Abandons the transaction, and records the failure of a batch in the form that the client library
+ * gives it. Returns `status`. */
 static enum varve_status fail_batch(struct directory *dir, enum varve_status status,
                                     const struct varve_client_op *ops, size_t count)
 {
@@ -143,13 +158,21 @@ enum varve_status directory_batch(struct directory *dir, struct varve_client_op 
 {
     uint64_t revision = 0;
     enum varve_status status = VARVE_OK;
-    do {
+    for (;;) {
         status = attempt_batch(dir, ops, count, sync_of(sync), &revision);
-    } while (status == VARVE_CONFLICT && !operations_mark_failed(&dir->transaction, ops, count));
+        if (status != VARVE_CONFLICT)
+            break;
+
+        /* A condition of the caller's that does not hold is final. If there is none, another thread
+         * has changed a key that the batch has read, so the batch is executed again. */
+        if (operations_mark_failed(&dir->transaction, ops, count))
+            break;
+    }
     if (status != VARVE_OK)
         return fail_batch(dir, status, ops, count);
 
-    /* The transaction is not cleared, because results may borrow from it. */
+    /* Values that the batch itself has written get their revision only now. The transaction is not
+     * cleared, because results may borrow from it. */
     for (size_t i = 0; i < count; i++) {
         if (ops[i].revision == TRANSACTION_OWN_REVISION)
             ops[i].revision = revision;
@@ -159,16 +182,21 @@ enum varve_status directory_batch(struct directory *dir, struct varve_client_op 
     return VARVE_OK;
 }
 
-/* Writes a batch with one operation and its condition. */
+/* Writes a put or a delete as a batch. `how` may be NULL. If it has a condition, a check of the key
+ * comes first in the batch. */
 static enum varve_status write_one(struct directory *dir, struct varve_client_op op,
                                    const struct varve_client_write *how, uint64_t *ret_revision)
 {
-    struct varve_client_op ops[2] = {{.kind = VARVE_CLIENT_CHECK, .key = op.key}, op};
-    bool has_check = how != NULL && (how->if_absent || how->if_revision != 0);
-    ops[0].revision = has_check ? how->if_revision : 0;
-    ops[1].ttl_ms = how != NULL ? how->ttl_ms : 0;
-    return directory_batch(dir, has_check ? ops : ops + 1, has_check ? 2 : 1,
-                           how != NULL ? how->sync : VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
+    if (how == NULL)
+        return directory_batch(dir, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
+    op.ttl_ms = how->ttl_ms;
+    if (!how->if_absent && how->if_revision == 0)
+        return directory_batch(dir, &op, 1, how->sync, ret_revision);
+
+    /* A check for revision 0 demands that the key is absent. */
+    struct varve_client_op ops[] = {
+        {.kind = VARVE_CLIENT_CHECK, .key = op.key, .revision = how->if_revision}, op};
+    return directory_batch(dir, ops, ARRAY_COUNT(ops), how->sync, ret_revision);
 }
 
 enum varve_status directory_put(struct directory *dir, struct varve_slice key,
@@ -208,7 +236,10 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
     if (ret_revision != NULL)
         *ret_revision = varve_iterator_view_revision(it);
 
-    status = range->reverse ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+    if (range->reverse)
+        status = varve_iterator_seek_last(it);
+    else
+        status = varve_iterator_seek_first(it);
     for (uint64_t count = 1; status == VARVE_OK; count++) {
         const struct varve_client_item item = {
             .key = varve_iterator_key(it),
@@ -217,28 +248,30 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
             .revision = varve_iterator_revision(it),
             .attributes = varve_iterator_attributes(it),
         };
-        enum varve_status taken = each(context, &item);
-        if (taken != VARVE_OK) {
+        status = each(context, &item);
+        if (status != VARVE_OK) { /* the caller stops the scan */
             varve_iterator_free(it);
-            return fail(dir, taken, NULL);
+            return fail(dir, status, NULL);
         }
 
-        /* A further move would read a value that nobody has asked for. */
+        /* Stop before the next move, which would read a value in vain. A limit of 0 means none. */
         if (count == range->limit)
             break;
-        status = range->reverse ? varve_iterator_prev(it) : varve_iterator_next(it);
+        if (range->reverse)
+            status = varve_iterator_prev(it);
+        else
+            status = varve_iterator_next(it);
     }
 
     if (range->ret_damaged != NULL)
         *range->ret_damaged = varve_iterator_skipped(it);
     varve_iterator_free(it);
-    return status == VARVE_END ? VARVE_OK : check(dir, status);
+    return fail_unless_ok(dir, status == VARVE_END ? VARVE_OK : status);
 }
 
 static enum varve_status count_item(void *context, const struct varve_client_item *item)
 {
     uint64_t *count = context;
-    (void)item;
     (*count)++;
     return VARVE_OK;
 }
@@ -255,7 +288,6 @@ enum varve_status directory_count(struct directory *dir, const struct varve_clie
 enum varve_status directory_follow(struct directory *dir, const struct varve_client_follow *follow,
                                    varve_client_change_fn each, void *context)
 {
-    (void)follow, (void)each, (void)context;
     return fail(dir, VARVE_INVALID,
                 "only a server can be watched: nobody else can write to an open directory");
 }
@@ -287,12 +319,13 @@ enum varve_status directory_read(struct directory *dir, enum varve_client_docume
         status = metrics_write_json(metrics, &dir->document);
     else if (which == VARVE_CLIENT_HEALTH)
         status = write_health(&dir->document, &metrics->stats);
-    else
+    else /* VARVE_CLIENT_VERSION */
         status = tree_write(json_pack("{s:s, s:o}", "version", varve_version(), "format_version",
                                       tree_uint(varve_format_version())),
                             &dir->document);
     *ret_json = buf_slice(&dir->document);
 
+    /* Like a server, a store that is not healthy gives VARVE_BUSY together with the document. */
     if (status != VARVE_OK)
         (void)fail(dir, status, NULL);
     else if (which == VARVE_CLIENT_HEALTH && metrics->stats.state != VARVE_STATE_OK)
@@ -303,20 +336,21 @@ enum varve_status directory_read(struct directory *dir, enum varve_client_docume
 
 enum varve_status directory_flush(struct directory *dir)
 {
-    return check(dir, varve_flush(dir->db, true));
+    return fail_unless_ok(dir, varve_flush(dir->db, /* wait */ true));
 }
 
 enum varve_status directory_compact(struct directory *dir, struct varve_slice start,
                                     struct varve_slice end)
 {
-    return check(dir, start.size + end.size == 0 ? varve_compact(dir->db, true)
-                                                 : varve_compact_range(dir->db, start, end, true));
+    if (start.size == 0 && end.size == 0)
+        return fail_unless_ok(dir, varve_compact(dir->db, /* wait */ true));
+    return fail_unless_ok(dir, varve_compact_range(dir->db, start, end, /* wait */ true));
 }
 
 enum varve_status directory_discard_damaged(struct directory *dir, bool accept_data_loss,
                                             varve_loss_fn each, void *context)
 {
-    return check(dir, varve_discard_damaged(dir->db, accept_data_loss, each, context));
+    return fail_unless_ok(dir, varve_discard_damaged(dir->db, accept_data_loss, each, context));
 }
 
 enum varve_status directory_backup(struct directory *dir, const char *name, unsigned flags,
@@ -345,10 +379,10 @@ const struct varve_client_failure *directory_failure(const struct directory *dir
 enum varve_status directory_close(struct directory *dir)
 {
     enum varve_status status = VARVE_OK;
-    (void)begin(dir, 0);
+    (void)begin_request(dir, 0); /* releases the values of the last request */
     transaction_deinit(&dir->transaction);
     buf_deinit(&dir->document);
-    if (dir->shared != NULL && atomic_fetch_sub(&dir->shared->users, 1) == 1) {
+    if (atomic_fetch_sub(&dir->shared->users, 1) == 1) { /* this was the last handle */
         status = varve_close(dir->db);
         free(dir->shared);
     }
@@ -356,7 +390,7 @@ enum varve_status directory_close(struct directory *dir)
     return status;
 }
 
-static struct directory *make(void)
+static struct directory *new_handle(void)
 {
     struct directory *dir = calloc(1, sizeof *dir);
     if (dir == NULL)
@@ -369,7 +403,7 @@ static struct directory *make(void)
 
 enum varve_status directory_share(struct directory *dir, struct directory **ret_dir)
 {
-    struct directory *other = make();
+    struct directory *other = new_handle();
     if (other == NULL)
         return fail(dir, status_raise(VARVE_NO_MEMORY), NULL);
     other->shared = dir->shared;
@@ -382,15 +416,16 @@ enum varve_status directory_share(struct directory *dir, struct directory **ret_
 enum varve_status directory_open(const char *path, const struct varve_options *options,
                                  struct directory **ret_dir, struct varve_error *ret_error)
 {
-    struct directory *dir = make();
+    struct directory *dir = new_handle();
     struct shared *shared = calloc(1, sizeof *shared);
-    enum varve_status status = dir != NULL && shared != NULL
-                                   ? varve_open(path, options, &shared->db, ret_error)
-                                   : error_no_memory(ret_error);
+    enum varve_status status;
+    if (dir == NULL || shared == NULL)
+        status = error_no_memory(ret_error);
+    else
+        status = varve_open(path, options, &shared->db, ret_error);
     if (status != VARVE_OK) {
         free(shared);
-        if (dir != NULL)
-            (void)directory_close(dir); /* frees `dir`, which has no store yet */
+        free(dir); /* a new handle owns no other memory */
         return status;
     }
 

@@ -9,6 +9,7 @@
 #include <varve/options.h>
 #include <varve/slice.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 
 struct key_bound {
@@ -24,7 +25,7 @@ static inline struct varve_slice key_bound_slice(const struct key_bound *bound)
 /* Sets the bound to the first key after all keys with this prefix; no bound if there is none. */
 static inline void key_bound_after_prefix(struct key_bound *bound, struct varve_slice prefix)
 {
-    prefix.size = prefix.size < sizeof bound->data ? prefix.size : sizeof bound->data;
+    prefix.size = min_u64(prefix.size, sizeof bound->data);
     bound->size = slice_prefix_end(prefix, bound->data).size;
 }
 

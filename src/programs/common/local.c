@@ -5,6 +5,7 @@
  */
 #include "programs/common/local.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -31,37 +32,50 @@ struct local {
 
 /* The settings. These functions return VARVE_END if their source has none. */
 
-/* In a container, varved is the first process, or is named by that one's arguments. */
+/* Splits `text`, whose words each end with a NUL, and keeps the words from the first program named
+ * varved on. Those before it belong to a wrapper, such as an init. Returns their number. */
+static int find_varved_arguments(struct buf *text, char *ret_arguments[ARGUMENTS_MAX])
+{
+    if (text->size == 0 || text->data[text->size - 1] != '\0')
+        return 0;
+
+    int count = 0;
+    for (size_t at = 0; at < text->size && count < ARGUMENTS_MAX;) {
+        char *word = (char *)text->data + at;
+        const char *slash = strrchr(word, '/');
+        const char *file_name = slash != NULL ? slash + 1 : word;
+        if (count > 0 || strcmp(file_name, "varved") == 0)
+            ret_arguments[count++] = word;
+        at += strlen(word) + 1;
+    }
+    return count;
+}
+
+/* Loads the settings from the command line of process 1. In a container, that process is varved, or
+ * has varved among its arguments. VARVE_END: it does not. */
 static enum varve_status load_from_container(struct local *local, struct varve_error *ret_error)
 {
     struct buf text = {0};
     char *arguments[ARGUMENTS_MAX];
     int count = 0;
-    const bool is_read = secret_file_read("/proc/1/cmdline", SECRET_FILE_ANY, FILE_BYTES_MAX, &text,
-                                          NULL) == VARVE_OK &&
-                         text.size > 0 && text.data[text.size - 1] == '\0';
-    for (size_t at = 0; is_read && at < text.size && count < ARGUMENTS_MAX;) {
-        char *word = (char *)text.data + at;
-        const char *slash = strrchr(word, '/');
-        if (count > 0 || strcmp(slash != NULL ? slash + 1 : word, "varved") == 0)
-            arguments[count++] = word;
-        at += strlen(word) + 1;
-    }
+    if (secret_file_read("/proc/1/cmdline", SECRET_FILE_ANY, FILE_BYTES_MAX, &text, NULL) ==
+        VARVE_OK)
+        count = find_varved_arguments(&text, arguments);
 
     /* In the portable archive, the dynamic loader and its options come before the program. */
-    const int first = count > LOADER_ARGUMENTS && strcmp(arguments[1], "--library-path") == 0
-                          ? LOADER_ARGUMENTS
-                          : 0;
+    const bool has_loader = count > LOADER_ARGUMENTS && strcmp(arguments[1], "--library-path") == 0;
+    const int first = has_loader ? LOADER_ARGUMENTS : 0;
 
     enum config_action action = CONFIG_RUN;
-    const enum varve_status status =
-        count > 0 ? config_load(&local->config, count - first, arguments + first, environ, &action,
-                                ret_error)
-                  : VARVE_END;
+    enum varve_status status = VARVE_END;
+    if (count > 0)
+        status = config_load(&local->config, count - first, arguments + first, environ, &action,
+                             ret_error);
     buf_deinit(&text);
     return status;
 }
 
+/* Loads the settings from the environment, if one of varved's typical variables is set. */
 static enum varve_status load_from_variables(struct local *local, struct varve_error *ret_error)
 {
     static const char *const signs[] = {"VARVE_CONFIG", "VARVE_LISTEN", "VARVE_SECRET_FILE",
@@ -75,6 +89,7 @@ static enum varve_status load_from_variables(struct local *local, struct varve_e
     return VARVE_END;
 }
 
+/* Loads the settings of the systemd unit, if varve-tool has configured that. */
 static enum varve_status load_from_unit(struct local *local, struct varve_error *ret_error)
 {
     char dir[CONFIG_TEXT_BYTES], *secret_path = local->config.secret_file;
@@ -90,16 +105,17 @@ static enum varve_status load_from_unit(struct local *local, struct varve_error 
     return status;
 }
 
-/* Nothing says that a server uses this file, or uses it alone. So a failure only means that the
- * default URL applies. */
+/* Loads the settings from their usual file. Nothing says that a server uses this file, or uses it
+ * alone. So a failure only gives VARVE_END, and the default URL applies. */
 static enum varve_status load_from_usual_file(struct local *local, struct varve_error *ret_error)
 {
     char *const arguments[] = {"varved", "--config=" SETTINGS_DIR "/varved.conf"};
     enum config_action action = CONFIG_RUN;
-    return config_load(&local->config, 2, arguments, NULL, &action, NULL) == VARVE_OK ? VARVE_OK
-                                                                                      : VARVE_END;
+    const enum varve_status status = config_load(&local->config, 2, arguments, NULL, &action, NULL);
+    return status == VARVE_OK ? VARVE_OK : VARVE_END;
 }
 
+/* Loads varved's settings from the first source that has any. VARVE_END: none has. */
 static enum varve_status load_settings(struct local *local, struct varve_error *ret_error)
 {
     static enum varve_status (*const sources[])(struct local *, struct varve_error *) = {
@@ -112,9 +128,13 @@ static enum varve_status load_settings(struct local *local, struct varve_error *
 
 /* The client */
 
+/* Sets the URL of the local server from its setting `listen`. Also sets the rule for libcurl that
+ * sends each connection to that address, whatever host the URL names. */
 static void choose_url(struct local *local)
 {
     const struct service_config *config = &local->config;
+
+    /* A server that listens on all networks is reached over loopback. */
     const char *address = config->listen_host;
     if (strcmp(address, "0.0.0.0") == 0)
         address = "127.0.0.1";
@@ -126,9 +146,11 @@ static void choose_url(struct local *local)
     /* The operator's certificate may not be for that address. The URL then has one of its names,
      * which is never looked up. */
     char name[TLS_HOST_BYTES];
-    const bool needs_name = tls_lacks_host(config->tls_cert_file, address) &&
-                            tls_find_host(config->tls_cert_file, name);
-    const char *host = needs_name ? name : listener.name;
+    const char *host = listener.name;
+    if (tls_lacks_host(config->tls_cert_file, address) &&
+        tls_find_host(config->tls_cert_file, name))
+        host = name;
+
     snprintf(local->url, sizeof local->url, "%s://%s:%u", config_has_tls(config) ? "https" : "http",
              host, config->listen_port);
     snprintf(local->rule, sizeof local->rule, "%s:%u:%s:", host, config->listen_port,
@@ -136,8 +158,8 @@ static void choose_url(struct local *local)
     local->connect_to.data = local->rule;
 }
 
-/* Derives the token and the CA. The file may be another user's, as it is for root in a container.
- */
+/* Reads the server's secret, and derives the administrator's token and the CA from it. The file may
+ * belong to another user, as it does for root in a container. */
 static enum varve_status read_secret(struct local *local, struct varve_error *ret_error)
 {
     struct buf text = {0};
@@ -165,6 +187,8 @@ static const char *own_ca(const struct local *local)
     return access(local->ca_path, R_OK) == 0 ? local->ca_path : NULL;
 }
 
+/* Completes `options` with the token and the CA that follow from the server's settings, where the
+ * user has given none. VARVE_INVALID: the server's certificate cannot be verified at all. */
 static enum varve_status choose_access(struct local *local, struct varve_client_options *options,
                                        struct varve_error *ret_error)
 {
@@ -173,12 +197,17 @@ static enum varve_status choose_access(struct local *local, struct varve_client_
                            getenv("VARVE_CLIENT_TOKEN_FILE") != NULL;
 
     /* A user who may not read the secret can still connect, if there is a CA from elsewhere. */
-    struct varve_error error = {0};
-    if (config_is_secured_by_secret(&local->config) && read_secret(local, &error) != VARVE_OK &&
-        !has_ca && own_ca(local) == NULL)
-        return error_set_path(ret_error, VARVE_INVALID, local->config.secret_file,
-                              "%s; try sudo, or give --url, --cacert and --token-file", error.text);
+    if (config_is_secured_by_secret(&local->config)) {
+        struct varve_error error = {0};
+        const enum varve_status status = read_secret(local, &error);
+        if (status != VARVE_OK && !has_ca && own_ca(local) == NULL)
+            return error_set_path(ret_error, VARVE_INVALID, local->config.secret_file,
+                                  "%s; try sudo, or give --url, --cacert and --token-file",
+                                  error.text);
+    }
 
+    /* The token from the secret is used only with the server's own CA, even if the user has given
+     * another. Otherwise somebody else who listens on that port could receive it. */
     if (!has_token && local->credentials != NULL)
         options->token = local->token;
     if (!has_ca || options->token != NULL)
@@ -191,23 +220,24 @@ enum varve_status local_open(struct varve_client_options options, struct store *
 {
     static struct local local;
     const struct varve_options no_engine = {0};
-    enum varve_status status = load_settings(&local, ret_error);
-    if (status == VARVE_END)
+    const enum varve_status status = load_settings(&local, ret_error);
+    if (status == VARVE_END) /* no settings were found */
         return store_open(&options, no_engine, ret_store, ret_error);
     if (status != VARVE_OK)
         return status;
 
     choose_url(&local);
     options.url = local.url;
-    status = choose_access(&local, &options, ret_error);
-    if (status == VARVE_OK)
-        status = store_open(&options, no_engine, ret_store, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(choose_access(&local, &options, ret_error));
+    RETURN_UNLESS_OK(store_open(&options, no_engine, ret_store, ret_error));
 
     struct varve_client *client = (*ret_store)->client;
-    client->is_direct = true;
+    assert(client != NULL);   /* the URL has a scheme, so it is no directory */
+    client->is_direct = true; /* ignore http_proxy */
     client->connect_to = &local.connect_to;
+
+    /* The token from the secret must not leave this machine. So the client contacts no other node,
+     * and lets this one forward its requests. */
     client->is_confined = client->needs_forwarding = options.token != NULL;
     return VARVE_OK;
 }

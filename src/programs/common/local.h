@@ -7,9 +7,10 @@
 
 #include "programs/common/store.h"
 
-/* Like store_open for a server, but takes from varved's settings the URL, and also the CA and the
- * token if none is given. Without such settings it uses `options.url`. The store borrows static
- * memory, so open only one at a time. Also fails like config_load and secret_load. */
+/* Opens a client of the varved on this machine. The URL comes from varved's settings, and so do the
+ * CA and the token, unless the user has given them. Without such settings it uses `options.url`.
+ * The store borrows static memory, so open only one at a time. Fails like store_open, config_load
+ * and secret_load. */
 MUST_CHECK enum varve_status local_open(struct varve_client_options options,
                                         struct store **ret_store, struct varve_error *ret_error);
 

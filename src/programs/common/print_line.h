@@ -14,7 +14,7 @@
 
 #define PRINT_LINE_BYTES 8192 /* room for paths; longer lines are truncated */
 
-/* Adds the line feed; the format must not contain one. */
+/* Prints the text escaped, and adds a line feed. The format must not contain one. */
 static inline void print_line(FILE *file, const char *format, ...) PRINTF_LIKE(2, 3);
 static inline void print_line(FILE *file, const char *format, ...)
 {
@@ -28,12 +28,12 @@ static inline void print_line(FILE *file, const char *format, ...)
     fwrite(line, 1, size, file);
 }
 
-/* Prints JSON text, with \uNNNN for the controls that JSON need not escape, such as U+009B. Returns
- * false if writing fails. */
+/* Prints JSON text so that it cannot control a terminal. JSON allows some control characters, such
+ * as U+009B, in its strings; they are printed as \uNNNN. Returns false if writing fails. */
 static inline bool print_json_text(FILE *file, struct varve_slice json)
 {
     while (json.size > 0) {
-        char escaped[16];
+        /* Pass over the characters that can be printed as they are, which includes line feeds. */
         struct varve_slice rest = json;
         while (rest.size > 0) {
             const size_t step = rest.data[0] == '\n' ? 1 : escape_plain_size(rest);
@@ -43,12 +43,16 @@ static inline bool print_json_text(FILE *file, struct varve_slice json)
         }
 
         /* What follows is one character to escape, one invalid byte, or nothing. */
-        const size_t size = rest.size > 0 && utf8_char_size(rest) == 0 ? 1 : utf8_char_size(rest);
-        const size_t plain = json.size - rest.size,
-                     written = escape_write(escaped, sizeof escaped,
-                                            varve_slice_of(rest.data, size), ESCAPE_JSON);
-        if (fwrite(json.data, 1, plain, file) != plain ||
-            fwrite(escaped, 1, written, file) != written)
+        size_t size = utf8_char_size(rest);
+        if (size == 0 && rest.size > 0)
+            size = 1;
+        char escaped[16];
+        const size_t escaped_size =
+            escape_write(escaped, sizeof escaped, varve_slice_of(rest.data, size), ESCAPE_JSON);
+
+        const size_t plain_size = json.size - rest.size;
+        if (fwrite(json.data, 1, plain_size, file) != plain_size ||
+            fwrite(escaped, 1, escaped_size, file) != escaped_size)
             return false;
         json = varve_slice_of(rest.data + size, rest.size - size);
     }

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/minmax.h"
 #include "os/sync.h"
 
 #define DRAW_MS 100u
@@ -26,21 +27,21 @@ void progress_begin(struct progress *progress, const char *what, bool has_output
     };
 }
 
+/* Overwrites the line with the count and the rate so far, after a bar if the total is known. */
 static void draw(struct progress *progress, uint64_t now_ms)
 {
-    char bar[BAR_WIDTH + 1] = "";
-    uint64_t ms = now_ms - progress->begun_ms + 1;
-    uint64_t percent = progress->total != 0 ? progress->done * 100 / progress->total : 0;
-    if (percent > 100)
-        percent = 100;
-    memset(bar, '.', BAR_WIDTH);
-    memset(bar, '#', percent * BAR_WIDTH / 100);
-    if (progress->total != 0)
-        fprintf(stderr, "\r[%s] %3" PRIu64 " %%  ", bar, percent);
-    else
-        fprintf(stderr, "\r");
+    fputc('\r', stderr);
+    if (progress->total != 0) {
+        const uint64_t percent = min_u64(progress->done * 100 / progress->total, 100);
+        char bar[BAR_WIDTH + 1] = "";
+        memset(bar, '.', BAR_WIDTH);
+        memset(bar, '#', percent * BAR_WIDTH / 100);
+        fprintf(stderr, "[%s] %3" PRIu64 " %%  ", bar, percent);
+    }
+
+    const uint64_t elapsed_ms = now_ms - progress->begun_ms + 1; /* never 0 */
     fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 " per second  ", progress->done, progress->what,
-            (progress->done * 1000 / ms));
+            progress->done * 1000 / elapsed_ms);
     fflush(stderr);
     progress->drawn_ms = now_ms;
 }

@@ -16,7 +16,7 @@
 #define PRIVATE_MODE 0700
 
 /* Makes the staged directory private, and creates the store's directory in it. */
-static enum varve_status store_dir_create(struct scratch *scratch, struct varve_error *ret_error)
+static enum varve_status create_store_dir(struct scratch *scratch, struct varve_error *ret_error)
 {
     const char *parent = scratch->dir.partial;
     if (snprintf(scratch->path, sizeof scratch->path, "%s/" STAGED_DIR_WORK, parent) >=
@@ -33,7 +33,8 @@ enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
 {
     /* The default place is /var/tmp, because /tmp is often in memory. */
     const char *folder = getenv("TMPDIR");
-    folder = folder != NULL && folder[0] != '\0' ? folder : "/var/tmp";
+    if (folder == NULL || folder[0] == '\0')
+        folder = "/var/tmp";
 
     char name[FILENAME_BYTES_MAX];
     uint64_t random = 0;
@@ -42,10 +43,12 @@ enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
         return error_set(ret_error, status, "cannot get random numbers: %s", status_reason(status));
     snprintf(name, sizeof name, "%s/varve-%s-%016" PRIx64, folder, purpose, random);
 
+    /* Remove what killed commands have left. The new directory stays "staged", which means locked
+     * and marked as unfinished, so that a later command can remove it in the same way. */
     (void)staged_dir_sweep_beside(env_posix(), name);
     status = staged_dir_begin(&scratch->dir, env_posix(), name, ret_error);
     if (status == VARVE_OK)
-        status = store_dir_create(scratch, ret_error);
+        status = create_store_dir(scratch, ret_error);
     if (status != VARVE_OK)
         staged_dir_end(&scratch->dir);
     return status;

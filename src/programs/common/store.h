@@ -28,10 +28,10 @@ static inline const struct varve_client_failure *store_failure(const struct stor
     return STORE_CALL(store, failure);
 }
 
-/* Opens the server or directory that `options->url` names. A directory is named by a path with a
- * slash, or holds a store. A token file or CA file that is NULL comes from its variable, and
- * without a token file the token itself does. A process reads only one token file. A variable can
- * also set `insecure`. VARVE_INVALID: a bad name, variable or token. */
+/* Opens the server or directory that `options->url` names. A directory is opened with the options
+ * `engine`; its name must contain a slash, unless it has a store already. For a server, environment
+ * variables supply the token or its file, the CA and `insecure`, where `options` has none. A
+ * process reads only one token file. VARVE_INVALID: a bad name, variable or token. */
 MUST_CHECK enum varve_status store_open(const struct varve_client_options *options,
                                         struct varve_options engine, struct store **ret_store,
                                         struct varve_error *ret_error);

@@ -12,6 +12,18 @@
 #define CONFIG_FLAG "--config="
 #define VARIABLES_MAX 128u
 
+/* Appends all that can be read from `fd`, and a NUL. VARVE_NO_MEMORY. */
+static enum varve_status read_to_end(int fd, struct buf *out)
+{
+    for (;;) {
+        char piece[4096];
+        const ssize_t size = read(fd, piece, sizeof piece);
+        if (size <= 0)
+            return buf_append_byte(out, '\0');
+        RETURN_UNLESS_OK(buf_append(out, piece, (size_t)size));
+    }
+}
+
 enum varve_status unit_run(char *const *arguments, struct buf *out, struct varve_error *ret_error)
 {
     int fds[2];
@@ -27,23 +39,23 @@ enum varve_status unit_run(char *const *arguments, struct buf *out, struct varve
     posix_spawn_file_actions_destroy(&actions);
     close(fds[1]);
 
-    char piece[4096];
-    enum varve_status status = VARVE_OK;
     buf_clear(out);
-    for (ssize_t size = 1; error == 0 && status == VARVE_OK && size > 0;) {
-        size = read(fds[0], piece, sizeof piece);
-        status = size > 0 ? buf_append(out, piece, (size_t)size) : buf_append_byte(out, '\0');
-    }
-    close(fds[0]);
-    if (error != 0)
+    if (error != 0) {
+        close(fds[0]);
         return error_set_path(ret_error, VARVE_INVALID, arguments[0], "cannot run it: %s",
                               strerror(error));
+    }
+    const enum varve_status status = read_to_end(fds[0], out);
+    close(fds[0]);
 
+    /* Wait for the program even if reading has failed, so that it leaves no zombie. */
     int result = 0;
     if (waitpid(pid, &result, 0) != pid || !WIFEXITED(result) || WEXITSTATUS(result) != 0)
         return error_set(ret_error, VARVE_IO, "%s %s has failed", arguments[0], arguments[1]);
     if (status != VARVE_OK)
         return error_no_memory(ret_error);
+
+    /* Cut off the last line feed, which comes before the NUL. */
     if (out->size >= 2 && out->data[out->size - 2] == '\n')
         out->data[out->size - 2] = '\0';
     return VARVE_OK;
@@ -57,9 +69,13 @@ enum varve_status unit_show(const char *property, struct buf *out, struct varve_
                     ret_error);
 }
 
-static enum varve_status load_config(char *command, char *environment,
-                                     struct service_config *ret_config,
-                                     char ret_dir[CONFIG_TEXT_BYTES], struct varve_error *ret_error)
+/* Loads the settings as varved would with the unit's `command` line and `environment`, which are
+ * given as systemctl prints them, and are changed in place. Writes the folder of the file of
+ * settings to `ret_dir`. */
+static enum varve_status load_config_from(char *command, char *environment,
+                                          struct service_config *ret_config,
+                                          char ret_dir[CONFIG_TEXT_BYTES],
+                                          struct varve_error *ret_error)
 {
     char *flag = strstr(command, CONFIG_FLAG);
     if (flag == NULL)
@@ -72,9 +88,10 @@ static enum varve_status load_config(char *command, char *environment,
     size_t count = 0;
     for (char *one = strtok_r(environment, " ", &rest); one != NULL && count < VARIABLES_MAX - 1;
          one = strtok_r(NULL, " ", &rest)) {
-        /* systemctl quotes a value with a blank. Only the store's place must not be missed. */
+        /* systemctl quotes a value with a space, so such a variable is not recognized here. That is
+         * only dangerous for the store's path: the tool would work on another store. */
         if (strncmp(one, "\"VARVE_DATA_DIR=", 16) == 0)
-            return error_set(ret_error, VARVE_INVALID, "VARVE_DATA_DIR must have no blank");
+            return error_set(ret_error, VARVE_INVALID, "VARVE_DATA_DIR must not contain a space");
         variables[count++] = one;
     }
 
@@ -93,8 +110,8 @@ enum varve_status unit_load_config(struct service_config *ret_config,
     if (status == VARVE_OK)
         status = unit_show("Environment", &environment, ret_error);
     if (status == VARVE_OK)
-        status = load_config((char *)command.data, (char *)environment.data, ret_config, ret_dir,
-                             ret_error);
+        status = load_config_from((char *)command.data, (char *)environment.data, ret_config,
+                                  ret_dir, ret_error);
     buf_deinit(&command);
     buf_deinit(&environment);
     return status;

@@ -16,8 +16,8 @@
 #define UNIT_SECRET "cluster.secret"
 #define UNIT_CA "varve-ca.pem" /* public */
 
-/* Runs a program from PATH. Its errors go to the terminal, and its output to `out`, with a NUL in
- * place of the last line feed. */
+/* Runs a program from PATH, and waits until it exits. Its errors go to the terminal, and its output
+ * to `out`, as a string without the last line feed. VARVE_IO: it has not exited with 0. */
 MUST_CHECK enum varve_status unit_run(char *const *arguments, struct buf *out,
                                       struct varve_error *ret_error);
 
