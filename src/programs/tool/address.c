@@ -18,15 +18,18 @@ enum varve_status address_check_name(const struct host *own, struct varve_error 
                          own->name);
 
     const char *failure = grpc_resolve(&address, &sockets);
-    return failure == NULL ? VARVE_OK
-                           : error_set(ret_error, VARVE_INVALID, "--address: cannot resolve %s: %s",
-                                       own->name, failure);
+    if (failure != NULL)
+        return error_set(ret_error, VARVE_INVALID, "--address: cannot resolve %s: %s", own->name,
+                         failure);
+    return VARVE_OK;
 }
 
-/* Nobody could reach a node whose own certificate is for another name, not even this command. */
+/* Checks that the operator's certificate in `path`, if there is one, is valid for `name`. Otherwise
+ * nobody could reach varved by that name, not even this command. */
 static enum varve_status check_certificate(const char *path, const char *name,
                                            struct varve_error *ret_error)
 {
+    /* Remove the brackets around an IPv6 address. */
     char host[HOST_NAME_BYTES];
     snprintf(host, sizeof host, "%s", name[0] == '[' ? name + 1 : name);
     host[strcspn(host, "]")] = '\0';
@@ -42,7 +45,7 @@ static enum varve_status check_certificate(const char *path, const char *name,
 enum varve_status address_check_served(const struct machine *machine, const struct host *own,
                                        bool is_node, struct varve_error *ret_error)
 {
-    /* Others would be told of a port on which varved does not listen. */
+    /* If the operator's `listen` stays in force, its port must be the one that others are told. */
     const struct service_config *config = &machine->config;
     if (machine->has_unit && machine_keeps_listen(machine, is_node) &&
         config->listen_port != own->port)

@@ -6,6 +6,8 @@
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
+/* Opens the store operands[0], and backs it up to the directory operands[1]. Returns the exit
+ * code. */
 static int run_backup(char **operands, const struct flag_value *values)
 {
     struct varve_options options;
@@ -15,10 +17,11 @@ static int run_backup(char **operands, const struct flag_value *values)
 
     varve_options_init(&options);
     options.create_if_missing = false;
-    options.replica = true;
+    options.replica = true; /* accept the store of a node too */
     enum varve_status status = varve_open(operands[0], &options, &db, &error);
     if (status != VARVE_OK)
         return tool_fail_reading("cannot open the store", status, &error);
+
     status = varve_backup_create(db, operands[1], 0, &info, &error);
     enum varve_status closed = varve_close(db);
     if (status != VARVE_OK)
@@ -26,10 +29,8 @@ static int run_backup(char **operands, const struct flag_value *values)
     print_line(stdout,
                "backed up %s to %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes",
                operands[0], operands[1], info.revision, info.files, info.bytes);
-    if (closed != VARVE_OK) {
-        error = (struct varve_error){.offset = UINT64_MAX};
-        return tool_fail("the backup is complete, but closing the store failed", closed, &error);
-    }
+    if (closed != VARVE_OK)
+        return tool_fail_status("the backup is complete, but closing the store failed", closed);
     return TOOL_OK;
 }
 

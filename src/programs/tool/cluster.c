@@ -31,22 +31,26 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
          "init --again: continue even if this store is not the newest"},
     [CLUSTER_FLAG_FROM] = {"from", FLAG_TEXT, "BACKUP",
                            "init --again: restore this backup or bucket"},
-    [CLUSTER_FLAG_UNTIL] = {"until", FLAG_TEXT, "WHEN", "with --from, as for restore"},
-    [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXT, "ID", "with --from, as for restore"},
-    [CLUSTER_FLAG_ABOVE] = {"above", FLAG_COUNT, "REVISION", "with --from, as for restore", 0,
-                            (UINT64_C(1) << 52) - 1},
-    [CLUSTER_FLAG_KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "with --from, as for restore"},
+    [CLUSTER_FLAG_UNTIL] = {"until", FLAG_TEXT, "WHEN", "with --from: stop at a time or revision"},
+    [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXT, "ID", "with --from: which store to restore"},
+    [CLUSTER_FLAG_ABOVE] = {"above", FLAG_COUNT, "REVISION",
+                            "with --from: skip far past this revision", 0, (UINT64_C(1) << 52) - 1},
+    [CLUSTER_FLAG_KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "with --from: the bucket's key"},
 };
 
+/* Prints `text`, or the error if making the text has failed with `status`. Frees the text, and
+ * returns the exit code. */
 static int print_text(enum varve_status status, struct buf *text, const struct varve_error *error)
 {
     if (status == VARVE_OK)
         fwrite(text->data, 1, text->size, stdout); /* main reports a failure */
     buf_deinit(text);
-    return status == VARVE_OK ? TOOL_OK : tool_fail("cannot print it", status, error);
+    if (status != VARVE_OK)
+        return tool_fail("cannot print it", status, error);
+    return TOOL_OK;
 }
 
-/* `path` NULL: this machine's. */
+/* Loads the secret from `path`, or this machine's if `path` is NULL. */
 static enum varve_status load_secret(const char *path, struct secret *ret_secret,
                                      struct varve_error *ret_error)
 {
@@ -97,11 +101,12 @@ static int run_token(const char *path, const struct flag_value *values)
     return print_text(status, &text, &error);
 }
 
+/* Takes the stopped store in `path` out of its cluster; without a path, this machine. */
 static int run_leave(const char *path, const struct flag_value *values)
 {
     struct varve_error error = {0};
     if (path == NULL)
-        return join_run_leave(NULL, values);
+        return join_run_leave(values);
 
     const enum varve_status status = join_leave_store(path, &error);
     if (status != VARVE_OK)
@@ -124,19 +129,20 @@ static int run_position(const char *path, const struct flag_value *values)
     return TOOL_OK;
 }
 
+/* Sets of flags, with one bit for each. */
 #define WITH(flag) (1u << CLUSTER_FLAG_##flag)
 #define WITH_NODE                                                                                  \
     (WITH(NAME) | WITH(ADDRESS) | WITH(SECRET_FILE) | WITH(TIMEOUT) | WITH(AGAIN) | WITH(CONFIG))
 #define WITH_RECOVERY (WITH(HOSTS) | WITH(ACCEPT_DATA_LOSS))
-#define WITH_MOMENT (WITH(UNTIL) | WITH(HISTORY) | WITH(ABOVE) | WITH(KEY_FILE))
+#define WITH_RESTORE (WITH(UNTIL) | WITH(HISTORY) | WITH(ABOVE) | WITH(KEY_FILE))
 
 static const struct action {
     const char *name;
     bool needs_operand, takes_operand;
-    unsigned flags;
+    unsigned allowed_flags;
     int (*run)(const char *operand, const struct flag_value *values);
 } actions[] = {
-    {"init", false, false, WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_MOMENT | WITH_RECOVERY,
+    {"init", false, false, WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_RESTORE | WITH_RECOVERY,
      join_run_init},
     {"join", true, true, WITH_NODE | WITH(YES), join_run_join},
     {"leave", false, true, WITH(CONFIG), run_leave},
@@ -146,7 +152,9 @@ static const struct action {
     {"token", false, true, 0, run_token},
 };
 
-static int run(char **operands, const struct flag_value *values)
+/* Finds the action that operands[0] names, checks that the operand and the options fit it, and runs
+ * it. Returns the exit code. */
+static int run_cluster(char **operands, const struct flag_value *values)
 {
     const struct action *action = actions;
     while (action < actions + ARRAY_COUNT(actions) && strcmp(action->name, operands[0]) != 0)
@@ -159,15 +167,17 @@ static int run(char **operands, const struct flag_value *values)
         return tool_refuse(&tool_cluster, "too many arguments");
 
     unsigned given = 0;
-    for (unsigned i = 0; i < CLUSTER_FLAG_COUNT; i++)
-        given |= values[i].given ? 1u << i : 0;
-    if ((given & ~action->flags) != 0)
+    for (unsigned i = 0; i < CLUSTER_FLAG_COUNT; i++) {
+        if (values[i].given)
+            given |= 1u << i;
+    }
+    if ((given & ~action->allowed_flags) != 0)
         return tool_refuse(&tool_cluster, "an option does not belong to this action");
     if ((given & WITH(FROM)) != 0 && (given & WITH(AGAIN)) == 0)
         return tool_refuse(&tool_cluster, "--from replaces the store, so it needs --again");
     if ((given & WITH_RECOVERY) != 0 && (given & WITH(AGAIN)) == 0)
         return tool_refuse(&tool_cluster, "--hosts and --accept-data-loss need --again");
-    if ((given & WITH_MOMENT) != 0 && (given & WITH(FROM)) == 0)
+    if ((given & WITH_RESTORE) != 0 && (given & WITH(FROM)) == 0)
         return tool_refuse(&tool_cluster, "--until, --history, --above and --key-file need --from");
     return action->run(operands[1], values);
 }
@@ -178,17 +188,17 @@ const struct tool_command tool_cluster = {
     .summary = "init, join or leave a cluster; print a secret, ca or token",
     .details = "  init            create a cluster from this machine's varved and its data\n"
                "  join HOST       add this machine to the cluster of HOST\n"
-               "  leave [STORE]   make this machine a single server, or a stopped node's store "
-               "a plain one\n"
+               "  leave [STORE]   make this machine a single server; with STORE, convert only "
+               "that stopped store\n"
                "  position STORE  print the revision of a stopped store, to find the newest\n"
                "  secret          print a new secret\n"
-               "  ca [FILE]       print the CA for clients, of this machine's secret or of FILE\n"
-               "  token [FILE]    print the first administrator's token, likewise\n",
+               "  ca [FILE]       print the CA for clients, from this machine's secret or FILE\n"
+               "  token [FILE]    print the admin token, from this machine's secret or FILE\n",
     .operand_count = 1,
     .optional_count = 1,
     .flags = flags,
     .flag_count = CLUSTER_FLAG_COUNT,
-    .run = run,
+    .run = run_cluster,
 };
 
 /* varve-tool secure */
@@ -204,7 +214,7 @@ static int run_secure(char **operands, const struct flag_value *values)
     const struct flag_value all[CLUSTER_FLAG_COUNT] = {[CLUSTER_FLAG_ADDRESS] = values[0],
                                                        [CLUSTER_FLAG_SECRET_FILE] = values[1],
                                                        [CLUSTER_FLAG_TIMEOUT] = values[2]};
-    return join_run_secure(NULL, all);
+    return join_run_secure(all);
 }
 
 const struct tool_command tool_secure = {

@@ -1,8 +1,8 @@
 /*
- * varve-tool dump: prints the content of a table, a log segment or a manifest as text. Damage is
+ * varve-tool dump: prints the content of a table, a WAL segment or a manifest as text. Damage is
  * reported at its position, and the dump continues after it.
  */
-#include <dirent.h>
+#include <assert.h>
 #include <fnmatch.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,7 +23,8 @@
 #include "json/item_writer.h"
 
 #define KEY_WIDTH 20
-#define VALUE_CHARACTERS 40u
+#define VALUE_CHARACTERS 40u /* a line of text shows this much of a value */
+#define MANIFEST_ID_OFFSET (MANIFEST_MAGIC_BYTES + 8) /* after the version and a reserved field */
 
 struct dump {
     const char *path;
@@ -33,34 +34,41 @@ struct dump {
     struct direct_fetcher fetcher;
     struct sstable_search *search;
     struct varve_slice start, end; /* range of keys; empty: no bound */
-    struct buf line;
+    struct buf line;               /* the JSON that `writer` is building */
+    struct item_writer writer;
     uint64_t problems;
     enum varve_status status; /* the error, if any, from writing the output */
 };
 
-static void put(struct dump *dump, const void *data, size_t size)
+static void print_bytes(struct dump *dump, const void *data, size_t size)
 {
-    if (dump->status == VARVE_OK && size > 0 && fwrite(data, 1, size, stdout) != size)
+    if (dump->status != VARVE_OK || size == 0)
+        return;
+    if (fwrite(data, 1, size, stdout) != size)
         dump->status = VARVE_IO;
 }
 
-/* Prints the line in the dump's buffer. */
-static void put_json(struct dump *dump, const struct item_writer *writer)
+/* Begins the JSON object of a line. Returns the writer for its members. */
+static struct item_writer *begin_json_line(struct dump *dump)
 {
-    if (writer_status(writer) != VARVE_OK)
+    buf_clear(&dump->line);
+    writer_init(&dump->writer, &dump->line);
+    writer_object_begin(&dump->writer);
+    return &dump->writer;
+}
+
+/* Ends that object, and prints the line. */
+static void print_json_line(struct dump *dump)
+{
+    writer_object_end(&dump->writer);
+    if (writer_status(&dump->writer) != VARVE_OK)
         dump->status = VARVE_NO_MEMORY;
     if (dump->status == VARVE_OK && !print_json_text(stdout, buf_slice(&dump->line)))
         dump->status = VARVE_IO;
-    put(dump, "\n", 1);
+    print_bytes(dump, "\n", 1);
 }
 
-static void begin_json(struct dump *dump, struct item_writer *writer)
-{
-    buf_clear(&dump->line);
-    writer_init(writer, &dump->line);
-    writer_object_begin(writer);
-}
-
+/* Counts and prints damage at this byte offset of the file. */
 static void show_damage(struct dump *dump, uint64_t offset, const char *text)
 {
     dump->problems++;
@@ -68,12 +76,18 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
         print_line(stdout, "*** damaged at byte %" PRIu64 ": %s", offset, text);
         return;
     }
-    struct item_writer writer;
-    begin_json(dump, &writer);
-    writer_member_bytes_lossy(&writer, "damaged", varve_slice_str(text));
-    writer_member_uint(&writer, "offset", offset);
-    writer_object_end(&writer);
-    put_json(dump, &writer);
+    struct item_writer *writer = begin_json_line(dump);
+    writer_member_bytes_lossy(writer, "damaged", varve_slice_str(text));
+    writer_member_uint(writer, "offset", offset);
+    print_json_line(dump);
+}
+
+/* Reports `size` damaged bytes, in which the dump has found no `unit`, such as a block. */
+static void show_gap(struct dump *dump, uint64_t offset, uint64_t size, const char *unit)
+{
+    char text[64];
+    snprintf(text, sizeof text, "%" PRIu64 " bytes contain no intact %s", size, unit);
+    show_damage(dump, offset, text);
 }
 
 static const char *kind_name(enum entry_kind kind)
@@ -83,7 +97,7 @@ static const char *kind_name(enum entry_kind kind)
     return kind == ENTRY_DELETE_RANGE ? "delete_range" : "put";
 }
 
-/* An open bound is left out. */
+/* Writes the members "start" and "end" of a range. An empty bound is open, and is left out. */
 static void write_bounds(struct item_writer *writer, struct varve_slice start,
                          struct varve_slice end)
 {
@@ -100,41 +114,43 @@ static void print_range(const char *what, const struct range_tombstone *range)
                (const char *)range->end.data, range->sequence);
 }
 
+/* Prints an entry as a line of JSON. Only a put has a value, and --keys leaves that out. */
 static void show_entry_json(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
-    struct item_writer writer;
-    begin_json(dump, &writer);
-    if (entry->kind == ENTRY_DELETE_RANGE)
-        write_bounds(&writer, entry->key, entry->value);
+    struct item_writer *writer = begin_json_line(dump);
+    if (entry->kind == ENTRY_DELETE_RANGE) /* its key and its value are the bounds */
+        write_bounds(writer, entry->key, entry->value);
     else
-        item_write_key(&writer, "key", entry->key);
-    writer_member_uint(&writer, "revision", revision);
-    writer_member_text(&writer, "kind", kind_name(entry->kind));
-    writer_expiry(&writer, entry->attributes.expires_at_ms);
+        item_write_key(writer, "key", entry->key);
+    writer_member_uint(writer, "revision", revision);
+    writer_member_text(writer, "kind", kind_name(entry->kind));
+    writer_expiry(writer, entry->attributes.expires_at_ms);
     if (entry->attributes.modified_at_ms != 0)
-        writer_member_uint(&writer, "modified_at_ms", entry->attributes.modified_at_ms);
+        writer_member_uint(writer, "modified_at_ms", entry->attributes.modified_at_ms);
     if (entry->kind != ENTRY_DELETE && entry->kind != ENTRY_DELETE_RANGE && !dump->keys_only) {
-        writer_name(&writer, "value");
-        writer_base64(&writer, entry->value);
+        writer_name(writer, "value");
+        writer_base64(writer, entry->value);
     }
-    writer_object_end(&writer);
-    put_json(dump, &writer);
+    print_json_line(dump);
 }
 
+/* Prints a put or a delete as one row under the column titles, or with --keys only its key. */
 static void show_entry_text(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
+    /* An escaped byte takes up to four characters. */
     char key[4 * VARVE_KEY_BYTES_MAX], value[4 * VALUE_CHARACTERS], expiry[32] = "-";
-    struct varve_slice head = entry->value;
-    bool is_cut = head.size > VALUE_CHARACTERS;
-    head.size = is_cut ? VALUE_CHARACTERS : head.size;
+    const bool is_truncated = entry->value.size > VALUE_CHARACTERS;
+    const struct varve_slice head = {entry->value.data,
+                                     min_u64(entry->value.size, VALUE_CHARACTERS)};
     size_t key_size = escape_write(key, sizeof key, entry->key, ESCAPE_TEXT);
     size_t value_size = escape_write(value, sizeof value, head, ESCAPE_TEXT);
     if (dump->keys_only) {
-        put(dump, key, key_size);
-        put(dump, "\n", 1);
+        print_bytes(dump, key, key_size);
+        print_bytes(dump, "\n", 1);
         return;
     }
 
+    /* The expiry is shown in seconds, with a fraction only if there is one. 0 means never. */
     const uint64_t expires_ms = entry->attributes.expires_at_ms;
     if (expires_ms % 1000 != 0)
         snprintf(expiry, sizeof expiry, "%" PRIu64 ".%03" PRIu64, expires_ms / 1000,
@@ -143,18 +159,20 @@ static void show_entry_text(struct dump *dump, const struct batch_op *entry, uin
         snprintf(expiry, sizeof expiry, "%" PRIu64, expires_ms / 1000);
     if (printf("%-*.*s | %12" PRIu64 " | %-6s | %-10s | %.*s%s\n", KEY_WIDTH, (int)key_size, key,
                revision, kind_name(entry->kind), expiry, (int)value_size, value,
-               is_cut ? "..." : "") < 0)
+               is_truncated ? "..." : "") < 0)
         dump->status = VARVE_IO;
 }
 
-/* Shows an operation of a batch, or an entry of a table, if it concerns the dump's range of keys.
- */
+/* Prints an operation of a batch or an entry of a table, unless it lies outside the range from
+ * --start to --end. */
 static void show_entry(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
+    /* A range delete has its start as its key, and its end as its value. */
     const bool is_range = entry->kind == ENTRY_DELETE_RANGE;
-    const bool is_before = is_range ? !range_ends_after(entry->value, dump->start)
-                                    : varve_slice_compare(entry->key, dump->start) < 0;
-    if (is_before || !range_ends_after(dump->end, entry->key))
+    const bool is_before_start = is_range ? !range_ends_after(entry->value, dump->start)
+                                          : varve_slice_compare(entry->key, dump->start) < 0;
+    const bool is_after_end = !range_ends_after(dump->end, entry->key);
+    if (is_before_start || is_after_end)
         return;
 
     if (dump->json)
@@ -165,14 +183,15 @@ static void show_entry(struct dump *dump, const struct batch_op *entry, uint64_t
         print_range("delete range", &(struct range_tombstone){entry->key, entry->value, revision});
 }
 
-static void show_head(const struct dump *dump)
+static void show_column_titles(const struct dump *dump)
 {
     if (!dump->json && !dump->keys_only)
         printf("%-*s | %12s | %-6s | %-10s | %s\n", KEY_WIDTH, "KEY", "REVISION", "KIND", "EXPIRES",
                "VALUE");
 }
 
-/* Reads `size` bytes of the file from `offset`. A negative offset counts from the end. */
+/* Reads `size` bytes of the file from `offset`, and also returns the file's size. A negative offset
+ * counts from the end. VARVE_CORRUPT: the file is too short for that. */
 static enum varve_status read_piece(const char *path, int64_t offset, void *data, size_t size,
                                     uint64_t *ret_file_bytes, struct varve_error *ret_error)
 {
@@ -181,28 +200,42 @@ static enum varve_status read_piece(const char *path, int64_t offset, void *data
     enum varve_status status = env_open(env_posix(), path, ENV_OPEN_READ, &file);
     if (status == VARVE_OK)
         status = env_file_size(file, ret_file_bytes);
-    uint64_t least = (uint64_t)(offset < 0 ? -offset : offset + (int64_t)size);
-    if (status == VARVE_OK && *ret_file_bytes >= least)
-        status = env_file_read(file, offset < 0 ? *ret_file_bytes - least : (uint64_t)offset, data,
-                               size, &got);
+    const int64_t start = offset < 0 ? (int64_t)*ret_file_bytes + offset : offset;
+    if (status == VARVE_OK && start >= 0 && (uint64_t)start + size <= *ret_file_bytes)
+        status = env_file_read(file, (uint64_t)start, data, size, &got);
     if (file != NULL)
         (void)env_file_close(file); /* opened for reading only */
+
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path, "%s", status_reason(status));
-    return got == size ? VARVE_OK
-                       : error_set_at(ret_error, VARVE_CORRUPT, path, *ret_file_bytes,
-                                      "the file is too short to be a store file");
+    if (got != size)
+        return error_set_at(ret_error, VARVE_CORRUPT, path, *ret_file_bytes,
+                            "the file is too short to be a store file");
+    return VARVE_OK;
 }
 
-/* Reads the value block of an entry of the table that is being dumped. The caller releases `pin`.
- */
-static enum varve_status value_read(struct dump *dump, struct put *put, struct block_ref *pin)
+/* Reads the whole file into the empty buffer `out`. */
+static enum varve_status read_file(const char *path, struct buf *out, struct varve_error *ret_error)
+{
+    uint64_t file_bytes = 0;
+    RETURN_UNLESS_OK(read_piece(path, 0, NULL, 0, &file_bytes, ret_error)); /* only its size */
+    RETURN_UNLESS_OK(buf_reserve(out, file_bytes));
+    out->size = file_bytes;
+    return read_piece(path, 0, out->data, out->size, &file_bytes, ret_error);
+}
+
+/* Tables */
+
+/* Sets put->value to a large value, which the table keeps in a block of its own. The caller
+ * releases `pin`. */
+static enum varve_status read_value_block(struct dump *dump, struct put *put, struct block_ref *pin)
 {
     if (dump->search != NULL)
         return sstable_search_read_value(dump->search, put);
 
-    const enum varve_status status =
-        sstable_reader_fetch_value(dump->reader, &dump->fetcher.base, &put->reference, false, pin);
+    assert(dump->reader != NULL);
+    const enum varve_status status = sstable_reader_fetch_value(
+        dump->reader, &dump->fetcher.base, &put->reference, /* fill */ false, pin);
     put->value = pin->data;
     return status;
 }
@@ -217,13 +250,14 @@ static void show_damaged_value(struct dump *dump, struct varve_slice key, const 
     show_damage(dump, put->reference.block_offset, text);
 }
 
-/* Shows an entry of the block at `offset`. */
+/* Decodes and prints the table's entry at the iterator `at`. If it is malformed, reports damage at
+ * `offset`, the position of its block. */
 static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_iterator *at)
 {
     if (!entry_key_is_valid(at->key)) {
+        const bool is_newer = entry_key_is_newer(at->key);
         show_damage(dump, offset,
-                    entry_key_is_newer(at->key) ? "an entry of a newer version of varve"
-                                                : "an invalid key");
+                    is_newer ? "an entry of a newer version of varve" : "an invalid key");
         return;
     }
 
@@ -231,15 +265,16 @@ static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_it
     struct put put;
     enum varve_status status = entry_decode(tag, at->value, &put);
     if (status != VARVE_OK) {
+        const bool is_newer = status == VARVE_UNSUPPORTED;
         show_damage(dump, offset,
-                    status == VARVE_UNSUPPORTED ? "an attribute of a newer version of varve"
-                                                : "invalid attributes");
+                    is_newer ? "an attribute of a newer version of varve" : "invalid attributes");
         return;
     }
 
+    /* A large value lies in a block of its own, which is read only if it will be shown. */
     struct block_ref pin = {0};
     if (put_has_value_block(&put) && !dump->keys_only)
-        status = value_read(dump, &put, &pin);
+        status = read_value_block(dump, &put, &pin);
     const struct batch_op entry = {entry_tag_kind(tag), entry_user_key(at->key), put.value,
                                    put.attributes};
     if (status == VARVE_OK)
@@ -262,11 +297,12 @@ static enum varve_status dump_entries(struct dump *dump, uint64_t offset, struct
     return status;
 }
 
-static void dump_block(struct dump *dump, struct sstable_reader *reader, struct block_handle handle)
+/* Prints the entries of one data block of dump->reader, or reports the block as damaged. */
+static void dump_block(struct dump *dump, struct block_handle handle)
 {
     uint8_t *data = NULL;
     size_t size = 0;
-    enum varve_status status = sstable_reader_read_block(reader, handle, &data, &size);
+    enum varve_status status = sstable_reader_read_block(dump->reader, handle, &data, &size);
     if (status == VARVE_OK)
         status = dump_entries(dump, handle.offset, varve_slice_of(data, size));
     if (status != VARVE_OK) {
@@ -278,18 +314,18 @@ static void dump_block(struct dump *dump, struct sstable_reader *reader, struct 
     buffer_free(data);
 }
 
-static enum varve_status dump_found(struct dump *dump, struct sstable_identity identity,
-                                    struct varve_slice file)
+/* Searches the bytes of a table for intact data blocks, and prints their entries. Reports the bytes
+ * between them as damaged. */
+static enum varve_status search_and_dump_blocks(struct dump *dump, struct sstable_identity identity,
+                                                struct varve_slice file)
 {
     struct sstable_search search = {.identity = identity, .file = file};
     dump->search = &search;
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
-        char text[64];
-        status = sstable_search_next(&search);
-        snprintf(text, sizeof text, "%zu bytes contain no intact block", search.gap_bytes);
+        status = sstable_search_next(&search); /* VARVE_END: there is no further block */
         if (search.gap_bytes > 0)
-            show_damage(dump, search.gap_offset, text);
+            show_gap(dump, search.gap_offset, search.gap_bytes, "block");
         if (status == VARVE_OK)
             status = dump_entries(dump, search.offset, search.block);
     }
@@ -298,22 +334,16 @@ static enum varve_status dump_found(struct dump *dump, struct sstable_identity i
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* Dumps a table by searching for its data blocks. `why` is the error that prevents reading the
- * index. */
+/* Dumps a table whose index cannot be read, by searching the whole file for its data blocks. `why`
+ * is the damage that hides the index. `footer` is zeroed if that could not be decoded either. */
 static enum varve_status dump_without_index(struct dump *dump, const struct sstable_footer *footer,
                                             const struct varve_error *why,
                                             struct varve_error *ret_error)
 {
-    uint64_t bytes = 0;
     struct buf data = {0};
-    enum varve_status status = read_piece(dump->path, 0, NULL, 0, &bytes, ret_error);
-    if (status == VARVE_OK)
-        status = buf_reserve(&data, bytes);
-    if (status == VARVE_OK) {
-        data.size = bytes;
-        status = read_piece(dump->path, 0, data.data, data.size, &bytes, ret_error);
-    }
+    enum varve_status status = read_file(dump->path, &data, ret_error);
 
+    /* Without the table's identity, from its header or its footer, no block can be recognized. */
     struct sstable_identity identity = {0};
     if (status == VARVE_OK && !sstable_search_identify(buf_slice(&data), &identity)) {
         *ret_error = *why;
@@ -321,40 +351,45 @@ static enum varve_status dump_without_index(struct dump *dump, const struct ssta
     }
 
     if (status == VARVE_OK) {
-        if (footer->identity.file_id != 0)
+        const bool has_footer = footer->identity.file_id != 0;
+        if (has_footer)
             data.size = min_u64(data.size, footer->filter.offset); /* the end of the data blocks */
-        show_damage(dump, why->offset != UINT64_MAX ? why->offset : data.size, why->text);
-        show_head(dump);
-        status = dump_found(dump, identity, buf_slice(&data));
+        show_damage(dump, why->offset != STATUS_NO_OFFSET ? why->offset : data.size, why->text);
+        show_column_titles(dump);
+        status = search_and_dump_blocks(dump, identity, buf_slice(&data));
     }
     buf_deinit(&data);
     return status;
 }
 
+/* Decodes the table's footer from `footer_bytes`, and opens dump->reader with the id that the
+ * footer names. VARVE_CORRUPT: the header, the footer or the index is damaged. */
+static enum varve_status open_table(struct dump *dump, const uint8_t *footer_bytes,
+                                    uint64_t file_bytes, struct sstable_footer *ret_footer,
+                                    struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(sstable_ends_check(env_posix(), dump->path, ret_error));
+    const enum varve_status status = sstable_footer_decode(footer_bytes, file_bytes, ret_footer);
+    if (status != VARVE_OK)
+        return error_set_at(ret_error, status, dump->path, file_bytes - SSTABLE_FOOTER_BYTES,
+                            "cannot decode the footer of the table: %s", varve_status_text(status));
+    return sstable_reader_open(env_posix(), dump->path, ret_footer->identity.file_id, file_bytes,
+                               &dump->reader, ret_error);
+}
+
+/* Prints the entries of the table dump->path, block by block. Damage is reported in the output; a
+ * failure is returned only if the table cannot be dumped at all. */
 static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_error)
 {
-    uint8_t bytes[SSTABLE_FOOTER_BYTES];
-    struct sstable_footer footer = {0};
-    struct sstable_reader *reader = NULL;
-    struct varve_error why = {0};
+    uint8_t footer_bytes[SSTABLE_FOOTER_BYTES];
     uint64_t file_bytes = 0;
-    enum varve_status status =
-        read_piece(dump->path, -(int64_t)sizeof bytes, bytes, sizeof bytes, &file_bytes, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(read_piece(dump->path, -(int64_t)sizeof footer_bytes, footer_bytes,
+                                sizeof footer_bytes, &file_bytes, ret_error));
     dump->fetcher = direct_fetcher_make();
 
-    status = sstable_ends_check(env_posix(), dump->path, &why);
-    if (status == VARVE_OK) {
-        status = sstable_footer_decode(bytes, file_bytes, &footer);
-        if (status != VARVE_OK)
-            status = error_set_at(&why, status, dump->path, file_bytes - sizeof bytes,
-                                  "cannot decode the footer of the table: %s",
-                                  varve_status_text(status));
-    }
-    if (status == VARVE_OK)
-        status = sstable_reader_open(env_posix(), dump->path, footer.identity.file_id, file_bytes,
-                                     &reader, &why);
+    struct sstable_footer footer = {0};
+    struct varve_error why = {0};
+    const enum varve_status status = open_table(dump, footer_bytes, file_bytes, &footer, &why);
     if (status == VARVE_CORRUPT)
         return dump_without_index(dump, &footer, &why, ret_error);
     if (status != VARVE_OK) {
@@ -362,40 +397,48 @@ static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_e
         return status;
     }
 
-    const struct sstable_index *index = sstable_reader_index(reader);
-    dump->reader = reader;
-    show_head(dump);
+    const struct sstable_index *index = sstable_reader_index(dump->reader);
+    show_column_titles(dump);
     for (size_t i = 0; dump->status == VARVE_OK && i < index->count; i++)
-        dump_block(dump, reader, sstable_index_handle(index, i));
-    sstable_reader_free(reader);
+        dump_block(dump, sstable_index_handle(index, i));
+    sstable_reader_free(dump->reader);
     return VARVE_OK;
 }
 
+/* WAL segments */
+
+/* Prints the operations of one batch, which was committed at `wall_ms`. Fails if it is invalid. */
+static enum varve_status dump_batch(struct dump *dump, struct varve_slice batch, uint64_t revision,
+                                    uint64_t wall_ms)
+{
+    struct batch_reader reader = {0};
+    struct batch_op op = {0};
+    enum varve_status status = batch_reader_init(&reader, batch);
+    reader.commit_wall_ms = wall_ms;
+    while (status == VARVE_OK) {
+        status = batch_reader_next(&reader, &op);
+        if (status == VARVE_OK)
+            show_entry(dump, &op, revision);
+    }
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* Prints the batches of a frame (one group commit), which have consecutive revisions. Stops at one
+ * that cannot be decoded, and reports it as damage. */
 static void dump_frame(struct dump *dump, const struct wal_frame *frame)
 {
     struct varve_slice rest = frame->payload, batch = {0};
     enum varve_status status = VARVE_OK;
-    for (uint64_t revision = frame->first_sequence;; revision++) {
-        status = wal_frame_next_batch(&rest, &batch);
-        if (status != VARVE_OK)
-            break;
-
-        struct batch_reader reader = {0};
-        struct batch_op op = {0};
-        status = batch_reader_init(&reader, batch);
-        reader.commit_wall_ms = frame->time.wall_ms;
-        while (status == VARVE_OK) {
-            status = batch_reader_next(&reader, &op);
-            if (status == VARVE_OK)
-                show_entry(dump, &op, revision);
-        }
-        if (status != VARVE_END)
-            break;
+    for (uint64_t revision = frame->first_sequence; status == VARVE_OK; revision++) {
+        status = wal_frame_next_batch(&rest, &batch); /* VARVE_END: that was all */
+        if (status == VARVE_OK)
+            status = dump_batch(dump, batch, revision, frame->time.wall_ms);
     }
-    if (status != VARVE_END)
-        show_damage(dump, frame->offset,
-                    status == VARVE_UNSUPPORTED ? "an operation of a newer version of varve"
-                                                : "a batch that cannot be decoded");
+
+    if (status == VARVE_UNSUPPORTED)
+        show_damage(dump, frame->offset, "an operation of a newer version of varve");
+    else if (status != VARVE_END)
+        show_damage(dump, frame->offset, "a batch that cannot be decoded");
 }
 
 /* Finds the next valid frame after damage. VARVE_END: there is none. */
@@ -409,43 +452,48 @@ static enum varve_status find_frame(struct wal_reader *reader, struct wal_frame 
     return status;
 }
 
+/* Prints all intact frames of a WAL segment. Reports damage between them, and skips it. */
 static enum varve_status dump_frames(struct dump *dump, struct wal_reader *reader)
 {
     struct wal_frame frame = {0};
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && dump->status == VARVE_OK) {
-        uint64_t from = reader->offset;
+        const uint64_t offset = reader->offset;
         status = wal_reader_next(reader, &frame);
+
+        /* There is no valid frame here: either the segment ends, or it is damaged. */
         if (status == VARVE_END) {
-            char text[96];
             struct wal_tail tail = {0};
-            status = wal_reader_classify_tail(reader, &tail);
-            if (status != VARVE_OK || tail.kind == WAL_TAIL_CLEAN)
-                return status;
+            RETURN_UNLESS_OK(wal_reader_classify_tail(reader, &tail));
+            if (tail.kind == WAL_TAIL_CLEAN)
+                return VARVE_OK;
             status = find_frame(reader, &frame);
-            uint64_t to = status == VARVE_OK ? frame.offset : tail.end_offset;
-            snprintf(text, sizeof text, "%" PRIu64 " bytes contain no intact frame", (to - from));
-            show_damage(dump, from, text);
+            const uint64_t gap_end = status == VARVE_OK ? frame.offset : tail.end_offset;
+            show_gap(dump, offset, gap_end - offset, "frame");
         }
-        if (status == VARVE_OK && frame.batch_count > 0)
+        if (status == VARVE_OK && frame.batch_count > 0) /* a sync marker has no batches */
             dump_frame(dump, &frame);
     }
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-static enum varve_status dump_log(struct dump *dump, struct varve_error *ret_error)
+/* Prints the operations in the WAL segment dump->path. */
+static enum varve_status dump_wal(struct dump *dump, struct varve_error *ret_error)
 {
-    uint8_t id[8];
-    uint64_t file_bytes = 0;
     struct wal_reader *reader = calloc(1, sizeof *reader);
     if (reader == NULL)
         return error_no_memory(ret_error);
+
+    /* The reader needs the segment's id. Take that from the header, so that any file name works. */
+    uint8_t id[8];
+    uint64_t file_bytes = 0;
     enum varve_status status =
         read_piece(dump->path, WAL_HEADER_SEGMENT, id, sizeof id, &file_bytes, ret_error);
     if (status == VARVE_OK)
-        status = wal_reader_open(reader, env_posix(), dump->path, fixed64_decode(id), 0, ret_error);
+        status = wal_reader_open(reader, env_posix(), dump->path, fixed64_decode(id),
+                                 /* sealed_length */ 0, ret_error);
     if (status == VARVE_OK) {
-        show_head(dump);
+        show_column_titles(dump);
         status = dump_frames(dump, reader);
         if (status != VARVE_OK)
             (void)error_set_at(ret_error, status, dump->path, reader->offset, "%s",
@@ -456,190 +504,227 @@ static enum varve_status dump_log(struct dump *dump, struct varve_error *ret_err
     return status;
 }
 
-static void show_number(struct dump *dump, struct item_writer *writer, bool has, const char *name,
-                        uint64_t number)
+/* Manifests. Each function prints text at once, or adds to the JSON line in dump->writer. */
+
+static void show_number(struct dump *dump, const char *name, uint64_t number)
 {
-    if (has && dump->json) {
-        writer_member_uint(writer, name, number);
-    } else if (has) {
+    if (dump->json)
+        writer_member_uint(&dump->writer, name, number);
+    else
         printf(" %s %" PRIu64, name, number);
+}
+
+static void show_number_if(struct dump *dump, bool is_present, const char *name, uint64_t number)
+{
+    if (is_present)
+        show_number(dump, name, number);
+}
+
+/* Begins a JSON object, or a line of text that starts with `title`. */
+static void begin_record(struct dump *dump, const char *title)
+{
+    if (dump->json)
+        writer_object_begin(&dump->writer);
+    else
+        printf("%s", title);
+}
+
+static void end_record(struct dump *dump)
+{
+    if (dump->json)
+        writer_object_end(&dump->writer);
+    else
+        printf("\n");
+}
+
+static void begin_list(struct dump *dump, const char *name)
+{
+    if (dump->json) {
+        writer_name(&dump->writer, name);
+        writer_array_begin(&dump->writer);
     }
 }
 
-static void show_table(struct dump *dump, struct item_writer *writer,
-                       const struct manifest_table *table)
+static void end_list(struct dump *dump)
 {
-    struct varve_slice smallest = entry_user_key(buf_slice(&table->smallest));
-    struct varve_slice largest = entry_user_key(buf_slice(&table->largest));
-    if (dump->json) {
-        writer_object_begin(writer);
-    } else {
+    if (dump->json)
+        writer_array_end(&dump->writer);
+}
+
+/* Shows a table that a manifest edit adds. As text, its id and its range of keys get a line of
+ * their own, above the numbers. In JSON they are members like the others. */
+static void show_added_table(struct dump *dump, const struct manifest_table *table)
+{
+    const struct varve_slice smallest = entry_user_key(buf_slice(&table->smallest));
+    const struct varve_slice largest = entry_user_key(buf_slice(&table->largest));
+    if (!dump->json)
         print_line(stdout, "  + table %" PRIu64 ": \"%.*s\" to \"%.*s\"", table->file_id,
                    (int)smallest.size, (const char *)smallest.data, (int)largest.size,
                    (const char *)largest.data);
-        printf("   ");
-    }
-    show_number(dump, writer, dump->json, "table", table->file_id);
-    show_number(dump, writer, true, "level", table->level);
-    show_number(dump, writer, true, "run", table->run_id);
-    show_number(dump, writer, true, "entries", table->entry_count);
-    show_number(dump, writer, true, "bytes", table->file_bytes);
-    show_number(dump, writer, true, "revision_min", table->sequence_min);
-    show_number(dump, writer, true, "revision_max", table->sequence_max);
-    show_number(dump, writer, table->applied != 0, "applied", table->applied);
+
+    begin_record(dump, "   ");
+    show_number_if(dump, dump->json, "table", table->file_id);
+    show_number(dump, "level", table->level);
+    show_number(dump, "run", table->run_id);
+    show_number(dump, "entries", table->entry_count);
+    show_number(dump, "bytes", table->file_bytes);
+    show_number(dump, "revision_min", table->sequence_min);
+    show_number(dump, "revision_max", table->sequence_max);
+    show_number_if(dump, table->applied != 0, "applied", table->applied);
     if (dump->json) {
-        item_write_key(writer, "smallest", smallest);
-        item_write_key(writer, "largest", largest);
-        writer_object_end(writer);
-    } else {
-        printf("\n");
+        item_write_key(&dump->writer, "smallest", smallest);
+        item_write_key(&dump->writer, "largest", largest);
     }
+    end_record(dump);
 }
 
-static void begin_list(const struct dump *dump, struct item_writer *writer, const char *name)
+/* Shows the tables that a manifest edit removes and adds. */
+static void show_edit_tables(struct dump *dump, const struct manifest_edit *edit)
 {
-    if (dump->json) {
-        writer_name(writer, name);
-        writer_array_begin(writer);
-    }
-}
-
-static void end_list(const struct dump *dump, struct item_writer *writer)
-{
-    if (dump->json)
-        writer_array_end(writer);
-}
-
-static void show_ranges(struct dump *dump, struct item_writer *writer, bool added,
-                        struct varve_slice ranges)
-{
-    struct range_tombstone range;
-    begin_list(dump, writer, added ? "ranges_added" : "ranges_retired");
-    while (range_tombstone_take(&ranges, &range)) {
-        if (!dump->json) {
-            print_range(added ? "  + range" : "  - range", &range);
-            continue;
-        }
-        writer_object_begin(writer);
-        write_bounds(writer, range.start, range.end);
-        writer_member_uint(writer, "revision", range.sequence);
-        writer_object_end(writer);
-    }
-    end_list(dump, writer);
-}
-
-static void show_kept(struct dump *dump, struct item_writer *writer,
-                      const struct manifest_segment *segment)
-{
-    if (dump->json)
-        writer_object_begin(writer);
-    else
-        printf("  kept");
-    show_number(dump, writer, true, "segment", segment->id);
-    show_number(dump, writer, true, "length", segment->length);
-    show_number(dump, writer, true, "after_revision", segment->before);
-    show_number(dump, writer, true, "last_revision", segment->last);
-    show_number(dump, writer, true, "store_time_ms", segment->time_ms);
-    if (dump->json)
-        writer_object_end(writer);
-    else
-        printf("\n");
-}
-
-static enum varve_status show_edit(void *context, const struct manifest_edit *edit)
-{
-    struct dump *dump = context;
-    struct item_writer writer;
-    begin_json(dump, &writer);
-    if (!dump->json)
-        printf("edit");
-    show_number(dump, &writer, edit->has_last_sequence, "last_revision", edit->last_sequence);
-    show_number(dump, &writer, edit->has_needed_sequence, "needed_revision", edit->needed_sequence);
-    show_number(dump, &writer, edit->has_store_time, "store_time_ms", edit->store_time_ms);
-    show_number(dump, &writer, edit->has_first_live_segment, "first_segment",
-                edit->first_live_segment);
-    show_number(dump, &writer, edit->has_last_segment, "last_segment", edit->last_segment);
-    show_number(dump, &writer, edit->has_next_file_id, "next_file", edit->next_file_id);
-    show_number(dump, &writer, edit->has_clean_shutdown, "clean_shutdown", edit->clean_shutdown);
-    show_number(dump, &writer, edit->has_feed_in_use, "feed_in_use", edit->feed_in_use);
-    show_number(dump, &writer, edit->has_first_kept_segment, "first_kept_segment",
-                edit->first_kept_segment);
-    const struct varve_metadata metadata =
-        edit->metadata != NULL ? edit->metadata->shown : (struct varve_metadata){0};
-    show_number(dump, &writer, metadata.revision != 0, "label_revision", metadata.revision);
-    show_number(dump, &writer, metadata.revision != 0, "label_epoch", metadata.epoch);
-    if (!dump->json)
-        printf("\n");
-    if (metadata.revision != 0 && dump->json)
-        writer_member_bytes_lossy(&writer, "label", metadata.bytes);
-    else if (metadata.revision != 0)
-        print_line(stdout, "  label %.*s", (int)metadata.bytes.size,
-                   (const char *)metadata.bytes.data);
-    begin_list(dump, &writer, "sealed");
-    for (size_t i = 0; i < edit->sealed_count; i++) {
-        if (dump->json)
-            writer_object_begin(&writer);
-        else
-            printf("  sealed");
-        show_number(dump, &writer, true, "segment", edit->sealed[i].segment_id);
-        show_number(dump, &writer, true, "length", edit->sealed[i].length);
-        if (dump->json)
-            writer_object_end(&writer);
-        else
-            printf("\n");
-    }
-    end_list(dump, &writer);
-    begin_list(dump, &writer, "kept");
-    for (size_t i = 0; i < edit->kept_count; i++)
-        show_kept(dump, &writer, &edit->kept[i]);
-    end_list(dump, &writer);
-    begin_list(dump, &writer, "removed");
+    begin_list(dump, "removed");
     for (size_t i = 0; i < edit->removed_count; i++) {
         if (dump->json)
-            writer_uint(&writer, edit->removed[i].file_id);
+            writer_uint(&dump->writer, edit->removed[i].file_id);
         else
             printf("  - table %" PRIu64 "\n", edit->removed[i].file_id);
     }
-    end_list(dump, &writer);
-    begin_list(dump, &writer, "added");
+    end_list(dump);
+
+    begin_list(dump, "added");
     for (size_t i = 0; i < edit->added_count; i++)
-        show_table(dump, &writer, &edit->added[i]);
-    end_list(dump, &writer);
-    show_ranges(dump, &writer, true, buf_slice(&edit->ranges_added));
-    show_ranges(dump, &writer, false, buf_slice(&edit->ranges_retired));
-    writer_object_end(&writer);
+        show_added_table(dump, &edit->added[i]);
+    end_list(dump);
+}
+
+/* Shows the range tombstones that are encoded in `ranges`: as the JSON array `name`, or as lines of
+ * text that start with `title`. */
+static void show_ranges(struct dump *dump, const char *name, const char *title,
+                        struct varve_slice ranges)
+{
+    struct range_tombstone range;
+    begin_list(dump, name);
+    while (range_tombstone_take(&ranges, &range)) {
+        if (!dump->json) {
+            print_range(title, &range);
+            continue;
+        }
+        writer_object_begin(&dump->writer);
+        write_bounds(&dump->writer, range.start, range.end);
+        writer_member_uint(&dump->writer, "revision", range.sequence);
+        writer_object_end(&dump->writer);
+    }
+    end_list(dump);
+}
+
+/* Shows the WAL segments that a manifest edit seals, which records their final length, and those
+ * that it keeps for subscribers of the change feed. */
+static void show_edit_segments(struct dump *dump, const struct manifest_edit *edit)
+{
+    begin_list(dump, "sealed");
+    for (size_t i = 0; i < edit->sealed_count; i++) {
+        begin_record(dump, "  sealed");
+        show_number(dump, "segment", edit->sealed[i].segment_id);
+        show_number(dump, "length", edit->sealed[i].length);
+        end_record(dump);
+    }
+    end_list(dump);
+
+    begin_list(dump, "kept");
+    for (size_t i = 0; i < edit->kept_count; i++) {
+        begin_record(dump, "  kept");
+        show_number(dump, "segment", edit->kept[i].id);
+        show_number(dump, "length", edit->kept[i].length);
+        show_number(dump, "after_revision", edit->kept[i].before);
+        show_number(dump, "last_revision", edit->kept[i].last);
+        show_number(dump, "store_time_ms", edit->kept[i].time_ms);
+        end_record(dump);
+    }
+    end_list(dump);
+}
+
+/* Shows the single values that a manifest edit sets: its numbers, and the store's label. */
+static void show_edit_values(struct dump *dump, const struct manifest_edit *edit)
+{
+    const struct varve_metadata label =
+        edit->metadata != NULL ? edit->metadata->shown : (struct varve_metadata){0};
+    const bool has_label = label.revision != 0;
+    if (!dump->json)
+        printf("edit");
+    show_number_if(dump, edit->has_last_sequence, "last_revision", edit->last_sequence);
+    show_number_if(dump, edit->has_needed_sequence, "needed_revision", edit->needed_sequence);
+    show_number_if(dump, edit->has_store_time, "store_time_ms", edit->store_time_ms);
+    show_number_if(dump, edit->has_first_live_segment, "first_segment", edit->first_live_segment);
+    show_number_if(dump, edit->has_last_segment, "last_segment", edit->last_segment);
+    show_number_if(dump, edit->has_next_file_id, "next_file", edit->next_file_id);
+    show_number_if(dump, edit->has_clean_shutdown, "clean_shutdown", edit->clean_shutdown);
+    show_number_if(dump, edit->has_feed_in_use, "feed_in_use", edit->feed_in_use);
+    show_number_if(dump, edit->has_first_kept_segment, "first_kept_segment",
+                   edit->first_kept_segment);
+    show_number_if(dump, has_label, "label_revision", label.revision);
+    show_number_if(dump, has_label, "label_epoch", label.epoch);
+    if (!dump->json)
+        printf("\n");
+
+    if (has_label && dump->json)
+        writer_member_bytes_lossy(&dump->writer, "label", label.bytes);
+    else if (has_label)
+        print_line(stdout, "  label %.*s", (int)label.bytes.size, (const char *)label.bytes.data);
+}
+
+/* Prints one edit of a manifest, as a line of JSON or as several lines of text. Returns VARVE_IO if
+ * the output has failed, which ends the dump. */
+static enum varve_status show_edit(void *context, const struct manifest_edit *edit)
+{
+    struct dump *dump = context;
     if (dump->json)
-        put_json(dump, &writer);
+        begin_json_line(dump);
+    show_edit_values(dump, edit);
+    show_edit_segments(dump, edit);
+    show_edit_tables(dump, edit);
+    show_ranges(dump, "ranges_added", "  + range", buf_slice(&edit->ranges_added));
+    show_ranges(dump, "ranges_retired", "  - range", buf_slice(&edit->ranges_retired));
+    if (dump->json)
+        print_json_line(dump);
     return ferror(stdout) != 0 ? VARVE_IO : VARVE_OK;
 }
 
-static void show_gap(void *context, uint64_t offset, uint64_t size)
+static void show_manifest_gap(void *context, uint64_t offset, uint64_t size)
 {
-    char text[64];
-    snprintf(text, sizeof text, "%" PRIu64 " bytes contain no intact record", size);
-    show_damage(context, offset, text);
+    show_gap(context, offset, size, "record");
 }
 
 static enum varve_status dump_manifest(struct dump *dump, struct varve_error *ret_error)
 {
     uint8_t id[8];
     uint64_t file_bytes = 0;
-    enum varve_status status =
-        read_piece(dump->path, MANIFEST_MAGIC_BYTES + 8, id, sizeof id, &file_bytes, ret_error);
-    return status != VARVE_OK
-               ? status
-               : manifest_read_around_damage(env_posix(), dump->path, fixed64_decode(id), show_edit,
-                                             show_gap, dump, ret_error);
+    RETURN_UNLESS_OK(
+        read_piece(dump->path, MANIFEST_ID_OFFSET, id, sizeof id, &file_bytes, ret_error));
+    return manifest_read_around_damage(env_posix(), dump->path, fixed64_decode(id), show_edit,
+                                       show_manifest_gap, dump, ret_error);
 }
 
-static const struct {
+/* The command */
+
+static const struct dumper {
     const char *kind, *pattern; /* the pattern matches the names of such files */
     enum varve_status (*run)(struct dump *dump, struct varve_error *ret_error);
-} kinds[] = {
+} dumpers[] = {
     {"sst", "*.sst*", dump_table},
-    {"wal", "*.wal*", dump_log},
+    {"wal", "*.wal*", dump_wal},
     {"manifest", "manifest-*", dump_manifest},
 };
+
+/* Returns the dumper for `kind`, or for the file's name if `kind` is NULL. NULL: there is none. */
+static const struct dumper *find_dumper(const char *kind, const char *path)
+{
+    for (size_t i = 0; i < ARRAY_COUNT(dumpers); i++) {
+        if (kind != NULL && strcmp(kind, dumpers[i].kind) == 0)
+            return &dumpers[i];
+        if (kind == NULL && fnmatch(dumpers[i].pattern, basename(path), 0) == 0)
+            return &dumpers[i];
+    }
+    return NULL;
+}
 
 enum { JSON, KEYS, START, END };
 static const struct flag flags[] = {
@@ -649,30 +734,30 @@ static const struct flag flags[] = {
     [END] = {"end", FLAG_TEXT, "KEY", "end of the range, exclusive"},
 };
 
-static int run(char **operands, const struct flag_value *values)
+/* Prints a file of a store, and returns the exit code. The operands are FILE, or KIND and FILE. */
+static int run_dump(char **operands, const struct flag_value *values)
 {
-    const char *kind = operands[1] != NULL ? operands[0] : NULL;
+    const bool has_kind = operands[1] != NULL;
     struct dump dump = {
-        .path = operands[operands[1] != NULL ? 1 : 0],
+        .path = has_kind ? operands[1] : operands[0],
         .json = values[JSON].given,
         .keys_only = values[KEYS].given,
         .start = varve_slice_str(values[START].given ? values[START].text : ""),
         .end = varve_slice_str(values[END].given ? values[END].text : ""),
     };
+    const struct dumper *dumper = find_dumper(has_kind ? operands[0] : NULL, dump.path);
+    if (dumper == NULL)
+        return tool_refuse(&tool_dump,
+                           "unknown kind of file: write sst, wal or manifest before it");
+
     struct varve_error error = {0};
-    for (size_t i = 0; i < ARRAY_COUNT(kinds); i++) {
-        if ((kind != NULL ? strcmp(kind, kinds[i].kind)
-                          : fnmatch(kinds[i].pattern, basename(dump.path), 0)) != 0)
-            continue;
-        enum varve_status status = kinds[i].run(&dump, &error);
-        buf_deinit(&dump.line);
-        if (status != VARVE_OK && ferror(stdout) == 0)
-            return tool_fail("cannot continue the dump", status, &error);
-        if (dump.status != VARVE_OK)
-            return TOOL_CANNOT;
-        return dump.problems > 0 ? TOOL_DAMAGED : TOOL_OK;
-    }
-    return tool_refuse(&tool_dump, "unknown kind of file: write sst, wal or manifest before it");
+    const enum varve_status status = dumper->run(&dump, &error);
+    buf_deinit(&dump.line);
+    if (status != VARVE_OK && ferror(stdout) == 0) /* main reports a failure of stdout */
+        return tool_fail("cannot continue the dump", status, &error);
+    if (dump.status != VARVE_OK) /* the output is incomplete */
+        return TOOL_CANNOT;
+    return dump.problems > 0 ? TOOL_DAMAGED : TOOL_OK;
 }
 
 const struct tool_command tool_dump = {
@@ -683,5 +768,5 @@ const struct tool_command tool_dump = {
     .optional_count = 1,
     .flags = flags,
     .flag_count = ARRAY_COUNT(flags),
-    .run = run,
+    .run = run_dump,
 };

@@ -7,9 +7,7 @@
 
 #include <ctype.h>
 #include <libgen.h>
-#include <netdb.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -29,23 +27,24 @@
 
 #define CLUSTER_DEFAULT "varve"
 #define POLL_US 200000u
-#define QUIET_MS 10000u /* a wait that is shorter needs no explanation */
+#define REPORT_INTERVAL_MS 10000u /* how often a long wait prints what it is waiting for */
 
 #define REFUSE(job, ...) error_set(&(job)->error, VARVE_INVALID, __VA_ARGS__)
 #define GIVEN(job, flag) ((job)->values[CLUSTER_FLAG_##flag].given)
 #define TEXT_OF(job, flag) ((job)->values[CLUSTER_FLAG_##flag].text)
 
+/* One run of init, join, secure or leave. */
 struct job {
     const struct flag_value *values;
     struct machine machine;
-    struct node_settings settings;
-    struct membership membership; /* zeroed if the machine has none of etcd's data */
-    struct member_list last_list; /* what it has saved, even if that data is gone */
-    bool is_single;               /* the machine is to be a secure server without a cluster */
+    struct node_settings settings; /* what the machine is to become */
+    struct membership membership;  /* zeroed if the machine has none of etcd's data */
+    struct member_list last_list;  /* the saved members, even if etcd's data is gone */
+    bool is_single;                /* the machine is to be a secure server without a cluster */
     bool has_new_secret;
-    bool has_moved_data; /* so there is no way back to the settings before */
+    bool has_changed_store; /* so the earlier settings must not be restored */
 
-    /* For asking nodes. */
+    /* For requests to nodes. */
     struct credentials *credentials;
     struct cluster_options options;
     struct varve_error error;
@@ -67,6 +66,7 @@ static enum varve_status ask_for_secret(struct job *job)
     return secret_parse(varve_slice_str(text), &job->settings.secret, &job->error);
 }
 
+/* True for a single server that `secure` has set up. */
 static bool is_secured_alone(const struct machine *machine)
 {
     return machine->is_secured && !config_is_node(&machine->config);
@@ -78,81 +78,115 @@ static bool was_made_node(const struct machine *machine)
     return machine->old_drop_in.size > 0 && !is_secured_alone(machine);
 }
 
-static enum varve_status choose_secret(struct job *job, bool may_generate)
+/* True if the machine has a secret, other than that of a secure single server. */
+static bool has_cluster_secret(const struct machine *machine)
 {
+    return machine->old_secret.size > 0 && !is_secured_alone(machine);
+}
+
+/* Sets the secret that varved is to use: the one in --secret-file, or else the machine's own. If
+ * there is neither, join asks the operator, and the other commands generate one. */
+static enum varve_status choose_secret(struct job *job, bool is_joining)
+{
+    const struct machine *machine = &job->machine;
     struct secret *secret = &job->settings.secret;
     if (GIVEN(job, SECRET_FILE))
         return secret_load(TEXT_OF(job, SECRET_FILE), secret, &job->error);
 
     /* A single server keeps its secret, and so its CA, unless it joins another's cluster. */
-    const struct machine *machine = &job->machine;
-    if (machine->old_secret.size > 0 && (may_generate || !is_secured_alone(machine)))
+    if (is_joining && !has_cluster_secret(machine))
+        return ask_for_secret(job);
+    if (machine->old_secret.size > 0)
         return secret_load(machine->secret_path, secret, &job->error);
-    if (may_generate && machine->old_drop_in.size == 0 && machine->config.secret_file[0] != '\0')
+
+    /* This tool has not configured the machine, but the operator has set secret_file by hand. */
+    if (machine->old_drop_in.size == 0 && machine->config.secret_file[0] != '\0')
         return secret_load(machine->config.secret_file, secret, &job->error);
 
-    job->has_new_secret = may_generate;
-    return may_generate ? secret_generate(secret, &job->error) : ask_for_secret(job);
+    job->has_new_secret = true;
+    return secret_generate(secret, &job->error);
 }
 
-/* A flag comes first, then what the machine has been before, and then the default. */
-static const char *choose(const struct flag_value *flag, const char *before, const char *standard)
+/* Returns the flag's text if it is given, or else the current setting, or else the default. */
+static const char *flag_or_setting(const struct job *job, enum cluster_flag flag,
+                                   const char *setting, const char *default_text)
 {
-    if (flag->given)
-        return flag->text;
-    return before[0] != '\0' ? before : standard;
+    if (job->values[flag].given)
+        return job->values[flag].text;
+    return setting[0] != '\0' ? setting : default_text;
 }
 
-static enum varve_status take_name(struct job *job, const char *text, const char *flag,
+/* Validates and copies the name of a node or cluster. `option` is where a user can give another. */
+static enum varve_status copy_name(struct job *job, const char *text, const char *option,
                                    char ret_name[CLUSTER_NAME_BYTES])
 {
     if (!log_name_is_valid(varve_slice_str(text)))
         return REFUSE(job, "the name \"%s\" is not 1 to 32 of a-z, 0-9 and -; give one with %s",
-                      text, flag);
+                      text, option);
     memcpy(ret_name, text, strlen(text) + 1);
     return VARVE_OK;
 }
 
-static enum varve_status choose_names(struct job *job)
+/* Sets this machine's address in job->settings, and for a node also its name and its cluster's. */
+static enum varve_status choose_address_and_names(struct job *job)
 {
     const struct service_config *config = &job->machine.config;
     struct node_settings *settings = &job->settings;
+
+    /* By default the address has the full host name, and the node is named after its first part. */
     char host[HOST_NAME_BYTES], address[CLUSTER_URL_BYTES];
     machine_find_name(host);
     snprintf(address, sizeof address, "%s:%u", host, config->listen_port);
     host[strcspn(host, ".")] = '\0';
 
-    const char *own = choose(&job->values[CLUSTER_FLAG_ADDRESS], config->peer_url, address);
+    const char *own = flag_or_setting(job, CLUSTER_FLAG_ADDRESS, config->peer_url, address);
     if (!host_parse(varve_slice_str(own), &settings->own))
         return REFUSE(job, "\"%s\" is not HOST or HOST:PORT; give one with --address", own);
     if (job->is_single)
         return VARVE_OK;
 
-    const enum varve_status status =
-        take_name(job, choose(&job->values[CLUSTER_FLAG_NAME], config->node_name, host), "--name",
-                  settings->name);
-    if (status != VARVE_OK)
-        return status;
-    return take_name(job,
-                     choose(&job->values[CLUSTER_FLAG_CLUSTER], config->cluster, CLUSTER_DEFAULT),
-                     "--cluster", settings->cluster);
+    const char *name = flag_or_setting(job, CLUSTER_FLAG_NAME, config->node_name, host);
+    RETURN_UNLESS_OK(copy_name(job, name, "--name", settings->name));
+    name = flag_or_setting(job, CLUSTER_FLAG_CLUSTER, config->cluster, CLUSTER_DEFAULT);
+    return copy_name(job, name, "--cluster", settings->cluster);
 }
 
-/* Without systemd the settings are the operator's, and nobody corrects the owner of a new folder.
- */
+/* Checks that the command can work without systemd. It then changes only the data of a stopped
+ * varved, and the operator writes the settings. */
 static enum varve_status check_without_unit(struct job *job)
 {
-    struct stat folder;
     if (!config_is_node(&job->machine.config))
         return REFUSE(job, "these settings are not those of a node; see containers.md");
     if (GIVEN(job, NAME) || GIVEN(job, ADDRESS) || GIVEN(job, CLUSTER) || GIVEN(job, SECRET_FILE))
         return REFUSE(job, "without systemd, change node_name, peer_url, cluster and the secret in "
                            "varved's own settings");
+
+    /* Folders that root creates would stay root's, since no systemd corrects their owner. */
+    struct stat folder;
     if (stat(job->machine.config.data_dir, &folder) == 0 && geteuid() == 0 && folder.st_uid != 0)
         return REFUSE(job, "run this as the user %u, who owns the store", (unsigned)folder.st_uid);
-    return machine_stop(&job->machine, &job->error);
+    return machine_stop(&job->machine, &job->error); /* only checks that varved is stopped */
 }
 
+/* Refuses a machine whose current settings this command cannot handle. */
+static enum varve_status check_settings(struct job *job)
+{
+    const struct service_config *config = &job->machine.config;
+    if (job->is_single && !job->machine.has_unit)
+        return REFUSE(job, "without systemd, the setting secret_file does this; see access.md");
+    if (job->is_single && config_is_node(config))
+        return REFUSE(job, "this machine is a node of a cluster, which has set up its access");
+    if (config->etcd_endpoints[0] != '\0')
+        return REFUSE(job,
+                      "etcd_endpoints is set, so this node uses an etcd that you run yourself");
+    if (config->tls_cert_file[0] != '\0' && config->peer_ca_file[0] == '\0')
+        return REFUSE(job, "this machine has a certificate of its own (tls_cert_file); set "
+                           "peer_ca_file to its CA in varved.conf, on all machines");
+    return VARVE_OK;
+}
+
+/* Reads what varved has saved about its place in a cluster. The list of members is always kept. The
+ * membership counts only if etcd's data is still there, or a new cluster has been requested. */
 static enum varve_status read_membership(struct job *job)
 {
     struct membership saved;
@@ -165,6 +199,8 @@ static enum varve_status read_membership(struct job *job)
     return status == VARVE_CORRUPT ? VARVE_OK : status;
 }
 
+/* Derives from the chosen secret the CA and the token with which this tool talks to nodes, and sets
+ * job->options to use them. */
 static enum varve_status derive_credentials(struct job *job)
 {
     const struct service_config *config = &job->machine.config;
@@ -172,65 +208,63 @@ static enum varve_status derive_credentials(struct job *job)
     job->credentials = NULL;
 
     const struct credentials_options options = {job->settings.cluster, "", config->peer_ca_file};
-    const enum varve_status status =
-        credentials_new(&job->settings.secret, &options, &job->credentials, &job->error);
-    if (status == VARVE_OK)
-        job->options = (struct cluster_options){
-            .peer_url = job->machine.has_unit ? "https:" : config->peer_url,
-            .insecure = config->insecure,
-            .peer_ca_file = job->credentials->paths[CREDENTIAL_PEER_CA],
-            .peer_token_file = job->credentials->paths[CREDENTIAL_PEER_TOKEN]};
-    return status;
+    RETURN_UNLESS_OK(
+        credentials_new(&job->settings.secret, &options, &job->credentials, &job->error));
+
+    /* Only the scheme of peer_url is used. The settings that this tool writes always have TLS. */
+    job->options =
+        (struct cluster_options){.peer_url = job->machine.has_unit ? "https:" : config->peer_url,
+                                 .insecure = config->insecure,
+                                 .peer_ca_file = job->credentials->paths[CREDENTIAL_PEER_CA],
+                                 .peer_token_file = job->credentials->paths[CREDENTIAL_PEER_TOKEN]};
+    return VARVE_OK;
 }
 
-static enum varve_status prepare(struct job *job, bool may_generate)
+/* Begins each command: reads and checks the machine's current state, and chooses the address, the
+ * names and the secret in job->settings. varved and its data stay as they are. */
+static enum varve_status prepare_job(struct job *job, bool is_joining)
 {
-    const struct service_config *config = &job->machine.config;
-    enum varve_status status =
-        machine_read(&job->machine, GIVEN(job, CONFIG) ? TEXT_OF(job, CONFIG) : NULL, &job->error);
-    if (status != VARVE_OK)
-        return status;
-    if (job->is_single && !job->machine.has_unit)
-        return REFUSE(job, "without systemd, the setting secret_file does this; see access.md");
-    if (job->is_single && config_is_node(config))
-        return REFUSE(job, "this machine is a node of a cluster, which has set up its access");
-    if (config->etcd_endpoints[0] != '\0')
-        return REFUSE(job,
-                      "etcd_endpoints is set, so this node uses an etcd that you run yourself");
-    if (config->tls_cert_file[0] != '\0' && config->peer_ca_file[0] == '\0')
-        return REFUSE(job, "this machine has a certificate of its own (tls_cert_file); set "
-                           "peer_ca_file to its CA in varved.conf, on all machines");
-
+    const char *config_path = GIVEN(job, CONFIG) ? TEXT_OF(job, CONFIG) : NULL;
+    RETURN_UNLESS_OK(machine_read(&job->machine, config_path, &job->error));
+    RETURN_UNLESS_OK(check_settings(job));
     if (!job->machine.has_unit)
-        status = check_without_unit(job);
-    if (status == VARVE_OK)
-        status = read_membership(job);
-    if (status == VARVE_OK)
-        status = choose_names(job);
-    if (status == VARVE_OK && GIVEN(job, ADDRESS))
-        status = address_check_name(&job->settings.own, &job->error);
-    if (status == VARVE_OK)
-        status = choose_secret(job, may_generate);
-    return status == VARVE_OK ? derive_credentials(job) : status;
+        RETURN_UNLESS_OK(check_without_unit(job));
+    RETURN_UNLESS_OK(read_membership(job));
+
+    RETURN_UNLESS_OK(choose_address_and_names(job));
+    if (GIVEN(job, ADDRESS))
+        RETURN_UNLESS_OK(address_check_name(&job->settings.own, &job->error));
+    RETURN_UNLESS_OK(choose_secret(job, is_joining));
+    return derive_credentials(job);
+}
+
+static enum varve_status check_address_is_served(struct job *job)
+{
+    return address_check_served(&job->machine, &job->settings.own, !job->is_single, &job->error);
 }
 
 /* Waiting */
 
-/* The machine's own name may not lead to it from here, so loopback is used where that works. */
+/* Returns the address at which this tool reaches the varved of this machine. */
 static struct host local_host(const struct job *job)
 {
     const struct service_config *config = &job->machine.config;
     struct host host = job->settings.own;
-    const bool is_any = strcmp(config->listen_host, "0.0.0.0") == 0 ||
-                        strncmp(config->listen_host, "127.", 4) == 0 ||
-                        config->listen_host[0] == ':';
-    if (config->tls_cert_file[0] == '\0')
-        host_set_address(&host, is_any ? "127.0.0.1" : config->listen_host);
+
+    /* The operator's certificate is only known to be valid for the machine's public address. */
+    if (config->tls_cert_file[0] != '\0')
+        return host;
+
+    /* Otherwise use an IP address, because the machine's name may not lead to it from here. */
+    const bool serves_loopback = strcmp(config->listen_host, "0.0.0.0") == 0 ||
+                                 strncmp(config->listen_host, "127.", 4) == 0 ||
+                                 config->listen_host[0] == ':'; /* :: or ::1 */
+    host_set_address(&host, serves_loopback ? "127.0.0.1" : config->listen_host);
     return host;
 }
 
-/* Sends a request as the administrator. Returns the status of the response, or 0 if there was none.
- * After any failure, the job's error has the reason. */
+/* Sends a request as the administrator. Returns 200 for any success, the HTTP status of a failure,
+ * or 0 if there was no response. After a failure, job->error has the reason. */
 static long send_request(struct job *job, const struct host *host, const char *method,
                          const char *path)
 {
@@ -245,7 +279,7 @@ static long send_request(struct job *job, const struct host *host, const char *m
 
     struct request request = {.method = method, .headers = {"Accept: application/json"}};
     long http_status = 200;
-    client->is_direct = true;
+    client->is_direct = true; /* ignore http_proxy */
     if (target_begin(client, path) != VARVE_OK || request_perform(client, &request) != VARVE_OK) {
         http_status = client->failure.http_status;
         (void)REFUSE(job, "%s", client->failure.text);
@@ -254,8 +288,9 @@ static long send_request(struct job *job, const struct host *host, const char *m
     return http_status;
 }
 
-/* Settings do not travel. A node that lacks the load balancer's name, for example, is ready, and
- * yet fails every client that uses that name. */
+/* Prints a warning for each setting that differs between nodes, according to the response to GET
+ * /cluster. Settings are not replicated. A node that lacks the load balancer's name, for example,
+ * is ready, and yet fails every client that uses that name. */
 static void warn_of_differences(json_t *view)
 {
     json_t *nodes = json_object_get(view, "nodes");
@@ -269,78 +304,102 @@ static void warn_of_differences(json_t *view)
     }
 }
 
-/* VARVE_BUSY: not yet, and the error says what it waits for. VARVE_CORRUPT: its store has failed.
- */
-static enum varve_status check_ready(struct job *job, bool bootstrap)
+/* Evaluates a node's response to GET /cluster. VARVE_OK: it is ready. VARVE_BUSY: it is not yet.
+ * VARVE_CORRUPT: its store has failed. In both cases job->error has the reason. */
+static enum varve_status check_node_state(struct job *job, json_t *view)
 {
+    const char *state = tree_text_at(view, "state"), *reason = tree_text_at(view, "reason");
+    const char *etcd_problem = tree_text_at(json_object_get(view, "etcd"), "problem");
+    if (strcmp(state, "failed") == 0)
+        return error_set(&job->error, VARVE_CORRUPT, "%s", reason);
+    if (strcmp(state, "ready") != 0)
+        return error_set(&job->error, VARVE_BUSY, "%s",
+                         etcd_problem[0] != '\0' ? etcd_problem : reason);
+    if (json_array_size(json_object_get(view, "nodes")) == 0)
+        return error_set(&job->error, VARVE_BUSY, "the node has not read the list of nodes yet");
+
+    warn_of_differences(view);
+    return VARVE_OK;
+}
+
+/* Asks this machine's varved once whether it is ready. With `creates_cluster`, also tells it to
+ * create a cluster if it is in none yet. VARVE_BUSY: ask again; job->error says what is missing.
+ * VARVE_CORRUPT: its store has failed. VARVE_INVALID: it refuses to create a cluster. */
+static enum varve_status poll_varved(struct job *job, bool creates_cluster)
+{
+    /* A single server is ready when it accepts the administrator's token. */
     const struct host host = local_host(job);
-    if (job->is_single)
-        return send_request(job, &host, "GET", "/admin/tokens") == 200 ? VARVE_OK : VARVE_BUSY;
+    if (job->is_single) {
+        const long http_status = send_request(job, &host, "GET", "/admin/tokens");
+        return http_status == 200 ? VARVE_OK : VARVE_BUSY;
+    }
 
     struct host_answer answer;
     if (host_ask(&job->options, &host, NULL, &answer, &job->error) != VARVE_OK)
-        return VARVE_BUSY;
-
-    const char *state = tree_text_at(answer.view, "state");
-    const char *problem = tree_text_at(json_object_get(answer.view, "etcd"), "problem");
-    enum varve_status status = VARVE_OK;
-    if (strcmp(state, "failed") == 0)
-        status = error_set(&job->error, VARVE_CORRUPT, "%s", tree_text_at(answer.view, "reason"));
-    else if (strcmp(state, "ready") != 0)
-        status = error_set(&job->error, VARVE_BUSY, "%s",
-                           problem[0] != '\0' ? problem : tree_text_at(answer.view, "reason"));
-    else if (json_array_size(json_object_get(answer.view, "nodes")) == 0)
-        status = error_set(&job->error, VARVE_BUSY, "the node has not read the list of nodes yet");
-    else
-        warn_of_differences(answer.view);
+        return VARVE_BUSY; /* it may not be listening yet */
+    const enum varve_status status = check_node_state(job, answer.view);
     json_decref(answer.view);
 
-    if (status != VARVE_BUSY || !bootstrap || answer.cluster_id != 0)
+    const bool is_in_cluster = answer.cluster_id != 0;
+    if (status != VARVE_BUSY || !creates_cluster || is_in_cluster)
         return status;
 
-    /* Any failure but a conflict may pass. */
-    return send_request(job, &host, "POST", "/admin/cluster/init") == 409 ? VARVE_INVALID
-                                                                          : VARVE_BUSY;
+    /* 409 Conflict is final. After a success or any other failure, keep polling. */
+    const long http_status = send_request(job, &host, "POST", "/admin/cluster/init");
+    return http_status == 409 ? VARVE_INVALID : VARVE_BUSY;
 }
 
-static enum varve_status wait_until_ready(struct job *job, bool bootstrap)
+/* Polls varved until it is ready or has failed. VARVE_BUSY: it is not ready after --timeout.
+ * VARVE_INVALID: it does not start, or refuses to create a cluster. */
+static enum varve_status wait_until_ready(struct job *job, bool creates_cluster)
 {
-    const uint64_t until_ms = monotonic_ms() + job->values[CLUSTER_FLAG_TIMEOUT].number;
-    uint64_t told_ms = monotonic_ms();
+    const uint64_t deadline_ms = monotonic_ms() + job->values[CLUSTER_FLAG_TIMEOUT].number;
+    uint64_t reported_ms = monotonic_ms();
     for (;;) {
         enum varve_status status = machine_check_unit(&job->error);
         if (status == VARVE_OK)
-            status = check_ready(job, bootstrap);
-        if (status != VARVE_BUSY || monotonic_ms() >= until_ms)
+            status = poll_varved(job, creates_cluster);
+        if (status != VARVE_BUSY || monotonic_ms() >= deadline_ms)
             return status;
 
-        if (monotonic_ms() >= told_ms + QUIET_MS) {
+        if (monotonic_ms() >= reported_ms + REPORT_INTERVAL_MS) {
             print_line(stderr, "varve-tool: waiting: %s", job->error.text);
-            told_ms = monotonic_ms();
+            reported_ms = monotonic_ms();
         }
         sleep_us(POLL_US);
     }
 }
 
-/* Returns whether varved has turned the store of a single server into a node's. It then opens only
- * with the new settings and the new secret. Stops varved, to look at the store. */
-static bool has_become_node(struct job *job)
+/* Returns whether varved has converted a single server's store into a node's during this command.
+ * Such a store opens only with the new settings and the new secret. If that is possible at all,
+ * this stops varved, in order to open the store. */
+static bool stop_and_detect_conversion(struct job *job)
 {
+    /* The machine is not to become a node, or it was one before. */
+    if (job->is_single || config_is_node(&job->machine.config))
+        return false;
+
     struct store_position position = {0};
     struct varve_error error = {0};
-    return !job->is_single && !config_is_node(&job->machine.config) &&
-           machine_stop(&job->machine, &error) == VARVE_OK &&
-           recovery_read_position(job->machine.config.data_dir, &position, &error) == VARVE_OK &&
-           position.is_replica;
+    if (machine_stop(&job->machine, &error) != VARVE_OK)
+        return false;
+    if (recovery_read_position(job->machine.config.data_dir, &position, &error) != VARVE_OK)
+        return false;
+    return position.is_replica;
 }
 
-/* Puts the machine back as it was, unless its data has changed, and says which it is. */
-static void revert(struct job *job)
+/* After a failure, restores the earlier settings, unless the store has changed and no longer fits
+ * them. Tells the operator which settings are in force. */
+static void revert_settings(struct job *job)
 {
-    struct varve_error error = {0};
     if (!job->machine.has_unit)
-        return;
-    if (job->has_moved_data || has_become_node(job))
+        return; /* without systemd, this tool writes no settings */
+
+    if (!job->has_changed_store)
+        job->has_changed_store = stop_and_detect_conversion(job);
+
+    struct varve_error error = {0};
+    if (job->has_changed_store)
         print_line(stderr,
                    "varve-tool: the store has changed, so the new settings stay; fix the "
                    "cause below, and run this again%s",
@@ -351,99 +410,96 @@ static void revert(struct job *job)
         (void)tool_fail("cannot put the settings back", error.status, &error);
 }
 
-/* Restarts varved with the new settings, and reverts that if varved refuses. Without a unit, the
- * operator starts it. */
-static enum varve_status start_node(struct job *job, bool bootstrap)
+/* Restarts varved with job->settings, waits until it is ready, and writes its CA for clients. If
+ * varved rejects the settings, reverts them. VARVE_BUSY: it is not ready after --timeout. */
+static enum varve_status start_varved(struct job *job, bool creates_cluster)
 {
+    /* Without systemd the operator starts varved. A request to create a cluster waits in a file. */
+    if (!job->machine.has_unit && creates_cluster)
+        return machine_request_cluster(&job->machine, &job->error);
     if (!job->machine.has_unit)
-        return bootstrap ? machine_request_cluster(&job->machine, &job->error) : VARVE_OK;
+        return VARVE_OK;
 
     enum varve_status status = machine_configure(&job->machine, &job->settings, &job->error);
     const bool has_started = status == VARVE_OK;
     if (has_started)
-        status = wait_until_ready(job, bootstrap);
-    if (status != VARVE_OK)
-        machine_print_log(&job->machine);
-
-    /* A node that only takes long, or whose store has failed, may have its vote already. */
-    if (!has_started || status == VARVE_INVALID)
-        revert(job);
+        status = wait_until_ready(job, creates_cluster);
     if (status == VARVE_OK)
-        status = machine_publish_ca(&job->machine, &job->settings.secret, &job->error);
+        return machine_publish_ca(&job->machine, &job->settings.secret, &job->error);
+
+    /* Revert only if varved could not start or has refused (VARVE_INVALID). A node that only takes
+     * long, or whose store has failed, may be a voter already, whom the others' quorum needs. */
+    machine_print_log(&job->machine);
+    if (!has_started || status == VARVE_INVALID)
+        revert_settings(job);
     return status;
 }
 
-static int finish(struct job *job, const char *what, enum varve_status status)
+/* Ends a command: prints its failure, if any, after the words `what`, and frees the job's memory.
+ * Returns the exit code. VARVE_BUSY means that the wait for varved has timed out. */
+static int finish_job(struct job *job, const char *what, enum varve_status status)
 {
-    int result = TOOL_OK;
-    if (status != VARVE_OK)
-        result = tool_fail(status == VARVE_BUSY ? "the node is not ready in time" : what, status,
-                           &job->error);
-    if (status == VARVE_BUSY)
+    if (status == VARVE_BUSY) {
+        (void)tool_fail("the node is not ready in time", status, &job->error);
         print_line(stderr,
                    "varve-tool: varved keeps trying; to wait for it, or to change --address, "
                    "run this command again%s",
                    GIVEN(job, AGAIN) ? ", but without --again" : "");
+    } else if (status != VARVE_OK) {
+        (void)tool_fail(what, status, &job->error);
+    }
     credentials_free(job->credentials);
     machine_deinit(&job->machine);
-    return result;
+    return tool_exit_of(status);
 }
 
 /* Data */
 
 enum varve_status join_leave_store(const char *path, struct varve_error *ret_error)
 {
-    /* etcd's folder is found by the store's name. */
+    /* etcd's folder has the store's name with a suffix, so the path must end with that name. */
     char copy[PATH_MAX];
     snprintf(copy, sizeof copy, "%s", path);
     if (strcmp(basename(copy), ".") == 0 || strcmp(basename(copy), "..") == 0)
         return error_set_path(ret_error, VARVE_INVALID, path,
                               "give a path that ends with the name of the store's folder");
 
-    /* A folder that cannot be cleared is found before the store changes. */
-    enum varve_status status = machine_check_etcd(path, ret_error);
-    if (status == VARVE_OK)
-        status = varve_replica_leave(path, ret_error);
-    if (status != VARVE_OK)
-        return status;
-    status = checkpoints_clear(path);
+    /* Check etcd's folder first, so that the store stays unchanged if that cannot be cleared. */
+    RETURN_UNLESS_OK(machine_check_etcd(path, ret_error));
+    RETURN_UNLESS_OK(varve_replica_leave(path, ret_error));
+
+    const enum varve_status status = checkpoints_clear(path);
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, path,
                               "cannot remove its folder of checkpoints: %s", status_reason(status));
     return machine_clear_etcd(path, ret_error);
 }
 
-/* Stops varved, and makes its store one of its own. That may have happened in an earlier run. */
+/* Stops varved, turns its store into one that belongs to no cluster, and puts etcd's data aside. */
 static enum varve_status stop_and_leave(struct job *job)
 {
     const char *path = job->machine.config.data_dir;
-    enum varve_status status = machine_stop(&job->machine, &job->error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(machine_stop(&job->machine, &job->error));
+    const enum varve_status status = join_leave_store(path, &job->error);
+    job->has_changed_store = true;
 
-    status = join_leave_store(path, &job->error);
-    job->has_moved_data = true;
+    /* The store belongs to no cluster, as after an earlier run, or there is no store. */
     if (status == VARVE_INVALID || status == VARVE_NOT_FOUND)
         return machine_clear_etcd(path, &job->error);
     return status;
 }
 
-/* Gives the stopped varved the store in `path`. */
+/* Puts the store of the stopped varved aside, and moves the folder `path` into its place. */
 static enum varve_status replace_store(struct job *job, const char *path)
 {
-    char old[PATH_MAX];
-    const enum varve_status status =
-        machine_replace_store(job->machine.config.data_dir, path, old, &job->error);
-    if (status != VARVE_OK)
-        return status;
-
-    job->has_moved_data = true;
-    print_line(stdout, "The earlier store is now %s. Delete it when you no longer need it.", old);
+    RETURN_UNLESS_OK(machine_replace_store(job->machine.config.data_dir, path, &job->error));
+    job->has_changed_store = true;
     return VARVE_OK;
 }
 
-/* Asks another member's node. One that is silent may only be cut off, which the operator has to
- * rule out. */
+/* Asks another member of this machine's cluster, and returns whether it still lists this machine.
+ * A member that does not respond counts as a no. But it may only be cut off, so the operator gets a
+ * warning. */
 static bool lists_this_machine(struct job *job, const struct cluster_member *member)
 {
     struct host host;
@@ -463,21 +519,22 @@ static bool lists_this_machine(struct job *job, const struct cluster_member *mem
     return lists_it && answer.cluster_id == job->membership.list.cluster_id;
 }
 
-/* A member that simply vanishes may take the others' quorum along. */
+/* Refuses if another member still lists this machine. The others could lose their quorum if it left
+ * without being removed first. */
 static enum varve_status check_may_leave(struct job *job)
 {
     const struct member_list *list = &job->membership.list;
-    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        if (lists_this_machine(job, one))
+    for (size_t i = 0; i < list->count; i++) {
+        if (lists_this_machine(job, &list->at[i]))
             return REFUSE(job,
                           "the node %s still counts on this one; first run `varve cluster "
                           "remove-node`, for this node or for all others",
-                          one->name);
+                          list->at[i].name);
     }
     return VARVE_OK;
 }
 
-/* Without a terminal, the answer is no. */
+/* Asks a yes-or-no question. Without a terminal, the answer is no. */
 static bool ask_operator(const char *question)
 {
     char line[16] = "";
@@ -489,18 +546,17 @@ static bool ask_operator(const char *question)
 
 /* init */
 
+/* Restores the backup that --from names into a new folder. Only if that succeeds does it stop
+ * varved, replace the store with that folder, and put etcd's data aside. */
 static enum varve_status restore_store(struct job *job)
 {
     char path[PATH_MAX];
-    enum varve_status status = machine_make_store(job->machine.config.data_dir, path, &job->error);
-    if (status != VARVE_OK)
-        return status;
-
+    RETURN_UNLESS_OK(machine_make_store(job->machine.config.data_dir, path, &job->error));
     print_line(stdout, "The new cluster has only what is restored, so later writes are lost. Nodes "
                        "that do not respond must stay off until they have joined it.");
 
-    /* The flags from --until on are those of restore, in its order. A cluster does not begin with
-     * --salvage or --replace, which come next there, and are unset here. */
+    /* Run `varve-tool restore`. Our last four flags, from --until on, are its first four. Its other
+     * two, --salvage and --replace, fall on the unused values behind ours, and so are unset. */
     _Static_assert(CLUSTER_FLAG_COUNT + 2 <= TOOL_FLAGS_MAX, "restore reads two more values");
     char *operands[] = {(char *)TEXT_OF(job, FROM), path, NULL};
     if (tool_restore.run(operands, &job->values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
@@ -508,14 +564,13 @@ static enum varve_status restore_store(struct job *job)
         return REFUSE(job, "nothing was changed");
     }
 
-    status = machine_stop(&job->machine, &job->error);
-    if (status == VARVE_OK)
-        status = replace_store(job, path);
-    return status == VARVE_OK ? machine_clear_etcd(job->machine.config.data_dir, &job->error)
-                              : status;
+    RETURN_UNLESS_OK(machine_stop(&job->machine, &job->error));
+    RETURN_UNLESS_OK(replace_store(job, path));
+    return machine_clear_etcd(job->machine.config.data_dir, &job->error);
 }
 
-/* A running varved is asked and not stopped, so that a refusal changes nothing. */
+/* Finds the history and the revision of this machine's store. If varved has the store open, this
+ * asks varved instead of stopping it, so that the command can still refuse without any effect. */
 static enum varve_status read_own_position(struct job *job, struct store_position *ret_position)
 {
     enum varve_status status =
@@ -526,13 +581,14 @@ static enum varve_status read_own_position(struct job *job, struct store_positio
     if (status != VARVE_LOCKED)
         return status;
 
-    /* The store of a single server is no replica. */
+    /* varved is running. If it is a single server, the caller's zeroed position is right: its store
+     * is no replica. */
     if (!config_is_node(&job->machine.config))
         return VARVE_OK;
 
     struct host host = local_host(job);
     struct host_answer answer;
-    host.port = job->machine.config.listen_port;
+    host.port = job->machine.config.listen_port; /* it still runs with the old settings */
     status = host_ask(&job->options, &host, NULL, &answer, NULL);
     *ret_position = recovery_position_of(&answer);
     json_decref(answer.view);
@@ -541,56 +597,72 @@ static enum varve_status read_own_position(struct job *job, struct store_positio
     return VARVE_OK;
 }
 
-/* Refuses a store that is not known to be the newest, unless the operator accepts the loss. */
+/* Checks that no other node has a newer store than this machine, since a new cluster from this
+ * store would lose writes otherwise. The operator can accept that loss. */
 static enum varve_status check_is_newest(struct job *job, const struct recovery *recovery)
 {
     struct store_position own = {0};
-    enum varve_status status = read_own_position(job, &own);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(read_own_position(job, &own));
 
-    /* A single server has no peers. Neither has a store that an earlier run has made a plain one.
-     */
+    /* There is nobody to compare with: this is a single server, or has left in an earlier run. */
     if (!own.is_replica && job->last_list.count == 0)
         return VARVE_OK;
 
     struct varve_error loss = {0};
-    status = recovery_compare(recovery, &own, &loss);
+    const enum varve_status status = recovery_compare(recovery, &own, &loss);
     if (status == VARVE_OK)
-        return status;
+        return VARVE_OK;
+
+    /* VARVE_CONFLICT: a newer store is known to exist, so only the flag can accept the loss. */
     if (status == VARVE_CONFLICT && !GIVEN(job, ACCEPT_DATA_LOSS))
         return REFUSE(job, "%s; run this there, or add --accept-data-loss", loss.text);
 
     print_line(stderr, "varve-tool: warning: %s", loss.text);
-    if (GIVEN(job, ACCEPT_DATA_LOSS) || ask_operator("Create the cluster from this store anyway?"))
+    if (GIVEN(job, ACCEPT_DATA_LOSS))
+        return VARVE_OK;
+
+    /* Some stores could not be compared, so a loss is only possible. A yes is enough for that. */
+    if (ask_operator("Create the cluster from this store anyway?"))
         return VARVE_OK;
     return REFUSE(job, "nothing was changed; start the other nodes, and give new addresses with "
                        "--hosts, or compare the stores with `varve-tool cluster position`; to "
                        "continue from this store, add --accept-data-loss");
 }
 
-static enum varve_status begin_anew(struct job *job, const struct hosts *earlier_hosts)
+/* Checks that the old cluster cannot continue on the other machines, and then prepares the store
+ * and the tokens with which the new one begins. The store is this machine's own, or is restored
+ * from the backup that --from names. */
+static enum varve_status prepare_first_store(struct job *job, struct recovery *recovery)
 {
+    const struct service_config *config = &job->machine.config;
+    RETURN_UNLESS_OK(recovery_ask(recovery, &job->error));
+
+    /* A restore goes back on purpose, so it compares no stores. All other nodes must be off. */
+    const bool restores = GIVEN(job, FROM);
+    RETURN_UNLESS_OK(recovery_check_quorum(recovery, /* must_be_off */ restores, &job->error));
+    if (restores) {
+        RETURN_UNLESS_OK(restore_store(job));
+    } else {
+        RETURN_UNLESS_OK(check_is_newest(job, recovery));
+        RETURN_UNLESS_OK(stop_and_leave(job));
+    }
+    return recovery_take_tokens(recovery, config->cluster, config->data_dir, &job->error);
+}
+
+/* For `init --again`: gives up the old cluster, so that varved can create a new one. First asks the
+ * other machines, which are those of the saved list, of the settings and of --hosts. */
+static enum varve_status abandon_old_cluster(struct job *job)
+{
+    const struct hosts *hosts = &job->settings.hosts;
     struct recovery recovery = {&job->options, &job->last_list, job->machine.config.node_name};
-    for (size_t i = 0; i < earlier_hosts->count; i++) {
-        if (!host_equals(&earlier_hosts->at[i], &job->settings.own))
-            hosts_add(&recovery.hosts, &earlier_hosts->at[i]);
+    for (size_t i = 0; i < hosts->count; i++) {
+        if (!host_equals(&hosts->at[i], &job->settings.own))
+            hosts_add(&recovery.hosts, &hosts->at[i]);
     }
     if (GIVEN(job, HOSTS) && !hosts_parse(&recovery.hosts, TEXT_OF(job, HOSTS)))
         return REFUSE(job, "--hosts takes HOST or HOST:PORT, separated by commas");
 
-    /* A restore goes back on purpose, so it compares no stores, and needs no node to be running. */
-    enum varve_status status = recovery_ask(&recovery, &job->error);
-    if (status == VARVE_OK)
-        status = recovery_check_quorum(&recovery, GIVEN(job, FROM), &job->error);
-    if (status == VARVE_OK && !GIVEN(job, FROM))
-        status = check_is_newest(job, &recovery);
-
-    if (status == VARVE_OK)
-        status = GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job);
-    if (status == VARVE_OK)
-        status = recovery_take_tokens(&recovery, job->machine.config.cluster,
-                                      job->machine.config.data_dir, &job->error);
+    const enum varve_status status = prepare_first_store(job, &recovery);
     recovery_deinit(&recovery);
     return status;
 }
@@ -603,9 +675,9 @@ static bool machine_has_store(const struct machine *machine)
            env_info(env_posix(), path, &info) == VARVE_OK;
 }
 
-/* Without --again, init must not begin a second cluster beside the one that a machine has been in.
- */
-static enum varve_status check_may_continue(struct job *job)
+/* Checks that `init` without --again is safe here. It may be repeated on a node, but must not
+ * create a second cluster beside the one that this machine has been in. */
+static enum varve_status check_may_init(struct job *job)
 {
     const struct machine *machine = &job->machine;
     if (!machine->has_unit)
@@ -614,14 +686,16 @@ static enum varve_status check_may_continue(struct job *job)
     if (!was_made_node(machine))
         return VARVE_OK;
 
-    if (folder_has_data(&machine->folder))
-        return strcmp(job->settings.cluster, machine->config.cluster) == 0
-                   ? VARVE_OK
-                   : REFUSE(job, "this machine is in the cluster %s; another name needs --again",
-                            machine->config.cluster);
+    /* With etcd's data, the node simply stays in its cluster. */
+    if (folder_has_data(&machine->folder)) {
+        if (strcmp(job->settings.cluster, machine->config.cluster) == 0)
+            return VARVE_OK;
+        return REFUSE(job, "this machine is in the cluster %s; another name needs --again",
+                      machine->config.cluster);
+    }
 
-    /* The machine that has created a cluster has no other hosts in its settings, so varved cannot
-     * find out whether that cluster still runs. */
+    /* A wiped node's cluster may still be running. varved cannot always find that out, because the
+     * machine that has created a cluster has no other hosts in its settings. */
     if (!machine_has_store(machine))
         return REFUSE(job, "this machine has been a node, and has lost its data; to take its place "
                            "again, run `varve-tool cluster join` with another node; for a new, "
@@ -629,6 +703,7 @@ static enum varve_status check_may_continue(struct job *job)
     return VARVE_OK;
 }
 
+/* Tells the operator how the other machines join the new cluster. */
 static void print_next_steps(const struct job *job)
 {
     const struct host *own = &job->settings.own;
@@ -658,29 +733,34 @@ static void print_next_steps(const struct job *job)
     buf_deinit(&text);
 }
 
+/* Makes this machine the first node of a cluster. With --again, that replaces its current one. */
+static enum varve_status create_cluster(struct job *job)
+{
+    struct node_settings *settings = &job->settings;
+    RETURN_UNLESS_OK(prepare_job(job, /* is_joining */ false));
+    RETURN_UNLESS_OK(check_address_is_served(job));
+    if (!hosts_parse(&settings->hosts, job->machine.config.cluster_join))
+        return REFUSE(job, "the setting cluster_join is malformed");
+    if (GIVEN(job, AGAIN))
+        RETURN_UNLESS_OK(abandon_old_cluster(job));
+    else
+        RETURN_UNLESS_OK(check_may_init(job));
+
+    /* A new cluster has only this host. But without --again, the hosts of an earlier join stay in
+     * the settings: they keep a machine that has lost etcd's data from creating a second one. */
+    if (GIVEN(job, AGAIN) || settings->hosts.count <= 1)
+        settings->hosts = (struct hosts){.count = 1, .at = {settings->own}};
+
+    RETURN_UNLESS_OK(start_varved(job, /* creates_cluster */ true));
+    print_next_steps(job);
+    return VARVE_OK;
+}
+
 int join_run_init(const char *host, const struct flag_value *values)
 {
     static struct job job;
     job.values = values;
-    enum varve_status status = prepare(&job, true);
-    if (status == VARVE_OK)
-        status = address_check_served(&job.machine, &job.settings.own, !job.is_single, &job.error);
-    if (status == VARVE_OK && !hosts_parse(&job.settings.hosts, job.machine.config.cluster_join))
-        status = REFUSE(&job, "the setting cluster_join is malformed");
-    if (status == VARVE_OK)
-        status =
-            GIVEN(&job, AGAIN) ? begin_anew(&job, &job.settings.hosts) : check_may_continue(&job);
-
-    /* Otherwise the hosts from an earlier join stay. They keep a machine that has lost etcd's data
-     * from beginning a second cluster. */
-    if (GIVEN(&job, AGAIN) || job.settings.hosts.count <= 1)
-        job.settings.hosts = (struct hosts){1, {job.settings.own}};
-
-    if (status == VARVE_OK)
-        status = start_node(&job, true);
-    if (status == VARVE_OK)
-        print_next_steps(&job);
-    return finish(&job, "cannot create the cluster", status);
+    return finish_job(&job, "cannot create the cluster", create_cluster(&job));
 }
 
 /* join */
@@ -689,30 +769,35 @@ int join_run_init(const char *host, const struct flag_value *values)
     "or init has printed another name for it, or it has a certificate of its own, whose CA must "  \
     "be in peer_ca_file here"
 
-static enum varve_status ask_host(struct job *job, const char *text, struct host *ret_host,
-                                  struct host_answer *ret_answer)
+/* Returns what the operator should check if the host that is to be joined cannot be asked. */
+static const char *advice_for(const struct job *job, const struct varve_error *error)
+{
+    if (!host_error_is_distrust(error->text))
+        return "check the name, and that init or join has run there";
+
+    /* A certificate was refused. The operator may not know that the machine's secret was used. */
+    if (has_cluster_secret(&job->machine) && !GIVEN(job, SECRET_FILE))
+        return "either it has another secret than this machine, so give that with "
+               "--secret-file, " OTHER_CAUSES_OF_DISTRUST;
+    return "either the secret is wrong, " OTHER_CAUSES_OF_DISTRUST;
+}
+
+/* Asks the host that the operator has named in `text` about its cluster, and copies the cluster's
+ * name and hosts into job->settings. The caller releases ret_answer->view after any status. */
+static enum varve_status discover_cluster(struct job *job, const char *text, struct host *ret_host,
+                                          struct host_answer *ret_answer)
 {
     struct varve_error error = {0};
     if (!host_parse(varve_slice_str(text), ret_host))
         return REFUSE(job, "\"%s\" is not HOST or HOST:PORT", text);
-
-    if (host_ask(&job->options, ret_host, NULL, ret_answer, &error) != VARVE_OK) {
-        const char *advice = "check the name, and that init or join has run there";
-        if (host_error_is_distrust(error.text))
-            advice = job->machine.old_secret.size > 0 && !is_secured_alone(&job->machine) &&
-                             !GIVEN(job, SECRET_FILE)
-                         ? "either it has another secret than this machine, so give that with "
-                           "--secret-file, " OTHER_CAUSES_OF_DISTRUST
-                         : "either the secret is wrong, " OTHER_CAUSES_OF_DISTRUST;
-        return REFUSE(job, "%s: %s: %s", text, advice, error.text);
-    }
-
+    if (host_ask(&job->options, ret_host, NULL, ret_answer, &error) != VARVE_OK)
+        return REFUSE(job, "%s: %s: %s", text, advice_for(job, &error), error.text);
     if (ret_answer->cluster_id == 0)
         return REFUSE(job, "%s is in no cluster yet; run `varve-tool cluster init` there", text);
     if (ret_answer->member_id == job->membership.own_id)
         return REFUSE(job, "%s is this machine; name another node of the cluster", text);
 
-    /* Any of the nodes can take this one in later, if it should lose etcd's data. */
+    /* Remember all nodes, so that this one can rejoin through any of them if it loses its data. */
     struct hosts *hosts = &job->settings.hosts;
     const json_t *nodes = json_object_get(ret_answer->view, "nodes");
     hosts_add(hosts, ret_host);
@@ -722,27 +807,32 @@ static enum varve_status ask_host(struct job *job, const char *text, struct host
         if (host_parse(varve_slice_str(tree_text_at(json_array_get(nodes, i), "url")), &host))
             hosts_add(hosts, &host);
     }
-    return take_name(job, tree_text_at(ret_answer->view, "cluster"), "init", job->settings.cluster);
+    return copy_name(job, tree_text_at(ret_answer->view, "cluster"), "init", job->settings.cluster);
 }
 
-/* True if this machine was a voter, but is none in the cluster of `answer`. Its store may then have
- * writes that this cluster lacks. A learner, and a node that has lost its ids, help themselves. */
+/* True if this machine comes from another cluster than that of `answer`, or has been removed from
+ * it. Its store may then have writes that this cluster lacks. */
 static bool is_outsider(const struct job *job, const struct host_answer *answer)
 {
     const struct membership *membership = &job->membership;
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
-
-    /* Even without etcd's data, the saved list says which cluster the store belongs to. */
-    if (own == NULL && job->last_list.cluster_id != 0 &&
-        job->last_list.cluster_id != answer->cluster_id)
-        return true;
-    if (own == NULL)
+    if (own == NULL) {
+        /* Even without etcd's data, the saved list says which cluster the store belongs to. */
+        const uint64_t last_cluster_id = job->last_list.cluster_id;
+        if (last_cluster_id != 0 && last_cluster_id != answer->cluster_id)
+            return true;
         return membership->must_create; /* it has left by `init --again` */
-    return membership->list.cluster_id != answer->cluster_id ||
-           (!own->is_learner && host_answer_member_state(answer, own->id) == NULL);
+    }
+    if (membership->list.cluster_id != answer->cluster_id)
+        return true;
+
+    /* A learner (a member without a vote) that was removed joins again by itself. */
+    const bool is_removed = host_answer_member_state(answer, own->id) == NULL;
+    return is_removed && !own->is_learner;
 }
 
-static bool has_store(struct job *job, const struct host *host)
+/* Asks the host whether it has an open store. */
+static bool host_has_store(struct job *job, const struct host *host)
 {
     struct host_answer answer;
     if (host_ask(&job->options, host, NULL, &answer, NULL) != VARVE_OK)
@@ -752,52 +842,54 @@ static bool has_store(struct job *job, const struct host *host)
     return has_history;
 }
 
-/* A node reads the map of slots only with a quorum. A store that is not sharded has none. */
-static bool has_quorum(struct job *job, const struct host *host)
+/* Asks the host for the map of slots, which a node can read only with a quorum. 404 also counts: it
+ * means that the store is not sharded. */
+static bool host_has_quorum(struct job *job, const struct host *host)
 {
     const long http_status = send_request(job, host, "GET", "/cluster/slots");
     return http_status == 200 || http_status == 404;
 }
 
-/* Puts the store aside, and etcd's data unless the cluster needs that. The host is asked after
- * varved has stopped here, so no two machines give up their data on the strength of each other. */
+/* Stops varved, and replaces its store with an empty folder, so that it fetches the cluster's store
+ * when it joins. Also puts etcd's data aside, unless the cluster needs this machine's vote.
+ * `is_member`: this machine has etcd's data of the cluster of `host`. */
 static enum varve_status put_data_aside(struct job *job, const struct host *host, bool is_member)
 {
     char path[PATH_MAX];
-    enum varve_status status = machine_make_store(job->machine.config.data_dir, path, &job->error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(machine_make_store(job->machine.config.data_dir, path, &job->error));
 
-    status = machine_stop(&job->machine, &job->error);
-    if (status == VARVE_OK && !has_store(job, host))
+    /* Ask the host only after varved has stopped here. Otherwise two machines could each see the
+     * other's store, and both give up their own. */
+    enum varve_status status = machine_stop(&job->machine, &job->error);
+    if (status == VARVE_OK && !host_has_store(job, host))
         status = REFUSE(job, "%s has no store now, so this machine keeps its own", host->name);
     if (status != VARVE_OK) {
         (void)rmdir(path); /* it is only an empty folder */
-        revert(job);
+        revert_settings(job);
         return status;
     }
 
-    const bool keeps_vote = is_member && !has_quorum(job, host);
-    status = replace_store(job, path);
-    if (status != VARVE_OK)
-        return status;
-    if (!keeps_vote)
+    const bool is_vote_needed = is_member && !host_has_quorum(job, host);
+    RETURN_UNLESS_OK(replace_store(job, path));
+    if (!is_vote_needed)
         return machine_clear_etcd(job->machine.config.data_dir, &job->error);
     print_line(stdout, "etcd's data stays, because the others have no quorum without it.");
     return VARVE_OK;
 }
 
-/* Puts aside what would keep this machine from joining the cluster of `answer`. */
-static enum varve_status make_way(struct job *job, const struct host *host,
-                                  const struct host_answer *answer)
+/* Puts this machine's data aside if it would keep the machine from joining the cluster of `host`,
+ * or if --again asks for that. `answer` is the host's response to GET /cluster. */
+static enum varve_status put_data_aside_if_needed(struct job *job, const struct host *host,
+                                                  const struct host_answer *answer)
 {
-    const bool is_out = is_outsider(job, answer);
-    if (!is_out && !GIVEN(job, AGAIN))
+    const bool has_foreign_data = is_outsider(job, answer);
+    if (!has_foreign_data && !GIVEN(job, AGAIN))
         return VARVE_OK;
 
-    /* The groups of a sharded store share their secret, so a wrong host would take it in. */
-    if (strcmp(job->settings.cluster, job->machine.config.cluster) != 0 &&
-        check_may_leave(job) != VARVE_OK)
+    /* The clusters of a sharded store share their secret. So if the operator has named a host of
+     * the wrong one, that would accept this machine, although its own cluster still needs it. */
+    const bool changes_cluster = strcmp(job->settings.cluster, job->machine.config.cluster) != 0;
+    if (changes_cluster && check_may_leave(job) != VARVE_OK)
         return REFUSE(job,
                       "%s is in the cluster %s, but the cluster %s still counts on this machine; "
                       "name a node of that one, or first run `varve cluster remove-node` there",
@@ -806,44 +898,54 @@ static enum varve_status make_way(struct job *job, const struct host *host,
     if (strcmp(tree_text_at(answer->view, "state"), "ready") != 0)
         return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host->name,
                       tree_text_at(answer->view, "reason"));
-    if (!GIVEN(job, YES) && !GIVEN(job, AGAIN) &&
-        !ask_operator("This machine has data, but is not in that cluster, as after a removal or a "
-                      "restore.\nPut its store aside, and fetch the cluster's?"))
+
+    bool is_confirmed = GIVEN(job, YES) || GIVEN(job, AGAIN);
+    if (!is_confirmed)
+        is_confirmed =
+            ask_operator("This machine has data, but is not in that cluster, as after a removal or "
+                         "a restore.\nPut its store aside, and fetch the cluster's?");
+    if (!is_confirmed)
         return REFUSE(job,
                       "this machine has data, but is not in the cluster of %s, as after a removal "
                       "or a restore; with --yes, its data is put aside",
                       host->name);
-    return put_data_aside(job, host, !is_out && folder_has_data(&job->machine.folder));
+
+    const bool is_member = !has_foreign_data && folder_has_data(&job->machine.folder);
+    return put_data_aside(job, host, is_member);
 }
 
-int join_run_join(const char *operand, const struct flag_value *values)
+/* Makes this machine a node of the cluster to which the host `host_text` belongs. */
+static enum varve_status join_cluster(struct job *job, const char *host_text)
 {
-    static struct job job;
+    /* Check this first, because later errors would print the secret as the name of a host. */
+    if (strstr(host_text, SECRET_PREFIX) != NULL)
+        return REFUSE(job, "that is the secret; give a host, and the secret when you are asked");
+    RETURN_UNLESS_OK(prepare_job(job, /* is_joining */ true));
+    RETURN_UNLESS_OK(check_address_is_served(job));
+
     struct host host;
     struct host_answer answer = {0};
-    job.values = values;
-
-    /* Errors repeat the host. */
-    enum varve_status status =
-        strstr(operand, SECRET_PREFIX) != NULL
-            ? REFUSE(&job, "that is the secret; give a host, and the secret when you are asked")
-            : prepare(&job, false);
+    enum varve_status status = discover_cluster(job, host_text, &host, &answer);
     if (status == VARVE_OK)
-        status = address_check_served(&job.machine, &job.settings.own, !job.is_single, &job.error);
-    if (status == VARVE_OK)
-        status = ask_host(&job, operand, &host, &answer);
-    if (status == VARVE_OK)
-        status = make_way(&job, &host, &answer);
+        status = put_data_aside_if_needed(job, &host, &answer);
     json_decref(answer.view);
+    if (status != VARVE_OK)
+        return status;
 
-    if (status == VARVE_OK)
-        status = start_node(&job, false);
-    if (status == VARVE_OK && !job.machine.has_unit)
+    RETURN_UNLESS_OK(start_varved(job, /* creates_cluster */ false));
+    if (job->machine.has_unit)
+        print_line(stdout, "The node %s of the cluster %s is ready.", job->settings.name,
+                   job->settings.cluster);
+    else
         print_line(stdout, "Start varved, which then joins by its setting cluster_join.");
-    else if (status == VARVE_OK)
-        print_line(stdout, "The node %s of the cluster %s is ready.", job.settings.name,
-                   job.settings.cluster);
-    return finish(&job, "cannot join", status);
+    return VARVE_OK;
+}
+
+int join_run_join(const char *host, const struct flag_value *values)
+{
+    static struct job job;
+    job.values = values;
+    return finish_job(&job, "cannot join", join_cluster(&job, host));
 }
 
 /* secure */
@@ -861,72 +963,80 @@ static void print_client_settings(const struct job *job)
     print_line(stdout, "Whoever has the secret in %s owns this server.", machine->secret_path);
 }
 
-int join_run_secure(const char *host, const struct flag_value *values)
+static enum varve_status secure_server(struct job *job)
+{
+    RETURN_UNLESS_OK(prepare_job(job, /* is_joining */ false));
+    RETURN_UNLESS_OK(check_address_is_served(job));
+    RETURN_UNLESS_OK(start_varved(job, /* creates_cluster */ false));
+    print_client_settings(job);
+    return VARVE_OK;
+}
+
+int join_run_secure(const struct flag_value *values)
 {
     static struct job job = {.is_single = true};
     job.values = values;
-    enum varve_status status = prepare(&job, true);
-    if (status == VARVE_OK)
-        status = address_check_served(&job.machine, &job.settings.own, !job.is_single, &job.error);
-    if (status == VARVE_OK)
-        status = start_node(&job, false);
-    if (status == VARVE_OK)
-        print_client_settings(&job);
-    return finish(&job, "cannot secure the server", status);
+    return finish_job(&job, "cannot secure the server", secure_server(&job));
 }
 
 /* leave */
 
-/* A machine that was secured, or that has managed tokens, keeps demanding tokens. */
+/* Starts varved as a single server after it has left its cluster. `was_last`: the cluster had no
+ * other nodes. */
 static enum varve_status start_single_server(struct job *job, bool was_last)
 {
+    /* A machine that was secured, or that has managed tokens, keeps TLS and tokens. Any other one
+     * returns to the settings that it had before it joined. */
     const struct managed_file tokens = managed_file_locate(job->machine.config.data_dir);
-    job->is_single = job->machine.is_secured || access(tokens.path, F_OK) == 0;
-    if (!job->is_single)
+    const bool stays_secure = job->machine.is_secured || access(tokens.path, F_OK) == 0;
+    if (!stays_secure)
         return machine_unconfigure(&job->machine, &job->error);
+    job->is_single = true;
+    job->settings.cluster[0] = '\0';
 
     /* If the cluster may continue elsewhere, its clients must not mistake this server for a node.
      * A new secret gives it a CA that they do not trust. */
-    enum varve_status status = VARVE_OK;
-    job->settings.cluster[0] = '\0';
     if (!was_last) {
         print_line(stdout,
                    "The cluster has other nodes, so this machine gets a new secret and CA.");
-        status = secret_generate(&job->settings.secret, &job->error);
+        RETURN_UNLESS_OK(secret_generate(&job->settings.secret, &job->error));
     }
-    if (status == VARVE_OK)
-        status = derive_credentials(job);
-    return status == VARVE_OK ? start_node(job, false) : status;
+    RETURN_UNLESS_OK(derive_credentials(job));
+    return start_varved(job, /* creates_cluster */ false);
 }
 
-int join_run_leave(const char *host, const struct flag_value *values)
+/* Turns this node into a single server, if no other node still counts on it. */
+static enum varve_status leave_cluster(struct job *job)
+{
+    RETURN_UNLESS_OK(prepare_job(job, /* is_joining */ false));
+    if (job->machine.has_unit && !was_made_node(&job->machine))
+        return REFUSE(job, "neither init nor join has run on this machine");
+    RETURN_UNLESS_OK(check_may_leave(job));
+
+    /* The saved list may still have nodes that were removed. But no other node lists this one, so
+     * if it still has a quorum, it is the whole cluster. */
+    const struct host own = local_host(job);
+    const bool was_last = job->membership.list.count == 1 || host_has_quorum(job, &own);
+    RETURN_UNLESS_OK(stop_and_leave(job));
+    if (!job->machine.has_unit) {
+        print_line(stdout,
+                   "The store has a new history. Start varved without the cluster's settings.");
+        return VARVE_OK;
+    }
+
+    RETURN_UNLESS_OK(start_single_server(job, was_last));
+    if (job->is_single) /* it has stayed a secure server */
+        print_line(stdout, "varved is a single server again, still with TLS and its tokens. Its "
+                           "store has a new history.");
+    else
+        print_line(stdout, "varved is a single server again, with the settings that it had before "
+                           "it joined. Its store has a new history.");
+    return VARVE_OK;
+}
+
+int join_run_leave(const struct flag_value *values)
 {
     static struct job job;
     job.values = values;
-    enum varve_status status = prepare(&job, true);
-    if (status == VARVE_OK && job.machine.has_unit && !was_made_node(&job.machine))
-        status = REFUSE(&job, "neither init nor join has run on this machine");
-    if (status == VARVE_OK)
-        status = check_may_leave(&job);
-
-    /* The saved list lags behind a removal. But no other node has confirmed this one's membership,
-     * so if it still has a quorum, it is the whole cluster. */
-    const struct host own = local_host(&job);
-    const bool was_last =
-        status == VARVE_OK && (job.membership.list.count == 1 || has_quorum(&job, &own));
-    if (status == VARVE_OK)
-        status = stop_and_leave(&job);
-    if (status == VARVE_OK && job.machine.has_unit)
-        status = start_single_server(&job, was_last);
-
-    if (status == VARVE_OK && !job.machine.has_unit)
-        print_line(stdout,
-                   "The store has a new history. Start varved without the cluster's settings.");
-    else if (status == VARVE_OK && job.is_single)
-        print_line(stdout, "varved is a single server again, still with TLS and its tokens. Its "
-                           "store has a new history.");
-    else if (status == VARVE_OK)
-        print_line(stdout, "varved is a single server again, with the settings that it had before "
-                           "it joined. Its store has a new history.");
-    return finish(&job, "cannot leave the cluster", status);
+    return finish_job(&job, "cannot leave the cluster", leave_cluster(&job));
 }

@@ -26,14 +26,15 @@ enum cluster_flag {
     CLUSTER_FLAG_COUNT
 };
 
-/* `values` has an element for each flag. `host` is NULL, except for join. */
+/* `values` has an element for each enum cluster_flag. `host` is NULL for init. */
 int join_run_init(const char *host, const struct flag_value *values);
 int join_run_join(const char *host, const struct flag_value *values);
-int join_run_secure(const char *host, const struct flag_value *values);
-int join_run_leave(const char *host, const struct flag_value *values);
+int join_run_secure(const struct flag_value *values);
+int join_run_leave(const struct flag_value *values);
 
-/* Makes a closed store one of its own, and puts the data of its etcd aside. VARVE_INVALID: it was
- * no replica. Fails like varve_replica_leave. */
+/* Takes the closed store of a node out of its cluster, so that a single server can open it. Removes
+ * its checkpoints, and puts the data of its etcd aside. VARVE_INVALID: it belongs to no cluster, or
+ * the path does not end with its name. Also fails like varve_replica_leave. */
 MUST_CHECK enum varve_status join_leave_store(const char *path, struct varve_error *ret_error);
 
 #endif

@@ -25,9 +25,10 @@ struct machine {
     bool has_unit;   /* false: varved does not run under systemd */
 };
 
-/* With `config_path`, or if the environment has VARVE_DATA_DIR as in the image, the settings come
- * from that file and the environment. Otherwise they are the unit's. VARVE_INVALID: the caller is
- * not root, or there is no such unit. Call machine_deinit in any case. */
+/* Reads how varved is set up on this machine. Its settings are those of the systemd unit. But with
+ * `config_path`, or with VARVE_DATA_DIR as in the container image, systemd is not used, and they
+ * come from that file and the environment. VARVE_INVALID: the caller is not root, or there is no
+ * such unit. Call machine_deinit in any case. */
 MUST_CHECK enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
                                           struct varve_error *ret_error);
 void machine_deinit(struct machine *machine);
@@ -44,7 +45,9 @@ struct node_settings {
     struct hosts hosts;
 };
 
-/* Returns whether the operator has chosen `listen`, so that machine_configure leaves it alone. */
+/* Returns whether machine_configure leaves the setting `listen` alone, because the operator has
+ * chosen it. Otherwise it makes varved listen on all networks. `is_node` says whether varved
+ * is to be a node or a single server. */
 bool machine_keeps_listen(const struct machine *machine, bool is_node);
 
 /* Writes secret and drop-in, and restarts varved with them. Does not wait until it serves. If they
@@ -57,25 +60,26 @@ MUST_CHECK enum varve_status machine_configure(struct machine *machine,
 MUST_CHECK enum varve_status machine_publish_ca(const struct machine *machine,
                                                 const struct secret *secret,
                                                 struct varve_error *ret_error);
-/* Undoes that, and machine_stop. varved then runs only if it did at machine_read. */
+/* Undoes machine_configure and machine_stop. varved then runs only if it did at machine_read. */
 MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error);
 /* Removes the drop-in, puts the secret aside, and starts varved as a single server. */
 MUST_CHECK enum varve_status machine_unconfigure(const struct machine *machine,
                                                  struct varve_error *ret_error);
 
-/* Without a unit, it only checks that varved is stopped: VARVE_LOCKED. */
+/* Stops varved. Without a unit it cannot, and returns VARVE_LOCKED if varved is running. */
 MUST_CHECK enum varve_status machine_stop(const struct machine *machine,
                                           struct varve_error *ret_error);
 
-/* VARVE_INVALID: varved has exited, and is not restarted or exits each time. The text is its own,
- * if systemd has one. */
+/* Asks systemd whether varved has failed. VARVE_INVALID: it has exited permanently, or exits after
+ * each restart. The error has varved's own reason, if systemd knows one. */
 MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
 /* Prints the unit's last warnings and errors since `started_at`, from the journal to stderr. */
 void machine_print_log(const struct machine *machine);
 
 /* These need a stopped varved. */
 
-/* VARVE_IO: the folder of the etcd beside this store is a link that root must not follow. */
+/* Checks the path of etcd's folder beside this store. VARVE_IO: it has a symbolic link that root
+ * must not follow. */
 MUST_CHECK enum varve_status machine_check_etcd(const char *data_dir,
                                                 struct varve_error *ret_error);
 
@@ -91,9 +95,9 @@ MUST_CHECK enum varve_status machine_request_cluster(const struct machine *machi
  * mount point, so machine_replace_store would fail. */
 MUST_CHECK enum varve_status machine_make_store(const char *data_dir, char ret_path[PATH_MAX],
                                                 struct varve_error *ret_error);
-/* Renames the store to `ret_old`, a name that is free, and that folder to the store. */
+/* Renames the store to STORE.old-N, and the folder `path` to the store's name. Tells the user where
+ * the earlier store is. */
 MUST_CHECK enum varve_status machine_replace_store(const char *data_dir, const char *path,
-                                                   char ret_old[PATH_MAX],
                                                    struct varve_error *ret_error);
 
 #endif

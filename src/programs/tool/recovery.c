@@ -16,17 +16,15 @@ enum varve_status recovery_read_position(const char *path, struct store_position
     struct varve_db *db = NULL;
     varve_options_init(&options);
     options.create_if_missing = false;
-    options.replica = true;
-    enum varve_status status = varve_open(path, &options, &db, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    options.replica = true; /* accept the store of a node too */
+    RETURN_UNLESS_OK(varve_open(path, &options, &db, ret_error));
 
     struct varve_stats stats;
     varve_stats_read(db, &stats);
     *ret_position = (struct store_position){stats.history, stats.revision,
-                                            varve_replica_position(db, NULL, NULL)};
+                                            .is_replica = varve_replica_position(db, NULL, NULL)};
 
-    status = varve_close(db);
+    const enum varve_status status = varve_close(db);
     if (status != VARVE_OK)
         return error_set(ret_error, status, "cannot close the store: %s", status_reason(status));
     return VARVE_OK;
@@ -45,14 +43,16 @@ static const json_t *etcd_field(const struct host_answer *answer, const char *na
     return json_object_get(json_object_get(answer->view, "etcd"), name);
 }
 
-/* A machine that has lost etcd's folder does not know its cluster's id, so any cluster counts. */
+/* True if the host that gave `answer` is in the cluster that is to be replaced. If this machine has
+ * lost etcd's folder, it does not know that cluster's id, so any cluster counts. */
 static bool is_in_old_cluster(const struct recovery *recovery, const struct host_answer *answer)
 {
     const uint64_t cluster_id = recovery->list->cluster_id;
     return answer->cluster_id != 0 && (cluster_id == 0 || answer->cluster_id == cluster_id);
 }
 
-/* Returns false if memory is short. */
+/* Records a member's name, and adds its host to those that will be asked, unless it is this
+ * machine. Returns false if memory is short. */
 static bool add_member(struct recovery *recovery, const char *name, const char *peer_url)
 {
     struct cluster_member member = {0};
@@ -65,20 +65,26 @@ static bool add_member(struct recovery *recovery, const char *name, const char *
     return name[0] == '\0' || json_object_set_new(recovery->names, name, json_null()) == 0;
 }
 
+/* Asks one host for its view of the cluster, and adds the members that it lists to `recovery`. The
+ * answer stays zeroed if the host is off, or turns out to be this machine. */
 static enum varve_status ask_host(struct recovery *recovery, const struct host *host,
                                   struct host_answer *ret_answer, struct varve_error *ret_error)
 {
     struct varve_error error = {0};
     const enum varve_status status = host_ask(recovery->options, host, NULL, ret_answer, &error);
     if (status == VARVE_UNREACHABLE && !host_error_is_distrust(error.text))
-        return VARVE_OK;
+        return VARVE_OK; /* nothing responds there, not even with a wrong certificate */
+
+    /* The host is running. If it has moved, its certificate is still for its earlier address. */
     if (status != VARVE_OK && host_ask_moved(recovery->options, host, ret_answer) != VARVE_OK)
         return error_set(ret_error, VARVE_INVALID,
                          "%s is running, but it and this machine do not accept each other; compare "
                          "their secrets: %s",
                          host->name, error.text);
 
-    if (strcmp(tree_text_at(ret_answer->view, "node"), recovery->own_name) == 0) {
+    const bool is_this_machine =
+        strcmp(tree_text_at(ret_answer->view, "node"), recovery->own_name) == 0;
+    if (is_this_machine) {
         json_decref(ret_answer->view);
         *ret_answer = (struct host_answer){0};
     }
@@ -104,11 +110,11 @@ enum varve_status recovery_ask(struct recovery *recovery, struct varve_error *re
             return error_no_memory(ret_error);
     }
 
-    /* The hosts grow during this loop. */
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < recovery->hosts.count; i++)
-        status = ask_host(recovery, &recovery->hosts.at[i], &recovery->answers[i], ret_error);
-    return status;
+    /* ask_host appends the hosts that it learns of, so those are asked too. */
+    for (size_t i = 0; i < recovery->hosts.count; i++)
+        RETURN_UNLESS_OK(
+            ask_host(recovery, &recovery->hosts.at[i], &recovery->answers[i], ret_error));
+    return VARVE_OK;
 }
 
 void recovery_deinit(struct recovery *recovery)
@@ -120,7 +126,8 @@ void recovery_deinit(struct recovery *recovery)
 
 /* Deciding */
 
-/* Voters that are up count even without a leader, because they may be about to elect one. */
+/* True if, by a node's answer, its cluster has a quorum or may soon have one. A majority of voters
+ * that are up counts even without a leader, because they may be about to elect one. */
 static bool may_have_quorum(const struct host_answer *answer)
 {
     const json_t *members = etcd_field(answer, "members");
@@ -134,7 +141,7 @@ static bool may_have_quorum(const struct host_answer *answer)
             down++;
     }
 
-    /* A node shows no members until it has asked them once. */
+    /* No voters means that nothing is known: a node shows no members until it has asked them. */
     return voters == 0 || 2 * down < voters || json_is_true(etcd_field(answer, "has_quorum"));
 }
 
@@ -143,10 +150,13 @@ enum varve_status recovery_check_quorum(const struct recovery *recovery, bool mu
 {
     for (size_t i = 0; i < recovery->hosts.count; i++) {
         const struct host_answer *answer = &recovery->answers[i];
-        if (!is_in_old_cluster(recovery, answer) || !(must_be_off || may_have_quorum(answer)))
+        const bool is_obstacle =
+            is_in_old_cluster(recovery, answer) && (must_be_off || may_have_quorum(answer));
+        if (!is_obstacle)
             continue;
 
-        /* A node that has just started has not yet found out that the others are gone. */
+        /* A node without a quorum may just have started, and not yet know that the others are gone.
+         * Waiting is then enough. */
         const bool is_certain = must_be_off || json_is_true(etcd_field(answer, "has_quorum"));
         return error_set(
             ret_error, VARVE_INVALID,
@@ -159,8 +169,10 @@ enum varve_status recovery_check_quorum(const struct recovery *recovery, bool mu
     return VARVE_OK;
 }
 
-/* Returns why the store of this node cannot be compared with one of `history`, or NULL. */
-static const char *why_unknown(const struct recovery *recovery, const char *name, uint64_t history)
+/* Returns why the store of the node `name` cannot be compared with this machine's, which has the id
+ * `history`. Returns NULL if it can: revisions are comparable within one history. */
+static const char *why_incomparable(const struct recovery *recovery, const char *name,
+                                    uint64_t history)
 {
     const char *reason = "does not respond";
     for (size_t i = 0; i < recovery->hosts.count; i++) {
@@ -188,7 +200,7 @@ static bool warn_of_unknown_stores(const struct recovery *recovery,
     for (void *at = json_object_iter(recovery->names); at != NULL;
          at = json_object_iter_next(recovery->names, at)) {
         const char *name = json_object_iter_key(at);
-        const char *reason = why_unknown(recovery, name, own->history);
+        const char *reason = why_incomparable(recovery, name, own->history);
         if (reason != NULL && strcmp(name, recovery->own_name) != 0) {
             print_line(stderr, "varve-tool: warning: the node %s %s", name, reason);
             has_unknown = true;
@@ -202,6 +214,7 @@ enum varve_status recovery_compare(const struct recovery *recovery,
 {
     const bool has_unknown = warn_of_unknown_stores(recovery, own);
 
+    /* Find the host with the highest revision. Only those of the same history are comparable. */
     uint64_t highest = own->revision;
     size_t newest = 0;
     for (size_t i = 0; i < recovery->hosts.count; i++) {
@@ -219,13 +232,13 @@ enum varve_status recovery_compare(const struct recovery *recovery,
                          tree_text_at(recovery->answers[newest].view, "node"),
                          recovery->hosts.at[newest].name, highest, own->revision);
     if (has_unknown)
-        return error_set(
-            ret_error, VARVE_UNREACHABLE,
-            "acknowledged writes may be lost: all that other nodes have after revision "
-            "%" PRIu64 ", at which this store ends",
-            own->revision);
+        return error_set(ret_error, VARVE_UNREACHABLE,
+                         "acknowledged writes may be lost: this store ends at revision %" PRIu64
+                         ", and other nodes may have later ones",
+                         own->revision);
 
-    /* A store is synced once a second. Until then only etcd has a write durably. */
+    /* Stores are synced once a second, so after a crash the last writes may be only in etcd's data,
+     * which the new cluster does not use. */
     print_line(stdout,
                "No machine has a newer store than this one, at revision %" PRIu64 ". If machines "
                "have crashed or lost power, the writes of their last seconds may be lost.",
@@ -235,6 +248,7 @@ enum varve_status recovery_compare(const struct recovery *recovery,
 
 /* Tokens */
 
+/* True if each other node that any list names has responded. False if no node is known at all. */
 static bool have_all_responded(const struct recovery *recovery)
 {
     for (void *at = json_object_iter(recovery->names); at != NULL;
@@ -256,9 +270,9 @@ enum varve_status recovery_take_tokens(const struct recovery *recovery, const ch
     struct buf own = {0};
     enum varve_status status = managed_file_read(&file, &own, ret_error);
 
-    /* A damaged list has the version 0, so it never wins. */
+    /* Find the list with the highest version. A damaged one has version 0, so it never wins. */
     struct varve_slice newest = buf_slice(&own);
-    const char *source = NULL;
+    const char *source = NULL; /* the node that has `newest`; NULL: this one */
     for (size_t i = 0; i < recovery->hosts.count; i++) {
         const json_t *view = recovery->answers[i].view;
         const struct varve_slice text = varve_slice_str(tree_text_at(view, "token_list"));

@@ -16,7 +16,7 @@ struct store_position {
     bool is_replica; /* false: the store belongs to no cluster */
 };
 
-/* Reads the position of a store that no process has open. Fails like varve_open. */
+/* Reads the history and revision of a store that no process has open. Fails like varve_open. */
 MUST_CHECK enum varve_status recovery_read_position(const char *path,
                                                     struct store_position *ret_position,
                                                     struct varve_error *ret_error);
@@ -40,20 +40,21 @@ struct recovery {
 MUST_CHECK enum varve_status recovery_ask(struct recovery *recovery, struct varve_error *ret_error);
 void recovery_deinit(struct recovery *recovery);
 
-/* VARVE_INVALID: the machines that run could continue as the old cluster. With `must_be_off`, any
- * running node of that cluster is refused. */
+/* Checks, by the responses to recovery_ask, that the old cluster cannot continue beside a new one.
+ * VARVE_INVALID: it may still have a quorum; or, with `must_be_off`, one of its nodes runs. */
 MUST_CHECK enum varve_status recovery_check_quorum(const struct recovery *recovery,
                                                    bool must_be_off, struct varve_error *ret_error);
 
-/* Prints which writes a new cluster from the store at `own` may lack. VARVE_CONFLICT: a machine has
- * a newer store, and the error names the newest. VARVE_UNREACHABLE: none that has responded does,
- * but some stores could not be compared. */
+/* Compares this machine's store, which is at `own`, with those of the other nodes, and prints which
+ * writes a new cluster from it may lack. VARVE_CONFLICT: a machine has a newer store, and the error
+ * names the newest. VARVE_UNREACHABLE: no newer one was found, but some could not be compared. */
 MUST_CHECK enum varve_status recovery_compare(const struct recovery *recovery,
                                               const struct store_position *own,
                                               struct varve_error *ret_error);
 
-/* Gives the stopped node with this store the newest list of managed tokens that it or a responding
- * node of `cluster` has. Warns if a node has not responded. Fails like managed_file_write. */
+/* Replaces the list of managed tokens beside the store in `data_dir`, if a node of `cluster` has
+ * responded with a newer one. varved must be stopped. Warns if a node has not responded. Fails like
+ * managed_file_write. */
 MUST_CHECK enum varve_status recovery_take_tokens(const struct recovery *recovery,
                                                   const char *cluster, const char *data_dir,
                                                   struct varve_error *ret_error);

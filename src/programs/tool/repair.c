@@ -7,10 +7,8 @@
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 
-static void finding_print(void *context, const struct finding *finding, const char *line)
+static void print_finding(void *context, const struct finding *finding, const char *line)
 {
-    (void)context;
-    (void)finding;
     puts(line); /* keys in the line are already escaped */
 }
 
@@ -21,7 +19,8 @@ static const char *no_loss_text(const struct repair_result *result)
                : "no loss found";
 }
 
-static int dry_run_print(const char *path, const struct repair_result *result)
+/* Prints what to do about a store that is still damaged. Returns the exit code. */
+static int report_unrepaired(const char *path, const struct repair_result *result)
 {
     if (result->was_resumed)
         print_line(stdout,
@@ -35,8 +34,9 @@ static int dry_run_print(const char *path, const struct repair_result *result)
     return TOOL_DAMAGED;
 }
 
-static int repaired_print(const char *path, const struct repair_options *options,
-                          const struct repair_result *result)
+/* Prints how the store was repaired, and what that may have lost. Returns the exit code. */
+static int report_repaired(const char *path, const struct repair_options *options,
+                           const struct repair_result *result)
 {
     const char *how = "with loss: a key whose value was damaged is absent; where blocks or frames "
                       "are lost, keys may be missing, have an older value, or reappear after being "
@@ -49,10 +49,9 @@ static int repaired_print(const char *path, const struct repair_options *options
         how = "with loss: the store is as it was before the first lost write";
 
     print_line(stdout, "the replaced files and report.txt are in %s", result->aside);
+    const bool may_lose_more = result->losses > 0 && result->is_uncertain;
     print_line(stdout, "%s: repaired, %s%s", path, how,
-               result->losses > 0 && result->is_uncertain
-                   ? "; without a usable manifest, other keys may be affected too"
-                   : "");
+               may_lose_more ? "; without a usable manifest, other keys may be affected too" : "");
     return TOOL_OK;
 }
 
@@ -64,30 +63,36 @@ static const struct flag flags[] = {
                         "also drop all writes after the first lost one"},
 };
 
-static int run(char **operands, const struct flag_value *values)
+/* Repairs the store operands[0], or with --dry-run only reports its damage. Returns the exit
+ * code. */
+static int run_repair(char **operands, const struct flag_value *values)
 {
-    const bool dry = values[DRY_RUN].given, accepts = values[ACCEPT_DATA_LOSS].given;
-    if (dry && accepts)
-        return tool_refuse(&tool_repair, "use --dry-run or --accept-data-loss, but not both");
     const char *path = operands[0];
+    const bool is_dry_run = values[DRY_RUN].given, accepts_loss = values[ACCEPT_DATA_LOSS].given;
+    if (is_dry_run && accepts_loss)
+        return tool_refuse(&tool_repair, "use --dry-run or --accept-data-loss, but not both");
+
     struct repair_options options = {.mode = REPAIR_DRY_RUN,
                                      .stop_at_damage = values[STOP_AT_DAMAGE].given,
-                                     .found = finding_print};
+                                     .found = print_finding};
+    if (!is_dry_run)
+        options.mode = accepts_loss ? REPAIR_ACCEPT_LOSS : REPAIR_LOSSLESS;
     struct repair_result result = {0};
     struct varve_error error = {0};
-    if (!dry)
-        options.mode = accepts ? REPAIR_ACCEPT_LOSS : REPAIR_LOSSLESS;
-    enum varve_status status = store_repair(env_posix(), path, &options, &result, &error);
-    if (status == VARVE_CORRUPT && result.losses > 0 && !accepts)
-        return dry_run_print(path, &result);
+    const enum varve_status status = store_repair(env_posix(), path, &options, &result, &error);
+
+    /* The repair has refused to run, because it would lose data. */
+    if (status == VARVE_CORRUPT && result.losses > 0 && !accepts_loss)
+        return report_unrepaired(path, &result);
     if (status != VARVE_OK)
         return tool_fail("cannot repair the store", status, &error);
+    if (result.was_damaged && is_dry_run)
+        return report_unrepaired(path, &result);
     if (result.was_damaged)
-        return dry ? dry_run_print(path, &result) : repaired_print(path, &options, &result);
-    print_line(stdout, "%s: intact, nothing to repair%s", path,
-               result.has_torn_tail
-                   ? "; varve-tool verify shows a torn tail, which the next open truncates"
-                   : "");
+        return report_repaired(path, &options, &result);
+
+    const char *remark = "; varve-tool verify shows a torn tail, which the next open truncates";
+    print_line(stdout, "%s: intact, nothing to repair%s", path, result.has_torn_tail ? remark : "");
     return TOOL_OK;
 }
 
@@ -98,5 +103,5 @@ const struct tool_command tool_repair = {
     .operand_count = 1,
     .flags = flags,
     .flag_count = ARRAY_COUNT(flags),
-    .run = run,
+    .run = run_repair,
 };

@@ -31,7 +31,7 @@ enum { UNTIL, HISTORY, ABOVE, KEY_FILE, SALVAGE, REPLACE, MAX_AGE = SALVAGE };
 static const struct flag restore_flags[] = {
     COMMON_FLAGS,
     [SALVAGE] = {"salvage", FLAG_SWITCH, NULL, "restore all that is intact in a damaged bucket"},
-    [REPLACE] = {"replace", FLAG_SWITCH, NULL, "put the present store aside, as STORE.old-N"},
+    [REPLACE] = {"replace", FLAG_SWITCH, NULL, "replace an existing store; keep it as STORE.old-N"},
 };
 static const struct flag drill_flags[] = {
     COMMON_FLAGS,
@@ -47,7 +47,7 @@ struct restoration {
 
     /* Results */
     char summary[200]; /* such as "revision 42, 3 files, 4711 bytes" */
-    bool has_damage;   /* which the restore has found a way around */
+    bool has_damage;   /* a base was damaged, so the restore has used an older one */
     bool has_loss;     /* only with `salvage` */
     uint64_t time_ms;  /* of the restored state */
 };
@@ -61,15 +61,16 @@ static void on_signal(int number)
     atomic_store(&stop_requested, true);
 }
 
-/* Lets a signal stop the work on a bucket only after the decrypted files are removed. */
-static void signals_defer(const char *source)
+/* If `source` is a bucket, makes a signal such as SIGINT only request a stop, so that the decrypted
+ * files are removed before the process exits. */
+static void defer_signals(const char *source)
 {
     if (bucket_is_at(source))
         stop_signals_handle(on_signal);
 }
 
-/* Undoes signals_defer, and ends the process if a signal has come meanwhile. */
-static void signals_deliver(void)
+/* Undoes defer_signals, and raises the signal again if one has arrived meanwhile. */
+static void deliver_signals(void)
 {
     stop_signals_handle(SIG_DFL);
     if (stop_signal != 0) {
@@ -81,35 +82,39 @@ static void signals_deliver(void)
 static int refuse_size(const struct restoration *job)
 {
     print_line(stderr,
-               "varve-tool: the drill would fill the disk of %s, of which it may take %" PRIu64
+               "varve-tool: the drill would fill the disk of %s, where it may use only %" PRIu64
                " MiB; set TMPDIR to another disk, or name a directory after the backup",
                job->store, job->bytes_max >> 20);
     return TOOL_CANNOT;
 }
 
+/* Restores the backup directory job->source to job->store, and sets the results in `job`. Prints
+ * any failure, and returns the exit code. */
 static int restore_backup(struct restoration *job)
 {
     struct varve_error error = {0};
     struct varve_backup_info info = {0};
     const struct flag_value *above = &job->values[ABOVE];
 
-    /* If the path is wrong, that is the more useful thing to say. */
+    /* Some options work only on a bucket. If the source is missing, the restore below says that. */
     const bool needs_bucket = job->values[UNTIL].given || job->values[HISTORY].given ||
                               job->values[KEY_FILE].given || job->salvage;
     if (needs_bucket && access(job->source, F_OK) == 0)
         return tool_refuse(job->command,
                            "--until, --history, --key-file and --salvage need a bucket to which "
-                           "varve backup to has sent its first base. If this used to be one, "
+                           "`varve backup to` has sent its first base. If this used to be one, "
                            "somebody has replaced it, so do not trust it");
 
-    /* If the backup cannot be read, the restore says why. */
+    /* Check the size first. If the backup cannot be read, the restore below says why. */
     if (job->bytes_max != 0 && varve_backup_read(job->source, &info, NULL) == VARVE_OK &&
         info.bytes > job->bytes_max)
         return refuse_size(job);
 
-    const enum varve_status status =
-        above->given ? restore_above(job->source, job->store, above->number, &info, &error)
-                     : varve_backup_restore(job->source, job->store, &info, &error);
+    enum varve_status status;
+    if (above->given)
+        status = restore_above(job->source, job->store, above->number, &info, &error);
+    else
+        status = varve_backup_restore(job->source, job->store, &info, &error);
     if (status != VARVE_OK)
         return tool_fail("the restore failed", status, &error);
     snprintf(job->summary, sizeof job->summary,
@@ -119,17 +124,19 @@ static int restore_backup(struct restoration *job)
     return TOOL_OK;
 }
 
-/* Names each gap before the restored base. Usually the backup was only interrupted then. But a
- * server that was reset to a snapshot leaves the same trace, if it had nothing left to compare. */
-static void gaps_name(const struct history *history, uint64_t base_revision)
+/* Prints a warning for each gap in the bucket's changes before the restored base (the full backup
+ * at `base_revision`). Usually a gap only means that the backup was interrupted. But a server that
+ * was reset to a snapshot of its machine can leave the same trace, and has lost writes. */
+static void warn_of_gaps(const struct history *history, uint64_t base_revision)
 {
+    /* Follow the changes from the oldest base on. */
     struct chain chain = chain_begin(history, &history->bases[0]);
     while (chain.revision < base_revision) {
         const struct chain before = chain;
         if (chain_next(&chain) != NULL)
-            continue;
+            continue; /* the changes continue without a gap */
         if (!chain_skip_gap(&chain))
-            return;
+            return; /* the history ends here */
 
         char from[UTC_TEXT_BYTES], to[UTC_TEXT_BYTES];
         print_line(stderr,
@@ -141,11 +148,11 @@ static void gaps_name(const struct history *history, uint64_t base_revision)
     }
 }
 
-/* Tells the user what a restore that has succeeded may lack. */
-static void doubts_name(const struct bucket_restore *restore)
+/* After a successful restore, prints warnings about commits that the bucket may lack. */
+static void warn_of_missing_commits(const struct bucket_restore *restore)
 {
     char time[UTC_TEXT_BYTES];
-    gaps_name(restore->request.history, restore->result.base_revision);
+    warn_of_gaps(restore->request.history, restore->result.base_revision);
     if (restore->result.is_at_end && restore->request.until_ms != RESTORE_NO_LIMIT)
         print_line(stderr,
                    "varve-tool: warning: the bucket has no commit after %s; if there were any "
@@ -154,6 +161,8 @@ static void doubts_name(const struct bucket_restore *restore)
                    utc_format(restore->result.time_ms, time));
 }
 
+/* Restores from the bucket job->source to job->store, and sets the results in `job`. Prints any
+ * failure, and returns the exit code. */
 static int restore_bucket(struct restoration *job)
 {
     char time[UTC_TEXT_BYTES];
@@ -172,10 +181,10 @@ static int restore_bucket(struct restoration *job)
     if (status == VARVE_OK)
         status = bucket_restore_run(&restore, job->store, &error);
     if (status == VARVE_OK)
-        doubts_name(&restore);
+        warn_of_missing_commits(&restore);
     bucket_restore_close(&restore);
 
-    if (status == VARVE_END)
+    if (status == VARVE_END) /* an option is wrong or missing, and the user has been told */
         return TOOL_USAGE;
     if (status == VARVE_NO_SPACE && job->bytes_max != 0)
         return refuse_size(job);
@@ -195,14 +204,17 @@ static int restore_bucket(struct restoration *job)
 
 static int restore(struct restoration *job)
 {
-    return bucket_is_at(job->source) ? restore_bucket(job) : restore_backup(job);
+    if (bucket_is_at(job->source))
+        return restore_bucket(job);
+    return restore_backup(job);
 }
 
-/* Restores beside the store, and then gives the result the store's name. So the list of tokens,
- * which is found by that name, still applies. The caller has locked the store. */
+/* Restores into a new folder beside the store, puts the store aside, and gives the new folder its
+ * name. So the list of tokens, which is found by that name, still applies. The caller has locked
+ * the store. Returns the exit code. */
 static int restore_and_swap(struct restoration *job)
 {
-    char path[PATH_MAX], old[PATH_MAX];
+    char path[PATH_MAX];
     struct varve_error error = {0};
     const char *store = job->store;
     if (machine_make_store(store, path, &error) != VARVE_OK)
@@ -216,14 +228,16 @@ static int restore_and_swap(struct restoration *job)
         return result;
     }
 
-    if (machine_replace_store(store, path, old, &error) != VARVE_OK)
+    if (machine_replace_store(store, path, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
-    print_line(stdout, "The earlier store is now %s. Delete it when you no longer need it.", old);
     return TOOL_OK;
 }
 
-static int replace(struct restoration *job)
+/* For --replace: restores in place of the existing store, and holds that store's lock meanwhile, so
+ * that no varved opens it. Returns the exit code. */
+static int replace_store(struct restoration *job)
 {
+    /* Beside a node's store lies the data of its etcd, which would not fit the restored store. */
     struct folder etcd;
     folder_locate(&etcd, job->store);
     if (folder_has_data(&etcd))
@@ -234,9 +248,9 @@ static int replace(struct restoration *job)
     const enum varve_status status = env_lock_file(env_posix(), job->store, &lock);
     if (status != VARVE_OK) {
         struct varve_error error = {0};
-        (void)error_set_path(&error, status, job->store, "%s",
-                             status == VARVE_LOCKED ? "it is open; stop varved first"
-                                                    : status_reason(status));
+        const char *reason =
+            status == VARVE_LOCKED ? "it is open; stop varved first" : status_reason(status);
+        (void)error_set_path(&error, status, job->store, "%s", reason);
         return tool_fail("cannot replace the store", status, &error);
     }
     const int result = restore_and_swap(job);
@@ -244,85 +258,100 @@ static int replace(struct restoration *job)
     return result;
 }
 
+/* Restores the backup or bucket operands[0] to the store operands[1]. Returns the exit code. */
 static int run_restore(char **operands, const struct flag_value *values)
 {
     struct restoration job = {&tool_restore, operands[0], operands[1], values,
-                              values[SALVAGE].given};
-    signals_defer(job.source);
+                              .salvage = values[SALVAGE].given};
+    defer_signals(job.source);
 
     /* If there is no store, there is nothing to put aside. */
-    const bool replaces = values[REPLACE].given && access(job.store, F_OK) == 0;
-    const int result = replaces ? replace(&job) : restore(&job);
+    int result;
+    if (values[REPLACE].given && access(job.store, F_OK) == 0)
+        result = replace_store(&job);
+    else
+        result = restore(&job);
     if (result == TOOL_OK)
         print_line(stdout, "restored %s to %s%s: %s", job.source, job.store,
                    job.has_loss ? ", WITH LOSS" : "", job.summary);
-    signals_deliver();
+    deliver_signals();
     return job.has_loss ? TOOL_DAMAGED : result;
 }
 
-/* Verifies the restored store, then opens it with the default options and closes it. */
-static enum varve_status try_store(const char *path, uint64_t *ret_keys,
-                                   struct varve_error *ret_error)
+/* Verifies the restored store, opens it with the default options, and counts its keys. The count
+ * shows the user whether this is the store that was meant. VARVE_CANCELLED: a signal has
+ * arrived. */
+static enum varve_status verify_and_count_keys(const char *path, uint64_t *ret_keys,
+                                               struct varve_error *ret_error)
 {
     struct varve_db *db = NULL;
     struct varve_verify_report report = {0};
-    enum varve_status status = varve_verify(path, NULL, NULL, &report, ret_error);
-    if (status == VARVE_OK)
-        status = varve_open(path, NULL, &db, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(varve_verify(path, NULL, NULL, &report, ret_error));
+    RETURN_UNLESS_OK(varve_open(path, NULL, &db, ret_error));
 
-    /* The number shows at a glance whether this is the store that was meant. */
+    const struct varve_iterator_options options = {.keys_only = true};
     struct varve_iterator *iterator = NULL;
-    status = varve_iterator_new(db, &(struct varve_iterator_options){.keys_only = true}, &iterator);
+    enum varve_status status = varve_iterator_new(db, &options, &iterator);
     if (status == VARVE_OK)
         status = varve_iterator_seek_first(iterator);
-    for (*ret_keys = 0; status == VARVE_OK; ++*ret_keys)
-        status = atomic_load(&stop_requested) ? VARVE_CANCELLED : varve_iterator_next(iterator);
+    for (*ret_keys = 0; status == VARVE_OK; ++*ret_keys) {
+        if (atomic_load(&stop_requested))
+            status = VARVE_CANCELLED;
+        else
+            status = varve_iterator_next(iterator);
+    }
     varve_iterator_free(iterator);
 
     const enum varve_status closed = varve_close(db);
-    return status == VARVE_END ? closed : status;
+    return status == VARVE_END ? closed : status; /* VARVE_END: all keys are counted */
 }
 
-/* A time far in the future fails too: it would pass for new long after the backups have stopped. */
-static int age_check(uint64_t time_ms, const struct flag_value *max_age)
+/* Checks the time of the restored state against --max-age, and returns the exit code. A time far in
+ * the future fails too: it would pass for new long after the backups have stopped. */
+static int check_age(uint64_t time_ms, const struct flag_value *max_age)
 {
     char time[UTC_TEXT_BYTES];
     const uint64_t now_ms = env_wall_ms(env_posix());
     const bool is_past = time_ms <= now_ms;
-    if (!max_age->given || (is_past ? now_ms - time_ms : time_ms - now_ms) <= max_age->number)
+    const uint64_t distance_ms = is_past ? now_ms - time_ms : time_ms - now_ms;
+    if (!max_age->given || distance_ms <= max_age->number)
         return TOOL_OK;
-    print_line(stderr, "varve-tool: the backup is of %s, more than %s %s",
+    print_line(stderr, "varve-tool: the backup is from %s, more than %s %s",
                utc_format(time_ms, time), max_age->text,
                is_past ? "ago. Are backups still made?" : "ahead. Check the clocks");
     return TOOL_DAMAGED;
 }
 
+/* Tests a backup or bucket: restores it to `store`, verifies and opens that, and removes it again.
+ * `bytes_max` limits the size of the backup, unless it is 0. Returns the exit code. */
 static int drill(const char *source, const char *store, const struct flag_value *values,
                  uint64_t bytes_max)
 {
     struct restoration job = {&tool_drill, source, store, values, .bytes_max = bytes_max};
-    struct varve_error error = {0}, left = {0};
+    struct varve_error error = {0}, remove_error = {0};
     uint64_t keys = 0;
-    const bool existed = access(store, F_OK) == 0;
+    const bool keeps_dir = access(store, F_OK) == 0; /* the drill has not created it */
 
     const int result = restore(&job);
     if (result != TOOL_OK)
         return result;
-    enum varve_status status = try_store(store, &keys, &error);
-    enum varve_status removed = store_dir_destroy(store, env_posix(), existed, &left);
+    enum varve_status status = verify_and_count_keys(store, &keys, &error);
+    enum varve_status removed = store_dir_destroy(store, env_posix(), keeps_dir, &remove_error);
     if (status != VARVE_OK)
         return tool_fail("the restored store cannot be used", status, &error);
     if (removed != VARVE_OK)
-        return tool_fail("the restored store cannot be removed", removed, &left);
+        return tool_fail("the restored store cannot be removed", removed, &remove_error);
 
-    /* A drill is there to find damage while it is still harmless. */
+    /* Even damage that the restore has worked around fails the drill, so that it gets fixed. */
     print_line(stdout, "%s can be restored%s: %s, %" PRIu64 " keys", source,
                job.has_damage ? ", but only from an older base" : "", job.summary, keys);
-    return job.has_damage ? TOOL_DAMAGED : age_check(job.time_ms, &values[MAX_AGE]);
+    if (job.has_damage)
+        return TOOL_DAMAGED;
+    return check_age(job.time_ms, &values[MAX_AGE]);
 }
 
+/* Runs a drill in a temporary directory, with a limit on the disk space that it takes. Returns the
+ * exit code. */
 static int drill_in_scratch(const char *source, const struct flag_value *values)
 {
     struct scratch scratch;
@@ -344,10 +373,13 @@ static int drill_in_scratch(const char *source, const struct flag_value *values)
 
 static int run_drill(char **operands, const struct flag_value *values)
 {
-    signals_defer(operands[0]);
-    const int result = operands[1] != NULL ? drill(operands[0], operands[1], values, 0)
-                                           : drill_in_scratch(operands[0], values);
-    signals_deliver();
+    defer_signals(operands[0]);
+    int result;
+    if (operands[1] != NULL)
+        result = drill(operands[0], operands[1], values, /* bytes_max */ 0);
+    else
+        result = drill_in_scratch(operands[0], values);
+    deliver_signals();
     return result;
 }
 

@@ -52,9 +52,13 @@ void stress_model_free(struct stress_model *model);
  * seed so that several runs can use one store. */
 struct varve_slice stress_key(const struct stress_model *model, uint32_t slot,
                               char text[STRESS_KEY_BYTES]);
-/* Replaces the content of `value` with the value that the slot has at `version`. */
-MUST_CHECK enum varve_status stress_value(const struct stress_model *model, uint32_t slot,
-                                          uint32_t version, struct buf *value);
+/* Returns the value that the slot has at `version`, which it builds in `value`. One value in 200
+ * may be large. If memory is short, records that with stress_fail and returns an empty value. */
+struct varve_slice stress_value(struct stress_model *model, uint32_t slot, uint32_t version,
+                                struct buf *value);
+/* Returns whether `found` is that value, which it builds in `scratch`. Never true for version 0. */
+bool stress_value_equals(struct stress_model *model, uint32_t slot, uint32_t version,
+                         struct varve_slice found, struct buf *scratch);
 
 /* Records the first failure and asks the workers to stop. Later failures are ignored. */
 void stress_fail(struct stress_model *model, const char *format, ...) PRINTF_LIKE(2, 3);
@@ -68,7 +72,8 @@ struct stress_scan {
     void *context;
 };
 
-/* Compares a range of the store with the slots as they are when the scan begins. */
+/* Scans a range of keys, and compares it with the model as that is when the scan begins. Records
+ * any difference with stress_fail. */
 void stress_check_range(struct stress_model *model, struct store *store,
                         const struct stress_scan *scan);
 

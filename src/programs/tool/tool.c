@@ -13,7 +13,7 @@ int tool_exit_of(enum varve_status status)
 void tool_describe_place(const struct varve_error *error, char ret_text[TOOL_PLACE_BYTES])
 {
     ret_text[0] = '\0';
-    if (error->offset != UINT64_MAX)
+    if (error->offset != STATUS_NO_OFFSET)
         snprintf(ret_text, TOOL_PLACE_BYTES, " (at byte %" PRIu64 ")", error->offset);
 }
 
@@ -26,6 +26,11 @@ int tool_fail(const char *what, enum varve_status status, const struct varve_err
                error->path[0] != '\0' ? ": " : "",
                error->text[0] != '\0' ? error->text : varve_status_text(status), place);
     return tool_exit_of(status);
+}
+
+int tool_fail_status(const char *what, enum varve_status status)
+{
+    return tool_fail(what, status, &(struct varve_error){.offset = STATUS_NO_OFFSET});
 }
 
 int tool_fail_reading(const char *what, enum varve_status status, const struct varve_error *error)

@@ -29,9 +29,13 @@ struct findings {
     json_t *report, *list; /* owned */
 };
 
-static void finding_add(void *context, const struct varve_error *found, bool is_damage)
+/* Prints one finding of a verification, or adds it to the JSON report. A varve_verify_fn. */
+static void report_finding(void *context, const struct varve_error *found, bool is_damage)
 {
     struct findings *findings = context;
+
+    /* Two findings lose no data. "unfinished" is a torn write at the end of a file. "history" is
+     * damage in a WAL segment that is kept only for subscribers of the change feed. */
     const char *kind = found->status == VARVE_OK ? "unfinished" : "history";
     if (is_damage)
         kind = "damaged";
@@ -45,13 +49,13 @@ static void finding_add(void *context, const struct varve_error *found, bool is_
     json_t *entry = json_object();
     tree_set(&entry, "kind", tree_text(kind));
     tree_set(&entry, "path", tree_text(found->path));
-    if (found->offset != UINT64_MAX)
+    if (found->offset != STATUS_NO_OFFSET)
         tree_set(&entry, "offset", tree_uint(found->offset));
     tree_set(&entry, "text", tree_text(found->text));
     tree_append(&findings->list, entry);
 }
 
-static void findings_begin(struct findings *findings, const char *path, const char *kind)
+static void begin_json_report(struct findings *findings, const char *path, const char *kind)
 {
     findings->report = json_pack("{s:o, s:s}", "path", tree_text(path), "kind", kind);
     findings->list = json_array();
@@ -65,8 +69,8 @@ struct figure {
 };
 
 /* Completes the JSON report, prints it and frees it. Returns the exit code. */
-static int findings_end(struct findings *findings, enum varve_status status,
-                        const struct figure *figures, size_t count)
+static int print_json_report(struct findings *findings, enum varve_status status,
+                             const struct figure *figures, size_t count)
 {
     tree_set(&findings->report, "findings", findings->list);
     for (size_t i = 0; i < count; i++)
@@ -74,15 +78,16 @@ static int findings_end(struct findings *findings, enum varve_status status,
     tree_set(&findings->report, "status", tree_text(varve_status_name(status)));
 
     struct buf text = {0};
-    enum varve_status written = tree_write(findings->report, &text);
+    const enum varve_status written = tree_write(findings->report, &text);
     if (written == VARVE_OK && print_json_text(stdout, buf_slice(&text)))
         putchar('\n');
     buf_deinit(&text);
     return tool_exit_of(written == VARVE_OK ? status : written);
 }
 
-static int text_end(const char *path, enum varve_status status, const struct figure *figures,
-                    size_t count)
+/* Prints the last line of a text report: the verdict and the figures. Returns the exit code. */
+static int print_text_summary(const char *path, enum varve_status status,
+                              const struct figure *figures, size_t count)
 {
     char text[FIGURES_BYTES] = "";
     for (size_t i = 0, at = 0; i < count && at < sizeof text; i++)
@@ -92,7 +97,8 @@ static int text_end(const char *path, enum varve_status status, const struct fig
     return tool_exit_of(status);
 }
 
-static int backup_run(const char *path, bool json)
+/* Verifies a backup directory, and prints the result as text or JSON. Returns the exit code. */
+static int verify_backup(const char *path, bool json)
 {
     struct findings findings = {.json = json};
     struct varve_backup_info info = {0};
@@ -100,30 +106,37 @@ static int backup_run(const char *path, bool json)
     enum varve_status status = varve_backup_verify(path, &info, &error);
     if (status != VARVE_OK && status != VARVE_CORRUPT)
         return tool_fail("cannot verify the backup", status, &error);
+
+    /* An intact backup is reported with its figures, and a damaged one with its first damage. */
     const struct figure figures[] = {
         {"revision", info.revision}, {"files", info.files}, {"bytes", info.bytes}};
     size_t count = status == VARVE_OK ? ARRAY_COUNT(figures) : 0;
     if (json)
-        findings_begin(&findings, path, "backup");
+        begin_json_report(&findings, path, "backup");
     if (status != VARVE_OK)
-        finding_add(&findings, &error, true);
-    return json ? findings_end(&findings, status, figures, count)
-                : text_end(path, status, figures, count);
+        report_finding(&findings, &error, /* is_damage */ true);
+    if (json)
+        return print_json_report(&findings, status, figures, count);
+    return print_text_summary(path, status, figures, count);
 }
 
-static int store_run(const char *path, bool json)
+/* Verifies a closed store, and prints its findings and totals as text or JSON. Returns the exit
+ * code. */
+static int verify_store(const char *path, bool json)
 {
     struct findings findings = {.json = json};
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
     if (json)
-        findings_begin(&findings, path, "store");
-    enum varve_status status = varve_verify(path, finding_add, &findings, &report, &error);
+        begin_json_report(&findings, path, "store");
+    enum varve_status status = varve_verify(path, report_finding, &findings, &report, &error);
     if (status != VARVE_OK && status != VARVE_CORRUPT) {
         json_decref(findings.report);
         json_decref(findings.list);
         return tool_fail_reading("cannot verify the store", status, &error);
     }
+
+    /* The verification has run to its end. VARVE_CORRUPT means that it has reported damage. */
     const struct figure figures[] = {
         {"revision", report.revision},
         {"tables", report.tables},
@@ -136,36 +149,37 @@ static int store_run(const char *path, bool json)
         {"kept_segments", report.kept_segments},
         {"problems", report.problems},
     };
-    size_t count = ARRAY_COUNT(figures);
+    const size_t count = ARRAY_COUNT(figures);
     if (json)
-        return findings_end(&findings, status, figures, count);
+        return print_json_report(&findings, status, figures, count);
     if (status == VARVE_CORRUPT) {
         print_line(stdout, "only the first damage of each table is shown. The totals below leave "
                            "damaged tables out, though most of their data may be readable");
         print_line(stdout,
                    "restore a backup, or see all that is lost with varve-tool repair --dry-run");
     }
-    return text_end(path, status, figures, count);
+    return print_text_summary(path, status, figures, count);
 }
 
-static int verify(char **operands, bool json)
+/* Verifies the directory as a backup if it has the file BACKUP, and otherwise as a store. */
+static int verify(const char *path, bool json)
 {
     struct buf list_path = {0};
-    enum varve_status status = buf_append_format(&list_path, "%s/" BACKUP_LIST_NAME, operands[0]);
-    if (status != VARVE_OK) {
-        const struct varve_error error = {.offset = UINT64_MAX};
-        return tool_fail("cannot verify the directory", status, &error);
-    }
+    enum varve_status status = buf_append_format(&list_path, "%s/" BACKUP_LIST_NAME, path);
+    if (status != VARVE_OK)
+        return tool_fail_status("cannot verify the directory", status);
     bool is_backup = access((const char *)list_path.data, F_OK) == 0;
     buf_deinit(&list_path);
-    return is_backup ? backup_run(operands[0], json) : store_run(operands[0], json);
+    if (is_backup)
+        return verify_backup(path, json);
+    return verify_store(path, json);
 }
 
 static const struct flag verify_flags[] = {{"json", FLAG_SWITCH, NULL, "print JSON"}};
 
 static int run_verify(char **operands, const struct flag_value *values)
 {
-    return verify(operands, values[0].given);
+    return verify(operands[0], /* json */ values[0].given);
 }
 
 const struct tool_command tool_verify = {
@@ -184,7 +198,7 @@ const struct tool_command tool_verify = {
  * order, in reverse order, and with a get. The results must agree. The store itself is not changed.
  */
 
-#define LEVEL0_TRIGGER 64u /* prevents compactions during the check */
+#define LEVEL0_TRIGGER 64u
 #define SCRATCH_ENDING ".check"
 
 struct copy {
@@ -200,27 +214,29 @@ static enum varve_status copy_file(void *context, const char *name)
     struct env *env = env_posix();
     enum file_kind kind = FILE_LOCK;
     uint64_t id = 0;
-    char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
-    struct env_file_info info = {0};
-    uint32_t crc = 0;
     if (!filename_parse(name, &kind, &id) ||
         (kind != FILE_TABLE && kind != FILE_WAL && kind != FILE_MANIFEST && kind != FILE_CURRENT))
         return VARVE_OK;
-    enum varve_status status = filename_path(from, copy->from, kind, id);
-    if (status == VARVE_OK)
-        status = filename_path(to, copy->to, kind, id);
-    if (status == VARVE_OK && kind == FILE_TABLE && env_link(env, from, to) == VARVE_OK)
+
+    char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    RETURN_UNLESS_OK(filename_path(from, copy->from, kind, id));
+    RETURN_UNLESS_OK(filename_path(to, copy->to, kind, id));
+    if (kind == FILE_TABLE && env_link(env, from, to) == VARVE_OK)
         return VARVE_OK;
-    if (status == VARVE_OK)
-        status = env_info(env, from, &info);
-    return status == VARVE_OK ? file_copy(env, from, to, info.size_bytes, NULL, &crc) : status;
+
+    struct env_file_info info = {0};
+    uint32_t crc = 0;
+    RETURN_UNLESS_OK(env_info(env, from, &info));
+    return file_copy(env, from, to, info.size_bytes, NULL, &crc);
 }
 
+/* The result of one scan over all keys. */
 struct pass {
     uint64_t keys, sum; /* `sum` is a checksum that is independent of the key order */
     uint64_t problems;
 };
 
+/* Counts a problem with a key. Only the first ten of a scan are printed. */
 static void report_key(struct pass *pass, struct varve_slice key, const char *what)
 {
     if (pass->problems++ < 10)
@@ -243,48 +259,60 @@ static void check_get(struct varve_db *db, const struct varve_snapshot *snapshot
     varve_value_release(&value);
 }
 
-static enum varve_status run_pass(struct varve_db *db, const struct varve_snapshot *snapshot,
-                                  bool backwards, struct pass *pass)
+/* Reads all keys of the snapshot in one direction, checks their order, and adds them to the count
+ * and the checksum in `pass`. The forward scan also compares each value with the result of a get.
+ * Wrong results are counted in `pass`; only a failure to read is returned. */
+static enum varve_status scan_all_keys(struct varve_db *db, const struct varve_snapshot *snapshot,
+                                       bool backwards, struct pass *pass)
 {
     const struct varve_iterator_options options = {.snapshot = snapshot};
     struct varve_iterator *it = NULL;
-    struct buf last = {0};
-    enum varve_status status = varve_iterator_new(db, &options, &it);
-    if (status != VARVE_OK)
-        return status;
-    status = backwards ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+    RETURN_UNLESS_OK(varve_iterator_new(db, &options, &it));
+
+    struct buf previous_key = {0};
+    enum varve_status status;
+    if (backwards)
+        status = varve_iterator_seek_last(it);
+    else
+        status = varve_iterator_seek_first(it);
     while (status == VARVE_OK) {
         struct varve_slice key = varve_iterator_key(it);
-        int order = varve_slice_compare(buf_slice(&last), key);
-        if (pass->keys > 0 && (backwards ? order <= 0 : order >= 0))
+        const int order = varve_slice_compare(buf_slice(&previous_key), key);
+        const bool is_in_order = backwards ? order > 0 : order < 0;
+        if (pass->keys > 0 && !is_in_order)
             report_key(pass, key, "is out of order");
         pass->keys++;
         pass->sum += hash_mix(hash_slice(key) + varve_iterator_revision(it));
         if (!backwards)
             check_get(db, snapshot, it, pass);
-        status = buf_assign(&last, key);
-        if (status == VARVE_OK)
-            status = backwards ? varve_iterator_prev(it) : varve_iterator_next(it);
+
+        status = buf_assign(&previous_key, key);
+        if (status == VARVE_OK && backwards)
+            status = varve_iterator_prev(it);
+        else if (status == VARVE_OK)
+            status = varve_iterator_next(it);
     }
     varve_iterator_free(it);
-    buf_deinit(&last);
+    buf_deinit(&previous_key);
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* All reads use one snapshot, so that no key expires between them. */
-static enum varve_status run_passes(struct varve_db *db, struct pass *forwards, struct pass *back)
+/* Scans all keys forwards and backwards. Both scans use one snapshot, so that no key expires
+ * between them. */
+static enum varve_status scan_both_ways(struct varve_db *db, struct pass *forwards,
+                                        struct pass *back)
 {
     const struct varve_snapshot *snapshot = NULL;
-    enum varve_status status = varve_snapshot_acquire(db, &snapshot);
-    if (status != VARVE_OK)
-        return status;
-    status = run_pass(db, snapshot, false, forwards);
+    RETURN_UNLESS_OK(varve_snapshot_acquire(db, &snapshot));
+    enum varve_status status = scan_all_keys(db, snapshot, /* backwards */ false, forwards);
     if (status == VARVE_OK)
-        status = run_pass(db, snapshot, true, back);
+        status = scan_all_keys(db, snapshot, /* backwards */ true, back);
     varve_snapshot_release(db, snapshot);
     return status;
 }
 
+/* Opens the copy in `scratch`, and checks that a forward scan, a reverse scan and gets agree on all
+ * keys. Prints the verdict under the name of the original store, `path`. Returns the exit code. */
 static int check_copy(const char *path, const char *scratch)
 {
     struct varve_options options;
@@ -293,18 +321,18 @@ static int check_copy(const char *path, const char *scratch)
     struct pass forwards = {0}, back = {0};
     varve_options_init(&options);
     options.create_if_missing = false;
-    options.replica = true;
-    options.level0_trigger = LEVEL0_TRIGGER;
+    options.replica = true;                  /* accept the store of a node too */
+    options.level0_trigger = LEVEL0_TRIGGER; /* high, so that no compaction runs */
     options.level0_stop = 2 * LEVEL0_TRIGGER;
     enum varve_status status = varve_open(scratch, &options, &db, &error);
     if (status != VARVE_OK)
         return tool_fail("the copy cannot be opened", status, &error);
-    status = run_passes(db, &forwards, &back);
-    enum varve_status closed = varve_close(db);
-    if (status != VARVE_OK || closed != VARVE_OK) {
-        error = (struct varve_error){.offset = UINT64_MAX};
-        return tool_fail("reading every key failed", status != VARVE_OK ? status : closed, &error);
-    }
+
+    status = scan_both_ways(db, &forwards, &back);
+    const enum varve_status closed = varve_close(db);
+    if (status != VARVE_OK || closed != VARVE_OK)
+        return tool_fail_status("reading every key failed", status != VARVE_OK ? status : closed);
+
     bool agree = forwards.keys == back.keys && forwards.sum == back.sum;
     if (!agree)
         print_line(stdout,
@@ -318,22 +346,22 @@ static int check_copy(const char *path, const char *scratch)
 }
 
 /* Copies the store while holding its lock. */
-static enum varve_status copy_store(const struct copy *copy)
+static enum varve_status copy_store(struct copy *copy)
 {
     struct env *env = env_posix();
     struct env_lock *lock = NULL;
-    enum varve_status status = env_lock_file(env, copy->from, &lock);
-    if (status == VARVE_OK)
-        status = env_list(env, copy->from, copy_file, (void *)(uintptr_t)copy);
-    if (lock != NULL)
-        env_unlock_file(env, lock);
+    RETURN_UNLESS_OK(env_lock_file(env, copy->from, &lock));
+    const enum varve_status status = env_list(env, copy->from, copy_file, copy);
+    env_unlock_file(env, lock);
     return status;
 }
 
-static int check_deep(char *path)
+/* For --deep: copies the store to STORE.check, reads every key of that copy, and removes it again.
+ * Opening the store itself would change it. Returns the exit code. */
+static int check_deep(const char *path)
 {
     char scratch[FILENAME_BYTES_MAX];
-    struct varve_error error = {.offset = UINT64_MAX};
+    struct varve_error error = {.offset = STATUS_NO_OFFSET};
     size_t size = strlen(path);
     while (size > 1 && path[size - 1] == '/')
         size--;
@@ -343,28 +371,37 @@ static int check_deep(char *path)
         snprintf(error.path, sizeof error.path, "%.*s", (int)sizeof error.path - 1, scratch);
         return tool_fail("cannot make a copy beside the store", status, &error);
     }
-    const struct copy copy = {.from = path, .to = scratch};
-    status = copy_store(&copy);
-    int result = status == VARVE_OK ? check_copy(path, scratch)
-                                    : tool_fail("cannot copy the store", status, &error);
+
+    int result;
+    status = copy_store(&(struct copy){.from = path, .to = scratch});
+    if (status == VARVE_OK)
+        result = check_copy(path, scratch);
+    else
+        result = tool_fail_status("cannot copy the store", status);
+
+    /* Remove the copy in any case. An earlier failure matters more than one of the removal. */
     status = varve_destroy(scratch, &error);
-    return status == VARVE_OK || result != TOOL_OK
-               ? result
-               : tool_fail("the copy cannot be removed", status, &error);
+    if (status != VARVE_OK && result == TOOL_OK)
+        return tool_fail("the copy cannot be removed", status, &error);
+    return result;
 }
 
-static const struct flag check_flags[] = {{"deep", FLAG_SWITCH, NULL, "also read every key"}};
+static const struct flag check_flags[] = {
+    {"deep", FLAG_SWITCH, NULL, "also read every key, from a temporary copy"}};
 
 static int run_check(char **operands, const struct flag_value *values)
 {
-    int result = verify(operands, false);
-    return result == TOOL_OK && values[0].given ? check_deep(operands[0]) : result;
+    const bool is_deep = values[0].given;
+    const int result = verify(operands[0], /* json */ false);
+    if (result != TOOL_OK || !is_deep)
+        return result;
+    return check_deep(operands[0]);
 }
 
 const struct tool_command tool_check = {
     .name = "check",
     .arguments = "[--deep] STORE",
-    .summary = "verify; with --deep, also read every key of a copy in several ways",
+    .summary = "verify a store; with --deep, also check that scans and gets agree",
     .operand_count = 1,
     .flags = check_flags,
     .flag_count = ARRAY_COUNT(check_flags),
