@@ -26,15 +26,18 @@
 
 extern char **environ;
 
-static int print(enum varve_status status, const struct buf *text)
+/* Prints `text`, unless making it has failed with `status`, and frees it. Returns the exit code. */
+static int print_and_free(enum varve_status status, struct buf *text)
 {
+    int result = SERVER_EXIT_OK;
     if (status != VARVE_OK || fwrite(text->data, 1, text->size, stdout) != text->size ||
         fflush(stdout) != 0) {
         fprintf(stderr, "varved: cannot write the output: %s\n",
                 strerror(status != VARVE_OK ? ENOMEM : errno));
-        return SERVER_EXIT_FAILURE;
+        result = SERVER_EXIT_FAILURE;
     }
-    return SERVER_EXIT_OK;
+    buf_deinit(text);
+    return result;
 }
 
 static int print_help(void)
@@ -42,23 +45,22 @@ static int print_help(void)
     struct buf text = {0};
     enum varve_status status = buf_append_format(
         &text, "usage: varved [--config=FILE] [--SETTING=VALUE ...]\n"
-               "       varved --print-config | --check-config | --version | --help\n\n");
+               "       varved --print-config | --check-config | --version | --help\n"
+               "Serves a varve store over HTTP. Each setting below is shown with its default.\n\n");
     if (status == VARVE_OK)
         status = config_help(&text);
-    int result = print(status, &text);
-    buf_deinit(&text);
-    return result;
+    return print_and_free(status, &text);
 }
 
 static int print_config(const struct service_config *config)
 {
     struct buf text = {0};
     enum varve_status status = config_print(config, &text);
-    int result = print(status, &text);
-    buf_deinit(&text);
-    return result;
+    return print_and_free(status, &text);
 }
 
+/* Starts the thread that writes the log, and runs the server until it stops. Returns an enum
+ * server_exit. */
 static int serve(const struct service_config *config, const struct reload_sources *sources)
 {
     static struct logger logger = {.fd = STDERR_FILENO}; /* static: outlives this call */
@@ -70,14 +72,16 @@ static int serve(const struct service_config *config, const struct reload_source
         fprintf(stderr, "varved: %s\n", status_reason(status));
         return SERVER_EXIT_FAILURE;
     }
-    crash_save_log(&logger);
+
+    crash_save_log(&logger); /* so that queued lines are still written after a crash */
     int result = server_run(config, sources, &logger);
     crash_forget_log();
     logger_stop_writer(&logger, LOG_TIMEOUT_MS);
     return result;
 }
 
-static int refuse(const struct varve_error *error)
+/* Prints an error in the settings, and returns the exit code for that. */
+static int refuse_config(const struct varve_error *error)
 {
     print_line(stderr, "%svarved: %s%s%s",
                journald_reads(STDERR_FILENO) ? journald_prefix(VARVE_LOG_ERROR) : "", error->path,
@@ -85,21 +89,18 @@ static int refuse(const struct varve_error *error)
     return SERVER_EXIT_CONFIG;
 }
 
-static int check(const struct service_config *config)
-{
-    struct varve_error error = {0};
-    return settings_check(config, &error) == VARVE_OK ? SERVER_EXIT_OK : refuse(&error);
-}
-
-/* The signals of server_run stay blocked, so one that arrives now waits for the new program. The
- * file's own path keeps the name of the process; the link also works if the file was replaced. */
+/* Executes varved again in this process, and returns only if that fails. The signals of server_run
+ * stay blocked, so one that arrives now waits for the new program. */
 static int restart(int count, char **arguments)
 {
     struct varve_error error = {0};
     if (config_check_rereadable(count, arguments, environ, &error) != VARVE_OK)
-        return refuse(&error);
-    char path[PATH_MAX] = "";
+        return refuse_config(&error);
     listener_hand_on();
+
+    /* Try the program's own path first, which keeps the name of the process. The link in /proc
+     * also works if the file was replaced. */
+    char path[PATH_MAX] = "";
     if (system_find_own_program(path))
         execv(path, arguments);
     execv(OWN_PROGRAM, arguments);
@@ -115,7 +116,8 @@ int main(int count, char **arguments)
     server_defer_reloads();
     process_open_stdio();
     if (config_load(&config, count, arguments, environ, &action, &error) != VARVE_OK)
-        return refuse(&error);
+        return refuse_config(&error);
+
     switch (action) {
     case CONFIG_PRINT:
         return print_config(&config);
@@ -126,7 +128,9 @@ int main(int count, char **arguments)
                build_commit);
         return SERVER_EXIT_OK;
     case CONFIG_CHECK:
-        return check(&config);
+        if (settings_check(&config, &error) != VARVE_OK)
+            return refuse_config(&error);
+        return SERVER_EXIT_OK;
     case CONFIG_RUN:
         break;
     }
@@ -135,6 +139,8 @@ int main(int count, char **arguments)
     heap_set_up(defaults.workers, defaults.keep_large_buffers);
 
     struct reload_sources sources = {count, arguments, environ};
-    int result = serve(&config, &sources);
-    return result == SERVER_EXIT_RESTART ? restart(count, arguments) : result;
+    const int result = serve(&config, &sources);
+    if (result == SERVER_EXIT_RESTART) /* a node has to start over, to fetch a new store */
+        return restart(count, arguments);
+    return result;
 }
