@@ -234,6 +234,20 @@ class Restores(ServerCase):
             self.assertEqual(keys, b"ce")
             self.assertRegex(message, r'(?s)\.sst.*"a".*"b".*LOST: the revisions 4 to 4.*WITH LOSS')
 
+    def test_a_salvage_that_cannot_replace_the_store_is_a_failure_and_not_a_loss(self):
+        sender = self.send_until(self.put("a"))
+        for key in "bcd":
+            self.put_and_send(sender, key)
+        sender.stop()
+        self.objects("changes")[-2].unlink()
+
+        # A folder cannot be renamed over a link, so the store cannot be put aside.
+        store = self.dir / "replaced"
+        store.mkdir()
+        (self.dir / "replaced.old-1").symlink_to("nowhere")
+        message = self.tool("restore", store, "--salvage", "--replace", code=3)
+        self.assertRegex(message, "(?s)LOST.*cannot put it aside")
+
     def test_an_outage_throws_nothing_away(self):
         s3 = self.serve(FolderAsS3(self.dir))
         self.send_until(self.put_table("a")).stop()

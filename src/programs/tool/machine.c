@@ -538,7 +538,9 @@ enum varve_status machine_replace_store(const char *data_dir, const char *path,
     if (rename(store, old) != 0)
         return fail_errno(store, "put it aside", ret_error);
     if (rename(path, store) != 0)
-        return fail_errno(path, "make it the store", ret_error);
+        return error_set_path(ret_error, status_of_errno(errno), path,
+                              "cannot make it the store: %s; the earlier store is now %s",
+                              strerror(errno), old);
     const enum varve_status status = env_sync_dir(env_posix(), dirname(store));
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, store, "cannot sync it: %s",

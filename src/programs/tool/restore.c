@@ -275,7 +275,9 @@ static int run_restore(char **operands, const struct flag_value *values)
         print_line(stdout, "restored %s to %s%s: %s", job.source, job.store,
                    job.has_loss ? ", WITH LOSS" : "", job.summary);
     deliver_signals();
-    return job.has_loss ? TOOL_DAMAGED : result;
+    if (result == TOOL_OK && job.has_loss)
+        return TOOL_DAMAGED;
+    return result;
 }
 
 /* Verifies the restored store, opens it with the default options, and counts its keys. The count
