@@ -8,10 +8,13 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/minmax.h"
 #include "service/config/authority.h"
 #include "service/message/target.h"
 #include "json/base64.h"
 
+/* Returns the WWW-Authenticate value for a 403. It names the missing scope if `scopes` is exactly
+ * one of read, write and admin. */
 static const char *insufficient_challenge(unsigned scopes)
 {
 #define INSUFFICIENT(scope) PROBLEM_CHALLENGE ", error=\"insufficient_scope\", scope=\"" scope "\""
@@ -36,7 +39,8 @@ static enum varve_status refuse(struct problem *ret_problem, enum problem_code c
     return status;
 }
 
-/* Returns what follows the scheme in the field, or nothing if it has another scheme. */
+/* Returns the credentials in an Authorization field of the form "<scheme> <credentials>". The
+ * result is empty if `field` is NULL or has another scheme. */
 static struct varve_slice find_credentials(const struct header *field, const char *scheme)
 {
     if (field == NULL)
@@ -50,7 +54,7 @@ static struct varve_slice find_credentials(const struct header *field, const cha
     return slice_trim(slice_skip(value, size));
 }
 
-/* Returns what follows the user's name, or nothing. */
+/* Returns the password of "user:password", or an empty slice if there is no colon. */
 static struct varve_slice find_password(struct varve_slice pair)
 {
     const uint8_t *colon = pair.size > 0 ? memchr(pair.data, ':', pair.size) : NULL;
@@ -64,10 +68,13 @@ enum varve_status access_identify(const struct token_list *tokens, const struct 
     *ret_token = NULL;
     if (tokens == NULL)
         return VARVE_OK;
+
     const struct header *field = fields_find(fields, FIELD_AUTHORIZATION);
     struct varve_slice text = find_credentials(field, "Bearer");
-    struct buf pair = {0};
+    struct buf pair = {0}; /* "user:password" */
     if (text.size == 0) {
+        /* Without Bearer, the token may be the password of Basic. Invalid base64 leaves `pair`
+         * empty, and so counts as a missing token. */
         if (base64_decode(find_credentials(field, "Basic"), &pair) == VARVE_NO_MEMORY)
             return problem_set_status(ret_problem, VARVE_NO_MEMORY);
         text = find_password(buf_slice(&pair));
@@ -75,9 +82,12 @@ enum varve_status access_identify(const struct token_list *tokens, const struct 
     if (text.size > 0)
         *ret_token = token_list_find(tokens, text);
     buf_deinit(&pair);
+
     if (text.size == 0)
         return access_ask_for_token(ret_problem);
-    return *ret_token != NULL ? VARVE_OK : access_refuse_token(ret_problem);
+    if (*ret_token == NULL)
+        return access_refuse_token(ret_problem);
+    return VARVE_OK;
 }
 
 enum varve_status access_identify_by_query(const struct token_list *tokens, struct varve_slice text,
@@ -119,17 +129,17 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
     if ((access->scopes & scopes) != 0)
         return VARVE_OK;
 
-    /* Nobody should hand out the scope admin just for backups. */
+    /* The rest only words the refusal. Where a narrow scope is enough, it is named first, so that
+     * nobody hands out admin just for backups, or read just for monitoring. */
     if (scopes == (TOKEN_ADMIN | TOKEN_BACKUP))
         return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_ADMIN),
                       "this needs a token with the scope backup, or the scope admin");
-
-    /* Nor the scope read just for monitoring. */
     if (scopes == (TOKEN_READ | TOKEN_METRICS))
         return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_READ),
                       "this needs a token with the scope metrics, or the scope read");
 
-    /* The scopes backup and peer are each for one program, so a refusal names the usual one. */
+    /* Only varve's own programs use the scopes backup and peer, so leave them out of the message if
+     * another scope would do. */
     const unsigned usual = scopes & ~(unsigned)(TOKEN_BACKUP | TOKEN_PEER);
     if (usual != 0)
         scopes = usual;
@@ -164,14 +174,9 @@ static struct varve_slice field_value(const struct browser_request *request, enu
     return header != NULL ? slice_trim(header->value) : (struct varve_slice){0};
 }
 
-static int shown(struct varve_slice text)
+static int shown_size(struct varve_slice text)
 {
-    return text.size < SHOWN_BYTES ? (int)text.size : SHOWN_BYTES;
-}
-
-static bool is_tls(const struct browser_request *request)
-{
-    return config_has_tls(request->config);
+    return (int)min_u64(text.size, SHOWN_BYTES);
 }
 
 /*
@@ -187,26 +192,29 @@ static enum varve_status find_host(const struct browser_request *request,
     if (text.size > 0 && !authority_parse(text, &host))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "Host must have the form host[:port]");
     *ret_host = host;
-    if (target.data == NULL)
+    if (target.data == NULL) /* the usual case: the target is only a path */
         return VARVE_OK;
+
     if (!authority_parse(target, ret_host))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the host in the request target must have the form host[:port]");
-    if (text.size > 0 && !authority_equals(ret_host, &host, is_tls(request) ? 443 : 80))
+    const uint16_t default_port = config_has_tls(request->config) ? 443 : 80;
+    if (text.size > 0 && !authority_equals(ret_host, &host, default_port))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "Host and the request target name different servers");
     return VARVE_OK;
 }
 
 /* Any Host is accepted if server_names is empty and either a token file or `insecure` is set. */
-static bool takes_any_host(const struct browser_request *request)
+static bool accepts_any_host(const struct browser_request *request)
 {
     return request->config->server_names[0] == '\0' &&
            (request->has_tokens || request->config->insecure);
 }
 
 /* Returns whether the host is a name without a dot and the client is not a browser. */
-static bool is_local_name(const struct browser_request *request, const struct authority *host)
+static bool is_short_name_from_non_browser(const struct browser_request *request,
+                                           const struct authority *host)
 {
     const field_set of_browsers = FIELD_BIT(FIELD_ACCEPT_ENCODING) |
                                   FIELD_BIT(FIELD_ACCEPT_LANGUAGE) | FIELD_BIT(FIELD_ORIGIN) |
@@ -226,20 +234,26 @@ static bool is_own_name(const struct service_config *config, const struct author
            authority_same_host(&own, host);
 }
 
+/* Refuses a Host that is not known to mean this server. That defeats DNS rebinding, where a foreign
+ * web page has its own name resolve to this server's address. */
 static enum varve_status check_host(const struct browser_request *request,
                                     const struct authority *host, struct problem *ret_problem)
 {
     if (host->is_loopback || host->host.size == 0 || request->is_local_socket ||
-        takes_any_host(request) || is_own_name(request->config, host) ||
-        is_local_name(request, host))
+        accepts_any_host(request) || is_own_name(request->config, host) ||
+        is_short_name_from_non_browser(request, host))
         return VARVE_OK;
-    bool is_reached = request->has_tokens || request->config->insecure || request->is_open;
-    if (host->is_address && is_reached)
+
+    /* An IP address cannot be rebound. It is accepted wherever requests from other machines are
+     * expected: with tokens, with `insecure`, or for a path that needs no token. */
+    const bool expects_remote_clients =
+        request->has_tokens || request->config->insecure || request->is_open;
+    if (host->is_address && expects_remote_clients)
         return VARVE_OK;
     return problem_set(ret_problem, PROBLEM_UNKNOWN_HOST,
                        "\"%.*s\" is not a known name of this server; if it is one, add it to the "
                        "setting server_names",
-                       shown(host->host), (const char *)host->host.data);
+                       shown_size(host->host), (const char *)host->host.data);
 }
 
 /* Returns whether the origin is this server itself, or a proxy in front of it. */
@@ -248,7 +262,7 @@ static bool is_own_origin(const struct browser_request *request, struct varve_sl
 {
     struct origin origin = {0};
     return origin_parse(text, &origin) && origin.default_port != 0 &&
-           (!is_tls(request) || origin.default_port == 443) &&
+           (!config_has_tls(request->config) || origin.default_port == 443) &&
            authority_equals(&origin.authority, host, origin.default_port);
 }
 
@@ -265,6 +279,8 @@ static bool has_listed_referer(const struct browser_request *request)
     return origin_list_has(request->config->cors_origins, origin);
 }
 
+/* Refuses a request that a browser sends for a web page of another origin, unless the setting
+ * cors_origins lists that origin, or the path may be linked to. `host` is the request's Host. */
 static enum varve_status check_origin(const struct browser_request *request,
                                       const struct authority *host, struct problem *ret_problem)
 {
@@ -276,17 +292,21 @@ static enum varve_status check_origin(const struct browser_request *request,
         if (!is_own_origin(request, origin, host))
             return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
                                "the setting cors_origins does not list the origin \"%.*s\"",
-                               shown(origin), (const char *)origin.data);
+                               shown_size(origin), (const char *)origin.data);
     }
 
-    /* Images and links send no Origin. */
+    /* Images and links send no Origin, so the page is known only by its Referer. */
     if (request->may_be_embedded && has_listed_referer(request))
         return VARVE_OK;
+
+    /* The user has followed a link, and the response becomes a whole page, not a frame. */
     if (request->may_be_linked &&
         header_value_is(field_value(request, FIELD_SEC_FETCH_MODE), "navigate") &&
         header_value_is(field_value(request, FIELD_SEC_FETCH_DEST), "document"))
         return VARVE_OK;
 
+    /* Sec-Fetch-Site reveals a foreign page even without Origin. "same-site" is foreign too: it
+     * means another subdomain or port. */
     if (header_value_is(site, "cross-site") || header_value_is(site, "same-site"))
         return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
                            "the request comes from a web page of another origin; to allow it, add "
@@ -297,25 +317,27 @@ static enum varve_status check_origin(const struct browser_request *request,
 enum varve_status browser_check(const struct browser_request *request, struct problem *ret_problem)
 {
     struct authority host = {0};
-    enum varve_status status = find_host(request, &host, ret_problem);
-    if (status == VARVE_OK)
-        status = check_host(request, &host, ret_problem);
-    if (status == VARVE_OK &&
-        (request->fields->set & (FIELD_BIT(FIELD_ORIGIN) | FIELD_BIT(FIELD_SEC_FETCH_SITE))) != 0)
-        status = check_origin(request, &host, ret_problem);
-    return status;
+    RETURN_UNLESS_OK(find_host(request, &host, ret_problem));
+    RETURN_UNLESS_OK(check_host(request, &host, ret_problem));
+
+    /* Without these two fields, nothing shows that a web page has sent the request. */
+    if ((request->fields->set & (FIELD_BIT(FIELD_ORIGIN) | FIELD_BIT(FIELD_SEC_FETCH_SITE))) == 0)
+        return VARVE_OK;
+    return check_origin(request, &host, ret_problem);
 }
 
 enum varve_status browser_check_anonymous(const struct browser_request *request,
                                           struct problem *ret_problem)
 {
+    /* Check again as if there were no token file, because with one any Host may have been accepted.
+     * `is_open` keeps IP addresses allowed. */
     struct browser_request without_tokens = *request;
     without_tokens.has_tokens = false;
     without_tokens.is_open = true;
     if (browser_check(&without_tokens, ret_problem) == VARVE_OK)
         return VARVE_OK;
 
-    /* A program that has a password waits for a 401, whatever name it uses for the server. */
+    /* Respond with 401 instead of 421: a client that has a password sends it only after a 401. */
     return refuse(
         ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
         "send a token; for anonymous reads, the setting server_names must list this Host");

@@ -22,8 +22,8 @@ MUST_CHECK enum varve_status access_identify(const struct token_list *tokens,
                                              const struct fields *fields,
                                              const struct token **ret_token,
                                              struct problem *ret_problem);
-/* The same for the value of the query parameter access_token. `tokens` must not be NULL. Fails with
- * 403 insufficient_scope if the token can do more than read. */
+/* Like access_identify, for a token `text` from the query parameter access_token. `tokens` must not
+ * be NULL. Fails with 403 insufficient_scope if the token can do more than read. */
 MUST_CHECK enum varve_status access_identify_by_query(const struct token_list *tokens,
                                                       struct varve_slice text,
                                                       const struct token **ret_token,
@@ -42,12 +42,11 @@ MUST_CHECK enum varve_status access_require(const struct access *access, unsigne
                                             struct problem *ret_problem);
 
 /*
- * Protects against requests of foreign web pages. Any web page can make
- * its visitor's browser send requests to this server. With DNS rebinding, where the page's own name
+ * The functions below protect against requests of foreign web pages. Any web page can make its
+ * visitor's browser send requests to this server. With DNS rebinding, where the page's own name
  * resolves to this server's address, it could also read the responses. So a request is refused if
  * it comes from a page of another origin that the setting cors_origins does not list, or if its
  * Host is not a name of this server. The Host check also applies to clients other than browsers.
- * This file does not check tokens. Thread safe.
  */
 
 /* The parts of a request that tell its origin and its destination. */
@@ -66,9 +65,9 @@ struct browser_request {
 MUST_CHECK enum varve_status browser_check(const struct browser_request *request,
                                            struct problem *ret_problem);
 
-/* For a request that has passed browser_check, and is about to be served without a token. No token
- * keeps a rebound page from reading then, so Host must be an address or a known name. Fails with
- * 401 unauthorized. */
+/* Checks Host more strictly, for a request that has passed browser_check and is about to be served
+ * without a token. No token then keeps a foreign page from reading by DNS rebinding, so Host must
+ * be an IP address or a known name. Fails with 401 unauthorized. */
 MUST_CHECK enum varve_status browser_check_anonymous(const struct browser_request *request,
                                                      struct problem *ret_problem);
 

@@ -39,13 +39,15 @@ static const struct {
 #undef FIELD_NAME
 };
 
-#define MARK(size, first) ((uint8_t)(8 * (size) + ((first) | 0x20)))
-static const uint8_t marks[FIELD_COUNT] = {
-#define FIELD_MARK(name, text, once) MARK(sizeof text - 1, text[0]),
-    FIELD_MAP(FIELD_MARK)
-#undef FIELD_MARK
+/* A one-byte hash of a name's length and its first letter, in lower case. */
+#define NAME_HASH(size, first) ((uint8_t)(8 * (size) + ((first) | 0x20)))
+static const uint8_t name_hashes[FIELD_COUNT] = {
+#define FIELD_HASH(name, text, once) NAME_HASH(sizeof text - 1, text[0]),
+    FIELD_MAP(FIELD_HASH)
+#undef FIELD_HASH
 };
 
+/* As `harmless` in struct refusal, this stands for the method of the request. */
 static const char method_itself[] = "the request's own method";
 
 struct refusal {
@@ -92,15 +94,19 @@ static const struct refusal refusals[] = {
      FIELD_BIT(FIELD_ACCEPT) | FIELD_BIT(FIELD_USER_AGENT) | FIELD_BIT(FIELD_X_REQUEST_ID) |       \
      FIELD_BIT(FIELD_CONNECTION))
 
-/* Returns FIELD_COUNT if the name is not in the table. */
+/* Returns the known field with this name, or FIELD_COUNT if there is none. */
 static enum field find_field(struct varve_slice name)
 {
-    uint8_t mark = MARK(name.size, name.data[0]);
+    if (name.size == 0)
+        return FIELD_COUNT;
+
+    /* For speed, memchr skips to the fields with the same hash, and only those are compared. */
+    const uint8_t hash = NAME_HASH(name.size, name.data[0]);
     for (size_t field = 0; field < FIELD_COUNT; field++) {
-        const uint8_t *next = memchr(marks + field, mark, FIELD_COUNT - field);
+        const uint8_t *next = memchr(name_hashes + field, hash, FIELD_COUNT - field);
         if (next == NULL)
             break;
-        field = (size_t)(next - marks);
+        field = (size_t)(next - name_hashes);
         if (names[field].size == name.size &&
             strncasecmp(names[field].text, (const char *)name.data, name.size) == 0)
             return (enum field)field;
@@ -111,16 +117,15 @@ static enum field find_field(struct varve_slice name)
 enum varve_status fields_read(const struct header *list, size_t count, struct fields *ret_fields,
                               struct problem *ret_problem)
 {
-    struct fields *fields = ret_fields;
-    fields->list = list;
-    fields->count = count;
-    fields->set = 0;
-    if (count > UINT16_MAX)
+    ret_fields->list = list;
+    ret_fields->count = count;
+    ret_fields->set = 0;
+    if (count > UINT16_MAX) /* `first` has indexes of 16 bits */
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "there are too many header fields");
 
     for (size_t i = 0; i < count; i++) {
         const struct header *header = &list[i];
-        enum field field = header->name.size > 0 ? find_field(header->name) : FIELD_COUNT;
+        enum field field = find_field(header->name);
         if (field == FIELD_COUNT && !header_is_token(header->name))
             return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                                "a header field name is not a valid HTTP token");
@@ -128,15 +133,15 @@ enum varve_status fields_read(const struct header *list, size_t count, struct fi
             return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                                "the value of a header field contains a carriage return");
 
-        /* Of a known field the first occurrence is noted; fields_next finds the others. */
+        /* Record where a known field first occurs; fields_next finds its other occurrences. */
         if (field == FIELD_COUNT)
             continue;
-        if (!field_set_has(fields->set, field))
-            fields->first[field] = (uint16_t)i;
+        if (!field_set_has(ret_fields->set, field))
+            ret_fields->first[field] = (uint16_t)i;
         else if (names[field].once)
             return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "%s occurs twice",
                                names[field].text);
-        fields->set |= FIELD_BIT(field);
+        ret_fields->set |= FIELD_BIT(field);
     }
     return VARVE_OK;
 }
@@ -152,7 +157,8 @@ const struct header *fields_next(const struct fields *fields, enum field field,
     return NULL;
 }
 
-/* Returns whether every value that the request gives for `refusal->field` is harmless. */
+/* Returns whether the request's values of `refusal->field` can all be ignored safely, because
+ * `refusal->harmless` lists them. A method override is harmless if it repeats `method`. */
 static bool is_harmless(const struct refusal *refusal, const struct fields *fields,
                         const char *method)
 {
@@ -173,7 +179,7 @@ static bool is_harmless(const struct refusal *refusal, const struct fields *fiel
 enum varve_status fields_check(const struct fields *fields, enum field_use use, const char *method,
                                struct problem *ret_problem)
 {
-    if ((fields->set & ~PLAIN_FIELDS) == 0)
+    if ((fields->set & ~PLAIN_FIELDS) == 0) /* fast path: only fields that are never refused */
         return VARVE_OK;
     for (size_t i = 0; i < ARRAY_COUNT(refusals); i++) {
         const struct refusal *refusal = &refusals[i];

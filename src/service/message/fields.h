@@ -24,8 +24,9 @@ struct header {
 
 /* Returns whether a name or value equals `text`, ignoring case. */
 bool header_value_is(struct varve_slice value, const char *text);
-/* The same for any word of a list with commas. */
+/* Returns whether `value` equals a word of the comma-separated `list`, ignoring case. */
 bool header_value_is_among(struct varve_slice value, const char *list);
+/* Returns whether `text` is a token in the sense of RFC 9110, as a field's name must be. */
 bool header_is_token(struct varve_slice text);
 
 /* Columns: enum suffix, field name, whether the field may occur only once. */

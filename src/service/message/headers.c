@@ -50,6 +50,7 @@ enum varve_status framing_check(const struct fields *fields, struct framing *ret
     if (encoding != NULL && length != NULL)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "Transfer-Encoding and Content-Length cannot be combined");
+
     /* Also refuse "chunked" with trailing white space: libmicrohttpd does not recognise it. */
     if (encoding != NULL && (!header_value_is(slice_trim(encoding->value), "chunked") ||
                              ends_in_space(encoding->value)))
@@ -76,11 +77,12 @@ static bool parameter_is(struct varve_slice part, const char *name, struct varve
     return true;
 }
 
-/* Parses a q-value into thousandths. Any decimal number will do, because clients are not exact:
- * Java 8 sends ".2", and others print a float. Only zero means "not acceptable". */
+/* Parses a q-value into thousandths, and caps it at QUALITY_MAX. Returns false if it is not a
+ * decimal number. Any such number is accepted, because clients are not exact: Java 8 sends ".2",
+ * and others print a float. */
 static bool parse_quality(struct varve_slice text, int *ret_quality)
 {
-    int quality = 0, unit = QUALITY_MAX;
+    int quality = 0, place_value = QUALITY_MAX;
     bool has_point = false, is_zero = true;
     for (size_t i = 0; i < text.size; i++) {
         int digit = text.data[i] - '0';
@@ -91,33 +93,39 @@ static bool parse_quality(struct varve_slice text, int *ret_quality)
         if (digit < 0 || digit > 9)
             return false;
         is_zero = is_zero && digit == 0;
-        unit /= has_point ? 10 : 1;
-        quality = quality * (has_point ? 1 : 10) + digit * unit;
-        quality = quality < QUALITY_MAX ? quality : QUALITY_MAX;
+
+        /* Before the point, any digit but 0 reaches the cap. After it, only three digits count. */
+        if (has_point)
+            place_value /= 10;
+        quality = (int)min_u64((uint64_t)(quality + digit * place_value), QUALITY_MAX);
     }
+
+    /* Only zero means "not acceptable", so a value such as 0.0001 is rounded up. */
     *ret_quality = quality == 0 && !is_zero ? 1 : quality;
-    return text.size > (has_point ? 1u : 0u);
+    return text.size > (has_point ? 1u : 0u); /* there is at least one digit */
 }
 
-enum { FIT_NONE, FIT_ANY, FIT_FAMILY, FIT_EXACT };
+/* How a media range of Accept matches a type, from least to most specific. */
+enum { MATCH_NONE, MATCH_ANY_TYPE, MATCH_ANY_SUBTYPE, MATCH_EXACT };
 
 /* Returns how specifically a media range matches `type`. Java sends a lone star for any type. */
-static int range_fit(struct varve_slice range, const char *type)
+static int match_media_range(struct varve_slice range, const char *type)
 {
     if (header_value_is(range, type))
-        return FIT_EXACT;
+        return MATCH_EXACT;
     if (header_value_is(range, "*/*") || header_value_is(range, "*"))
-        return FIT_ANY;
-    size_t family = (size_t)(strchr(type, '/') - type) + 1;
-    if (range.size == family + 1 && range.data[family] == '*' &&
-        strncasecmp((const char *)range.data, type, family) == 0)
-        return FIT_FAMILY;
-    return FIT_NONE;
+        return MATCH_ANY_TYPE;
+    size_t subtype_at = (size_t)(strchr(type, '/') - type) + 1;
+    if (range.size == subtype_at + 1 && range.data[subtype_at] == '*' &&
+        strncasecmp((const char *)range.data, type, subtype_at) == 0)
+        return MATCH_ANY_SUBTYPE;
+    return MATCH_NONE;
 }
 
-/* Parses one element of Accept. Returns false if its q is malformed; the element is then
- * ignored. */
-static bool parse_range(struct varve_slice element, struct varve_slice *ret_range, int *ret_quality)
+/* Splits one element of Accept, such as "text/plain;q=0.5", into its media range and its q-value.
+ * Returns false if the q-value is malformed. */
+static bool parse_accept_element(struct varve_slice element, struct varve_slice *ret_range,
+                                 int *ret_quality)
 {
     struct varve_slice part = {0}, text = {0};
     *ret_quality = QUALITY_MAX;
@@ -130,12 +138,12 @@ static bool parse_range(struct varve_slice element, struct varve_slice *ret_rang
     return true;
 }
 
-/* Returns how much the client wants `type`; 0 if it does not. The q of the most specific range that
- * matches decides, and then how specific that range is. Sets `ret_elements` to the number of
- * elements in all Accept fields. */
+/* Returns a rank for how much the client wants the media type `type`: higher is better, and 0 is
+ * not acceptable. The q-value of the most specific media range that matches counts. Sets
+ * `ret_elements` to the number of elements in all Accept fields. */
 static int accept_rank(const struct fields *fields, const char *type, size_t *ret_elements)
 {
-    int best_fit = 0, best_quality = 0;
+    int best_match = MATCH_NONE, best_quality = 0;
     *ret_elements = 0;
     for (const struct header *field = fields_find(fields, FIELD_ACCEPT); field != NULL;
          field = fields_next(fields, FIELD_ACCEPT, field)) {
@@ -145,16 +153,19 @@ static int accept_rank(const struct fields *fields, const char *type, size_t *re
             if (element.size == 0)
                 continue;
             ++*ret_elements;
-            if (!parse_range(element, &range, &quality))
-                continue;
-            int fit = range_fit(range, type);
-            if (fit > best_fit || (fit > 0 && fit == best_fit && quality > best_quality)) {
-                best_fit = fit;
+            if (!parse_accept_element(element, &range, &quality))
+                continue; /* a malformed element is ignored */
+            int match = match_media_range(range, type);
+            if (match > best_match ||
+                (match != MATCH_NONE && match == best_match && quality > best_quality)) {
+                best_match = match;
                 best_quality = quality;
             }
         }
     }
-    return best_quality > 0 ? best_quality * (FIT_EXACT + 1) + best_fit : 0;
+
+    /* Order by q-value first, and by how specific the match is second. */
+    return best_quality > 0 ? best_quality * (MATCH_EXACT + 1) + best_match : 0;
 }
 
 /* Returns whether Accept is missing or is just the full wildcard, which most clients send. */
@@ -168,24 +179,28 @@ static bool accepts_anything(const struct fields *fields)
 enum varve_status accept_choose(const struct fields *fields, const char *const *offers,
                                 size_t offer_count, size_t *ret_choice, struct problem *ret_problem)
 {
-    size_t choice = 0, elements = 0;
-    int best = 0;
     if (accepts_anything(fields)) {
         *ret_choice = 0;
         return VARVE_OK;
     }
+
+    size_t choice = 0, elements = 0;
+    int best_rank = 0;
     for (size_t i = 0; i < offer_count; i++) {
         int rank = accept_rank(fields, offers[i], &elements);
-        if (rank > best) {
-            best = rank;
+        if (rank > best_rank) {
+            best_rank = rank;
             choice = i;
         }
     }
-    if (elements > 0 && best == 0) {
+
+    /* An Accept field without elements counts as missing, and gets the first offer. */
+    if (elements > 0 && best_rank == 0) {
         char list[160] = "";
-        for (size_t i = 0, at = 0; i < offer_count && at < sizeof list; i++)
-            at +=
-                (size_t)snprintf(list + at, sizeof list - at, "%s%s", i > 0 ? ", " : "", offers[i]);
+        for (size_t i = 0, at = 0; i < offer_count && at < sizeof list; i++) {
+            const char *comma = i > 0 ? ", " : "";
+            at += (size_t)snprintf(list + at, sizeof list - at, "%s%s", comma, offers[i]);
+        }
         return problem_set(ret_problem, PROBLEM_NOT_ACCEPTABLE,
                            "this response is only available as %s", list);
     }
@@ -193,7 +208,7 @@ enum varve_status accept_choose(const struct fields *fields, const char *const *
     return VARVE_OK;
 }
 
-/* JSON must be UTF-8 (RFC 8259 section 8.1), so another `charset` is refused. */
+/* Refuses a `charset` parameter other than UTF-8 or ASCII, as JSON must be UTF-8 (RFC 8259). */
 static enum varve_status check_charset(struct varve_slice parameters, struct problem *ret_problem)
 {
     struct varve_slice part = {0}, charset = {0};
@@ -213,7 +228,7 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
     const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
     struct varve_slice rest = field != NULL ? field->value : (struct varve_slice){0}, type = {0};
 
-    /* curl -d calls any body a form, so that type counts as JSON. */
+    /* curl -d labels every body as a form, so that type counts as JSON. */
     if (!slice_take_part(&rest, ';', &type) || type.size == 0 ||
         header_value_is(type, "application/json") ||
         header_value_is(type, "application/x-www-form-urlencoded")) {
@@ -224,7 +239,9 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
     bool is_text = other == REPRESENTATION_RAW && header_value_is(type, "text/plain");
     if (is_text || header_value_is(type, representation_types[other])) {
         *ret_representation = other;
-        return other == REPRESENTATION_RAW ? VARVE_OK : check_charset(rest, ret_problem);
+        if (other == REPRESENTATION_RAW) /* the bytes are stored as they are, in any charset */
+            return VARVE_OK;
+        return check_charset(rest, ret_problem);
     }
 
     static const char *const hints[REPRESENTATION_COUNT] = {
@@ -232,7 +249,7 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
         [REPRESENTATION_RAW] = ", or application/octet-stream or text/plain for the value's bytes",
         [REPRESENTATION_NDJSON] = ", or application/x-ndjson with one operation per line",
     };
-    int shown = type.size < VALUE_SHOWN_BYTES ? (int)type.size : VALUE_SHOWN_BYTES;
+    int shown = (int)min_u64(type.size, VALUE_SHOWN_BYTES);
     return problem_set(ret_problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE,
                        "\"%.*s\" is not supported; send application/json%s", shown,
                        (const char *)type.data, hints[other]);
@@ -263,7 +280,7 @@ void request_id_choose(struct request_id *ret_id, const struct fields *fields, u
     ret_id->text[ret_id->size] = '\0';
 }
 
-/* Lists are parsed from the front, element by element. Empty elements are ignored. */
+/* Entity tags */
 
 void entity_tag_format(uint64_t number, enum entity_form form, char ret_text[ENTITY_TAG_BYTES])
 {
@@ -277,16 +294,15 @@ void entity_tag_format(uint64_t number, enum entity_form form, char ret_text[ENT
     memcpy(ret_text + size, ends[form], strlen(ends[form]) + 1);
 }
 
-static void take(struct varve_slice *in, size_t size)
+static void skip_bytes(struct varve_slice *in, size_t size)
 {
-    in->data += size;
-    in->size -= size;
+    *in = slice_skip(*in, size);
 }
 
-static void skip(struct varve_slice *in, const char *bytes)
+static void skip_any_of(struct varve_slice *in, const char *bytes)
 {
     while (in->size > 0 && in->data[0] != '\0' && strchr(bytes, in->data[0]) != NULL)
-        take(in, 1);
+        skip_bytes(in, 1);
 }
 
 /* Consumes a tag, [W/]"…", from the front of `in`. `ret_tag` includes the quotes but not the W/.
@@ -295,9 +311,11 @@ static bool take_tag(struct varve_slice *in, struct varve_slice *ret_tag, bool *
 {
     *ret_weak = in->size >= 2 && in->data[0] == 'W' && in->data[1] == '/';
     if (*ret_weak)
-        take(in, 2);
+        skip_bytes(in, 2);
     if (in->size < 2 || in->data[0] != '"')
         return false;
+
+    /* Find the closing quote. No space or control character may come before it. */
     size_t size = 1;
     while (size < in->size && in->data[size] > 0x20 && in->data[size] != 0x7f &&
            in->data[size] != '"')
@@ -305,7 +323,7 @@ static bool take_tag(struct varve_slice *in, struct varve_slice *ret_tag, bool *
     if (size == in->size || in->data[size] != '"')
         return false;
     *ret_tag = varve_slice_of(in->data, size + 1);
-    take(in, size + 1);
+    skip_bytes(in, size + 1);
     return true;
 }
 
@@ -320,6 +338,7 @@ static bool is_end_of_tag(struct varve_slice end)
     return false;
 }
 
+/* Returns whether `tag` equals the quoted tag `text`, apart from a proxy's content coding. */
 static bool tag_is(struct varve_slice tag, const char *text)
 {
     size_t size = strlen(text) - 1;
@@ -329,38 +348,37 @@ static bool tag_is(struct varve_slice tag, const char *text)
 
 enum list_element { LIST_TAG, LIST_ANY, LIST_END, LIST_MALFORMED };
 
-/*
- * Consumes the next tag of a list, or a lone `*`. The caller sets `*first` to true before the first
- * call, and this function clears it. Libraries that quote every tag also quote the star; taken for
- * an unknown tag, it would let a write that is meant to create a key overwrite it.
- */
-static enum list_element take_element(struct varve_slice *list, bool *first,
+/* Consumes the next element of an If-Match or If-None-Match list, and returns its kind. LIST_ANY is
+ * a `*`, which has to be the whole list. For LIST_TAG, sets `ret_tag` and `ret_weak`. */
+static enum list_element take_element(struct varve_slice *list, bool is_first,
                                       struct varve_slice *ret_tag, bool *ret_weak)
 {
-    bool begins = *first;
-    *first = false;
-    skip(list, " \t");
-    if (begins && slice_is(slice_trim(*list), "\"*\""))
+    skip_any_of(list, " \t");
+
+    /* Libraries that quote every tag also quote the star. If that counted as an unknown tag, a
+     * write that is meant only to create a key would overwrite it. */
+    if (is_first && slice_is(slice_trim(*list), "\"*\""))
         return LIST_ANY;
-    if (begins && list->size > 0 && list->data[0] == '*') {
-        take(list, 1);
-        skip(list, " \t");
-        return list->size == 0 ? LIST_ANY : LIST_MALFORMED;
-    }
-    if (!begins && list->size > 0 && list->data[0] != ',')
+    if (is_first && list->size > 0 && list->data[0] == '*')
+        return slice_trim(*list).size == 1 ? LIST_ANY : LIST_MALFORMED;
+
+    /* A comma must separate tags. Empty elements are ignored, but the list needs one tag. */
+    if (!is_first && list->size > 0 && list->data[0] != ',')
         return LIST_MALFORMED;
-    skip(list, " \t,");
+    skip_any_of(list, " \t,");
     if (list->size == 0)
-        return begins ? LIST_MALFORMED : LIST_END;
-    return take_tag(list, ret_tag, ret_weak) ? LIST_TAG : LIST_MALFORMED;
+        return is_first ? LIST_MALFORMED : LIST_END;
+    if (!take_tag(list, ret_tag, ret_weak))
+        return LIST_MALFORMED;
+    return LIST_TAG;
 }
 
 bool entity_tag_is_listed(struct varve_slice list, const char *tag, bool *ret_listed)
 {
     struct varve_slice element = {0};
-    bool first = true, weak = false, listed = false;
-    enum list_element kind = take_element(&list, &first, &element, &weak);
-    for (; kind == LIST_TAG; kind = take_element(&list, &first, &element, &weak))
+    bool weak = false, listed = false;
+    enum list_element kind = take_element(&list, /* is_first */ true, &element, &weak);
+    for (; kind == LIST_TAG; kind = take_element(&list, /* is_first */ false, &element, &weak))
         listed = listed || tag_is(element, tag);
     if (kind == LIST_MALFORMED)
         return false;
@@ -384,6 +402,8 @@ static uint64_t revision_of(struct varve_slice tag)
             __builtin_add_overflow(revision, (uint64_t)(tag.data[i] - '0'), &revision))
             return 0;
     }
+
+    /* The tag is ours only if one of the forms of a key gives exactly this text. */
     for (enum entity_form form = ENTITY_RAW; form <= ENTITY_DOCUMENT; form++) {
         entity_tag_format(revision, form, text);
         if (tag_is(tag, text))
@@ -395,18 +415,19 @@ static uint64_t revision_of(struct varve_slice tag)
 enum varve_status entity_tags_add(struct entity_tags *tags, struct varve_slice list, bool is_match)
 {
     struct varve_slice element = {0};
-    bool first = true, weak = false;
-    if (tags->any)
+    bool weak = false;
+    if (tags->any) /* an earlier field was `*`, which must stand alone */
         return status_raise(VARVE_INVALID);
 
-    enum list_element kind = take_element(&list, &first, &element, &weak);
-    for (; kind == LIST_TAG; kind = take_element(&list, &first, &element, &weak)) {
-        uint64_t revision = weak && is_match ? 0 : revision_of(element);
-        tags->has_weak = tags->has_weak || (weak && is_match);
-        enum varve_status status =
-            revision > 0 ? buf_append(&tags->revisions, &revision, sizeof revision) : VARVE_OK;
-        if (status != VARVE_OK)
-            return status;
+    enum list_element kind = take_element(&list, /* is_first */ true, &element, &weak);
+    for (; kind == LIST_TAG; kind = take_element(&list, /* is_first */ false, &element, &weak)) {
+        if (weak && is_match) { /* a weak tag never matches in If-Match */
+            tags->has_weak = true;
+            continue;
+        }
+        const uint64_t revision = revision_of(element);
+        if (revision > 0) /* 0: a tag of another server, which never matches */
+            RETURN_UNLESS_OK(buf_append(&tags->revisions, &revision, sizeof revision));
     }
 
     if (kind == LIST_MALFORMED || (kind == LIST_ANY && tags->given))
@@ -418,18 +439,19 @@ enum varve_status entity_tags_add(struct entity_tags *tags, struct varve_slice l
 
 bool entity_tags_have(const struct entity_tags *tags, uint64_t revision)
 {
-    bool has = tags->any;
-    for (size_t at = 0; !has && at < tags->revisions.size; at += sizeof revision)
-        has = memcmp(tags->revisions.data + at, &revision, sizeof revision) == 0;
-    return has;
+    for (size_t at = 0; at < tags->revisions.size; at += sizeof revision)
+        if (memcmp(tags->revisions.data + at, &revision, sizeof revision) == 0)
+            return true;
+    return tags->any;
 }
 
-/* Consumes digits, if there are any. A number that is too large lies beyond every value. */
+/* Consumes a decimal byte position, which saturates at SIZE_MAX. Returns false, and leaves
+ * `ret_position` unchanged, if `in` does not begin with a digit. */
 static bool take_position(struct varve_slice *in, size_t *ret_position)
 {
     const size_t before = in->size;
     size_t position = 0;
-    for (; in->size > 0 && in->data[0] >= '0' && in->data[0] <= '9'; take(in, 1))
+    for (; in->size > 0 && in->data[0] >= '0' && in->data[0] <= '9'; skip_bytes(in, 1))
         position = position >= SIZE_MAX / 10 ? SIZE_MAX : position * 10 + (in->data[0] - '0');
     if (in->size < before)
         *ret_position = position;
@@ -449,8 +471,7 @@ struct byte_range byte_range_choose(const struct fields *fields, uint64_t revisi
     static const char unit[] = "bytes=";
     const struct byte_range whole = {.kind = BYTES_WHOLE, .size = total, .total = total};
 
-    /* A server may ignore Range, so whatever is not one valid range of bytes gets the whole value.
-     */
+    /* A server may ignore Range, so anything but one valid byte range gets the whole value. */
     const struct header *range = fields_find(fields, FIELD_RANGE);
     if (range == NULL || fields_next(fields, FIELD_RANGE, range) != NULL ||
         range->value.size < strlen(unit) ||
@@ -458,20 +479,24 @@ struct byte_range byte_range_choose(const struct fields *fields, uint64_t revisi
         !if_range_holds(fields, revision))
         return whole;
 
-    /* The forms are "first-last", "first-", and "-count" for the last bytes. An empty value has no
-     * last bytes that Content-Range could name. */
+    /* Parse "first-last", "first-", or "-count". */
     struct varve_slice in = slice_trim(slice_skip(range->value, strlen(unit)));
     size_t first = 0, last = SIZE_MAX;
     const bool has_first = take_position(&in, &first);
     if (in.size == 0 || in.data[0] != '-')
         return whole;
-    take(&in, 1);
+    skip_bytes(&in, 1);
     const bool has_last = take_position(&in, &last);
-    if (in.size > 0 || last < first || (!has_first && (!has_last || (total == 0 && last > 0))))
+    if (in.size > 0 || last < first || (!has_first && !has_last))
         return whole;
 
-    if (!has_first)
-        first = total - min_u64(last, total);
+    if (!has_first) {
+        /* "-count" asks for the last bytes. An empty value has none for Content-Range to name. */
+        const size_t count = last;
+        if (total == 0 && count > 0)
+            return whole;
+        first = total - min_u64(count, total);
+    }
     if (first >= total)
         return (struct byte_range){.kind = BYTES_OUTSIDE, .total = total};
     const size_t end = has_first && last < total ? last + 1 : total;

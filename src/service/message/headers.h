@@ -69,11 +69,10 @@ void request_id_choose(struct request_id *ret_id, const struct fields *fields, u
                        uint64_t serial);
 
 /*
- * ETag and the header fields that compare it (RFC 9110 sections 8.8.3
- * and 13). A tag consists of a key's revision and the form of the response: "42", "42-json",
- * "42-utf8", "42-document". The tag of a scan page has a hash in place of a revision. A content
- * coding that a proxy has added ("42-gzip") is ignored. This module does not access the store.
- * Thread safe.
+ * ETag and the header fields that compare it (RFC 9110 sections 8.8.3 and 13). A tag consists of a
+ * key's revision and the form of the response: "42", "42-json", "42-utf8", "42-document". The tag
+ * of a scan page has a hash in place of a revision. A content coding that a proxy has added
+ * ("42-gzip") is ignored.
  */
 
 enum entity_form { ENTITY_RAW, ENTITY_JSON, ENTITY_UTF8, ENTITY_DOCUMENT, ENTITY_PAGE };

@@ -42,7 +42,8 @@ void problem_deinit(struct problem *problem)
     *problem = (struct problem){0};
 }
 
-static enum varve_status status_of(enum problem_code code)
+/* Raises and returns the status that corresponds to the problem's HTTP status. */
+static enum varve_status raise_status_for(enum problem_code code)
 {
     switch (kind_of(code)->status) {
     case 404:
@@ -55,9 +56,10 @@ static enum varve_status status_of(enum problem_code code)
     }
 }
 
-static void set(struct problem *problem, enum problem_code code, const char *format, va_list args)
-    PRINTF_LIKE(3, 0);
-static void set(struct problem *problem, enum problem_code code, const char *format, va_list args)
+static void set_code_and_detail(struct problem *problem, enum problem_code code, const char *format,
+                                va_list args) PRINTF_LIKE(3, 0);
+static void set_code_and_detail(struct problem *problem, enum problem_code code, const char *format,
+                                va_list args)
 {
     struct problem fresh = {.code = code};
     vsnprintf(fresh.detail, sizeof fresh.detail, format, args);
@@ -70,9 +72,9 @@ enum varve_status problem_set(struct problem *ret_problem, enum problem_code cod
 {
     va_list args;
     va_start(args, format);
-    set(ret_problem, code, format, args);
+    set_code_and_detail(ret_problem, code, format, args);
     va_end(args);
-    return status_of(code);
+    return raise_status_for(code);
 }
 
 enum varve_status problem_set_limit(struct problem *ret_problem, enum problem_code code,
@@ -80,12 +82,12 @@ enum varve_status problem_set_limit(struct problem *ret_problem, enum problem_co
 {
     va_list args;
     va_start(args, format);
-    set(ret_problem, code, format, args);
+    set_code_and_detail(ret_problem, code, format, args);
     va_end(args);
     ret_problem->has_limit = ret_problem->has_actual = true;
     ret_problem->limit = limit;
     ret_problem->actual = actual;
-    return status_of(code);
+    return raise_status_for(code);
 }
 
 enum problem_code problem_code_of(enum varve_status status)
@@ -128,7 +130,7 @@ enum problem_code problem_code_of(enum varve_status status)
     case VARVE_READS_TOO_LARGE:
         return PROBLEM_READS_TOO_LARGE;
     case VARVE_CLOSED:
-    case VARVE_CANCELLED: /* the routes handle the other reasons, such as a client that has left */
+    case VARVE_CANCELLED: /* by a shutdown; routes handle other causes, like a disconnect */
         return PROBLEM_DRAINING;
     case VARVE_HISTORY_GONE:
         return PROBLEM_HISTORY_GONE;
@@ -140,7 +142,7 @@ enum problem_code problem_code_of(enum varve_status status)
     case VARVE_END:
     case VARVE_UNSUPPORTED:
     case VARVE_UNREACHABLE:
-        break;
+        break; /* no request should fail with one of these */
     }
     return PROBLEM_INTERNAL;
 }
@@ -163,7 +165,7 @@ static const char *detail_of(enum varve_status status)
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status)
 {
     struct problem fresh = {.code = problem_code_of(status)};
-    if (status == VARVE_DENIED)
+    if (status == VARVE_DENIED) /* a 403 has WWW-Authenticate too (RFC 6750) */
         fresh.challenge = PROBLEM_CHALLENGE ", error=\"insufficient_scope\"";
     snprintf(fresh.detail, sizeof fresh.detail, "%s", detail_of(status));
     problem_deinit(ret_problem);
@@ -183,6 +185,8 @@ enum varve_status problem_set_refusal(struct problem *ret_problem, struct body_r
     };
     enum varve_status status =
         problem_set(ret_problem, codes[refusal->fault], "%s", refusal->detail);
+
+    /* Only a 413 reports a limit. The problem takes over `errors`, which the refusal owned. */
     ret_problem->has_limit = ret_problem->has_actual = status == VARVE_TOO_LARGE;
     ret_problem->limit = refusal->limit;
     ret_problem->actual = refusal->actual;
@@ -279,6 +283,8 @@ enum varve_status problem_encode(const struct problem *problem, struct varve_sli
         tree_set(&body, "detail", tree_text(problem->detail));
     add_instance(&body, request_id);
     tree_set(&body, "code", tree_text(kind->code));
+
+    /* The remaining members are extensions that only some problems have. */
     if (problem->has_limit)
         tree_set(&body, "limit", tree_uint(problem->limit));
     if (problem->has_actual)
@@ -296,6 +302,7 @@ enum varve_status problem_encode(const struct problem *problem, struct varve_sli
     if (problem->failed_ops.size > 0)
         add_failed_ops(&body, problem);
 
+    /* Add the members that are specific to this problem, such as the owner group in a 421. */
     const char *name;
     json_t *value;
     json_object_foreach(problem->members, name, value)

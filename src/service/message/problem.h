@@ -124,12 +124,13 @@ enum varve_status problem_set_limit(struct problem *ret_problem, enum problem_co
                                     uint64_t limit, uint64_t actual, const char *format, ...)
     PRINTF_LIKE(5, 6);
 
-enum problem_code problem_code_of(enum varve_status status); /* for a failure of the store */
+/* Returns the kind of problem that a client gets for a failure of the store. */
+enum problem_code problem_code_of(enum varve_status status);
 /* Sets code and detail for a failure of the store. Returns `status`. */
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status);
 
-/* Sets the problem for a body that was refused, and empties `refusal`. `too_many` is the code for
- * BODY_FAULT_TOO_MANY. Returns the status, like problem_set. */
+/* Sets the problem for a request body that the JSON validator has refused, and empties `refusal`.
+ * `too_many` is the code to use for BODY_FAULT_TOO_MANY. Returns the status, like problem_set. */
 enum varve_status problem_set_refusal(struct problem *ret_problem, struct body_refusal *refusal,
                                       enum problem_code too_many);
 
@@ -148,7 +149,8 @@ const char *problem_code_text(enum problem_code code);         /* for example "v
 #define PROBLEM_CHALLENGE "Bearer realm=\"varve\"" /* how each challenge begins */
 #define PROBLEM_CONTENT_TYPE "application/problem+json"
 
-/* Appends the response body. `request_id` is from request_id_choose. VARVE_NO_MEMORY. */
+/* Appends the problem to `out` as a JSON document (RFC 9457). `request_id` is from
+ * request_id_choose. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status problem_encode(const struct problem *problem,
                                             struct varve_slice request_id, struct buf *out);
 

@@ -5,6 +5,7 @@
  */
 #include "service/message/target.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -12,6 +13,7 @@
 
 #include <varve/options.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "json/base64.h"
 #include "json/digits.h"
@@ -35,6 +37,20 @@ enum request_method request_method_parse(const char *text)
             return methods[i].method;
     }
     return METHOD_OTHER;
+}
+
+/* Returns the text before the first `separator`, and sets `ret_after` to the text after it. Without
+ * a separator, returns all of `text`, and `ret_after` is empty. */
+static inline struct varve_slice split_at(struct varve_slice text, char separator,
+                                          struct varve_slice *ret_after)
+{
+    const uint8_t *found = text.size > 0 ? memchr(text.data, separator, text.size) : NULL;
+    *ret_after = (struct varve_slice){0};
+    if (found == NULL)
+        return text;
+    const size_t size = (size_t)(found - text.data);
+    *ret_after = slice_skip(text, size + 1);
+    return varve_slice_of(text.data, size);
 }
 
 /* Returns the length of a leading "http://" or "https://", or 0 if there is none. */
@@ -89,7 +105,7 @@ enum varve_status target_refuse_method(struct problem *ret_problem, const char *
 
 static enum varve_status check_key_method(enum request_method method, struct problem *ret_problem)
 {
-    if (method >= METHOD_POST)
+    if (method >= METHOD_POST) /* any but GET, HEAD, PUT and DELETE */
         return target_refuse_method(ret_problem, allow_key);
     return VARVE_OK;
 }
@@ -104,19 +120,17 @@ static bool has_bound(const struct query *query)
     return false;
 }
 
-/* Parses /kv?key= and /kv?key64=. */
+/* Parses /kv?key= and /kv?key64=, where the key is in the query instead of the path. */
 static enum varve_status parse_query_key(struct target *target, enum request_method method,
                                          struct problem *ret_problem)
 {
     target->kind = TARGET_KEY;
     target->key_from_query = true;
-    enum varve_status status = check_key_method(method, ret_problem);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(check_key_method(method, ret_problem));
+
     bool given = false;
-    status = query_get_bytes(&target->query, "key", "key64", &target->key, &given, ret_problem);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(
+        query_get_bytes(&target->query, "key", "key64", &target->key, &given, ret_problem));
     if (!given)
         return problem_set(
             ret_problem, PROBLEM_INVALID_KEY,
@@ -128,34 +142,37 @@ static enum varve_status parse_query_key(struct target *target, enum request_met
 static enum varve_status decode_key(struct target *target, const char *prefix,
                                     struct problem *ret_problem)
 {
-    enum varve_status status = percent_decode(slice_skip(target->path, strlen(prefix)), false,
-                                              &target->decoded, &target->key);
+    enum varve_status status = percent_decode(slice_skip(target->path, strlen(prefix)),
+                                              /* form */ false, &target->decoded, &target->key);
     if (status == VARVE_INVALID)
         return problem_set(ret_problem, PROBLEM_INVALID_KEY,
                            "the path has an invalid percent escape");
-    return status == VARVE_OK ? check_key(target->key, ret_problem)
-                              : problem_set_status(ret_problem, status);
+    if (status != VARVE_OK)
+        return problem_set_status(ret_problem, status);
+    return check_key(target->key, ret_problem);
 }
 
-/* Parses /kv/<key>. */
+/* Parses /kv/<key>, and sets the target's key and kind. Two names are special, but only with
+ * certain methods: GET or HEAD of "range" lists keys, and POST to "batch" is a batch. With other
+ * methods they are ordinary keys. */
 static enum varve_status parse_path_key(struct target *target, enum request_method method,
                                         struct problem *ret_problem)
 {
-    enum varve_status status = decode_key(target, "/kv/", ret_problem);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(decode_key(target, "/kv/", ret_problem));
     if (slice_is(target->key, "range") && (method == METHOD_GET || method == METHOD_HEAD)) {
         target->kind = TARGET_RANGE;
         return VARVE_OK;
     }
     if (slice_is(target->key, "batch")) {
         target->kind = method == METHOD_POST ? TARGET_BATCH : TARGET_KEY;
-        return method > METHOD_POST ? target_refuse_method(ret_problem, allow_batch) : VARVE_OK;
+        if (method > METHOD_POST) /* neither POST nor a method for keys */
+            return target_refuse_method(ret_problem, allow_batch);
+        return VARVE_OK;
     }
     target->kind = TARGET_KEY;
-    status = check_key_method(method, ret_problem);
+    const enum varve_status status = check_key_method(method, ret_problem);
 
-    /* etcd lists keys with a POST to this path. */
+    /* etcd lists keys with POST /kv/range, so tell such a client how to do it here. */
     if (status != VARVE_OK && slice_is(target->key, "range"))
         snprintf(ret_problem->detail, sizeof ret_problem->detail,
                  "this path supports %s; " PROBLEM_LIST_HINT, allow_key);
@@ -165,17 +182,18 @@ static enum varve_status parse_path_key(struct target *target, enum request_meth
 static enum varve_status parse_params(struct query *query, struct varve_slice raw,
                                       const char *const *only, struct problem *ret_problem);
 
-/* Parses /raw/<key>. Its clients add parameters of their own, in any number and form. */
+/* Parses /raw/<key> and its query. Unknown parameters are ignored here, because the programs that
+ * use this path add parameters of their own, in any number and form. */
 static enum varve_status parse_raw(struct target *target, enum request_method method,
                                    struct varve_slice query, struct problem *ret_problem)
 {
     static const char *const names[] = {
         "ttl", "ttl_ms", "sync", "wait", "consistency", "ID", "group", TARGET_TOKEN_PARAM, NULL};
     target->kind = TARGET_RAW;
-    enum varve_status status = decode_key(target, "/raw/", ret_problem);
-    if (status == VARVE_OK && method == METHOD_OTHER)
+    RETURN_UNLESS_OK(decode_key(target, "/raw/", ret_problem));
+    if (method == METHOD_OTHER)
         return target_refuse_method(ret_problem, allow_raw);
-    return status == VARVE_OK ? parse_params(&target->query, query, names, ret_problem) : status;
+    return parse_params(&target->query, query, names, ret_problem);
 }
 
 enum varve_status target_parse(struct target *target, enum request_method method,
@@ -184,41 +202,39 @@ enum varve_status target_parse(struct target *target, enum request_method method
     if (raw.size > LIMIT_TARGET_BYTES)
         return problem_set_limit(ret_problem, PROBLEM_TARGET_TOO_LONG, LIMIT_TARGET_BYTES, raw.size,
                                  "the request target is longer than %u bytes", LIMIT_TARGET_BYTES);
-    struct varve_slice rest = strip_authority(raw);
-    struct varve_slice query = {0};
-    const uint8_t *mark = rest.size > 0 ? memchr(rest.data, '?', rest.size) : NULL;
-    target->path = rest;
-    if (mark != NULL) {
-        target->path.size = (size_t)(mark - rest.data);
-        query = slice_skip(rest, target->path.size + 1);
-    }
+
+    struct varve_slice query;
+    target->path = split_at(strip_authority(raw), '?', &query);
     if (target->path.size == 0)
         target->path = varve_slice_str("/");
     if (slice_begins(target->path, varve_slice_str("/raw/")))
         return parse_raw(target, method, query, ret_problem);
 
-    enum varve_status status = query_parse(&target->query, query, ret_problem);
-    if (status != VARVE_OK)
-        return status;
-    if (slice_is(target->path, "/kv") && method == METHOD_DELETE && has_bound(&target->query))
-        target->kind = TARGET_RANGE;
-    else if (slice_is(target->path, "/kv"))
-        return parse_query_key(target, method, ret_problem);
+    RETURN_UNLESS_OK(query_parse(&target->query, query, ret_problem));
     if (slice_begins(target->path, varve_slice_str("/kv/")))
         return parse_path_key(target, method, ret_problem);
-    return VARVE_OK;
+    if (!slice_is(target->path, "/kv"))
+        return VARVE_OK; /* TARGET_OTHER, which the caller tells apart by its path */
+
+    /* /kv takes one key from its query. Only DELETE with a prefix or bound is for a range. */
+    if (method == METHOD_DELETE && has_bound(&target->query)) {
+        target->kind = TARGET_RANGE;
+        return VARVE_OK;
+    }
+    return parse_query_key(target, method, ret_problem);
 }
 
 struct varve_slice target_for_log(struct varve_slice raw)
 {
-    size_t name_at = 0; /* 0: this is the path, or a value */
+    size_t name_at = 0; /* where the present parameter's name begins; 0 in the path or a value */
     for (size_t i = 0; i < raw.size; i++) {
         if (raw.data[i] == '?' || raw.data[i] == '&')
             name_at = i + 1;
         if (raw.data[i] != '=' || name_at == 0)
             continue;
 
-        /* A name with escapes may be another spelling of the same name. */
+        /* Cut after the "=" of a sensitive parameter. A name with percent escapes could be another
+         * spelling of one, so it counts as sensitive too. */
         const struct varve_slice name = varve_slice_of(raw.data + name_at, i - name_at);
         if (slice_is(name, TARGET_TOKEN_PARAM) || slice_is(name, "value") ||
             memchr(name.data, '%', name.size) != NULL)
@@ -237,7 +253,7 @@ void target_deinit(struct target *target)
 enum varve_status target_check_params(const struct target *target, const char *const *names,
                                       struct problem *ret_problem)
 {
-    const char *all[LIMIT_QUERY_PARAMS + 3] = {0};
+    const char *all[LIMIT_QUERY_PARAMS + 3] = {0}; /* 3: "key", "key64" and the final NULL */
     size_t count = 0;
     if (target->key_from_query) {
         all[count++] = "key";
@@ -248,17 +264,13 @@ enum varve_status target_check_params(const struct target *target, const char *c
     return query_check_known(&target->query, all, ret_problem);
 }
 
-/*
- * query_parse reserves memory for all decoded text before it creates the first slice, so slices
- * stay valid. It reserves twice the size of the raw query: a value is decoded at most twice
- * (percent escapes, then base64url), and decoding never makes it longer.
- */
+/* The query */
 
 #define NAME_SHOWN_BYTES 64 /* error messages quote at most this much of a parameter's name */
 
-static int shown(struct varve_slice name)
+static int shown_size(struct varve_slice name)
 {
-    return name.size < NAME_SHOWN_BYTES ? (int)name.size : NAME_SHOWN_BYTES;
+    return (int)min_u64(name.size, NAME_SHOWN_BYTES);
 }
 
 void query_deinit(struct query *query)
@@ -282,9 +294,8 @@ enum varve_status percent_decode(struct varve_slice raw, bool form, struct buf *
         *ret = raw;
         return VARVE_OK;
     }
-    enum varve_status status = buf_reserve(decoded, raw.size);
-    if (status != VARVE_OK)
-        return status;
+
+    RETURN_UNLESS_OK(buf_reserve(decoded, raw.size));
     uint8_t *from = decoded->data + decoded->size;
     uint8_t *to = from;
     for (size_t i = 0; i < raw.size; i++) {
@@ -321,28 +332,23 @@ const struct query_param *query_find(const struct query *query, const char *name
     return find_slice(query, varve_slice_str(name));
 }
 
-/* `text` is one parameter and not empty. */
-static enum varve_status add_param(struct query *query, struct varve_slice text,
-                                   struct problem *ret_problem)
+/* Decodes a parameter's name and value, and adds it to `query`. Refuses a duplicate name. */
+static enum varve_status add_param(struct query *query, struct varve_slice raw_name,
+                                   struct varve_slice raw_value, struct problem *ret_problem)
 {
     if (query->count == LIMIT_QUERY_PARAMS)
         return problem_set_limit(ret_problem, PROBLEM_INVALID_PARAMETER, LIMIT_QUERY_PARAMS,
                                  LIMIT_QUERY_PARAMS + 1, "there are too many query parameters");
+
     struct query_param param = {0};
-    const uint8_t *equals = memchr(text.data, '=', text.size);
-    struct varve_slice raw_name = text, raw_value = {0};
-    if (equals != NULL) {
-        raw_name.size = (size_t)(equals - text.data);
-        raw_value = varve_slice_of(equals + 1, text.size - raw_name.size - 1);
-    }
-    if (percent_decode(raw_name, true, &query->decoded, &param.name) != VARVE_OK ||
-        percent_decode(raw_value, true, &query->decoded, &param.value) != VARVE_OK)
+    if (percent_decode(raw_name, /* form */ true, &query->decoded, &param.name) != VARVE_OK ||
+        percent_decode(raw_value, /* form */ true, &query->decoded, &param.value) != VARVE_OK)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                            "the query parameter \"%.*s\" has an invalid percent escape",
-                           shown(raw_name), (const char *)raw_name.data);
+                           shown_size(raw_name), (const char *)raw_name.data);
     if (find_slice(query, param.name) != NULL)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                           "the query parameter \"%.*s\" occurs twice", shown(param.name),
+                           "the query parameter \"%.*s\" occurs twice", shown_size(param.name),
                            (const char *)param.name.data);
     query->params[query->count++] = param;
     return VARVE_OK;
@@ -355,29 +361,30 @@ static bool is_among(struct varve_slice name, const char *const *names)
     return *names != NULL;
 }
 
-/* Skips the parameters that `only` does not list, unless it is NULL. */
+/* Splits the raw query at each '&', and adds its parameters to `query`. Unless `only` is NULL,
+ * skips the parameters that it does not list. */
 static enum varve_status parse_params(struct query *query, struct varve_slice raw,
                                       const char *const *only, struct problem *ret_problem)
 {
+    assert(query->count == 0);
     if (raw.size == 0)
         return VARVE_OK;
-    enum varve_status status =
+
+    /* Parameters point into `decoded`, so it must never be reallocated. Reserve room to decode each
+     * value twice: from percent escapes, and later from base64url. */
+    const enum varve_status status =
         buf_reserve(&query->decoded, 2 * raw.size + LIMIT_QUERY_PARAMS * BASE64_DECODE_SLACK);
     if (status != VARVE_OK)
         return problem_set_status(ret_problem, status);
 
-    struct varve_slice rest = raw;
-    while (rest.size > 0 && status == VARVE_OK) {
-        const uint8_t *ampersand = memchr(rest.data, '&', rest.size);
-        size_t size = ampersand != NULL ? (size_t)(ampersand - rest.data) : rest.size;
-        const uint8_t *equals = only != NULL ? memchr(rest.data, '=', size) : NULL;
-        size_t name_size = equals != NULL ? (size_t)(equals - rest.data) : size;
-        if (size > 0 && (only == NULL || is_among(varve_slice_of(rest.data, name_size), only)))
-            status = add_param(query, varve_slice_of(rest.data, size), ret_problem);
-        size_t taken = ampersand != NULL ? size + 1 : size;
-        rest = varve_slice_of(rest.data + taken, rest.size - taken);
+    struct varve_slice rest = raw, value;
+    while (rest.size > 0) {
+        const struct varve_slice param = split_at(rest, '&', &rest);
+        const struct varve_slice name = split_at(param, '=', &value);
+        if (param.size > 0 && (only == NULL || is_among(name, only)))
+            RETURN_UNLESS_OK(add_param(query, name, value, ret_problem));
     }
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status query_parse(struct query *query, struct varve_slice raw,
@@ -389,7 +396,7 @@ enum varve_status query_parse(struct query *query, struct varve_slice raw,
 /* Returns advice for an unknown parameter that shows what the client wants, or else "". */
 static const char *hint_for_unknown(struct varve_slice name)
 {
-    /* With these, Consul, etcd, S3 and our own ranges list keys. */
+    /* Consul, etcd, S3 and varve's own ranges use these parameters to list keys. */
     static const char *const of_listing[] = {
         "recurse", "recursive", "keys",  "list", "list-type", "separator", "delimiter", "range_end",
         "prefix",  "prefix64",  "start", "end",  "after",     "limit",     "keys_only", NULL};
@@ -407,7 +414,7 @@ static enum varve_status refuse_unknown(struct varve_slice name, const char *con
         size += (size_t)snprintf(allowed + size, sizeof allowed - size, "%s%s", i > 0 ? ", " : "",
                                  names[i]);
     return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                       "the query parameter \"%.*s\" is unknown; allowed: %s%s", shown(name),
+                       "the query parameter \"%.*s\" is unknown; allowed: %s%s", shown_size(name),
                        (const char *)name.data, allowed, hint_for_unknown(name));
 }
 
@@ -416,6 +423,7 @@ struct varve_slice query_take(struct query *query, const char *name)
     const struct query_param *param = query_find(query, name);
     if (param == NULL)
         return (struct varve_slice){0};
+    /* A parameter without a value must not look absent, so it gets data. */
     const struct varve_slice value = param->value.size > 0 ? param->value : varve_slice_str("");
     query->params[param - query->params] = query->params[--query->count];
     return value;
@@ -498,14 +506,15 @@ enum varve_status query_get_encoding(const struct query *query, const char *name
                        "the query parameter \"%s\" must be " VALUE_ENCODINGS, name);
 }
 
-static enum varve_status decode_param(struct query *query, struct query_param *param,
-                                      struct problem *ret_problem)
+/* Replaces the parameter's value by its base64url decoding, which is stored in `query->decoded`. */
+static enum varve_status decode_base64_param(struct query *query, struct query_param *param,
+                                             struct problem *ret_problem)
 {
     size_t from = query->decoded.size;
     enum varve_status status = base64url_decode(param->value, &query->decoded);
     if (status == VARVE_INVALID)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                           "the query parameter \"%.*s\" is not base64url", shown(param->name),
+                           "the query parameter \"%.*s\" is not base64url", shown_size(param->name),
                            (const char *)param->name.data);
     if (status != VARVE_OK)
         return problem_set_status(ret_problem, status);
@@ -523,12 +532,13 @@ enum varve_status query_get_bytes(struct query *query, const char *name, const c
     if (plain != NULL && encoded != NULL)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                            "\"%s\" and \"%s\" cannot be combined", name, name64);
+
+    /* The value is replaced by its decoding, so a second call must not decode it again. */
     if (encoded != NULL && !encoded->is_bytes) {
         struct query_param *param = &query->params[encoded - query->params];
-        enum varve_status status = decode_param(query, param, ret_problem);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(decode_base64_param(query, param, ret_problem));
     }
+
     const struct query_param *param = plain != NULL ? plain : encoded;
     if (param != NULL) {
         *ret_bytes = param->value;
@@ -542,9 +552,7 @@ enum varve_status query_get_bound(struct query *query, const char *name, const c
                                   struct problem *ret_problem)
 {
     struct varve_slice bound = {0};
-    enum varve_status status = query_get_bytes(query, name, name64, &bound, ret_given, ret_problem);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(query_get_bytes(query, name, name64, &bound, ret_given, ret_problem));
     if (bound.size > VARVE_KEY_BYTES_MAX)
         return problem_set_limit(ret_problem, PROBLEM_INVALID_PARAMETER, VARVE_KEY_BYTES_MAX,
                                  bound.size, "\"%s\" is longer than %u bytes", name,

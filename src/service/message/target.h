@@ -39,7 +39,8 @@ void query_deinit(struct query *query); /* accepts a zeroed struct */
 MUST_CHECK enum varve_status percent_decode(struct varve_slice raw, bool form, struct buf *decoded,
                                             struct varve_slice *ret);
 
-/* Returns false unless the text is only digits, and their number has at most 64 bits. */
+/* Parses a decimal number. Returns false unless the text is only digits, and the number fits into
+ * 64 bits. */
 bool decimal_parse(struct varve_slice text, uint64_t *ret_number);
 
 /* Splits and decodes the text after the '?'. Borrows `raw` until query_deinit. Duplicate parameters
@@ -49,7 +50,8 @@ MUST_CHECK enum varve_status query_parse(struct query *query, struct varve_slice
 
 /* Returns NULL if there is no such parameter. Borrowed until query_deinit. */
 const struct query_param *query_find(const struct query *query, const char *name);
-/* Removes the parameter, and returns its value. That has no data if there is no such parameter. */
+/* Removes the parameter, and returns its value. The value's data is NULL only if there is no such
+ * parameter. */
 struct varve_slice query_take(struct query *query, const char *name);
 
 /* Refuses parameters that are not in `names`, a list that ends with NULL. */
@@ -60,6 +62,7 @@ MUST_CHECK enum varve_status query_check_known(const struct query *query, const 
  * unchanged, except that query_get_bound sets `*ret_bound` to an empty slice. */
 MUST_CHECK enum varve_status query_get_bool(const struct query *query, const char *name,
                                             bool *ret_value, struct problem *ret_problem);
+/* Reads a decimal parameter, and refuses one outside `min` to `max`. */
 MUST_CHECK enum varve_status query_get_uint(const struct query *query, const char *name,
                                             uint64_t min, uint64_t max, uint64_t *ret_value,
                                             struct problem *ret_problem);
@@ -69,8 +72,9 @@ MUST_CHECK enum varve_status query_get_flag(const struct query *query, const cha
 MUST_CHECK enum varve_status query_get_encoding(const struct query *query, const char *name,
                                                 enum value_encoding *ret_encoding,
                                                 struct problem *ret_problem);
-/* Returns the value of parameter `name`, or the base64url-decoded value of parameter `name64`.
- * Refuses requests that have both. */
+/* Sets `ret_bytes` to the value of parameter `name`, or to the base64url-decoded value of parameter
+ * `name64`, and sets `ret_given`. Without either, both stay unchanged. Refuses requests that have
+ * both. */
 MUST_CHECK enum varve_status query_get_bytes(struct query *query, const char *name,
                                              const char *name64, struct varve_slice *ret_bytes,
                                              bool *ret_given, struct problem *ret_problem);
@@ -79,7 +83,8 @@ MUST_CHECK enum varve_status query_get_bound(struct query *query, const char *na
                                              const char *name64, struct varve_slice *ret_bound,
                                              bool *ret_given, struct problem *ret_problem);
 
-enum request_method request_method_parse(const char *text); /* case-sensitive */
+/* Returns the method with this case-sensitive name, or METHOD_OTHER. */
+enum request_method request_method_parse(const char *text);
 
 enum target_kind {
     TARGET_OTHER, /* neither under /kv nor /raw/; see `path` */
@@ -108,8 +113,9 @@ void target_deinit(struct target *target); /* accepts a zeroed target */
 
 #define TARGET_TOKEN_PARAM "access_token" /* RFC 6750 */
 
-/* Returns a raw target up to where it may have a token, or a value that a client has put there by
- * mistake. The target may be malformed. */
+/* Returns the beginning of a raw target that is safe to log. It ends before the first parameter
+ * value that may be secret: a token, or a "value" that a client has put into the query by mistake.
+ * The target may be malformed. */
 struct varve_slice target_for_log(struct varve_slice raw);
 
 /* Sets a 405. `allow` is static. */
