@@ -5,6 +5,8 @@
 #include "os/env.h"
 #include "service/metrics/metrics.h"
 
+/* Copies the figures of the server itself into `metrics`: its counters, those of the process, and
+ * the use of caches and shared resources. */
 static void collect_server(struct service *service, struct metrics *metrics)
 {
     metrics->server.started_at = (uint64_t)service->started_at;
@@ -17,7 +19,8 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.disk_size_bytes = atomic_load(&service->disk_space.size_bytes);
     metrics->server.disk_free_bytes = atomic_load(&service->disk_space.free_bytes);
 
-    /* A report from before the clock was set back would look fresh until the clock gets there. */
+    /* `offsite_at` is the newest state that an offsite backup has reported as restorable. If the
+     * clock was set back since, it lies in the future and would look fresh, so report none. */
     const uint64_t offsite_at = atomic_load(&service->offsite_ms) / 1000;
     metrics->server.offsite_at = offsite_at <= env_wall_ms(env_posix()) / 1000 ? offsite_at : 0;
 
@@ -48,7 +51,7 @@ enum varve_status metrics_collect(struct service *service, struct metrics **ret)
     if (service->shards != NULL)
         shards_stats_read(service->shards, &metrics->cluster);
     struct varve_db *db = service_db(service);
-    if (db != NULL)
+    if (db != NULL) /* NULL: the store is not open */
         metrics_read_store(metrics, db);
     *ret = metrics;
     return VARVE_OK;

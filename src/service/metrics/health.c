@@ -6,6 +6,7 @@
 
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "os/thread_pool.h"
 #include "service/metrics/metrics.h"
 
@@ -37,7 +38,9 @@ static void health_set(struct health *health, enum health_state state, const cha
     snprintf(health->reason, sizeof health->reason, "%s", reason);
 }
 
-static void store_read(const struct varve_stats *stats, bool is_node, struct health *health)
+/* Sets `health` to the most serious fault in the store's statistics, or leaves it unchanged if
+ * there is none. `is_node` selects the advice for a node of a cluster. */
+static void report_store_fault(const struct varve_stats *stats, bool is_node, struct health *health)
 {
     if (stats->state == VARVE_STATE_READ_ONLY) {
         health_set(health, HEALTH_READ_ONLY, stats->state_reason);
@@ -66,18 +69,18 @@ static void store_read(const struct varve_stats *stats, bool is_node, struct hea
     }
 }
 
-/* Reports a stalled disk, and returns true then. Workers and scanners wait only for the disk and do
- * a bounded amount of work at a time, so a job that runs for HEALTH_WAIT_MS_MAX must be blocked on
- * the disk. */
-static bool reads_read(struct service *service, struct health *health)
+/* Returns whether reads are stuck on the disk, and then marks `health` as stalled. The threads of
+ * both pools wait only for the disk, and do a bounded amount of work at a time, so a job that has
+ * run for HEALTH_WAIT_MS_MAX must be blocked there. */
+static bool report_stalled_reads(struct service *service, struct health *health)
 {
     uint64_t work_ms = thread_pool_busy_ms(service->workers);
     uint64_t scan_ms = thread_pool_busy_ms(service->scanners);
-    uint64_t wait_ms = work_ms > scan_ms ? work_ms : scan_ms;
+    uint64_t wait_ms = max_u64(work_ms, scan_ms);
     if (wait_ms < HEALTH_WAIT_MS_MAX)
         return false;
 
-    /* A cause that has been found already says more. */
+    /* If the service is unhealthy already, keep that reason, which is more specific. */
     if (health_state_serves(health->state)) {
         health->state = HEALTH_STALLED;
         snprintf(health->reason, sizeof health->reason,
@@ -86,48 +89,44 @@ static bool reads_read(struct service *service, struct health *health)
     return true;
 }
 
-/* Returns false for a single node, and for a node that is ready. */
-static bool node_read(struct service *service, struct health *health)
+/* Reports what keeps an open store from serving writes or reads, and sets `serves_reads`. */
+static void report_storage_faults(struct service *service, const struct varve_stats *stats,
+                                  struct health *health)
 {
-    const char *reason = service->cluster != NULL ? cluster_why_not_ready(service->cluster) : NULL;
-    if (reason == NULL)
-        return false;
-    const bool is_cut_off = cluster_state(service->cluster) == CLUSTER_CUT_OFF;
-    health_set(health, is_cut_off ? HEALTH_CUT_OFF : HEALTH_RECOVERING, reason);
-    return true;
-}
+    report_store_fault(stats, service->cluster != NULL, health);
 
-/* For a store that is open, on a single node or on one that is ready. */
-static void serving_read(struct service *service, const struct varve_stats *stats,
-                         struct health *health)
-{
-    store_read(stats, service->cluster != NULL, health);
-
-    /* A node refuses puts before its store would. */
+    /* A node of a cluster refuses puts before its store is full, so ask the cluster too. */
     const char *reason = service->cluster != NULL ? cluster_why_no_puts(service->cluster) : NULL;
     if (reason != NULL && health_state_serves(health->state))
         health_set(health, HEALTH_NO_SPACE, reason);
 
-    health->serves_reads = !reads_read(service, health);
+    const bool are_reads_stalled = report_stalled_reads(service, health);
+    health->serves_reads = !are_reads_stalled;
 }
 
 void health_read(struct service *service, const struct varve_stats *stats,
                  struct health *ret_health)
 {
+    /* /health gives one reason, so the first of those below that applies is reported. */
     *ret_health = (struct health){.state = HEALTH_OK};
-    switch (service_state(service)) {
-    case SERVICE_RECOVERING:
-        if (service->failure != NULL)
-            health_set(ret_health, HEALTH_FAILED, service->failure);
-        else if (!node_read(service, ret_health))
-            health_set(ret_health, HEALTH_RECOVERING, "the store is being opened");
-        break;
-    case SERVICE_DRAINING:
+    const enum service_state state = service_state(service);
+    if (state == SERVICE_DRAINING) {
         health_set(ret_health, HEALTH_DRAINING, "the server is shutting down");
-        break;
-    case SERVICE_READY:
-        if (!node_read(service, ret_health))
-            serving_read(service, stats, ret_health);
-        break;
+        return;
     }
+    if (state == SERVICE_RECOVERING && service->failure != NULL) {
+        health_set(ret_health, HEALTH_FAILED, service->failure);
+        return;
+    }
+
+    struct cluster *cluster = service->cluster; /* NULL on a single server */
+    const char *why_not_ready = cluster != NULL ? cluster_why_not_ready(cluster) : NULL;
+    if (why_not_ready != NULL && cluster_state(cluster) == CLUSTER_CUT_OFF)
+        health_set(ret_health, HEALTH_CUT_OFF, why_not_ready);
+    else if (why_not_ready != NULL)
+        health_set(ret_health, HEALTH_RECOVERING, why_not_ready);
+    else if (state == SERVICE_RECOVERING)
+        health_set(ret_health, HEALTH_RECOVERING, "the store is being opened");
+    else
+        report_storage_faults(service, stats, ret_health);
 }

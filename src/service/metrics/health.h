@@ -39,7 +39,8 @@ struct health {
     char reason[768];  /* empty if the state is HEALTH_OK */
 };
 
-/* `stats` is read only if the service is ready. */
+/* Determines the service's state and the reason for it, as /health reports them. `stats` are the
+ * store's statistics; they are read only if the service is ready. */
 void health_read(struct service *service, const struct varve_stats *stats,
                  struct health *ret_health);
 

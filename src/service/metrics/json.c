@@ -39,6 +39,8 @@ static void add_config(json_t **object, const struct service_config *config)
     tree_set(object, "config", settings);
 }
 
+/* Adds the member "ops": for each kind of operation its count, its latency percentiles, and how
+ * often it was deferred to a worker thread. */
 static void add_ops(json_t **object, const struct meter *meter)
 {
     static const struct {
@@ -120,10 +122,9 @@ static void add_by_reason(json_t **object, const struct varve_stats *stats)
 
 static void add_compaction(json_t **object, const struct metrics *metrics)
 {
-    const struct varve_stats *stats = &metrics->stats;
     add_latency(object, "flush", &metrics->latency[VARVE_LATENCY_FLUSH]);
     add_latency(object, "compaction", &metrics->latency[VARVE_LATENCY_COMPACTION]);
-    add_by_reason(object, stats);
+    add_by_reason(object, &metrics->stats);
 }
 
 static void add_amplification(json_t **object, const struct metrics *metrics)
@@ -171,6 +172,8 @@ static bool is_in(const struct metrics_figure *figure, const char *group)
     return figure->group != NULL && strcmp(figure->group, group) == 0;
 }
 
+/* Adds the object for one group of /stats, with the group's available rows of metrics_figures and
+ * its `other_members`. A nested group such as "server.scans" gets the name after the dot. */
 static void add_group(json_t **object, const char *group, const struct metrics *metrics)
 {
     const char *dot = strchr(group, '.');
@@ -192,18 +195,24 @@ static void add_group(json_t **object, const char *group, const struct metrics *
     tree_set(object, dot != NULL ? dot + 1 : group, members);
 }
 
-/* Adds one object for each outer group of metrics_figures whose first figure is known. */
+static bool is_first_of_its_group(const struct metrics_figure *figure)
+{
+    const struct metrics_figure *first = metrics_figures;
+    while (!is_in(first, figure->group))
+        first++;
+    return first == figure;
+}
+
+/* Adds each top-level group of metrics_figures once. A group is left out if its first figure is
+ * unavailable, as that of "cluster" is on a single server. */
 static void add_groups(json_t **object, const struct metrics *metrics)
 {
     for (size_t i = 0; i < metrics_figure_count; i++) {
-        const char *group = metrics_figures[i].group;
-        size_t first = 0;
-        if (group == NULL || strchr(group, '.') != NULL)
-            continue;
-        while (!is_in(&metrics_figures[first], group))
-            first++;
-        if (first == i && metrics_figure_value(&metrics_figures[i], metrics) != NULL)
-            add_group(object, group, metrics);
+        const struct metrics_figure *figure = &metrics_figures[i];
+        const bool is_top_level = figure->group != NULL && strchr(figure->group, '.') == NULL;
+        if (is_top_level && is_first_of_its_group(figure) &&
+            metrics_figure_value(figure, metrics) != NULL)
+            add_group(object, figure->group, metrics);
     }
 }
 

@@ -49,8 +49,8 @@ struct metrics_figure {
 #define METRICS_REAL 0
 extern const struct metrics_figure metrics_figures[];
 extern const size_t metrics_figure_count;
-/* Returns the figure's uint64_t or double, or NULL for a figure of a store that is not open, or
- * of a service or cluster that there is not. */
+/* Returns the address of the figure's uint64_t or double in `metrics`. Returns NULL if the figure
+ * is unavailable, because there is no open store, no service or no cluster. */
 const void *metrics_figure_value(const struct metrics_figure *figure,
                                  const struct metrics *metrics);
 
@@ -67,8 +67,10 @@ const char *metrics_state_name(enum varve_state state);
 const char *metrics_stall_name(enum varve_stall stall);
 const char *metrics_stall_cause_name(enum varve_stall_cause cause);
 
-/* Append to `out`. VARVE_NO_MEMORY. */
+/* Appends the body of /metrics, in Prometheus's text format. `metrics` must come from
+ * metrics_collect. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *out);
+/* Appends the body of /stats. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *out);
 
 #endif

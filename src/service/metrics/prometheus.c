@@ -3,6 +3,7 @@
  * labels or calculations. Times are in seconds, as Prometheus recommends. This file only formats
  * figures, and changes none.
  */
+#include <assert.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdio.h>
@@ -27,7 +28,7 @@ static void begin_metric(struct text *text, const char *name, const char *type, 
             buf_append_format(text->out, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, type);
 }
 
-/* `labels` is empty or {name="value",…} */
+/* Appends one sample. `labels` is empty, or has the form {name="value",…}. */
 static void add_uint(struct text *text, const char *name, const char *labels, uint64_t value)
 {
     if (text->status == VARVE_OK)
@@ -40,22 +41,26 @@ static void add_number(struct text *text, const char *name, const char *labels, 
         text->status = buf_append_format(text->out, "%s%s %.9g\n", name, labels, value);
 }
 
-static void add_metric(struct text *text, const char *name, const char *type, const char *help,
-                       uint64_t value)
+/* Appends one sample that has a single label. */
+static void add_labeled(struct text *text, const char *name, const char *label,
+                        const char *label_value, uint64_t value)
 {
-    begin_metric(text, name, type, help);
-    add_uint(text, name, "", value);
+    if (text->status == VARVE_OK)
+        text->status = buf_append_format(text->out, "%s{%s=\"%s\"} %" PRIu64 "\n", name, label,
+                                         label_value, value);
 }
 
-static void add_real(struct text *text, const char *name, const char *type, const char *help,
-                     double value)
+static uint64_t uint_at_offset(const void *object, size_t offset)
 {
-    begin_metric(text, name, type, help);
-    add_number(text, name, "", value);
+    uint64_t value = 0;
+    memcpy(&value, (const char *)object + offset, sizeof value);
+    return value;
 }
 
 #define COUNTER "counter"
 #define GAUGE "gauge"
+
+/* Appends a sample for each available row of metrics_figures that has a name in /metrics. */
 static void add_figures(struct text *text, const struct metrics *metrics)
 {
     char family[96] = ""; /* the name of the last figure, without its labels */
@@ -64,11 +69,15 @@ static void add_figures(struct text *text, const struct metrics *metrics)
         const void *value = metrics_figure_value(figure, metrics);
         if (value == NULL || figure->name == NULL)
             continue;
+
+        /* Consecutive rows that differ only in their labels share one HELP and TYPE. */
         const size_t size = strcspn(figure->name, "{");
         if (size != strlen(family) || strncmp(figure->name, family, size) != 0) {
             snprintf(family, sizeof family, "%.*s", (int)size, figure->name);
             begin_metric(text, family, figure->type, figure->help);
         }
+
+        /* `unit` is the factor that converts an integer, such as microseconds to seconds. */
         if (figure->unit == METRICS_REAL)
             add_number(text, figure->name, "", *(const double *)value);
         else if (figure->unit == 1)
@@ -78,6 +87,7 @@ static void add_figures(struct text *text, const struct metrics *metrics)
     }
 }
 
+/* Appends the gauges that have one sample for each level of the LSM tree. */
 static void add_levels(struct text *text, const struct varve_stats *stats)
 {
     static const struct {
@@ -95,32 +105,28 @@ static void add_levels(struct text *text, const struct varve_stats *stats)
         begin_metric(text, fields[i].name, GAUGE, fields[i].help);
         for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
             char labels[32];
-            uint64_t value = 0;
             snprintf(labels, sizeof labels, "{level=\"%u\"}", level);
-            memcpy(&value, (const char *)&stats->levels[level] + fields[i].offset, sizeof value);
-            add_uint(text, fields[i].name, labels, value);
+            add_uint(text, fields[i].name, labels,
+                     uint_at_offset(&stats->levels[level], fields[i].offset));
         }
     }
 }
 
+/* Appends the write stall's state and cause, each as one sample for every possible value. */
 static void add_stall(struct text *text, const struct varve_stats *stats)
 {
-    char labels[64];
     begin_metric(text, "varve_write_stall", GAUGE,
                  "1 if the state label is the current write stall state, else 0.");
-    for (int stall = VARVE_STALL_NONE; stall <= VARVE_STALL_STOPPED; stall++) {
-        snprintf(labels, sizeof labels, "{state=\"%s\"}",
-                 metrics_stall_name((enum varve_stall)stall));
-        add_uint(text, "varve_write_stall", labels, stats->stall == (enum varve_stall)stall);
-    }
+    for (enum varve_stall stall = VARVE_STALL_NONE; stall <= VARVE_STALL_STOPPED; stall++)
+        add_labeled(text, "varve_write_stall", "state", metrics_stall_name(stall),
+                    stats->stall == stall);
+
     begin_metric(text, "varve_write_stall_cause", GAUGE,
                  "1 if the cause label is the cause of the current write stall, else 0.");
-    for (int cause = VARVE_STALL_BY_LEVEL0; cause <= VARVE_STALL_BY_MEMORY; cause++) {
-        snprintf(labels, sizeof labels, "{cause=\"%s\"}",
-                 metrics_stall_cause_name((enum varve_stall_cause)cause));
-        add_uint(text, "varve_write_stall_cause", labels,
-                 stats->stall_cause == (enum varve_stall_cause)cause);
-    }
+    for (enum varve_stall_cause cause = VARVE_STALL_BY_LEVEL0; cause <= VARVE_STALL_BY_MEMORY;
+         cause++)
+        add_labeled(text, "varve_write_stall_cause", "cause", metrics_stall_cause_name(cause),
+                    stats->stall_cause == cause);
 }
 
 /* Adds the compactions by output level and reason, without combinations that did not occur. */
@@ -148,13 +154,12 @@ static void add_compactions(struct text *text, const struct varve_stats *stats)
             for (size_t reason = 0; reason < VARVE_COMPACTION_REASONS; reason++) {
                 const struct varve_compaction_stats *sums =
                     &stats->compactions_by_level[level][reason];
-                char labels[64];
-                uint64_t value = 0;
                 if (sums->count == 0)
                     continue;
+                char labels[64];
                 snprintf(labels, sizeof labels, "{level=\"%u\",reason=\"%s\"}", level,
                          varve_compaction_reason_name(reason));
-                memcpy(&value, (const char *)sums + fields[i].offset, sizeof value);
+                const uint64_t value = uint_at_offset(sums, fields[i].offset);
                 if (fields[i].is_us)
                     add_number(text, fields[i].name, labels, (double)value / 1e6);
                 else
@@ -175,9 +180,10 @@ struct distribution {
 
 #define MICROSECOND 1e-6
 
-/* `label` is name="value",… or empty. */
-static void add_distribution(struct text *text, const char *name, const char *label,
-                             const struct distribution *values)
+/* Appends the samples of a histogram: NAME_bucket for each bound and for +Inf, NAME_sum and
+ * NAME_count. `label` is empty, or has the form name="value",… without braces. */
+static void add_histogram(struct text *text, const char *name, const char *label,
+                          const struct distribution *values)
 {
     char full[96], labels[160];
     const char *comma = label[0] != '\0' ? "," : "";
@@ -190,6 +196,8 @@ static void add_distribution(struct text *text, const char *name, const char *la
     }
     snprintf(labels, sizeof labels, "{%s%sle=\"+Inf\"}", label, comma);
     add_uint(text, full, labels, count);
+
+    /* The sum and the count have no label "le", and no braces if that leaves none. */
     snprintf(labels, sizeof labels, label[0] != '\0' ? "{%s}" : "%s", label);
     snprintf(full, sizeof full, "%s_sum", name);
     add_number(text, full, labels, (double)values->sum * values->unit);
@@ -197,6 +205,7 @@ static void add_distribution(struct text *text, const char *name, const char *la
     add_uint(text, full, labels, count);
 }
 
+/* Appends the histogram of batches per group commit. Its bounds are the powers of two. */
 static void add_group_sizes(struct text *text, const struct varve_stats *stats)
 {
     static const char name[] = "varve_wal_group_batches";
@@ -209,14 +218,15 @@ static void add_group_sizes(struct text *text, const struct varve_stats *stats)
     struct distribution sizes = {
         .bounds = bounds,
         .cumulative = cumulative,
-        .bound_count = VARVE_GROUP_SIZES - 1,
+        .bound_count = VARVE_GROUP_SIZES - 1, /* the last class has no upper bound */
         .sum = stats->batches,
         .unit = 1,
     };
     begin_metric(text, name, "histogram", "Batches per commit group.");
-    add_distribution(text, name, "", &sizes);
+    add_histogram(text, name, "", &sizes);
 }
 
+/* Appends a histogram for each kind of latency that the store measures. */
 static void add_store_latency(struct text *text, const struct metrics *metrics)
 {
     static const struct {
@@ -230,6 +240,8 @@ static void add_store_latency(struct text *text, const struct metrics *metrics)
         {VARVE_LATENCY_COMPACTION, "varve_compaction_duration_seconds",
          "Duration of a compaction."},
     };
+
+    /* The extra bound UINT64_MAX yields the total from the same call, so that all counts agree. */
     uint64_t bounds_us[METER_BOUND_COUNT + 1] = {[METER_BOUND_COUNT] = UINT64_MAX};
     memcpy(bounds_us, meter_bounds_us, sizeof meter_bounds_us);
     for (size_t i = 0; i < ARRAY_COUNT(kinds); i++) {
@@ -245,7 +257,7 @@ static void add_store_latency(struct text *text, const struct metrics *metrics)
         varve_latency_buckets(service_db(metrics->service), kinds[i].which, bounds_us,
                               METER_BOUND_COUNT + 1, cumulative);
         begin_metric(text, kinds[i].name, "histogram", kinds[i].help);
-        add_distribution(text, kinds[i].name, "", &times);
+        add_histogram(text, kinds[i].name, "", &times);
     }
 }
 
@@ -259,12 +271,15 @@ static void add_request_count(struct text *text, const char *name, const char *l
     add_uint(text, name, labels, atomic_load(&requests->count));
 }
 
+/* Appends the histogram of the durations of `requests`, whose buckets are not yet cumulative. */
 static void add_request_times(struct text *text, const char *name, const char *label,
                               const struct meter_requests *requests)
 {
-    uint64_t cumulative[METER_BOUND_COUNT + 1], up_to = 0;
-    for (size_t i = 0; i <= METER_BOUND_COUNT; i++)
-        cumulative[i] = up_to += atomic_load(&requests->buckets[i]);
+    uint64_t cumulative[METER_BOUND_COUNT + 1], count = 0;
+    for (size_t i = 0; i <= METER_BOUND_COUNT; i++) {
+        count += atomic_load(&requests->buckets[i]);
+        cumulative[i] = count;
+    }
     struct distribution times = {
         .bounds = meter_bounds_us,
         .cumulative = cumulative,
@@ -272,7 +287,7 @@ static void add_request_times(struct text *text, const char *name, const char *l
         .sum = atomic_load(&requests->sum_us),
         .unit = MICROSECOND,
     };
-    add_distribution(text, name, label, &times);
+    add_histogram(text, name, label, &times);
 }
 
 /* Calls `add` for each combination of route, method and status that has occurred. */
@@ -303,11 +318,8 @@ static void add_deferred(struct text *text, const struct meter *meter)
     static const char name[] = "varve_http_reads_deferred_total";
     begin_metric(text, name, COUNTER,
                  "Requests whose reads waited for the disk on a worker thread, by operation.");
-    for (int op = 0; op < METER_OP_COUNT; op++) {
-        char labels[32];
-        snprintf(labels, sizeof labels, "{op=\"%s\"}", meter_op_name((enum meter_op)op));
-        add_uint(text, name, labels, atomic_load(&meter->deferred[op]));
-    }
+    for (enum meter_op op = 0; op < METER_OP_COUNT; op++)
+        add_labeled(text, name, "op", meter_op_name(op), atomic_load(&meter->deferred[op]));
 }
 
 static void add_http(struct text *text, const struct meter *meter)
@@ -329,8 +341,9 @@ static void add_command_times(struct text *text, const struct meter *meter)
     add_request_times(text, name, "", &meter->command_times);
 }
 
-/* Who holds what, and who waits for what. Series that would be 0 are left out, because there is
- * one for each token and resource. */
+/* Appends the limit of each shared resource, and for each token what it holds, waits for and was
+ * refused. Samples of tokens are left out if they are 0, because there is one for each token and
+ * resource. */
 static void add_quotas(struct text *text, const struct quota_report *report)
 {
     static const struct {
@@ -348,19 +361,16 @@ static void add_quotas(struct text *text, const struct quota_report *report)
     char labels[64 + TOKEN_NAME_BYTES];
 
     begin_metric(text, "varve_resource_limit", GAUGE, "The limit of a shared resource.");
-    for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
-        snprintf(labels, sizeof labels, "{resource=\"%s\"}",
-                 resource_name((enum resource)resource));
-        add_uint(text, "varve_resource_limit", labels, report->limits[resource]);
-    }
+    for (enum resource resource = 0; resource < RESOURCE_COUNT; resource++)
+        add_labeled(text, "varve_resource_limit", "resource", resource_name(resource),
+                    report->limits[resource]);
 
     for (size_t i = 0; i < ARRAY_COUNT(fields); i++) {
         begin_metric(text, fields[i].name, fields[i].type, fields[i].help);
         for (unsigned token = 0; token < report->token_count; token++) {
             for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
-                uint64_t value = 0;
-                memcpy(&value, (const char *)&report->accounts[token][resource] + fields[i].offset,
-                       sizeof value);
+                const uint64_t value =
+                    uint_at_offset(&report->accounts[token][resource], fields[i].offset);
                 if (value == 0)
                     continue;
                 snprintf(labels, sizeof labels, "{token=\"%s\",resource=\"%s\"}",
@@ -371,8 +381,7 @@ static void add_quotas(struct text *text, const struct quota_report *report)
     }
 }
 
-/* A token has its series from its creation on, so that increase() sees its first request. The
- * report also has accounts of other groups, which are no tokens. */
+/* Appends the number of requests of each token. */
 static void add_token_requests(struct text *text, const struct metrics *metrics)
 {
     static const char name[] = "varve_token_requests_total";
@@ -380,17 +389,18 @@ static void add_token_requests(struct text *text, const struct metrics *metrics)
     const struct token_list *tokens = metrics->settings->tokens;
     begin_metric(text, name, COUNTER, "Requests and commands of resp_listen, by token.");
     for (unsigned token = 0; token < report->token_count; token++) {
-        char labels[16 + TOKEN_NAME_BYTES];
-        snprintf(labels, sizeof labels, "{token=\"%s\"}", report->names[token]);
+        /* Report a configured token even at 0, so that Prometheus's increase() sees its first
+         * request. Skip other idle accounts, such as those of other groups. */
         if (report->requests[token] > 0 ||
             (tokens != NULL && token_list_named(tokens, report->names[token]) != NULL))
-            add_uint(text, name, labels, report->requests[token]);
+            add_labeled(text, name, "token", report->names[token], report->requests[token]);
     }
 }
 
-/* A prefix may have any bytes. Those that a label cannot hold are percent-encoded. */
-static void add_of_prefix(struct text *text, const char *name, struct varve_slice prefix,
-                          uint64_t value)
+/* Appends one sample with a key prefix as its label. A prefix may have any bytes, so those that a
+ * label cannot hold are percent-encoded. */
+static void add_prefix_sample(struct text *text, const char *name, struct varve_slice prefix,
+                              uint64_t value)
 {
     if (text->status == VARVE_OK)
         text->status = buf_append_format(text->out, "%s{prefix=\"", name);
@@ -408,16 +418,19 @@ static void add_caches(struct text *text, const struct cache_report *report)
     static const char limit[] = "varve_eviction_limit_bytes", used[] = "varve_eviction_used_bytes";
     begin_metric(text, limit, GAUGE, "The size that the setting cache gives to a prefix.");
     for (unsigned i = 0; i < report->count; i++)
-        add_of_prefix(text, limit, report->rules[i].prefix, report->rules[i].size_bytes);
+        add_prefix_sample(text, limit, report->rules[i].prefix, report->rules[i].size_bytes);
 
     begin_metric(text, used, GAUGE, "Estimated bytes of the keys and values in a cache.");
     for (unsigned i = 0; i < report->count; i++)
-        add_of_prefix(text, used, report->rules[i].prefix, report->used_bytes[i]);
+        add_prefix_sample(text, used, report->rules[i].prefix, report->used_bytes[i]);
 }
 
+/* Appends the expiry time of each kind of TLS certificate that is in use. Without any, the metric
+ * is left out altogether. */
 static void add_certificates(struct text *text, const struct metrics *metrics)
 {
     static const char name[] = "varve_tls_certificate_expiry_timestamp_seconds";
+    /* The certificates of a cluster come first. The extra index is for the server's own. */
     static const char *const labels[CERTIFICATE_COUNT + 1] = {
         [CERTIFICATE_PEER_CA] = "{certificate=\"peer_ca\"}",
         [CERTIFICATE_ETCD_CA] = "{certificate=\"etcd_ca\"}",
@@ -435,7 +448,7 @@ static void add_certificates(struct text *text, const struct metrics *metrics)
 
     bool has_begun = false;
     for (size_t i = 0; i < ARRAY_COUNT(labels); i++) {
-        if (expires_at[i] == 0)
+        if (expires_at[i] == 0) /* no certificate of this kind */
             continue;
         if (!has_begun)
             begin_metric(text, name, GAUGE,
@@ -445,39 +458,45 @@ static void add_certificates(struct text *text, const struct metrics *metrics)
     }
 }
 
-static void add_service(struct text *text, const struct metrics *metrics)
+static void add_build_info(struct text *text)
 {
-    struct service *service = metrics->service;
-    const struct meter *meter = &metrics->meter;
     char labels[96];
     begin_metric(text, "varve_build_info", GAUGE,
                  "Always 1. The labels are the versions of varve and its file format.");
     snprintf(labels, sizeof labels, "{version=\"%s\",format_version=\"%u\"}", varve_version(),
              varve_format_version());
     add_uint(text, "varve_build_info", labels, 1);
+}
+
+static void add_health(struct text *text, const struct metrics *metrics)
+{
+    struct health health;
     begin_metric(text, "varve_state", GAUGE,
                  "State reported by /health: 1 for the current one, else 0.");
-    struct health health;
-    health_read(service, &metrics->stats, &health);
-    for (int state = HEALTH_OK; state < HEALTH_STATE_COUNT; state++) {
-        snprintf(labels, sizeof labels, "{state=\"%s\"}",
-                 health_state_name((enum health_state)state));
-        add_uint(text, "varve_state", labels, health.state == (enum health_state)state);
-    }
-    add_http(text, meter);
-    add_command_times(text, meter);
-    add_quotas(text, &metrics->quotas);
-    add_token_requests(text, metrics);
-    add_caches(text, &metrics->caches);
-    add_certificates(text, metrics);
-    /* A server that neither has backups nor schedules them has no age to alert on. */
-    const uint64_t backup_ms = atomic_load(&service->backups.newest_ms);
-    if (service->config->backup_dir[0] != '\0' &&
-        (backup_ms != 0 || metrics->settings->config.backup_interval_ms != 0))
-        add_metric(text, "varve_last_backup_timestamp_seconds", GAUGE,
-                   "When the newest backup was made, in unix seconds. 0: there is none.",
-                   backup_ms / 1000);
-    add_deferred(text, meter);
+    health_read(metrics->service, &metrics->stats, &health);
+    for (enum health_state state = HEALTH_OK; state < HEALTH_STATE_COUNT; state++)
+        add_labeled(text, "varve_state", "state", health_state_name(state), health.state == state);
+}
+
+/* Appends the time of the newest backup in backup_dir. A server that neither has backups nor
+ * schedules them leaves it out, so that no alert fires on their age. */
+static void add_last_backup(struct text *text, const struct metrics *metrics)
+{
+    static const char name[] = "varve_last_backup_timestamp_seconds";
+    const uint64_t backup_ms = atomic_load(&metrics->service->backups.newest_ms);
+    if (metrics->service->config->backup_dir[0] == '\0' ||
+        (backup_ms == 0 && metrics->settings->config.backup_interval_ms == 0))
+        return;
+    begin_metric(text, name, GAUGE,
+                 "When the newest backup was made, in unix seconds. 0: there is none.");
+    add_uint(text, name, "", backup_ms / 1000);
+}
+
+static void add_clock_offset(struct text *text, int64_t offset_ms)
+{
+    static const char name[] = "varve_clock_offset_seconds";
+    begin_metric(text, name, GAUGE, "How far the key expiry clock is ahead of the wall clock.");
+    add_number(text, name, "", (double)offset_ms / 1e3);
 }
 
 static void add_history(struct text *text, uint64_t history)
@@ -491,13 +510,21 @@ static void add_history(struct text *text, uint64_t history)
 
 enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *out)
 {
+    assert(metrics->service != NULL);
     struct text text = {.out = out};
-    add_service(&text, metrics);
+    add_build_info(&text);
+    add_health(&text, metrics);
+    add_http(&text, &metrics->meter);
+    add_command_times(&text, &metrics->meter);
+    add_quotas(&text, &metrics->quotas);
+    add_token_requests(&text, metrics);
+    add_caches(&text, &metrics->caches);
+    add_certificates(&text, metrics);
+    add_last_backup(&text, metrics);
+    add_deferred(&text, &metrics->meter);
     add_figures(&text, metrics);
     if (metrics->has_store) {
-        add_real(&text, "varve_clock_offset_seconds", GAUGE,
-                 "How far the key expiry clock is ahead of the wall clock.",
-                 (double)metrics->stats.clock_offset_ms / 1e3);
+        add_clock_offset(&text, metrics->stats.clock_offset_ms);
         add_history(&text, metrics->stats.history);
         add_levels(&text, &metrics->stats);
         add_stall(&text, &metrics->stats);
