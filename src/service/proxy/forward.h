@@ -24,18 +24,19 @@ enum forward_state {
     FORWARD_BACKING_OFF,
 };
 
+/* The call to one group. */
 struct forward_part {
     struct peer_call call;
     char group[SLOT_NAME_BYTES], url[SLOT_ADDRESS_BYTES];
     bool is_head;             /* so its response has no body, not even a problem */
-    struct reservation place; /* of `forward->resource` */
+    struct reservation quota; /* one unit of `forward->resource` */
 };
 
 struct forward {
     enum forward_state state;
-    bool writes;
+    bool writes;            /* the method is neither GET nor HEAD */
     bool sleeps;            /* the request subscribes to changes, or has `wait` */
-    enum resource resource; /* that each part takes one of */
+    enum resource resource; /* each part reserves one unit of it */
 
     /* the present attempt */
     enum route_combine combine;
@@ -56,22 +57,24 @@ static inline bool forward_is_out_of_time(const struct exchange *exchange)
     return exchange->loop->now_ms >= exchange->forward->until_ms;
 }
 
-/* Discards the local attempt, and creates `exchange->forward` if there is none. On failure the
- * problem is set. */
+/* Prepares the request for being sent to other groups: discards this node's own attempt to serve
+ * it, and creates `exchange->forward` if there is none. On failure the problem is set. */
 MUST_CHECK enum varve_status forward_begin_attempt(struct exchange *exchange);
 /* Cancels and frees the parts. */
 void forward_end_attempt(struct exchange *exchange);
 
-/* Finds the group that has the request's slot, or that the request names. Uses up `hint`. */
+/* Finds the group to forward the request to: the one that the request names, or else the owner of
+ * its slot. `forward->hint` counts for one attempt only. */
 MUST_CHECK enum varve_status forward_find_owner(struct exchange *exchange, struct shard *ret_shard);
-/* These start the parts. Each of several groups gets its own name as `group`, and none of the
- * request's conditions. On failure the problem is set; end the attempt at once, and nothing is
- * sent. */
+/* Starts an attempt with one part, a call to the group `shard`. On failure the problem is set; if
+ * the caller ends the attempt at once, nothing is sent. */
 MUST_CHECK enum varve_status forward_to_one(struct exchange *exchange, const struct shard *shard);
+/* Like forward_to_one, with one part for each of `groups`. Each gets its own name as the parameter
+ * `group`, and none of the request's conditions. */
 MUST_CHECK enum varve_status forward_to_each(struct exchange *exchange,
                                              const struct shard_names *groups);
 
-/* Lets the parts fail whose nodes are no longer worth waiting for. */
+/* Fails the parts whose nodes have been silent for too long, and are unhealthy. */
 void forward_check_silence(struct exchange *exchange);
 /* Returns whether each part has ended or has a long response, or a part of a read has failed. */
 bool forward_has_headers(const struct forward *forward);
@@ -86,15 +89,18 @@ enum forward_action {
     FORWARD_RETRY,  /* nothing was done; the problem is set, in case the time is up */
     FORWARD_REFUSE, /* the problem is set */
 };
-/* Decides what follows a part's failure. No other part may have written anything. */
+/* Decides what to do about a part, the call to one group, that has failed or got an error response:
+ * relay that to the client, retry the request, or refuse it. For the last two it sets the problem,
+ * which a retry sends only if its time is up. No other part may have written anything. */
 enum forward_action forward_classify_failure(struct exchange *exchange,
                                              const struct forward_part *part);
 
-/* Makes the part's header fields and body those of the response. Returns false if the body is still
- * incomplete, and has to be streamed. */
+/* Makes the header fields and body that another node has sent in `part` those of the response to
+ * the client. Returns false if the body is still incomplete, and has to be streamed. */
 bool forward_take_response(struct exchange *exchange, struct forward_part *part);
-/* Moves what has arrived of that body into the empty `chunk`. VARVE_END: that was the rest.
- * VARVE_OK: more follows, and `chunk` may be empty. VARVE_UNREACHABLE: the call has failed. */
+/* Moves what has arrived of the relayed response's body into the empty `chunk`. VARVE_END: that was
+ * the rest. VARVE_OK: more follows, and `chunk` may be empty. VARVE_UNREACHABLE: the call has
+ * failed. */
 MUST_CHECK enum varve_status forward_take_chunk(struct forward *forward, struct buf *chunk);
 
 #endif

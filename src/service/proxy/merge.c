@@ -4,32 +4,35 @@
  */
 #include "service/proxy/merge.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "json/item_key.h"
 #include "json/scanner.h"
 #include "json/tree.h"
 
-/* A longer page has only one item, since the first one always fits. Its end is much shorter than
- * the margin. */
+/* A page above this size consists of one oversized item, since only a first item may exceed
+ * LIMIT_RANGE_PAGE_BYTES. The margin is far more than the text after the items needs. */
 #define LARGE_PAGE_BYTES (LIMIT_RANGE_PAGE_BYTES + LIMIT_UNCHARGED_BYTES)
 
-/* The items of one group. */
+/* One group's response, as a sorted sequence of items to merge. */
 struct source {
     struct peer_call *call;
     struct scanner list;     /* of a page: its items that have not been read */
     struct varve_slice item; /* of a page: the text of the next one */
     size_t taken;            /* of a stream: the bytes in the call's body that have been used */
     struct buf key;          /* of the next item */
-    bool has_item, is_prefix;
-    bool has_ended, is_truncated;
+    bool has_item;           /* there is a next item */
+    bool is_prefix;    /* that item is a folder: it stands for all keys with the prefix `key` */
+    bool has_ended;    /* of a stream: its last line has been read */
+    bool is_truncated; /* the group has more items than it has sent */
     /* Of a page: only its first key was received, so the merge ends before that. */
     bool is_left_out;
 };
 
 struct merge {
     struct source *copied; /* of a stream: the source whose line is being copied; NULL: none */
-    uint64_t damaged;
+    uint64_t damaged;      /* the sum of "damaged" in the last lines of the streams */
     size_t count;
     struct source sources[SLOT_GROUPS_MAX];
 };
@@ -55,29 +58,34 @@ bool merge_covers_all_slots(const struct forward *forward)
         count += slot_set_count(&own);
         slot_set_unite(&all, &own);
     }
+
+    /* The union has every slot, and the sum shows that none of them occurs twice. */
     return count == SLOT_COUNT && slot_set_count(&all) == SLOT_COUNT;
 }
 
-static uint64_t number_of(struct varve_slice text)
+static uint64_t number_or_zero(struct varve_slice text)
 {
     uint64_t number = 0;
     return decimal_parse(text, &number) ? number : 0;
 }
 
-/* Revisions of different groups cannot be compared, but their sum grows with each commit. */
+/* Returns the revision for a merged response, the sum of those of the groups. Their revisions
+ * cannot be compared, but the sum grows with each commit. */
 static uint64_t sum_of_revisions(const struct forward *forward)
 {
     uint64_t sum = 0;
     for (size_t i = 0; i < forward->count; i++) {
         const char *text = peer_call_field(&forward->parts[i].call, "X-Varve-Revision");
-        sum += text != NULL ? number_of(varve_slice_str(text)) : 0;
+        if (text != NULL)
+            sum += number_or_zero(varve_slice_str(text));
     }
     return sum;
 }
 
 /* Merging */
 
-/* Returns the source whose item comes next, or NULL if none has one. */
+/* Returns the source whose next item has the lowest key, or with `reverse` the highest. Returns
+ * NULL if no source has an item. */
 static struct source *find_next(struct merge *merge, bool reverse)
 {
     struct source *next = NULL;
@@ -107,75 +115,100 @@ static bool says_truncated(struct varve_slice object)
 
 /* Pages and counts */
 
+/* Reads the key of the item that `text` begins with. VARVE_CORRUPT: there is no whole key. */
+static enum varve_status read_item_key(struct source *source, struct varve_slice text)
+{
+    const enum varve_status status = item_key_read(text, &source->key, &source->is_prefix);
+    if (status != VARVE_OK && status != VARVE_NO_MEMORY)
+        return status_raise(VARVE_CORRUPT);
+    return status;
+}
+
+/* Moves the source to the next item of its page's JSON array. At the end, clears `has_item`. */
 static enum varve_status read_page_item(struct source *source)
 {
     source->has_item = (scanner_take(&source->list, '[') || scanner_take(&source->list, ',')) &&
                        scanner_is_next(&source->list, '{') &&
                        scanner_take_value(&source->list, &source->item);
-    if (!source->has_item)
-        return scanner_take(&source->list, ']') ? VARVE_OK : status_raise(VARVE_CORRUPT);
-    const enum varve_status status = item_key_read(source->item, &source->key, &source->is_prefix);
-    return status == VARVE_OK || status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
+    if (source->has_item)
+        return read_item_key(source, source->item);
+    if (!scanner_take(&source->list, ']'))
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
+/* Finds the items in the JSON page that a group has sent, and moves the source to the first one.
+ * VARVE_CORRUPT: the page is malformed. */
 static enum varve_status open_page(struct source *source)
 {
-    const struct varve_slice page = buf_slice(&source->call->body);
-    if (source->is_left_out)
+    if (source->is_left_out) /* only the page's first key was received, and has been read */
         return VARVE_OK;
+
+    const struct varve_slice page = buf_slice(&source->call->body);
     const struct varve_slice items = scanner_find_member(page, "items");
     if (items.size == 0)
         return status_raise(VARVE_CORRUPT);
     source->list = scanner_of(items);
     source->is_truncated = says_truncated(page);
+    RETURN_UNLESS_OK(read_page_item(source));
 
-    /* Only a page of a move can be truncated before its first item. It would bound no key. */
-    const enum varve_status status = read_page_item(source);
-    if (status == VARVE_OK && source->is_truncated && !source->has_item)
+    /* A truncated page without items would not tell up to which key the merge is complete. Groups
+     * send such pages only for moving slots, never for a client's range. */
+    if (source->is_truncated && !source->has_item)
         return status_raise(VARVE_CORRUPT);
-    return status;
+    return VARVE_OK;
 }
 
-/* Moves on in each source that is on the scan's last key: several groups may have the same folder.
- * VARVE_END: a truncated page is used up, so nobody knows which key of that group comes next. */
-static enum varve_status pass_last_key(struct merge *merge, const struct scan *scan)
+/* Advances every source that is on the key just added to the merged page. There may be several,
+ * because groups can have the same folder (common prefix). VARVE_END: the merged page has to end
+ * here, because a truncated page is used up, and that group's next key is unknown. */
+static enum varve_status advance_past_last_key(struct merge *merge, const struct scan *scan)
 {
     bool is_used_up = false;
     for (struct source *source = merge->sources; source < merge->sources + merge->count; source++) {
         if (!source->has_item || source->is_left_out ||
             varve_slice_compare(buf_slice(&source->key), buf_slice(&scan->last_key)) != 0)
             continue;
-        const enum varve_status status = read_page_item(source);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(read_page_item(source));
         is_used_up |= !source->has_item && source->is_truncated;
     }
     return is_used_up ? VARVE_END : VARVE_OK;
 }
 
+/* Moves the next item in key order from its source to the merged page. VARVE_END: the page ends
+ * here, because it is full, or because no further item is available. */
+static enum varve_status merge_next_item(struct merge *merge, struct scan *scan)
+{
+    const struct source *next = find_next(merge, scan->range.reverse);
+    if (next == NULL || next->is_left_out)
+        return VARVE_END;
+    RETURN_UNLESS_OK(item_page_add_text(&scan->page, next->item));
+    scan->is_last_prefix = next->is_prefix;
+    RETURN_UNLESS_OK(buf_assign(&scan->last_key, buf_slice(&next->key)));
+    return advance_past_last_key(merge, scan);
+}
+
+/* Merges the pages of all groups by key into one page, the body of the response. Returns VARVE_END
+ * on success, as a finished scan does. */
 static enum varve_status merge_pages(struct exchange *exchange)
 {
     struct merge *merge = exchange->forward->merge;
     struct scan *scan = exchange->scan;
-    enum varve_status status = item_page_begin(&scan->page, &exchange->response.body);
-    for (size_t i = 0; status == VARVE_OK && i < merge->count; i++)
-        status = open_page(&merge->sources[i]);
+    RETURN_UNLESS_OK(item_page_begin(&scan->page, &exchange->response.body));
+    for (size_t i = 0; i < merge->count; i++)
+        RETURN_UNLESS_OK(open_page(&merge->sources[i]));
 
-    while (status == VARVE_OK && scan->page.count < scan->range.limit) {
-        const struct source *next = find_next(merge, scan->range.reverse);
-        status = next != NULL && !next->is_left_out ? item_page_add_text(&scan->page, next->item)
-                                                    : VARVE_END;
-        if (status != VARVE_OK)
-            break;
-        scan->is_last_prefix = next->is_prefix;
-        status = buf_assign(&scan->last_key, buf_slice(&next->key));
-        if (status == VARVE_OK)
-            status = pass_last_key(merge, scan);
-    }
-    return status_failed(status) ? status : scan_end_page(scan, has_more(merge));
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && scan->page.count < scan->range.limit)
+        status = merge_next_item(merge, scan);
+    if (status_failed(status)) /* VARVE_END only ends the page early */
+        return status;
+    return scan_end_page(scan, has_more(merge));
 }
 
-static enum varve_status add_counts(struct exchange *exchange)
+/* Adds up the counts that the groups have sent, in the exchange's scan. Returns VARVE_END on
+ * success, as a finished scan does. */
+static enum varve_status sum_counts(struct exchange *exchange)
 {
     struct merge *merge = exchange->forward->merge;
     struct scan *scan = exchange->scan;
@@ -185,8 +218,8 @@ static enum varve_status add_counts(struct exchange *exchange)
         if (!decimal_parse(scanner_find_member(object, "count"), &count))
             return status_raise(VARVE_CORRUPT);
         scan->count += count;
-        scan->counted_bytes += number_of(scanner_find_member(object, "bytes"));
-        scan->revision += number_of(scanner_find_member(object, "revision"));
+        scan->counted_bytes += number_or_zero(scanner_find_member(object, "bytes"));
+        scan->revision += number_or_zero(scanner_find_member(object, "revision"));
     }
     return VARVE_END;
 }
@@ -208,30 +241,39 @@ bool merge_is_long(const struct merge *merge)
 
 enum varve_status merge_bodies(struct exchange *exchange)
 {
-    return exchange->range_form == RANGE_COUNT ? add_counts(exchange) : merge_pages(exchange);
+    /* The event loop would write to the body of a call that still runs. */
+    for (size_t i = 0; i < exchange->forward->count; i++)
+        assert(exchange->forward->parts[i].call.state != PEER_CALL_RUNS);
+
+    if (exchange->range_form == RANGE_COUNT)
+        return sum_counts(exchange);
+    return merge_pages(exchange);
 }
 
 enum varve_status merge_reserve(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
     for (size_t i = 0; i < forward->count; i++) {
-        if (forward->parts[i].call.length > UINT32_MAX) /* or unknown */
+        /* No valid page is that long. This also catches PEER_CALL_LENGTH_UNKNOWN. */
+        if (forward->parts[i].call.length > UINT32_MAX)
             return status_raise(VARVE_CORRUPT);
     }
-    const enum varve_status status = work_reserve_bytes(&exchange->work, RESOURCE_FORWARDED,
-                                                        2 * length_of_parts(forward->merge));
-    if (status != VARVE_OK)
-        return status;
 
+    /* Twice the length: once for the bodies, and once for the merged page. */
+    RETURN_UNLESS_OK(work_reserve_bytes(&exchange->work, RESOURCE_FORWARDED,
+                                        2 * length_of_parts(forward->merge)));
+
+    /* Raise each call's limit above its whole body, and resume the transfer if it has paused. */
     for (size_t i = 0; i < forward->count; i++) {
         struct peer_call *call = &forward->parts[i].call;
         call->body_limit = call->length + 1;
-        peer_call_take(call, 0);
+        peer_call_consume(call, 0);
     }
     return VARVE_OK;
 }
 
-/* Reads the first key from the beginning of a page. */
+/* Reads the key of a page's first item, for which the beginning of the body is enough. For an empty
+ * page, clears `has_item`. VARVE_CORRUPT: the body does not begin with {"items":[. */
 static enum varve_status read_first_key(struct source *source)
 {
     struct scanner head = scanner_of(buf_slice(&source->call->body));
@@ -243,9 +285,7 @@ static enum varve_status read_first_key(struct source *source)
     source->has_item = scanner_is_next(&head, '{');
     if (!source->has_item)
         return VARVE_OK;
-    const enum varve_status status = item_key_read(
-        varve_slice_of(head.at, (size_t)(head.end - head.at)), &source->key, &source->is_prefix);
-    return status == VARVE_OK || status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
+    return read_item_key(source, varve_slice_of(head.at, (size_t)(head.end - head.at)));
 }
 
 static bool is_large(const struct source *source)
@@ -253,8 +293,9 @@ static bool is_large(const struct source *source)
     return source->call->length > LARGE_PAGE_BYTES;
 }
 
-/* Each group may send an item that is far larger than a page. The merged page has such an item only
- * as its first, and then no other. So the first keys decide which bodies are worth their memory. */
+/* A group may send a "large" page, which is a single item far above the size limit of pages. The
+ * merged page can hold such an item only as its first, and then holds no other. So the first keys
+ * decide which bodies are worth receiving. */
 enum varve_status merge_choose_pages(struct exchange *exchange)
 {
     struct merge *merge = exchange->forward->merge;
@@ -268,12 +309,12 @@ enum varve_status merge_choose_pages(struct exchange *exchange)
     for (struct source *source = merge->sources; source < end; source++) {
         const struct peer_call *call = source->call;
         if (call->state == PEER_CALL_RUNS && call->body.size < call->body_limit)
-            return VARVE_PAUSED;
-        const enum varve_status status = read_first_key(source);
-        if (status != VARVE_OK)
-            return status;
+            return VARVE_PAUSED; /* the beginning of this page is still arriving */
+        RETURN_UNLESS_OK(read_first_key(source));
     }
 
+    /* Keep the page with the first key. If that is large, no other page fits after it. If not, only
+     * the other large pages are left out. */
     const struct source *first = find_next(merge, exchange->scan->range.reverse);
     for (struct source *source = merge->sources; source < end; source++) {
         source->is_left_out =
@@ -284,8 +325,7 @@ enum varve_status merge_choose_pages(struct exchange *exchange)
     return VARVE_OK;
 }
 
-/* Streams. A line is copied as it arrives, so a value of any size needs no more memory. The next
- * three functions return VARVE_PAUSED if they need more bytes of a source. */
+/* Streams. A line is copied as it arrives, so a value of any size needs no more memory. */
 
 static struct varve_slice unread_text(const struct source *source)
 {
@@ -293,15 +333,21 @@ static struct varve_slice unread_text(const struct source *source)
     return body->size > 0 ? slice_skip(buf_slice(body), source->taken) : (struct varve_slice){0};
 }
 
-static enum varve_status ask_for_more(const struct source *source)
+/* Returns VARVE_PAUSED if more bytes of the source can arrive. Fails if they cannot, because its
+ * call has ended, or its buffer is full. */
+static enum varve_status need_more_bytes(const struct source *source)
 {
     const struct peer_call *call = source->call;
     if (call->state != PEER_CALL_RUNS)
         return status_raise(VARVE_UNREACHABLE);
-    return unread_text(source).size < call->body_limit ? VARVE_PAUSED : status_raise(VARVE_CORRUPT);
+    if (unread_text(source).size >= call->body_limit)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_PAUSED;
 }
 
-/* Reads the key of the source's next line, or its last line. */
+/* Reads the key of the next line in a group's stream, unless that is known already. If the line is
+ * the final summary instead, marks the source as ended. VARVE_PAUSED: more bytes have to arrive
+ * first. */
 static enum varve_status read_line_head(struct merge *merge, struct source *source)
 {
     const struct varve_slice text = unread_text(source);
@@ -309,27 +355,34 @@ static enum varve_status read_line_head(struct merge *merge, struct source *sour
         return VARVE_OK;
     const enum varve_status status = item_key_read(text, &source->key, &source->is_prefix);
     source->has_item = status == VARVE_OK;
-    if (status != VARVE_END && status != VARVE_NOT_FOUND)
+    if (status == VARVE_END) /* the key has not arrived in full */
+        return need_more_bytes(source);
+    if (status != VARVE_NOT_FOUND)
         return status;
-    if (status == VARVE_END || memchr(text.data, '\n', text.size) == NULL)
-        return ask_for_more(source);
 
+    /* The line is no item, so it is the summary that ends the stream. All of it is needed. */
+    if (memchr(text.data, '\n', text.size) == NULL)
+        return need_more_bytes(source);
     source->has_ended = true;
     source->is_truncated = says_truncated(text);
-    merge->damaged += number_of(scanner_find_member(text, "damaged"));
-    return scanner_find_member(text, "count").size > 0 ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    merge->damaged += number_or_zero(scanner_find_member(text, "damaged"));
+    if (scanner_find_member(text, "count").size == 0) /* every summary has a count */
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
+/* Appends to `out` what has arrived of the current line of the source `merge->copied`. At the end
+ * of the line, clears `merge->copied`. VARVE_PAUSED: more bytes have to arrive first. */
 static enum varve_status copy_line(struct merge *merge, struct buf *out)
 {
     struct source *source = merge->copied;
     struct varve_slice text = unread_text(source);
     if (text.size == 0)
-        return ask_for_more(source);
+        return need_more_bytes(source);
 
-    const uint8_t *feed = memchr(text.data, '\n', text.size);
-    if (feed != NULL) {
-        text.size = (size_t)(feed - text.data) + 1;
+    const uint8_t *newline = memchr(text.data, '\n', text.size);
+    if (newline != NULL) {
+        text.size = (size_t)(newline - text.data) + 1;
         source->has_item = false;
         merge->copied = NULL;
     }
@@ -337,14 +390,13 @@ static enum varve_status copy_line(struct merge *merge, struct buf *out)
     return buf_append_slice(out, text);
 }
 
-/* Chooses the next line. VARVE_END: it has written the last one instead. */
+/* Sets `merge->copied` to the source whose line comes next in key order. If there is none, or the
+ * client's limit is reached, appends the stream's final line instead, and returns VARVE_END.
+ * VARVE_PAUSED: the next key of some source has not arrived yet. */
 static enum varve_status choose_line(struct merge *merge, struct scan *scan, struct buf *out)
 {
-    for (size_t i = 0; i < merge->count; i++) {
-        const enum varve_status status = read_line_head(merge, &merge->sources[i]);
-        if (status != VARVE_OK)
-            return status;
-    }
+    for (size_t i = 0; i < merge->count; i++)
+        RETURN_UNLESS_OK(read_line_head(merge, &merge->sources[i]));
 
     struct source *next = find_next(merge, scan->range.reverse);
     if (next == NULL || scan->count == scan->range.limit)
@@ -358,14 +410,20 @@ enum varve_status merge_fill_chunk(struct exchange *exchange, struct buf *chunk)
 {
     struct merge *merge = exchange->forward->merge;
     enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && chunk->size < LIMIT_FEED_CHUNK_BYTES)
-        status = merge->copied != NULL ? copy_line(merge, chunk)
-                                       : choose_line(merge, exchange->scan, chunk);
+    while (status == VARVE_OK && chunk->size < LIMIT_FEED_CHUNK_BYTES) {
+        if (merge->copied != NULL) /* a line has been chosen, and is not complete yet */
+            status = copy_line(merge, chunk);
+        else
+            status = choose_line(merge, exchange->scan, chunk);
+    }
+
+    /* VARVE_PAUSED is no failure: a group has to send more, so the chunk stays as it is. */
     if (status != VARVE_OK && status != VARVE_END && status != VARVE_PAUSED)
         return status;
 
+    /* Drop the bytes that have been copied, so that paused transfers can resume. */
     for (size_t i = 0; i < merge->count; i++) {
-        peer_call_take(merge->sources[i].call, merge->sources[i].taken);
+        peer_call_consume(merge->sources[i].call, merge->sources[i].taken);
         merge->sources[i].taken = 0;
     }
     return status == VARVE_END ? VARVE_END : VARVE_OK;
@@ -376,14 +434,12 @@ enum varve_status merge_fill_chunk(struct exchange *exchange, struct buf *chunk)
 enum varve_status merge_begin(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
-    enum varve_status status = exchange_new_scan(exchange);
-    if (status == VARVE_OK)
-        status = range_query_parse(&exchange->scan->range, &exchange->target.query,
-                                   exchange->range_form, &exchange->problem);
-    if (status != VARVE_OK)
-        return status;
+    assert(forward->count <= SLOT_GROUPS_MAX);
+    RETURN_UNLESS_OK(exchange_new_scan(exchange));
+    RETURN_UNLESS_OK(range_query_parse(&exchange->scan->range, &exchange->target.query,
+                                       exchange->range_form, &exchange->problem));
 
-    /* A count has its revision in the body, where add_counts finds it. */
+    /* A count has its revision in the body, where sum_counts finds it. */
     if (exchange->range_form != RANGE_COUNT)
         exchange->scan->revision = sum_of_revisions(forward);
 
@@ -403,6 +459,8 @@ static bool has_committed(const struct forward_part *part)
     return part->call.http_status == HTTP_NO_CONTENT;
 }
 
+/* Responds with outcome_unknown to a range deletion that may not have covered all slots. The
+ * problem lists the groups that have committed their part. */
 static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
 {
     const struct forward *forward = exchange->forward;
@@ -421,8 +479,9 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
             tree_append(&committed, tree_text(forward->parts[i].group));
     }
     exchange->problem.members = json_pack("{s:o}", "committed", committed);
-    return exchange->problem.members != NULL ? exchange_refuse(exchange)
-                                             : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+    if (exchange->problem.members == NULL) /* out of memory: send the problem without details */
+        return exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+    return exchange_refuse(exchange);
 }
 
 bool merge_may_have_deleted(const struct forward *forward)

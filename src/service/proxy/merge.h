@@ -11,18 +11,19 @@
 /* Returns whether each slot is in the X-Varve-Slots of exactly one part. */
 bool merge_covers_all_slots(const struct forward *forward);
 
-/* Creates the exchange's scan and `forward->merge`, once all parts have their headers. On failure
- * the problem is set. */
+/* Prepares to merge the groups' responses to a range request, once all have their headers: creates
+ * the exchange's scan and `forward->merge`. On failure the problem is set. */
 MUST_CHECK enum varve_status merge_begin(struct exchange *exchange);
 /* Frees `forward->merge`, if there is one. */
 void merge_end(struct forward *forward);
 
 /* Pages and counts take these steps, in this order. */
 
-/* Cuts off the parts that cannot be in the merged page. Pauses for their first keys. */
+/* Stops receiving the groups' pages that cannot contribute to the merged page. VARVE_PAUSED: call
+ * again when more of their bodies has arrived. */
 MUST_CHECK enum varve_status merge_choose_pages(struct exchange *exchange);
-/* Reserves the memory for the bodies and the merged page, and lets the transfers continue. Pauses
- * like work_reserve. */
+/* Reserves the memory for the groups' bodies and the merged page, and lets the transfers continue.
+ * VARVE_PAUSED: the request has to wait in a queue for the memory. */
 MUST_CHECK enum varve_status merge_reserve(struct exchange *exchange);
 /* Returns whether merge_bodies would take too long for an event loop. */
 bool merge_is_long(const struct merge *merge);
@@ -30,8 +31,9 @@ bool merge_is_long(const struct merge *merge);
  * VARVE_END or a failure. May run on a worker. */
 MUST_CHECK enum varve_status merge_bodies(struct exchange *exchange);
 
-/* Appends the next lines of a stream to `chunk`. VARVE_END: the last line is among them. VARVE_OK:
- * more follows, and `chunk` may be empty. VARVE_UNREACHABLE: a group's stream has broken. */
+/* Merges the groups' streams by key, and appends the next lines to `chunk`. VARVE_END: the last
+ * line is among them. VARVE_OK: more follows, and `chunk` may be empty. VARVE_UNREACHABLE: a
+ * group's stream has broken. */
 MUST_CHECK enum varve_status merge_fill_chunk(struct exchange *exchange, struct buf *chunk);
 
 /* Returns whether any group may have committed its part of a range deletion. */

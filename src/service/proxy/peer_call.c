@@ -4,6 +4,7 @@
  */
 #include "service/proxy/peer_call.h"
 
+#include <assert.h>
 #include <curl/curl.h>
 #include <errno.h>
 #include <stdio.h>
@@ -31,6 +32,8 @@ struct peer_calls {
 
 /* The sockets */
 
+/* Updates the epoll set when libcurl wants other events of the socket `fd`
+ * (CURLMOPT_SOCKETFUNCTION). Returns 0, or -1 on failure. */
 static int on_socket(CURL *curl, curl_socket_t fd, int what, void *context, void *is_watched)
 {
     struct peer_calls *calls = context;
@@ -44,6 +47,9 @@ static int on_socket(CURL *curl, curl_socket_t fd, int what, void *context, void
         event.events |= EPOLLIN;
     if ((what & CURL_POLL_OUT) != 0)
         event.events |= EPOLLOUT;
+
+    /* libcurl passes the assigned pointer back as `is_watched`, so any but NULL marks the socket as
+     * added. If modifying its entry fails, it is added anew. */
     curl_multi_assign(calls->multi, fd, calls);
     if (is_watched != NULL && epoll_ctl(calls->epoll_fd, EPOLL_CTL_MOD, fd, &event) == 0)
         return 0;
@@ -101,7 +107,7 @@ int peer_calls_fd(const struct peer_calls *calls)
 
 /* The end of a call */
 
-static void detach(struct peer_call *call)
+static void free_transfer(struct peer_call *call)
 {
     if (call->curl != NULL) {
         curl_multi_remove_handle(call->calls->multi, call->curl);
@@ -114,42 +120,45 @@ static void detach(struct peer_call *call)
 
 void peer_call_give_up(struct peer_call *call, const char *reason)
 {
-    detach(call);
+    free_transfer(call);
     call->state = PEER_CALL_FAILED;
     snprintf(call->failure, sizeof call->failure, "%s", reason);
 }
 
 void peer_call_cut_short(struct peer_call *call)
 {
-    detach(call);
+    free_transfer(call);
     call->state = PEER_CALL_DONE;
 }
 
 void peer_call_deinit(struct peer_call *call)
 {
-    detach(call);
+    free_transfer(call);
     buf_deinit(&call->fields);
     buf_deinit(&call->body);
 }
 
-static void finish(CURL *curl, CURLcode result)
+/* Records how a transfer has ended, frees it, and wakes the request that waits for its call. */
+static void finish_call(CURL *curl, CURLcode result)
 {
     char *context = NULL;
     curl_easy_getinfo(curl, CURLINFO_PRIVATE, &context);
     struct peer_call *call = (struct peer_call *)(void *)context;
 
     if (result == CURLE_ABORTED_BY_CALLBACK) {
+        /* on_before_request has refused to send a write again on a new connection. */
         peer_call_give_up(call, "the connection was closed");
     } else if (result != CURLE_OK && call->failure[0] == '\0') {
         peer_call_give_up(call, curl_easy_strerror(result));
     } else {
-        detach(call);
+        /* A success, or a failure whose reason libcurl has written to `call->failure`. */
+        free_transfer(call);
         call->state = result == CURLE_OK ? PEER_CALL_DONE : PEER_CALL_FAILED;
     }
     call->wake(call->context);
 }
 
-/* Without this, libcurl would poll the socket once more. It still does so after a bare error. */
+/* Translates epoll's events for libcurl, which would otherwise poll the socket once more. */
 static int readiness_of(const struct epoll_event *event)
 {
     return ((event->events & EPOLLIN) != 0 ? CURL_CSELECT_IN : 0) |
@@ -163,10 +172,11 @@ bool peer_calls_run(struct peer_calls *calls)
     if (calls->count == 0)
         return false;
 
-    /* libcurl's limit counts the connections that are in use too. */
+    /* Keep up to `idle_max` idle connections. libcurl's limit also counts those in use. */
     curl_multi_setopt(calls->multi, CURLMOPT_MAXCONNECTS,
                       (long)(calls->count + calls->options.idle_max));
 
+    /* Let libcurl handle the sockets that are ready, and its timer if that is due. */
     const int count = epoll_wait(calls->epoll_fd, events, EVENTS_MAX, 0);
     for (int i = 0; i < count; i++)
         curl_multi_socket_action(calls->multi, events[i].data.fd, readiness_of(&events[i]),
@@ -178,17 +188,19 @@ bool peer_calls_run(struct peer_calls *calls)
 
     for (CURLMsg *message = curl_multi_info_read(calls->multi, &running); message != NULL;
          message = curl_multi_info_read(calls->multi, &running))
-        finish(message->easy_handle, message->data.result);
+        finish_call(message->easy_handle, message->data.result);
 
-    /* The loop's sleep is coarse, and libcurl may be a fraction of a millisecond from its timer. */
+    /* Ask to be called again at once if libcurl's timer is due within a millisecond, because the
+     * loop would oversleep it. */
     return calls->count > 0 && monotonic_ms() + 1 >= calls->timer_ms;
 }
 
 /* The transfer */
 
-/* libcurl sends a request again if a kept connection turns out to be closed. But the node may have
- * received the first one. */
-static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int from_port)
+/* Runs just before libcurl sends a request, and keeps it from sending a write twice. libcurl
+ * retries if a reused connection turns out to be closed, but the node may have received the first
+ * request. */
+static int on_before_request(void *context, char *to_ip, char *from_ip, int to_port, int from_port)
 {
     struct peer_call *call = context;
     if (call->is_sent && call->writes)
@@ -197,11 +209,13 @@ static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int 
     return CURL_PREREQFUNC_OK;
 }
 
+/* Records the status and length of a response whose header is complete, and wakes the request that
+ * waits for the call. */
 static void end_header(struct peer_call *call)
 {
     long http_status = 0;
     curl_easy_getinfo(call->curl, CURLINFO_RESPONSE_CODE, &http_status);
-    if (http_status < 200) { /* the real header follows */
+    if (http_status < 200) { /* an interim response; the final header follows */
         buf_clear(&call->fields);
         return;
     }
@@ -213,18 +227,20 @@ static void end_header(struct peer_call *call)
     call->wake(call->context);
 }
 
-/* libcurl bounds the size of the header, and refuses a NUL in it. */
+/* Receives one line of the response's header from libcurl, and appends it to `call->fields` as
+ * name, NUL, value, NUL. Returns `size`, or 0 to fail the transfer. libcurl bounds the size of the
+ * header, and refuses a NUL in it. */
 static size_t on_header(char *data, size_t one, size_t size, void *context)
 {
     struct peer_call *call = context;
     struct varve_slice line = varve_slice_of(data, size);
     while (line.size > 0 && (data[line.size - 1] == '\n' || data[line.size - 1] == '\r'))
         line.size--;
-    if (line.size == 0)
+    if (line.size == 0) /* the empty line after the fields */
         end_header(call);
 
     const char *colon = memchr(data, ':', line.size);
-    if (colon == NULL)
+    if (colon == NULL) /* the status line, or the empty line */
         return size;
     const struct varve_slice name = varve_slice_of(data, (size_t)(colon - data));
     const struct varve_slice value = slice_trim(slice_skip(line, name.size + 1));
@@ -238,6 +254,8 @@ static size_t on_header(char *data, size_t one, size_t size, void *context)
     return size;
 }
 
+/* Receives a piece of the response's body from libcurl. Pauses the transfer while the buffer is
+ * full; libcurl then delivers the same piece again later. */
 static size_t on_body(char *data, size_t one, size_t size, void *context)
 {
     struct peer_call *call = context;
@@ -247,17 +265,21 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
 
     call->heard_ms = monotonic_ms();
     call->wake(call->context);
-    return buf_append(&call->body, data, size) == VARVE_OK ? size : 0;
+    if (buf_append(&call->body, data, size) != VARVE_OK)
+        return 0; /* fails the transfer */
+    return size;
 }
 
-void peer_call_take(struct peer_call *call, size_t size)
+void peer_call_consume(struct peer_call *call, size_t size)
 {
+    assert(size <= call->body.size);
     call->body.size -= size;
     if (size > 0)
         memmove(call->body.data, call->body.data + size, call->body.size);
     if (call->state != PEER_CALL_RUNS || !call->is_paused || call->body.size >= call->body_limit)
         return;
 
+    /* The buffer has room again, so resume. The pause does not count as the node's silence. */
     call->is_paused = false;
     call->heard_ms = monotonic_ms();
     const CURLcode result = curl_easy_pause(call->curl, CURLPAUSE_CONT);
@@ -293,9 +315,11 @@ static bool set_fields(struct peer_call *call, struct varve_slice fields)
     return curl_easy_setopt(call->curl, CURLOPT_HTTPHEADER, call->header_list) == CURLE_OK;
 }
 
-/* The target bypasses libcurl's parser of URLs, which would change some keys. */
+/* Sets the URL, the method and the request target, and returns false if there is no memory. The
+ * target is set separately, because libcurl's URL parser would change some keys. */
 static bool set_target(CURL *curl, const struct peer_request *request)
 {
+    /* If the node's URL has a path, that goes before the target, without its trailing slashes. */
     const char *path = strchr(strstr(request->url, "//") + 2, '/');
     size_t path_size = path != NULL ? strlen(path) : 0;
     while (path_size > 0 && path[path_size - 1] == '/')
@@ -312,14 +336,14 @@ static bool set_target(CURL *curl, const struct peer_request *request)
     return is_set;
 }
 
-/* Returns false if there is no memory. */
+/* Configures the call's libcurl handle for `request`. Returns false if there is no memory. */
 static bool set_options(struct peer_call *call, const struct peer_request *request)
 {
     const struct peer_calls_options *options = &call->calls->options;
     CURL *curl = call->curl;
     curl_easy_setopt(curl, CURLOPT_PRIVATE, call);
     curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, call->failure);
-    curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_begin);
+    curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_before_request);
     curl_easy_setopt(curl, CURLOPT_PREREQDATA, call);
     curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, on_header);
     curl_easy_setopt(curl, CURLOPT_HEADERDATA, call);
@@ -341,6 +365,7 @@ static bool set_options(struct peer_call *call, const struct peer_request *reque
     if (strcmp(request->method, "HEAD") == 0)
         curl_easy_setopt(curl, CURLOPT_NOBODY, 1L);
 
+    /* These options copy strings, and so can fail. "" ignores any proxy in the environment. */
     return curl_easy_setopt(curl, CURLOPT_PROXY, "") == CURLE_OK &&
            tls_set_trust(curl, options->ca_file[0] != '\0' ? options->ca_file : NULL) &&
            set_target(curl, request) && set_fields(call, request->fields);
@@ -352,6 +377,8 @@ void peer_call_start(struct peer_calls *calls, const struct peer_request *reques
     call->calls = calls;
     call->writes = request->writes;
     call->heard_ms = monotonic_ms();
+
+    /* The request may carry the client's token. */
     if (!url_may_carry_secret(request->url, calls->options.insecure)) {
         peer_call_give_up(call, "the request would go unencrypted; use https://, or set insecure");
         return;
@@ -359,7 +386,7 @@ void peer_call_start(struct peer_calls *calls, const struct peer_request *reques
 
     call->curl = curl_easy_init();
     if (call->curl != NULL)
-        calls->count++;
+        calls->count++; /* peer_call_give_up takes this back */
     if (call->curl == NULL || !set_options(call, request) ||
         curl_multi_add_handle(calls->multi, call->curl) != CURLM_OK)
         peer_call_give_up(call, "out of memory");

@@ -23,12 +23,13 @@ struct peer_calls_options {
     uint64_t idle_ms;    /* a connection that was idle for longer is not used again */
 };
 
-/* VARVE_NO_MEMORY, VARVE_NO_FILES. Caller frees with peer_calls_free, after all calls. */
+/* Creates an event loop's HTTP client for calls to other nodes. VARVE_NO_MEMORY, VARVE_NO_FILES.
+ * Caller frees with peer_calls_free, after all calls. */
 MUST_CHECK enum varve_status peer_calls_new(const struct peer_calls_options *options,
                                             struct peer_calls **ret_calls);
 void peer_calls_free(struct peer_calls *calls); /* accepts NULL */
 
-/* A descriptor that is readable while peer_calls_run has something to do. */
+/* Returns a descriptor that is readable while peer_calls_run has something to do. */
 int peer_calls_fd(const struct peer_calls *calls);
 /* Advances all calls, and never waits. Call it in each iteration of the loop, and at least four
  * times a second. Returns true if it has more to do at once. */
@@ -65,10 +66,11 @@ struct peer_call {
     bool writes;
 };
 
-/* Any failure, also an early one, shows in `call->state`. Call peer_call_deinit in any case. */
+/* Starts `request`, which peer_calls_run then sends. Any failure, also an immediate one, shows in
+ * `call->state`. Call peer_call_deinit in any case. */
 void peer_call_start(struct peer_calls *calls, const struct peer_request *request,
                      struct peer_call *call);
-/* Lets a call that runs fail with this reason, and closes its connection. */
+/* Fails a running call with this reason, and closes its connection. */
 void peer_call_give_up(struct peer_call *call, const char *reason);
 /* Ends a call whose remaining body is not needed. It counts as done, and keeps what has arrived. */
 void peer_call_cut_short(struct peer_call *call);
@@ -76,7 +78,7 @@ void peer_call_deinit(struct peer_call *call);
 
 /* Removes the first `size` bytes of the body, and continues the transfer if that makes room. With 0
  * it only continues, after `body_limit` was raised. */
-void peer_call_take(struct peer_call *call, size_t size);
+void peer_call_consume(struct peer_call *call, size_t size);
 
 /* Returns the value of a field of the response, or NULL. */
 const char *peer_call_field(const struct peer_call *call, const char *name);

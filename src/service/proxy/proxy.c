@@ -10,6 +10,7 @@
  */
 #include "service/proxy/proxy.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include "base/minmax.h"
@@ -25,15 +26,17 @@
 
 static exchange_then_fn advance;
 
-static enum exchange_outcome enter(struct exchange *exchange, enum forward_state state)
+static enum exchange_outcome enter_state(struct exchange *exchange, enum forward_state state)
 {
     exchange->forward->state = state;
     return advance(exchange, VARVE_OK);
 }
 
+/* Suspends the request until one of its calls makes progress, or the loop's tick wakes it. */
 static enum exchange_outcome wait_for_parts(struct exchange *exchange)
 {
-    /* An alarm exempts a request from the time limit for work, as befits one with `wait`. */
+    /* Only a request without an alarm has the usual time limit. A subscriber or a read with `wait`
+     * must not have that, so it gets an alarm. */
     const uint64_t alarm_ms = exchange->loop->now_ms + FORWARD_SILENT_MS;
     return sleep_until(exchange, exchange->forward->sleeps ? alarm_ms : 0, advance);
 }
@@ -47,17 +50,20 @@ static bool is_cancelled(struct exchange *exchange)
            (exchange->forward->sleeps && sleep_is_ended(exchange, &code));
 }
 
-static enum exchange_outcome cancel(struct exchange *exchange)
+/* Ends a cancelled request: with the problem that has ended its wait, or else by closing the
+ * connection. */
+static enum exchange_outcome end_cancelled(struct exchange *exchange)
 {
-    /* A write may have been sent, so no refusal would be true. A stream has sent its status. */
+    /* A write may have been applied, so no refusal would be true. A stream has sent its status. */
     enum problem_code code;
     if (exchange->forward->writes || exchange->response.streams || !sleep_is_ended(exchange, &code))
         return EXCHANGE_DROPS;
     return sleep_refuse(exchange, code);
 }
 
-/* Restarts the request after a pause. If its time is up, sends the problem, which has to be set. */
-static enum exchange_outcome retry(struct exchange *exchange)
+/* Ends the failed attempt, and restarts the request after a pause that grows with each attempt. If
+ * the time for retries is up, sends the problem instead, which the caller must have set. */
+static enum exchange_outcome retry_or_refuse(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
     if (forward_is_out_of_time(exchange))
@@ -75,6 +81,7 @@ static enum exchange_outcome retry(struct exchange *exchange)
     return sleep_until(exchange, forward->retry_at_ms, advance);
 }
 
+/* Responds with the part's response. If its body is incomplete, streams that as it arrives. */
 static enum exchange_outcome relay(struct exchange *exchange, struct forward_part *part)
 {
     if (!forward_take_response(exchange, part)) {
@@ -89,17 +96,19 @@ static enum exchange_outcome handle_failure(struct exchange *exchange, struct fo
     const enum forward_action action = forward_classify_failure(exchange, part);
     if (action == FORWARD_RELAY)
         return relay(exchange, part);
-    return action == FORWARD_RETRY ? retry(exchange) : exchange_refuse(exchange);
+    if (action == FORWARD_RETRY)
+        return retry_or_refuse(exchange);
+    return exchange_refuse(exchange);
 }
 
 /* Sending */
 
-/* `status` says whether all parts were started. None is sent before the loop runs the calls, so the
- * request can still be refused. */
+/* Waits for the responses if all parts were started (`status`), and otherwise sends the problem.
+ * Nothing leaves this node before the loop runs the calls, so a refusal is still true. */
 static enum exchange_outcome finish_sending(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_OK)
-        return enter(exchange, FORWARD_AWAITING_HEADERS);
+        return enter_state(exchange, FORWARD_AWAITING_HEADERS);
     forward_end_attempt(exchange);
     return exchange_refuse(exchange);
 }
@@ -110,11 +119,12 @@ static enum exchange_outcome send_to_owner(struct exchange *exchange)
     if (forward_find_owner(exchange, &owner) != VARVE_OK) {
         (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
                           "this node knows no group that serves the slot; see /health");
-        return retry(exchange);
+        return retry_or_refuse(exchange);
     }
     return finish_sending(exchange, forward_to_one(exchange, &owner));
 }
 
+/* Sends the request to every group that owns slots, including this node's own. */
 static enum exchange_outcome send_to_all(struct exchange *exchange)
 {
     struct shard_names owners;
@@ -122,30 +132,34 @@ static enum exchange_outcome send_to_all(struct exchange *exchange)
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
 
-    /* No group begins a deletion while another is known to refuse its part. */
+    /* Do not begin a range deletion while some group is known to be unable to do its part, or the
+     * range would be deleted only in part. */
     const bool is_down = owners.down[0] != '\0', is_moving = owners.moving[0] != '\0';
     if (exchange->forward->combine == COMBINE_DELETE_EVERYWHERE && (is_down || is_moving)) {
         (void)problem_set(
             &exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "group %s %s, so nothing was deleted",
             is_down ? owners.down : owners.moving, is_down ? "is down" : "takes part in a move");
-        return retry(exchange);
+        return retry_or_refuse(exchange);
     }
     return finish_sending(exchange, forward_to_each(exchange, &owners));
 }
 
 /* Combining the responses */
 
+/* Begins to merge the successful responses of all groups to a range request. A page or count is
+ * merged in memory, and a stream while it is sent. */
 static enum exchange_outcome begin_merge(struct exchange *exchange)
 {
+    /* If slots have moved between the groups' reads, keys could be missing or appear twice. */
     if (!merge_covers_all_slots(exchange->forward)) {
         (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
                           "some slots have two owners or none; see varve cluster status");
-        return retry(exchange);
+        return retry_or_refuse(exchange);
     }
     if (merge_begin(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
     if (exchange->range_form != RANGE_STREAM)
-        return enter(exchange, FORWARD_CHOOSING_PAGES);
+        return enter_state(exchange, FORWARD_CHOOSING_PAGES);
 
     exchange->response.has_revision = true;
     exchange->response.revision = exchange->scan->revision;
@@ -153,24 +167,29 @@ static enum exchange_outcome begin_merge(struct exchange *exchange)
     return stream_follow(exchange, representation_types[REPRESENTATION_NDJSON], advance);
 }
 
-/* Continues when the parts have their headers. `failed` is the first that has failed, or NULL. */
-static enum exchange_outcome combine(struct exchange *exchange, struct forward_part *failed)
+/* Decides how to respond, once the response headers of the groups are there. `failed` is the first
+ * part (the call to one group) that has failed, or NULL. */
+static enum exchange_outcome combine_responses(struct exchange *exchange,
+                                               struct forward_part *failed)
 {
     struct forward *forward = exchange->forward;
 
-    /* A deletion that any group may have committed is final. A second one in that group could hit
-     * keys that were written in between. */
+    /* Never retry a range deletion that any group may have committed. A second one in that group
+     * could delete keys that were written in between. */
     if (forward->combine == COMBINE_DELETE_EVERYWHERE &&
         (failed == NULL || merge_may_have_deleted(forward)))
         return merge_respond_deletion(exchange);
 
     if (failed != NULL)
         return handle_failure(exchange, failed);
-    return forward->combine == COMBINE_RELAY ? relay(exchange, &forward->parts[0])
-                                             : begin_merge(exchange);
+    if (forward->combine != COMBINE_RELAY)
+        return begin_merge(exchange);
+    assert(forward->count == 1);
+    return relay(exchange, &forward->parts[0]);
 }
 
-/* `status` is that of filling the chunk. A failure cuts the stream, so the client sees no end. */
+/* Has the stream's chunk sent, or waits if it is empty and more follows. `status` is the result of
+ * filling it. A failure closes the connection, so the client sees that the end is missing. */
 static enum exchange_outcome send_chunk(struct exchange *exchange, enum varve_status status)
 {
     if (status != VARVE_OK && status != VARVE_END)
@@ -181,6 +200,8 @@ static enum exchange_outcome send_chunk(struct exchange *exchange, enum varve_st
     return EXCHANGE_DONE;
 }
 
+/* Waits until the bodies of all groups have arrived, and then merges them. Long bodies are merged
+ * on a worker thread, so that they do not block the event loop. */
 static enum exchange_outcome merge_when_complete(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
@@ -196,22 +217,27 @@ static enum exchange_outcome merge_when_complete(struct exchange *exchange)
     return advance(exchange, merge_bodies(exchange));
 }
 
-/* Takes a forwarded request as far as it can go now. `status` is the result of a wait for memory or
- * of merge_bodies, and otherwise VARVE_OK. */
+/* Runs the state machine of a request that is forwarded to other groups, until it has to wait or
+ * has a response. Every wait continues here. `status` is the result of a wait for memory or of
+ * merge_bodies, and otherwise VARVE_OK. A "part" is the call to one group. */
 static enum exchange_outcome advance(struct exchange *exchange, enum varve_status status)
 {
     struct forward *forward = exchange->forward;
     if (status == VARVE_OK && is_cancelled(exchange))
-        return cancel(exchange);
+        return end_cancelled(exchange);
     forward_check_silence(exchange);
     struct forward_part *failed = forward_find_failure(forward);
 
     switch (forward->state) {
     /* Every attempt begins with these two states. A short response or a deletion ends there. */
     case FORWARD_SENDING:
-        return forward->combine == COMBINE_RELAY ? send_to_owner(exchange) : send_to_all(exchange);
+        if (forward->combine == COMBINE_RELAY)
+            return send_to_owner(exchange);
+        return send_to_all(exchange);
     case FORWARD_AWAITING_HEADERS:
-        return forward_has_headers(forward) ? combine(exchange, failed) : wait_for_parts(exchange);
+        if (!forward_has_headers(forward))
+            return wait_for_parts(exchange);
+        return combine_responses(exchange, failed);
 
     /* A stream comes here for each chunk. Its header is sent, so there is no further attempt. */
     case FORWARD_RELAYING_STREAM:
@@ -225,26 +251,28 @@ static enum exchange_outcome advance(struct exchange *exchange, enum varve_statu
             return handle_failure(exchange, failed);
         status = merge_choose_pages(exchange);
         if (status == VARVE_OK)
-            return enter(exchange, FORWARD_RESERVING_MEMORY);
-        if (status == VARVE_PAUSED)
+            return enter_state(exchange, FORWARD_RESERVING_MEMORY);
+        if (status == VARVE_PAUSED) /* the first keys have not all arrived */
             return wait_for_parts(exchange);
         break;
     case FORWARD_RESERVING_MEMORY:
-        if (status == VARVE_OK)
+        if (status == VARVE_OK) /* otherwise the wait for memory has failed */
             status = merge_reserve(exchange);
         if (status == VARVE_OK)
-            return enter(exchange, FORWARD_AWAITING_BODIES);
-        if (status == VARVE_PAUSED)
-            return exchange_enqueue(exchange, 0, advance);
+            return enter_state(exchange, FORWARD_AWAITING_BODIES);
+        if (status == VARVE_PAUSED) /* the memory is not free yet */
+            return exchange_enqueue(exchange, /* until_ms */ 0, advance);
         break;
     case FORWARD_AWAITING_BODIES:
-        return failed != NULL ? handle_failure(exchange, failed) : merge_when_complete(exchange);
+        if (failed != NULL)
+            return handle_failure(exchange, failed);
+        return merge_when_complete(exchange);
     case FORWARD_MERGED:
         return range_respond(exchange, status);
 
     /* After a failed attempt the handler runs again, and may lead back to take_over. */
     case FORWARD_BACKING_OFF:
-        if (exchange->loop->now_ms < forward->retry_at_ms)
+        if (exchange->loop->now_ms < forward->retry_at_ms) /* woken early */
             return sleep_until(exchange, forward->retry_at_ms, advance);
         return exchange_handle(exchange);
     }
@@ -258,30 +286,35 @@ static enum exchange_outcome begin_attempt(struct exchange *exchange, enum route
     if (forward_begin_attempt(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
     exchange->forward->combine = how;
-    return enter(exchange, FORWARD_SENDING);
+    return enter_state(exchange, FORWARD_SENDING);
 }
 
+/* Handles a request that this node's group cannot serve alone: forwards it to the group that owns
+ * its keys, sends it to all groups, or refuses it. */
 static enum exchange_outcome take_over(struct exchange *exchange)
 {
     struct routing *routing = &exchange->work.routing;
 
-    /* The scheduler comes first: with a newer map or after a move, the request may be local. */
+    /* Ask the scheduler first: it may have the request wait for a newer slot map or for the end of
+     * a move, after which it may be local. If VARVE_MOVED stands, it is not. */
     enum varve_status status = VARVE_MOVED;
     const enum scheduler_action action = scheduler_decide(&exchange->scheduler, &status);
     if (action != SCHEDULER_FINISH || status != VARVE_MOVED)
         return exchange_dispatch(exchange, action, status);
 
-    if (routing_is_forwarded(routing))
+    if (routing_is_forwarded(routing)) /* one other group can serve it */
         return begin_attempt(exchange, COMBINE_RELAY);
 
-    /* Only a range over all groups is left to forward. Nobody can wait for a change in all of them
-     * at once, so `wait` is refused. */
+    /* What is left can be served only if it is a range whose route can combine the responses of all
+     * groups. It is not possible to wait for a change in all of them, so `wait` is refused. */
     const enum route_combine how = exchange->route->combine;
-    if (routing->refusal != REFUSAL_NEEDS_GROUP || !routing->may_forward || how == COMBINE_RELAY ||
-        exchange->sleeper.until_ms != 0)
+    const bool can_ask_all_groups =
+        routing->refusal == REFUSAL_NEEDS_GROUP && routing->may_forward && how != COMBINE_RELAY;
+    if (!can_ask_all_groups || exchange->sleeper.until_ms != 0)
         return refusal_respond(exchange);
 
-    /* HEAD of a count or stream reads no keys, so no group is asked, and no slots are covered. */
+    /* HEAD of a count or stream reads no keys, so it needs no other group. Without `has_range`, the
+     * response does not claim to cover any slots. */
     if (exchange->method == METHOD_HEAD && exchange->range_form != RANGE_PAGE) {
         exchange_forget_attempt(exchange);
         routing->has_range = false;
@@ -290,7 +323,7 @@ static enum exchange_outcome take_over(struct exchange *exchange)
     return begin_attempt(exchange, how);
 }
 
-static void release(struct exchange *exchange)
+static void free_forward(struct exchange *exchange)
 {
     merge_end(exchange->forward);
     forward_end_attempt(exchange);
@@ -311,7 +344,7 @@ static void close_calls(struct event_loop *loop)
 
 const struct proxy_hooks proxy_hooks = {
     .take_over = take_over,
-    .release = release,
+    .release = free_forward,
     .run_calls = run_calls,
     .close_calls = close_calls,
 };

@@ -3,17 +3,31 @@
 
 #include "json/tree.h"
 
-/* Sets the problem that names another group: the one in the query, or that of the slot. */
-static enum varve_status redirect(struct exchange *exchange)
+/* Sends the problem that is set, with further members, which it takes over. NULL: out of memory. */
+static enum exchange_outcome refuse_with_members(struct exchange *exchange, json_t *members)
+{
+    exchange->problem.members = members;
+    if (members == NULL)
+        return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
+    return exchange_refuse(exchange);
+}
+
+/* Responds with 421 wrong_group, and names the right group and the URLs of its nodes. That is the
+ * owner of the request's slot, or else the group that the request itself names. */
+static enum exchange_outcome redirect(struct exchange *exchange)
 {
     struct shards *shards = exchange->loop->service->shards;
     const struct routing *routing = &exchange->work.routing;
     const bool has_slot = routing->refusal == REFUSAL_WRONG_GROUP;
     struct shard shard;
-    const enum varve_status status = has_slot ? shards_locate(shards, routing->slot, &shard)
-                                              : shards_find(shards, routing->group, &shard);
-    if (status != VARVE_OK)
-        return status == VARVE_NOT_FOUND ? VARVE_BUSY : status; /* the map has just changed */
+    enum varve_status status;
+    if (has_slot)
+        status = shards_locate(shards, routing->slot, &shard);
+    else
+        status = shards_find(shards, routing->group, &shard);
+    if (status != VARVE_OK) /* not found: the map has just changed, so the client should retry */
+        return exchange_fail(exchange, status == VARVE_NOT_FOUND ? VARVE_BUSY : status);
+
     shards_count_redirect(shards);
     (void)problem_set(&exchange->problem, PROBLEM_WRONG_GROUP,
                       "this is group %s; send the request to group %s",
@@ -27,8 +41,7 @@ static enum varve_status redirect(struct exchange *exchange)
         tree_set(&members, "slot", tree_uint(routing->slot));
     tree_set(&members, "group", tree_text(shard.group.name));
     tree_set(&members, "urls", urls);
-    exchange->problem.members = members;
-    return members != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+    return refuse_with_members(exchange, members);
 }
 
 enum exchange_outcome refusal_respond(struct exchange *exchange)
@@ -36,7 +49,7 @@ enum exchange_outcome refusal_respond(struct exchange *exchange)
     static const struct {
         enum problem_code code;
         const char *detail;
-    } words[] = {
+    } problems[] = {
         [REFUSAL_UNKNOWN_GROUP] = {PROBLEM_INVALID_PARAMETER,
                                    "\"group\" names no group of the map at /cluster/slots"},
         [REFUSAL_CROSS_SLOT] = {PROBLEM_CROSS_SLOT,
@@ -57,16 +70,13 @@ enum exchange_outcome refusal_respond(struct exchange *exchange)
                                    "only within a tag whose slot stays"},
     };
     const enum refusal refusal = exchange->work.routing.refusal;
-    enum varve_status status = VARVE_OK;
-    if (words[refusal].detail != NULL)
-        (void)problem_set(&exchange->problem, words[refusal].code, "%s", words[refusal].detail);
-    else
-        status = redirect(exchange);
-    if (refusal == REFUSAL_NEEDS_GROUP) {
-        exchange->problem.members =
-            json_pack("{s:s}", "group", exchange->loop->service->config->cluster);
-        if (exchange->problem.members == NULL)
-            status = status_raise(VARVE_NO_MEMORY);
-    }
-    return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
+    if (problems[refusal].detail == NULL) /* not in the table: it belongs to another group */
+        return redirect(exchange);
+    (void)problem_set(&exchange->problem, problems[refusal].code, "%s", problems[refusal].detail);
+    if (refusal != REFUSAL_NEEDS_GROUP)
+        return exchange_refuse(exchange);
+
+    /* The client has to ask each group, so tell it which one this is. */
+    return refuse_with_members(
+        exchange, json_pack("{s:s}", "group", exchange->loop->service->config->cluster));
 }

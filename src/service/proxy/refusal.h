@@ -7,7 +7,8 @@
 
 #include "service/http/exchange.h"
 
-/* Sends the problem for `exchange->work.routing.refusal`, such as a 421 that names the owner. */
+/* Sends the error response for a request that this node of a sharded store neither serves nor
+ * forwards. The reason is in `exchange->work.routing.refusal`. */
 enum exchange_outcome refusal_respond(struct exchange *exchange);
 
 #endif
