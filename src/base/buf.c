@@ -6,6 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
+
 #define BUF_CAPACITY_MIN 64u
 #define BUF_CAPACITY_MAX ((size_t)PTRDIFF_MAX) /* so that pointers can be subtracted */
 
@@ -21,13 +23,11 @@ enum varve_status buf_grow(struct buf *buf, size_t more)
 {
     if (more > BUF_CAPACITY_MAX - buf->size)
         return status_raise(VARVE_NO_MEMORY);
-    size_t capacity = buf->size + more;
-    size_t grown =
+
+    /* Grow by at least half, so that many small appends cause few copies. */
+    const size_t grown =
         buf->capacity < BUF_CAPACITY_MAX / 2 ? buf->capacity + buf->capacity / 2 : BUF_CAPACITY_MAX;
-    if (capacity < grown)
-        capacity = grown;
-    if (capacity < BUF_CAPACITY_MIN)
-        capacity = BUF_CAPACITY_MIN;
+    const size_t capacity = max_u64(max_u64(buf->size + more, grown), BUF_CAPACITY_MIN);
     uint8_t *data = realloc(buf->data, capacity);
     if (data == NULL)
         return status_raise(VARVE_NO_MEMORY);
@@ -48,9 +48,7 @@ enum varve_status buf_append_byte(struct buf *buf, uint8_t byte)
 
 enum varve_status buf_append_zeros(struct buf *buf, size_t size)
 {
-    enum varve_status status = buf_reserve(buf, size);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(buf, size));
     if (size != 0)
         memset(buf->data + buf->size, 0, size);
     buf->size += size;
@@ -66,9 +64,7 @@ enum varve_status buf_append_format(struct buf *buf, const char *format, ...)
     va_end(args);
     if (length < 0)
         return status_raise(VARVE_INVALID);
-    enum varve_status status = buf_reserve(buf, (size_t)length + 1);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(buf, (size_t)length + 1));
     va_start(args, format);
     vsnprintf((char *)buf->data + buf->size, (size_t)length + 1, format, args);
     va_end(args);
@@ -78,11 +74,8 @@ enum varve_status buf_append_format(struct buf *buf, const char *format, ...)
 
 enum varve_status buf_assign(struct buf *buf, struct varve_slice slice)
 {
-    if (slice.size > buf->capacity) {
-        enum varve_status status = buf_reserve(buf, slice.size - buf->size);
-        if (status != VARVE_OK)
-            return status;
-    }
+    if (slice.size > buf->capacity)
+        RETURN_UNLESS_OK(buf_reserve(buf, slice.size - buf->size));
     if (slice.size != 0)
         memmove(buf->data, slice.data, slice.size);
     buf->size = slice.size;

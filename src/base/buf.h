@@ -30,7 +30,7 @@ static inline void buf_clear(struct buf *buf)
  * content stays, but may move. */
 void buf_shrink(struct buf *buf, size_t small_bytes);
 
-/* The slow path of buf_reserve. */
+/* Enlarges the buf so that `more` bytes fit after `size`. This is the slow path of buf_reserve. */
 MUST_CHECK __attribute__((cold, noinline)) enum varve_status buf_grow(struct buf *buf, size_t more);
 
 /* Makes room for `more` bytes after `size`; if the capacity must grow, it grows at least by half.
@@ -42,9 +42,7 @@ MUST_CHECK static inline enum varve_status buf_reserve(struct buf *buf, size_t m
 MUST_CHECK static inline enum varve_status buf_append(struct buf *buf, const void *data,
                                                       size_t size)
 {
-    enum varve_status status = buf_reserve(buf, size);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(buf, size));
     if (size != 0)
         memcpy(buf->data + buf->size, data, size);
     buf->size += size;
@@ -53,8 +51,9 @@ MUST_CHECK static inline enum varve_status buf_append(struct buf *buf, const voi
 MUST_CHECK enum varve_status buf_append_slice(struct buf *buf, struct varve_slice slice);
 MUST_CHECK enum varve_status buf_append_byte(struct buf *buf, uint8_t byte);
 MUST_CHECK enum varve_status buf_append_zeros(struct buf *buf, size_t size);
+/* Appends text as printf would, followed by a NUL that `size` does not count. */
 MUST_CHECK enum varve_status buf_append_format(struct buf *buf, const char *format, ...)
-    PRINTF_LIKE(2, 3); /* ends the text with a NUL that `size` does not count */
+    PRINTF_LIKE(2, 3);
 
 /* Replaces the content. */
 MUST_CHECK enum varve_status buf_assign(struct buf *buf, struct varve_slice slice);

@@ -20,16 +20,14 @@ enum varve_status buf_append_prefixed(struct buf *buf, struct varve_slice s)
 {
     if (s.size > SIZE_MAX - VARINT64_BYTES_MAX)
         return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = buf_reserve(buf, VARINT64_BYTES_MAX + s.size);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(buf, VARINT64_BYTES_MAX + s.size));
     buf->size = (size_t)(varint64_encode(buf->data + buf->size, s.size) - buf->data);
     return buf_append_slice(buf, s);
 }
 
 const uint8_t *varint32_decode(const uint8_t *at, const uint8_t *end, uint32_t *ret_v)
 {
-    if (at < end && *at < VARINT_MORE) {
+    if (at < end && *at < VARINT_MORE) { /* the common case: a single byte */
         *ret_v = *at;
         return at + 1;
     }

@@ -70,9 +70,11 @@ MUST_CHECK enum varve_status buf_append_varint(struct buf *buf, uint64_t v);
 /* Appends the slice's length as a varint, then its bytes. */
 MUST_CHECK enum varve_status buf_append_prefixed(struct buf *buf, struct varve_slice s);
 
-/* Decoders that take pointers, for hot loops. They return the position after the varint, or NULL if
- * it is malformed or runs past `end`. */
+/* Decodes a varint of at most 32 bits at `at`. Returns the position after it, or NULL if it is
+ * malformed, too large or runs past `end`. */
 const uint8_t *varint32_decode(const uint8_t *at, const uint8_t *end, uint32_t *ret_v);
+/* Decodes a varint at `at`: seven bits per byte, lowest first, with VARINT_MORE set in all bytes
+ * but the last. Returns the position after it, or NULL if it is too large or runs past `end`. */
 static inline const uint8_t *varint64_decode(const uint8_t *at, const uint8_t *end, uint64_t *ret_v)
 {
     uint64_t v = 0;
@@ -81,7 +83,7 @@ static inline const uint8_t *varint64_decode(const uint8_t *at, const uint8_t *e
             return NULL;
         uint64_t byte = *at++;
         uint64_t bits = byte & (VARINT_MORE - 1);
-        if ((bits << shift) >> shift != bits)
+        if ((bits << shift) >> shift != bits) /* the number has more than 64 bits */
             return NULL;
         v |= bits << shift;
         if (byte < VARINT_MORE) {

@@ -32,6 +32,8 @@
 
 static uint32_t slice_table[SLICES][256];
 
+/* Fills the lookup tables of the portable implementation. slice_table[n][byte] is the crc of that
+ * byte followed by n zero bytes. */
 static void slice_table_fill(void)
 {
     for (uint32_t byte = 0; byte < 256; byte++) {
@@ -55,6 +57,7 @@ static uint64_t load64(const uint8_t *at)
     return word;
 }
 
+/* Extends a raw (inverted) crc by table lookups, eight bytes at a time. */
 static uint32_t raw_software(uint32_t crc, const uint8_t *at, size_t size)
 {
     for (; size >= SLICES; at += SLICES, size -= SLICES) {
@@ -102,28 +105,34 @@ CRC_TARGET static inline uint32_t step1(uint32_t crc, uint8_t byte)
 typedef uint32_t carry_table[4][256];
 static carry_table carry_long, carry_short;
 
+/* Fills a table with which `carry` advances a crc over `zeros` zero bytes. table[i][byte] is the
+ * result for the crc that has `byte` as its byte i, and is 0 elsewhere. */
 static void carry_table_fill(carry_table table, size_t zeros)
 {
     static const uint8_t zero[LANE_LONG];
     for (int i = 0; i < 4; i++) {
         for (uint32_t byte = 0; byte < 256; byte++) {
-            /* `low` is `byte` without its lowest set bit, so its entry is already computed. */
-            uint32_t low = byte & (byte - 1);
-            table[i][byte] = low != 0 ? table[i][low] ^ table[i][byte ^ low]
-                                      : raw_software(byte << (8 * i), zero, zeros);
+            /* A crc is linear, so an entry for several bits is the XOR of two earlier entries. */
+            const uint32_t upper_bits = byte & (byte - 1); /* all but the lowest set bit */
+            if (upper_bits != 0)
+                table[i][byte] = table[i][upper_bits] ^ table[i][byte ^ upper_bits];
+            else
+                table[i][byte] = raw_software(byte << (8 * i), zero, zeros);
         }
     }
 }
 
+/* Advances a raw crc over as many zero bytes as the table was filled for. */
 static inline uint32_t carry(carry_table table, uint32_t crc)
 {
     return table[0][crc & 0xff] ^ table[1][(crc >> 8) & 0xff] ^ table[2][(crc >> 16) & 0xff] ^
            table[3][crc >> 24];
 }
 
-/* Processes three lanes from `at` on. Inlined, so that `lane` is a constant. */
+/* Extends a raw crc over 3 * `lane` bytes. The three lanes are computed side by side, and then
+ * combined. Inlined, so that `lane` is a constant. */
 __attribute__((always_inline)) CRC_TARGET static inline uint32_t
-raw_three(uint32_t crc, const uint8_t *at, size_t lane, carry_table table)
+raw_three_lanes(uint32_t crc, const uint8_t *at, size_t lane, carry_table table)
 {
     uint32_t crc1 = 0;
     uint32_t crc2 = 0;
@@ -138,9 +147,9 @@ raw_three(uint32_t crc, const uint8_t *at, size_t lane, carry_table table)
 CRC_TARGET static uint32_t raw_hardware(uint32_t crc, const uint8_t *at, size_t size)
 {
     for (; size >= 3 * LANE_LONG; at += 3 * LANE_LONG, size -= 3 * LANE_LONG)
-        crc = raw_three(crc, at, LANE_LONG, carry_long);
+        crc = raw_three_lanes(crc, at, LANE_LONG, carry_long);
     for (; size >= 3 * LANE_SHORT; at += 3 * LANE_SHORT, size -= 3 * LANE_SHORT)
-        crc = raw_three(crc, at, LANE_SHORT, carry_short);
+        crc = raw_three_lanes(crc, at, LANE_SHORT, carry_short);
     for (; size >= 8; at += 8, size -= 8)
         crc = step8(crc, load64(at));
     for (; size > 0; at++, size--)
@@ -188,8 +197,13 @@ void crc32c_use_software(void)
 
 uint32_t crc32c_trace_back(uint32_t difference, size_t size)
 {
-    for (size_t bit = 0; bit < 8 * size; bit++)
-        difference =
-            difference >> 31 ? (difference ^ POLYNOMIAL_REVERSED) << 1 | 1 : difference << 1;
+    /* Run the crc's shift register backwards. The top bit shows whether the forward step has
+     * shifted out a 1 and applied the polynomial. */
+    for (size_t bit = 0; bit < 8 * size; bit++) {
+        if (difference >> 31 != 0)
+            difference = (difference ^ POLYNOMIAL_REVERSED) << 1 | 1;
+        else
+            difference <<= 1;
+    }
     return difference;
 }

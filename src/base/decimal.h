@@ -26,28 +26,30 @@ static inline size_t digits_write(uint64_t number, char ret_digits[DIGITS_MAX])
     return sizeof digits - at;
 }
 
-/* The same with a sign, if the number is negative. */
+/* Like digits_write, with a minus sign if the number is negative. */
 static inline size_t digits_write_signed(int64_t number, char ret_text[DIGITS_MAX + 1])
 {
-    const bool is_negative = number < 0;
+    if (number >= 0)
+        return digits_write((uint64_t)number, ret_text);
     ret_text[0] = '-';
-    return is_negative + digits_write(is_negative ? 0 - (uint64_t)number : (uint64_t)number,
-                                      ret_text + is_negative);
+    return 1 + digits_write(0 - (uint64_t)number, ret_text + 1);
 }
 
-/* Accepts only what digits_write_signed writes: no blanks, no plus sign, no leading zeros. */
+/* Parses a decimal number. Returns false if it overflows, or is not spelled as digits_write_signed
+ * would spell it: no blanks, no plus sign, no leading zeros, no "-0". */
 static inline bool digits_read_signed(struct varve_slice text, int64_t *ret_number)
 {
     bool is_negative = text.size > 0 && text.data[0] == '-';
     size_t at = is_negative ? 1 : 0;
     int64_t number = 0;
-    if (text.size == at || text.size > 20 || (text.data[at] == '0' && text.size > 1))
+    if (text.size == at || text.size > DIGITS_MAX || (text.data[at] == '0' && text.size > 1))
         return false;
     for (; at < text.size; at++) {
         int digit = text.data[at] - '0';
-        if (digit < 0 || digit > 9 || __builtin_mul_overflow(number, 10, &number) ||
-            (is_negative ? __builtin_sub_overflow(number, digit, &number)
-                         : __builtin_add_overflow(number, digit, &number)))
+        if (digit < 0 || digit > 9 || __builtin_mul_overflow(number, 10, &number))
+            return false;
+        /* A negative number is built as such, because INT64_MIN has no positive counterpart. */
+        if (__builtin_add_overflow(number, is_negative ? -digit : digit, &number))
             return false;
     }
     *ret_number = number;

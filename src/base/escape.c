@@ -17,9 +17,10 @@
 #define ESCAPED_BYTES_MAX 16u /* the longest escaped character: four times \xNN */
 #define BEYOND_16_BITS 0x10000u
 
+/* The code points above ASCII that are escaped, as inclusive ranges. */
 static const struct {
     uint32_t first, last;
-} hidden[] = {
+} invisible[] = {
     {0x80, 0x9f},       /* C1 controls */
     {0xad, 0xad},       /* soft hyphen */
     {0x61c, 0x61c},     /* Arabic letter mark */
@@ -45,11 +46,13 @@ static uint32_t code_point(struct varve_slice text, size_t size)
 size_t escape_plain_size(struct varve_slice text)
 {
     size_t size = utf8_char_size(text);
-    if (size <= 1)
-        return size == 1 && text.data[0] >= 0x20 && text.data[0] != 0x7f;
+    if (size == 0)
+        return 0;
+    if (size == 1)
+        return text.data[0] >= 0x20 && text.data[0] != 0x7f ? 1 : 0; /* not an ASCII control */
     uint32_t code = code_point(text, size);
-    for (size_t i = 0; i < ARRAY_COUNT(hidden); i++) {
-        if (code >= hidden[i].first && code <= hidden[i].last)
+    for (size_t i = 0; i < ARRAY_COUNT(invisible); i++) {
+        if (code >= invisible[i].first && code <= invisible[i].last)
             return 0;
     }
     return size;
@@ -67,9 +70,13 @@ static size_t escape_one(char ret_text[ESCAPED_BYTES_MAX + 1], struct varve_slic
                                         "\\x%02x", text.data[i]);
         return written;
     }
+
+    /* JSON cannot escape a single byte, so an invalid one becomes the character with its number. */
     uint32_t code = utf8_char_size(text) > 0 ? code_point(text, size) : text.data[0];
     if (code < BEYOND_16_BITS)
         return (size_t)snprintf(ret_text, ESCAPED_BYTES_MAX + 1, "\\u%04x", code);
+
+    /* Larger code points are written as a UTF-16 surrogate pair. */
     code -= BEYOND_16_BITS;
     return (size_t)snprintf(ret_text, ESCAPED_BYTES_MAX + 1, "\\u%04x\\u%04x",
                             0xd800 + (code >> 10), 0xdc00 + (code & 0x3ff));
@@ -80,22 +87,25 @@ size_t escape_write(char *out, size_t size, struct varve_slice text, enum escape
     size_t written = 0;
     while (text.size > 0) {
         char escaped[ESCAPED_BYTES_MAX + 1];
-        const char *from = (const char *)text.data;
-        size_t taken = escape_plain_size(text), given = taken;
-        char c = (char)text.data[0];
-        if (taken == 0 || c == '\\' || (c == ' ' && form == ESCAPE_FIELD) ||
+        const char *output = (const char *)text.data;
+        size_t input_bytes = escape_plain_size(text), output_bytes = input_bytes;
+
+        /* Besides what cannot be shown, escape the characters that have a meaning in `form`. */
+        const char c = (char)text.data[0];
+        if (input_bytes == 0 || c == '\\' || (c == ' ' && form == ESCAPE_FIELD) ||
             (c == '"' && form == ESCAPE_JSON)) {
-            taken = utf8_char_size(text);
-            if (taken == 0) /* an invalid byte is escaped by itself */
-                taken = 1;
-            given = escape_one(escaped, text, taken, form);
-            from = escaped;
+            input_bytes = utf8_char_size(text);
+            if (input_bytes == 0) /* an invalid byte is escaped by itself */
+                input_bytes = 1;
+            output_bytes = escape_one(escaped, text, input_bytes, form);
+            output = escaped;
         }
-        if (given > size - written)
+
+        if (output_bytes > size - written)
             break;
-        memcpy(out + written, from, given);
-        written += given;
-        text = varve_slice_of(text.data + taken, text.size - taken);
+        memcpy(out + written, output, output_bytes);
+        written += output_bytes;
+        text = varve_slice_of(text.data + input_bytes, text.size - input_bytes);
     }
     return written;
 }

@@ -19,11 +19,11 @@ struct unit {
     uint64_t factor;
 };
 
-/* The first unit that divides a number is used for output. */
+/* The units of each kind of number. The first unit that divides a number is used for output. */
 static const struct {
     const char *description;
     struct unit units[8];
-} numbers[] = {
+} number_kinds[] = {
     /* clang-format off */
     [FLAG_COUNT] = {"number (digits only)", {{"", 1}}},
     [FLAG_SIZE] = {"size (digits, directly followed by K, M or G)",
@@ -35,11 +35,13 @@ static const struct {
     /* clang-format on */
 };
 
-/* Takes digits and their unit from the front of `*text`. */
+/* Takes one amount, such as "30m" or "64K", from the front of `*text`. Sets *ret_number to its
+ * digits and *ret_factor to the value of its unit. `is_first`: no amount has preceded it. Returns
+ * false if there are no digits, they overflow, or the unit is wrong. */
 static bool take_amount(const struct flag *flag, const char **text, bool is_first,
                         uint64_t *ret_number, uint64_t *ret_factor)
 {
-    const char *rest = *text, *ending = strrchr(flag->name, '_');
+    const char *rest = *text;
     for (*ret_number = 0; *rest >= '0' && *rest <= '9'; rest++) {
         if (__builtin_mul_overflow(*ret_number, 10, ret_number) ||
             __builtin_add_overflow(*ret_number, (uint64_t)(*rest - '0'), ret_number))
@@ -47,27 +49,40 @@ static bool take_amount(const struct flag *flag, const char **text, bool is_firs
     }
     if (rest == *text)
         return false;
+
+    /* Only a duration may continue with another amount, as in "1h30m". */
     const size_t size = flag->kind == FLAG_DURATION ? strcspn(rest, "0123456789") : strlen(rest);
-    const struct unit *unit = numbers[flag->kind].units;
-    while (unit->text != NULL &&
-           (strlen(unit->text) != size || memcmp(rest, unit->text, size) != 0))
-        unit++;
     *text = rest + size;
-    *ret_factor = unit->text != NULL ? unit->factor : 1;
-    return unit->text != NULL ||
-           (size == 0 && is_first &&
-            (*ret_number == 0 || (ending != NULL && strcmp(ending, "_ms") == 0)));
+    for (const struct unit *unit = number_kinds[flag->kind].units; unit->text != NULL; unit++) {
+        if (strlen(unit->text) == size && memcmp(rest, unit->text, size) == 0) {
+            *ret_factor = unit->factor;
+            return true;
+        }
+    }
+
+    /* A duration of one amount needs no unit if it is 0, or if the flag's name ends in _ms. */
+    const char *name_suffix = strrchr(flag->name, '_');
+    const bool name_has_unit = name_suffix != NULL && strcmp(name_suffix, "_ms") == 0;
+    *ret_factor = 1;
+    return size == 0 && is_first && (*ret_number == 0 || name_has_unit);
 }
 
+/* Parses a count, a size or a duration, which is the sum of its amounts. Returns false if it is
+ * malformed or outside the flag's bounds (`most` 0: no upper bound). */
 static bool read_number(const struct flag *flag, const char *text, uint64_t *ret_number)
 {
-    uint64_t sum = 0, number = 0, factor = UINT64_MAX;
+    uint64_t sum = 0, previous_factor = UINT64_MAX;
     do {
-        const uint64_t before = factor;
-        if (!take_amount(flag, &text, before == UINT64_MAX, &number, &factor) || factor >= before ||
-            __builtin_mul_overflow(number, factor, &number) ||
+        const bool is_first = previous_factor == UINT64_MAX;
+        uint64_t number = 0, factor = 0;
+        if (!take_amount(flag, &text, is_first, &number, &factor))
+            return false;
+        if (factor >= previous_factor) /* units must get smaller: "1h30m", not "30m1h" */
+            return false;
+        if (__builtin_mul_overflow(number, factor, &number) ||
             __builtin_add_overflow(sum, number, &sum))
             return false;
+        previous_factor = factor;
     } while (*text != '\0');
     *ret_number = sum;
     return sum >= flag->least && (flag->most == 0 || sum <= flag->most);
@@ -78,6 +93,7 @@ static const char *choices_of(const struct flag *flag)
     return flag->kind == FLAG_SWITCH ? "false|true" : flag->form;
 }
 
+/* Finds the index of `text` among `choices`, such as "a|b|c". Returns false if it is not there. */
 static bool read_choice(const char *choices, const char *text, uint64_t *ret_index)
 {
     for (*ret_index = 0;; ++*ret_index) {
@@ -93,41 +109,48 @@ static bool read_choice(const char *choices, const char *text, uint64_t *ret_ind
 bool flag_read(const struct flag *flag, const char *text, uint64_t *ret_number,
                char ret_reason[FLAG_TEXT_BYTES])
 {
-    char least[FLAG_TEXT_BYTES], most[FLAG_TEXT_BYTES];
+    /* Each case writes its reason in advance; the caller uses it only if the result is false. */
     switch (flag->kind) {
     case FLAG_TEXT:
     case FLAG_ANY_TEXT:
         snprintf(ret_reason, FLAG_TEXT_BYTES, "it is empty");
         return text[0] != '\0' || flag->kind == FLAG_ANY_TEXT;
     case FLAG_SWITCH:
+        snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.64s\" is not true or false", text);
+        return read_choice(choices_of(flag), text, ret_number);
     case FLAG_CHOICE:
-        snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.64s\" is not %s%s", text,
-                 flag->kind == FLAG_SWITCH ? "true or false" : "one of ",
-                 flag->kind == FLAG_SWITCH ? "" : flag->form);
+        snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.64s\" is not one of %s", text, flag->form);
         return read_choice(choices_of(flag), text, ret_number);
     case FLAG_COUNT:
     case FLAG_SIZE:
     case FLAG_DURATION:
         break;
     }
+
+    /* The reason for a number names its bounds: "from 1 to 9", or "from 1 up". */
+    char least[FLAG_TEXT_BYTES], most[FLAG_TEXT_BYTES];
+    const bool has_most = flag->most != 0;
     flag_format(flag, flag->least, least);
     flag_format(flag, flag->most, most);
     snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.64s\" is not a %s from %.24s %s%.24s", text,
-             numbers[flag->kind].description, least, flag->most != 0 ? "to " : "up",
-             flag->most != 0 ? most : "");
+             number_kinds[flag->kind].description, least, has_most ? "to " : "up",
+             has_most ? most : "");
     return read_number(flag, text, ret_number);
 }
 
 void flag_format(const struct flag *flag, uint64_t number, char ret_text[FLAG_TEXT_BYTES])
 {
     if (flag->kind == FLAG_SWITCH || flag->kind == FLAG_CHOICE) {
+        /* `number` is the index of a word in a list such as "a|b|c". */
         const char *choice = choices_of(flag);
         for (; number > 0; number--)
             choice += strcspn(choice, "|") + 1;
         snprintf(ret_text, FLAG_TEXT_BYTES, "%.*s", (int)strcspn(choice, "|"), choice);
         return;
     }
-    const struct unit *unit = numbers[flag->kind].units;
+
+    /* Use the first unit that divides the number. Every kind has a unit with the factor 1. */
+    const struct unit *unit = number_kinds[flag->kind].units;
     while (number % unit->factor != 0)
         unit++;
     snprintf(ret_text, FLAG_TEXT_BYTES, "%" PRIu64 "%s", number / unit->factor,
@@ -147,6 +170,7 @@ const char *flag_spell(const struct flag *flag, char ret_text[FLAG_TEXT_BYTES])
 const char *flag_describe(const struct flag *flag, char ret_text[FLAG_TEXT_BYTES])
 {
     char name[FLAG_TEXT_BYTES], usage[2 * NAME_BYTES];
+    /* "-x, " for a flag with a letter, and otherwise empty. */
     const char letter[] = {flag->letter != 0 ? '-' : '\0', flag->letter, ',', ' ', '\0'};
     const bool has_default = flag->default_text != NULL;
     snprintf(usage, sizeof usage, "%s%.60s %.60s", letter, flag_spell(flag, name),
@@ -162,31 +186,38 @@ static char normalize(char c)
     return c == '-' ? '_' : (char)tolower((unsigned char)c);
 }
 
-/* Returns the edit distance: how many letters must be inserted, deleted or replaced. A name without
- * its last words, such as max_body for max_body_bytes, counts as one edit. */
-static uint64_t count_edits(const char *from, const char *to)
+/* Returns the Levenshtein distance between a typed word and a name: how many letters must be
+ * inserted, deleted or replaced. Upper case in the word, and - for _, count as no edits. */
+static uint64_t count_edits(const char *typed, const char *name)
 {
+    /* After round t, row[n] is the distance between the first t letters of `typed` and the first n
+     * letters of `name`. */
     uint64_t row[NAME_BYTES + 1] = {0};
-    const size_t height = strlen(from), width = strnlen(to, NAME_BYTES);
-    for (size_t i = 0; i <= width; i++)
-        row[i] = i;
-    for (size_t line = 1; line <= height; line++) {
+    const size_t typed_size = strlen(typed), name_size = strnlen(name, NAME_BYTES);
+    for (size_t n = 0; n <= name_size; n++)
+        row[n] = n;
+    for (size_t t = 1; t <= typed_size; t++) {
         uint64_t diagonal = row[0];
-        row[0] = line;
-        for (size_t i = 1; i <= width; i++) {
-            const uint64_t replaced = diagonal + (normalize(from[line - 1]) != to[i - 1]);
-            diagonal = row[i];
-            row[i] = min_u64(min_u64(row[i], row[i - 1]) + 1, replaced);
+        row[0] = t;
+        for (size_t n = 1; n <= name_size; n++) {
+            const uint64_t replaced = diagonal + (normalize(typed[t - 1]) != name[n - 1]);
+            diagonal = row[n];
+            row[n] = min_u64(min_u64(row[n], row[n - 1]) + 1, replaced);
         }
     }
-    return height < width && row[height] == 0 && to[height] == '_' ? 1 : row[width];
+
+    /* A name without its last words, such as max_body for max_body_bytes, counts as one edit. */
+    if (typed_size < name_size && row[typed_size] == 0 && name[typed_size] == '_')
+        return 1;
+    return row[name_size];
 }
 
 bool similar_offer(struct similar *similar, const char *name)
 {
     const uint64_t edits = count_edits(similar->typed, name);
-    if (strlen(similar->typed) <= EDITS_MAX ||
-        edits >= (similar->nearest != NULL ? similar->edits : EDITS_MAX + 1))
+    const uint64_t edits_to_beat = similar->nearest != NULL ? similar->edits : EDITS_MAX + 1;
+    /* A very short word would be similar to every short name. */
+    if (strlen(similar->typed) <= EDITS_MAX || edits >= edits_to_beat)
         return false;
     similar->nearest = name;
     similar->edits = edits;
@@ -198,7 +229,8 @@ const struct flag *flags_find_similar(const struct flag *flags, size_t count, co
     struct similar similar = {.typed = name};
     const struct flag *nearest = NULL;
     for (size_t i = 0; i < count; i++)
-        nearest = similar_offer(&similar, flags[i].name) ? &flags[i] : nearest;
+        if (similar_offer(&similar, flags[i].name))
+            nearest = &flags[i];
     return nearest;
 }
 
@@ -212,26 +244,34 @@ struct parser {
 
 #define REFUSE(parser, ...) error_set((parser)->error, VARVE_INVALID, __VA_ARGS__)
 
-/* `text` is the value if it stands in the same argument as the flag, else NULL. */
+/* Parses and stores the value of a flag. `text` is the value if it stands in the same argument as
+ * the flag. If it is NULL, a switch is turned on, and any other flag takes the next argument. */
 static enum varve_status set_flag(struct parser *parser, const struct flag *flag, const char *text)
 {
     struct flag_value *value = &parser->line->values[flag - parser->line->flags];
     char name[FLAG_TEXT_BYTES], reason[FLAG_TEXT_BYTES];
     if (text == NULL && flag->kind == FLAG_SWITCH)
         text = "true";
-    if (text == NULL && parser->next == parser->end)
-        return REFUSE(parser, "%s: it needs a value", flag_spell(flag, name));
-    if (text == NULL && strncmp(*parser->next, "--", 2) == 0)
-        return REFUSE(parser, "%s: it needs a value (join one that begins with -- to it by =)",
-                      flag_spell(flag, name));
-    value->text = text != NULL ? text : *parser->next++;
-    if (!flag_read(flag, value->text, &value->number, reason))
+    if (text == NULL) {
+        if (parser->next == parser->end)
+            return REFUSE(parser, "%s: it needs a value", flag_spell(flag, name));
+        /* An unset shell variable must not turn the next flag into this one's value. */
+        if (strncmp(*parser->next, "--", 2) == 0)
+            return REFUSE(parser, "%s: it needs a value (join one that begins with -- to it by =)",
+                          flag_spell(flag, name));
+        text = *parser->next++;
+    }
+
+    value->text = text;
+    if (!flag_read(flag, text, &value->number, reason))
         return REFUSE(parser, "%s: %s", flag_spell(flag, name), reason);
+    /* --switch=false counts as not given. */
     value->given = flag->kind != FLAG_SWITCH || value->number != 0;
     return VARVE_OK;
 }
 
-/* The message leaves out a value, which may be a secret. */
+/* Fails for the unknown flag in the argument `word`, and suggests a flag that is similar to `name`.
+ * The message leaves out a value after "=", which may be a secret. */
 static enum varve_status refuse_unknown(struct parser *parser, const char *word, const char *name)
 {
     const struct command_line *line = parser->line;
@@ -246,7 +286,9 @@ static enum varve_status refuse_unknown(struct parser *parser, const char *word,
                                          : "");
 }
 
-static enum varve_status parse_name(struct parser *parser, const char *word)
+/* Parses an argument of the form --name or --name=value, and sets that flag. In the name, - is the
+ * same as _. */
+static enum varve_status parse_long_flag(struct parser *parser, const char *word)
 {
     const char *equals = strchr(word, '=');
     char name[NAME_BYTES];
@@ -264,21 +306,21 @@ static enum varve_status parse_name(struct parser *parser, const char *word)
     return refuse_unknown(parser, word, name);
 }
 
-static enum varve_status parse_letters(struct parser *parser, const char *word)
+/* Parses an argument of one-letter flags, such as -r, -rl or -n5, and sets those flags. */
+static enum varve_status parse_short_flags(struct parser *parser, const char *word)
 {
     const struct flag *const end = parser->line->flags + parser->line->flag_count;
-    enum varve_status status = VARVE_OK;
-    for (const char *at = word + 1; status == VARVE_OK && *at != '\0'; at++) {
+    for (const char *at = word + 1; *at != '\0'; at++) {
         const struct flag *flag = parser->line->flags;
         while (flag < end && flag->letter != *at)
             flag++;
         if (flag == end)
             return refuse_unknown(parser, (char[]){'-', *at, '\0'}, word + 1);
-        if (flag->kind != FLAG_SWITCH)
+        if (flag->kind != FLAG_SWITCH) /* the rest of the word, if there is one, is its value */
             return set_flag(parser, flag, at[1] != '\0' ? at + 1 : NULL);
-        status = set_flag(parser, flag, NULL);
+        RETURN_UNLESS_OK(set_flag(parser, flag, NULL));
     }
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status flags_parse(struct command_line *line, int count, char *const *arguments,
@@ -288,24 +330,30 @@ enum varve_status flags_parse(struct command_line *line, int count, char *const 
     enum varve_status status = VARVE_OK;
     bool flags_ended = false;
     char reason[FLAG_TEXT_BYTES];
+
+    /* Apply the defaults, except where an earlier command line has given a value. */
     for (size_t i = 0; i < line->flag_count; i++) {
         const struct flag *flag = &line->flags[i];
         if (flag->default_text != NULL && line->values[i].text == NULL &&
             !flag_read(flag, flag->default_text, &line->values[i].number, reason))
             return REFUSE(&parser, "the default of %s: %s", flag->name, reason);
     }
+
     line->operand_count = 0;
     while (status == VARVE_OK && parser.next < parser.end) {
         char *word = *parser.next++;
-        if (flags_ended || word[0] != '-' || word[1] == '\0') {
+        const bool is_operand = flags_ended || word[0] != '-' || word[1] == '\0'; /* also "-" */
+        if (is_operand) {
             if (line->operands == NULL)
                 return REFUSE(&parser, "\"%.64s\" is not a flag; --help lists them", word);
             line->operands[line->operand_count++] = word;
             flags_ended |= line->stops_at_operand;
         } else if (strcmp(word, "--") == 0 && line->operands != NULL) {
             flags_ended = true;
+        } else if (word[1] == '-') {
+            status = parse_long_flag(&parser, word);
         } else {
-            status = word[1] == '-' ? parse_name(&parser, word) : parse_letters(&parser, word);
+            status = parse_short_flags(&parser, word);
         }
     }
     if (line->operands != NULL)

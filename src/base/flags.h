@@ -67,7 +67,8 @@ struct similar {
     const char *nearest; /* NULL: no name was similar */
     uint64_t edits;
 };
-/* Returns whether `name` is the nearest so far. It is borrowed. */
+/* Makes `name`, which is borrowed, the nearest one if it is similar to the typed word and nearer
+ * than all names before. Returns whether it did. */
 bool similar_offer(struct similar *similar, const char *name);
 /* Returns the flag that `name` most likely misspells, or NULL if none is similar. */
 const struct flag *flags_find_similar(const struct flag *flags, size_t count, const char *name);
@@ -82,7 +83,9 @@ struct command_line {
     int operand_count;     /* result */
 };
 
-/* Parses `arguments[1]` to `arguments[count - 1]`. VARVE_INVALID: the text names the argument. */
+/* Parses `arguments[1]` to `arguments[count - 1]` into the values and operands of `line`. If
+ * `line->operands` is NULL, operands are refused. VARVE_INVALID: `ret_error` names the bad
+ * argument. */
 MUST_CHECK enum varve_status flags_parse(struct command_line *line, int count,
                                          char *const *arguments, struct varve_error *ret_error);
 

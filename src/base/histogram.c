@@ -6,6 +6,8 @@
 
 #include <math.h>
 
+#include "base/minmax.h"
+
 #define SUB_COUNT (1u << HISTOGRAM_SUB_BITS)
 
 static size_t bucket_of(uint64_t value)
@@ -69,16 +71,14 @@ uint64_t histogram_percentile(const struct histogram *h, double percent)
     uint64_t max = load(&h->max);
     if (count == 0)
         return 0;
-    uint64_t rank = (uint64_t)ceil((double)count * percent / 100.0);
-    if (rank == 0)
-        rank = 1;
+
+    /* Find the bucket with the value at this rank, counted from 1 in ascending order. */
+    const uint64_t rank = max_u64((uint64_t)ceil((double)count * percent / 100.0), 1);
     uint64_t seen = 0;
     for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) {
         seen += load(&h->buckets[i]);
-        if (seen >= rank) {
-            uint64_t top = histogram_bucket_top(i);
-            return top < max ? top : max;
-        }
+        if (seen >= rank)
+            return min_u64(histogram_bucket_top(i), max);
     }
     return max;
 }
@@ -96,6 +96,7 @@ void histogram_count_up_to(const struct histogram *h, const uint64_t *bounds, si
     for (size_t bucket = 0; bucket < HISTOGRAM_BUCKETS; bucket++) {
         const uint64_t values = load(&h->buckets[bucket]);
         for (size_t i = 0; values != 0 && i < count; i++)
-            ret_counts[i] += bucket <= bucket_of(bounds[i]) ? values : 0;
+            if (bucket <= bucket_of(bounds[i]))
+                ret_counts[i] += values;
     }
 }

@@ -5,7 +5,8 @@
 
 #include "base/slice.h"
 
-/* The polynomial is x^16 + x^12 + x^5 + 1. It is so sparse that a byte needs no table. */
+/* Extends a CRC16/XMODEM. Its polynomial, x^16 + x^12 + x^5 + 1, is so sparse that a byte needs no
+ * table. */
 static unsigned crc16(unsigned crc, struct varve_slice bytes)
 {
     for (size_t i = 0; i < bytes.size; i++) {
@@ -35,7 +36,8 @@ unsigned slot_of_key(struct varve_slice key)
     return slot_of_prefix(key, &slot) ? slot : crc16(0, key) % SLOT_COUNT;
 }
 
-/* A CRC is linear, so the prefix only permutes the slots that the suffixes reach. */
+/* Tries all suffixes in order, as numbers in base 36. The loop ends for every prefix: a CRC is
+ * linear, so the prefix only permutes the slots that the suffixes reach. */
 void slot_find_suffix(struct varve_slice prefix, unsigned slot, uint8_t ret[SLOT_SUFFIX_BYTES])
 {
     static const char digits[] = "0123456789abcdefghijklmnopqrstuvwxyz";
@@ -75,7 +77,7 @@ unsigned slot_set_count(const struct slot_set *set)
 
 /* Returns the first slot at or after `from` whose bit differs from those of `skipped`, which is
  * all zeros or all ones; SLOT_COUNT if there is none. */
-static unsigned skip(const struct slot_set *set, unsigned from, uint64_t skipped)
+static unsigned skip_equal_bits(const struct slot_set *set, unsigned from, uint64_t skipped)
 {
     for (; from < SLOT_COUNT; from = (from | 63) + 1) {
         uint64_t rest = (set->words[from / 64] ^ skipped) >> from % 64;
@@ -88,20 +90,20 @@ static unsigned skip(const struct slot_set *set, unsigned from, uint64_t skipped
 bool slot_set_next(const struct slot_set *set, unsigned from, unsigned *ret_first,
                    unsigned *ret_last)
 {
-    *ret_first = skip(set, from, 0);
-    *ret_last = skip(set, *ret_first, UINT64_MAX) - 1;
+    *ret_first = skip_equal_bits(set, from, 0);
+    *ret_last = skip_equal_bits(set, *ret_first, UINT64_MAX) - 1;
     return *ret_first < SLOT_COUNT;
 }
 
 enum varve_status slot_set_format(const struct slot_set *set, struct buf *out)
 {
-    enum varve_status status = VARVE_OK;
-    for (unsigned first, last, from = 0;
-         status == VARVE_OK && slot_set_next(set, from, &first, &last); from = last + 1)
-        status = buf_append_format(out, "%s%u-%u", from > 0 ? "," : "", first, last);
-    return status;
+    for (unsigned first, last, from = 0; slot_set_next(set, from, &first, &last); from = last + 1)
+        RETURN_UNLESS_OK(buf_append_format(out, "%s%u-%u", from > 0 ? "," : "", first, last));
+    return VARVE_OK;
 }
 
+/* Takes a decimal number from the front of `rest`. Returns false if there is none, or it is not
+ * below SLOT_COUNT. */
 static bool take_slot(struct varve_slice *rest, unsigned *ret_slot)
 {
     size_t digits = 0;

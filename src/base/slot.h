@@ -21,8 +21,8 @@ unsigned slot_of_key(struct varve_slice key);
 bool slot_of_prefix(struct varve_slice prefix, unsigned *ret_slot);
 
 #define SLOT_SUFFIX_BYTES 4u
-/* For a prefix without a tag. Finds the first four characters of 0-9a-z with which it becomes a key
- * of `slot`. There always are such. */
+/* Finds the first four characters of 0-9a-z that complete `prefix` to a key of `slot`. They always
+ * exist. The prefix must not contain a tag. */
 void slot_find_suffix(struct varve_slice prefix, unsigned slot, uint8_t ret[SLOT_SUFFIX_BYTES]);
 
 /* A zeroed struct is the empty set. */
@@ -49,7 +49,8 @@ bool slot_set_next(const struct slot_set *set, unsigned from, unsigned *ret_firs
 
 /* Appends the set as text, such as "0-99,150-150,200-8191"; nothing for the empty set. */
 MUST_CHECK enum varve_status slot_set_format(const struct slot_set *set, struct buf *out);
-/* Reads that text, in which "150" may stand for "150-150". Returns false if it is malformed. */
+/* Parses a list of inclusive ranges and single slots, such as "0-99,150,200-8191". Empty text is
+ * the empty set. Returns false if the text is malformed. */
 bool slot_set_parse(struct varve_slice text, struct slot_set *ret_set);
 
 #endif

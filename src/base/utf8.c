@@ -8,6 +8,8 @@
 #include <stdint.h>
 #include <string.h>
 
+/* Returns the length of the UTF-8 sequence that begins with the byte `first`, or 0 if none can
+ * begin with it. Sets *ret_low and *ret_high to the valid range of the second byte. */
 static size_t sequence_size(uint8_t first, uint8_t *ret_low, uint8_t *ret_high)
 {
     *ret_low = 0x80;
@@ -25,7 +27,7 @@ static size_t sequence_size(uint8_t first, uint8_t *ret_low, uint8_t *ret_high)
     }
     if (first >= 0xf0 && first <= 0xf4) {
         if (first == 0xf0)
-            *ret_low = 0x90;
+            *ret_low = 0x90; /* lower values are overlong forms */
         if (first == 0xf4)
             *ret_high = 0x8f; /* higher values exceed U+10FFFF */
         return 4;
@@ -43,6 +45,7 @@ size_t utf8_char_size(struct varve_slice bytes)
         return size;
     if (size > bytes.size || bytes.data[1] < low || bytes.data[1] > high)
         return 0;
+    /* The first byte restricts only the second. All later ones are plain continuation bytes. */
     for (size_t i = 2; i < size; i++) {
         if (bytes.data[i] < 0x80 || bytes.data[i] > 0xbf)
             return 0;
@@ -57,7 +60,7 @@ bool utf8_is_valid(struct varve_slice bytes)
         uint64_t eight;
         if (bytes.size - at >= sizeof eight) {
             memcpy(&eight, bytes.data + at, sizeof eight);
-            if ((eight & 0x8080808080808080ull) == 0) {
+            if ((eight & 0x8080808080808080ull) == 0) { /* eight ASCII characters */
                 at += sizeof eight;
                 continue;
             }
