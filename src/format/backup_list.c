@@ -37,7 +37,8 @@ enum varve_status backup_list_add(struct backup_list *list, const struct backup_
     return VARVE_OK;
 }
 
-/* The position of a kind in the list; 0 for files that are not backed up. */
+/* Returns where the files of a kind stand in the list, from 1; 0 for files that are not backed
+ * up. */
 static int kind_rank(enum file_kind kind)
 {
     switch (kind) {
@@ -74,7 +75,8 @@ static bool files_are_valid(const struct backup_list *list)
         int rank_before = i == 0 ? 0 : kind_rank(file[-1].kind);
         if (rank == 0 || rank < rank_before)
             return false;
-        if (rank == rank_before && (rank > 2 || file->id <= file[-1].id))
+        const bool may_repeat = file->kind == FILE_TABLE || file->kind == FILE_WAL;
+        if (rank == rank_before && (!may_repeat || file->id <= file[-1].id))
             return false;
     }
     return true;
@@ -83,14 +85,12 @@ static bool files_are_valid(const struct backup_list *list)
 static enum varve_status file_encode(const struct backup_file *file, struct buf *out)
 {
     char path[FILENAME_BYTES_MAX];
-    enum varve_status status = filename_path(path, "", file->kind, file->id);
-    if (status == VARVE_OK)
-        status = buf_append_format(out, "%s %" PRIu64 " %08" PRIx32 "\n", path + 1, file->bytes,
-                                   file->crc);
-    return status;
+    RETURN_UNLESS_OK(filename_path(path, "", file->kind, file->id));
+    const char *name = path + 1; /* without the slash */
+    return buf_append_format(out, "%s %" PRIu64 " %08" PRIx32 "\n", name, file->bytes, file->crc);
 }
 
-/* All other files follow the tables. */
+/* Compares a table's id with a file of the list, for bsearch. All other files follow the tables. */
 static int compare_with_table(const void *id, const void *element)
 {
     const struct backup_file *file = element;
@@ -108,21 +108,19 @@ const struct backup_file *backup_list_find_table(const struct backup_list *list,
 enum varve_status backup_list_encode(const struct backup_list *list, struct buf *out)
 {
     assert(files_are_valid(list));
-    size_t begin = out->size;
-    enum varve_status status = buf_append_format(
+    const size_t begin = out->size;
+    RETURN_UNLESS_OK(buf_append_format(
         out, LIST_BEGIN BACKUP_LIST_VERSION " revision=%" PRIu64 " time_ms=%" PRIu64 " files=%zu\n",
-        list->revision, list->store_time_ms, list->count);
-    for (size_t i = 0; status == VARVE_OK && i < list->count; i++)
-        status = file_encode(&list->files[i], out);
-    if (status == VARVE_OK)
-        status = buf_append_format(out, CRC_BEGIN "%08" PRIx32 "\n",
-                                   crc32c_extend(0, out->data + begin, out->size - begin));
-    return status;
+        list->revision, list->store_time_ms, list->count));
+    for (size_t i = 0; i < list->count; i++)
+        RETURN_UNLESS_OK(file_encode(&list->files[i], out));
+    return buf_append_format(out, CRC_BEGIN "%08" PRIx32 "\n",
+                             crc32c_extend(0, out->data + begin, out->size - begin));
 }
 
 /* True if the last line holds the checksum of the text before it. That line has the same form in
  * every version of the format. */
-static bool crc_holds(struct varve_slice text)
+static bool crc_matches(struct varve_slice text)
 {
     char expected[CRC_LINE_BYTES + 1];
     if (text.size <= CRC_LINE_BYTES)
@@ -145,6 +143,8 @@ static char *line_take(char **rest)
     return line;
 }
 
+/* Adds a file to `list` for each line "NAME BYTES CRC" of `rest`, up to the line with the checksum.
+ * VARVE_CORRUPT if a line is malformed, or the files are incomplete or out of order. */
 static enum varve_status files_decode(char *rest, struct backup_list *list)
 {
     for (char *line = line_take(&rest); line != NULL; line = line_take(&rest)) {
@@ -156,14 +156,15 @@ static enum varve_status files_decode(char *rest, struct backup_list *list)
         if (sscanf(line, "%64s %" SCNu64 " %" SCNx32, name, &file.bytes, &file.crc) != 3 ||
             !filename_parse(name, &file.kind, &file.id))
             return status_raise(VARVE_CORRUPT);
-        enum varve_status status = backup_list_add(list, &file);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(backup_list_add(list, &file));
     }
-    return files_are_valid(list) ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    if (!files_are_valid(list))
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
-/* `text` is terminated by a NUL and is split into lines in place. */
+/* Parses the first line and the lines of the files into `list`. `text` is terminated by a NUL and
+ * is split into lines in place. VARVE_UNSUPPORTED: the list has another version. */
 static enum varve_status text_decode(char *text, struct backup_list *list)
 {
     static const char version[] = LIST_BEGIN BACKUP_LIST_VERSION " ";
@@ -181,21 +182,26 @@ static enum varve_status text_decode(char *text, struct backup_list *list)
 enum varve_status backup_list_decode(struct varve_slice text, struct backup_list *ret_list)
 {
     struct backup_list list = {0};
-    struct buf copy = {0}, again = {0};
+    struct buf copy = {0}, reencoded = {0};
 
-    if (!crc_holds(text))
+    if (!crc_matches(text))
         return status_raise(VARVE_CORRUPT);
+
+    /* The parser needs a copy that it may change, and that ends with a NUL. */
     enum varve_status status = buf_append_slice(&copy, text);
     if (status == VARVE_OK)
         status = buf_append_byte(&copy, 0);
     if (status == VARVE_OK)
         status = text_decode((char *)copy.data, &list);
+
+    /* The parser is lenient, so accept the text only if the encoder would have written it. */
     if (status == VARVE_OK)
-        status = backup_list_encode(&list, &again);
-    if (status == VARVE_OK && varve_slice_compare(buf_slice(&again), text) != 0)
+        status = backup_list_encode(&list, &reencoded);
+    if (status == VARVE_OK && varve_slice_compare(buf_slice(&reencoded), text) != 0)
         status = status_raise(VARVE_CORRUPT);
+
     buf_deinit(&copy);
-    buf_deinit(&again);
+    buf_deinit(&reencoded);
     if (status != VARVE_OK) {
         backup_list_deinit(&list);
         return status;

@@ -44,16 +44,16 @@ void backup_list_deinit(struct backup_list *list);
 MUST_CHECK enum varve_status backup_list_add(struct backup_list *list,
                                              const struct backup_file *file);
 
-/* NULL if there is none. The files must be in the order above. */
+/* Returns the table with this id, or NULL. The files must be in the order above. */
 const struct backup_file *backup_list_find_table(const struct backup_list *list, uint64_t id);
 
 /* Appends the encoding to `out`. The files must be in the order above (asserted).
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status backup_list_encode(const struct backup_list *list, struct buf *out);
 
-/* VARVE_CORRUPT: the checksum does not match, or the text differs from what encode writes.
- * VARVE_UNSUPPORTED: a valid checksum, but another version. VARVE_NO_MEMORY. The caller frees the
- * list with backup_list_deinit. */
+/* Verifies and parses the content of the file BACKUP. VARVE_CORRUPT: the checksum does not match,
+ * or the text differs from what backup_list_encode writes. VARVE_UNSUPPORTED: a valid checksum, but
+ * another version. VARVE_NO_MEMORY. The caller frees the list with backup_list_deinit. */
 MUST_CHECK enum varve_status backup_list_decode(struct varve_slice text,
                                                 struct backup_list *ret_list);
 

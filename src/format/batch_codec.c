@@ -14,8 +14,9 @@
 /* The size of the operation's value as it is stored. */
 static size_t stored_size(const struct batch_op *op)
 {
-    return op->kind == ENTRY_PUT ? put_header_size(&op->attributes) + op->value.size
-                                 : op->value.size;
+    if (op->kind != ENTRY_PUT)
+        return op->value.size;
+    return put_header_size(&op->attributes) + op->value.size;
 }
 
 size_t batch_op_encoded_size(const struct batch_op *op)
@@ -29,9 +30,7 @@ size_t batch_op_encoded_size(const struct batch_op *op)
 enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op)
 {
     const size_t size = batch_op_encoded_size(op);
-    enum varve_status status = buf_reserve(buf, size);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(buf, size));
 
     uint8_t *at = buf->data + buf->size;
     buf->size += size;
@@ -63,6 +62,8 @@ static bool op_is_valid(const struct batch_op *op)
     return op->key.size > 0 && op->key.size <= VARVE_KEY_BYTES_MAX;
 }
 
+/* Decodes the next operation of the batch and advances the reader's input past it. VARVE_CORRUPT,
+ * or VARVE_UNSUPPORTED for what a newer version has written. */
 static enum varve_status op_take(struct batch_reader *reader, struct batch_op *ret_op)
 {
     struct varve_slice *in = &reader->rest;
@@ -77,16 +78,15 @@ static enum varve_status op_take(struct batch_reader *reader, struct batch_op *r
         (op.kind != ENTRY_DELETE && !slice_take_prefixed(in, &op.value)) || !op_is_valid(&op))
         return status_raise(VARVE_CORRUPT);
 
+    /* The stored value of a put begins with its attributes; split them off. */
     if (op.kind == ENTRY_PUT) {
         struct put put;
-        const enum varve_status status = put_decode(op.value, &put);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(put_decode(op.value, &put));
         if (put_has_value_block(&put))
             return status_raise(VARVE_CORRUPT); /* only a table has such blocks */
         op.value = put.value;
         op.attributes = put.attributes;
-        if (op.attributes.modified_at_ms == 0)
+        if (op.attributes.modified_at_ms == 0) /* the writer gave no time of change */
             op.attributes.modified_at_ms = reader->commit_wall_ms;
     }
     *ret_op = op;
@@ -95,25 +95,28 @@ static enum varve_status op_take(struct batch_reader *reader, struct batch_op *r
 
 enum varve_status batch_reader_next(struct batch_reader *reader, struct batch_op *ret_op)
 {
-    if (reader->at == reader->count)
-        return reader->rest.size == 0 ? VARVE_END : status_raise(VARVE_CORRUPT);
-
-    const enum varve_status status = op_take(reader, ret_op);
-    if (status == VARVE_OK)
-        reader->at++;
-    return status;
+    if (reader->at == reader->count) {
+        if (reader->rest.size != 0)
+            return status_raise(VARVE_CORRUPT);
+        return VARVE_END;
+    }
+    RETURN_UNLESS_OK(op_take(reader, ret_op));
+    reader->at++;
+    return VARVE_OK;
 }
 
 enum varve_status batch_ranges_encode(struct varve_slice batch, uint64_t sequence, struct buf *out)
 {
     struct batch_reader reader = {0};
-    struct batch_op op = {0};
-    enum varve_status status = batch_reader_init(&reader, batch);
-    while (status == VARVE_OK) {
-        status = batch_reader_next(&reader, &op);
-        if (status == VARVE_OK && op.kind == ENTRY_DELETE_RANGE)
-            status =
-                range_tombstone_encode(&(struct range_tombstone){op.key, op.value, sequence}, out);
+    RETURN_UNLESS_OK(batch_reader_init(&reader, batch));
+    for (;;) {
+        struct batch_op op = {0};
+        const enum varve_status status = batch_reader_next(&reader, &op);
+        if (status != VARVE_OK)
+            return status == VARVE_END ? VARVE_OK : status;
+        if (op.kind == ENTRY_DELETE_RANGE) {
+            const struct range_tombstone tombstone = {op.key, op.value, sequence};
+            RETURN_UNLESS_OK(range_tombstone_encode(&tombstone, out));
+        }
     }
-    return status == VARVE_END ? VARVE_OK : status;
 }

@@ -25,7 +25,8 @@ struct batch_op {
     struct varve_attributes attributes; /* of a put */
 };
 
-/* Appends one operation. VARVE_NO_MEMORY leaves the buf unchanged. */
+/* Appends one operation: its kind, its key and, unless it is a delete, its value. The value of a
+ * put is preceded by its attributes. VARVE_NO_MEMORY leaves the buf unchanged. */
 MUST_CHECK enum varve_status batch_op_encode(struct buf *buf, const struct batch_op *op);
 size_t batch_op_encoded_size(const struct batch_op *op);
 
@@ -34,8 +35,9 @@ size_t batch_op_encoded_size(const struct batch_op *op);
 static inline struct varve_slice batch_op_header(uint8_t bytes[PUT_HEADER_BYTES_MAX],
                                                  const struct batch_op *op)
 {
-    const uint8_t *end = op->kind == ENTRY_PUT ? put_header_encode(bytes, &op->attributes) : bytes;
-    return varve_slice_of(bytes, (size_t)(end - bytes));
+    if (op->kind != ENTRY_PUT)
+        return varve_slice_of(bytes, 0);
+    return varve_slice_of(bytes, (size_t)(put_header_encode(bytes, &op->attributes) - bytes));
 }
 
 /* Bounds the size of the keys and stored values of a committed batch: each put may have gained a
@@ -54,11 +56,11 @@ struct batch_reader {
      * a committed batch, set it to the wall-clock time of the commit. */
     uint64_t commit_wall_ms;
 };
-/* VARVE_CORRUPT if the header is truncated, or the count is 0 or too large for the batch's size.
- * `batch` must outlive the reader. */
+/* Starts to read `batch`, which must outlive the reader. VARVE_CORRUPT if the header is truncated,
+ * or the count is 0 or too large for the batch's size. */
 MUST_CHECK enum varve_status batch_reader_init(struct batch_reader *reader,
                                                struct varve_slice batch);
-/* VARVE_OK; VARVE_END after the last operation; VARVE_UNSUPPORTED for an unknown kind;
+/* Decodes the next operation. VARVE_END after the last one; VARVE_UNSUPPORTED for an unknown kind;
  * VARVE_CORRUPT for trailing bytes, sizes out of bounds, key lengths of 0 or over
  * VARVE_KEY_BYTES_MAX, and ranges that fail range_is_valid; the errors of put_decode. */
 MUST_CHECK enum varve_status batch_reader_next(struct batch_reader *reader,

@@ -26,44 +26,47 @@ struct block_builder {
 void block_builder_init(struct block_builder *builder, size_t restart_interval);
 void block_builder_deinit(struct block_builder *builder);
 void block_builder_clear(struct block_builder *builder);
-/* Keys must be in strictly ascending order (asserted). VARVE_TOO_LARGE when the block would exceed
- * 4 GiB; VARVE_NO_MEMORY. After a failure the builder can only be cleared. */
+/* Appends an entry to the block. Keys must be in strictly ascending order (asserted).
+ * VARVE_TOO_LARGE when the block would exceed 4 GiB; VARVE_NO_MEMORY. After a failure the builder
+ * can only be cleared. */
 MUST_CHECK enum varve_status block_builder_add(struct block_builder *builder,
                                                struct varve_slice key, struct varve_slice value);
-/* The same for a value that consists of `header` and `rest`. */
+/* Appends an entry like block_builder_add. Its value is `header` followed by `rest`. */
 MUST_CHECK enum varve_status block_builder_add_parts(struct block_builder *builder,
                                                      struct varve_slice key,
                                                      struct varve_slice header,
                                                      struct varve_slice rest);
 size_t block_builder_bytes(const struct block_builder *builder); /* size once finished */
-/* Needs at least one entry. The block is valid until the builder changes; clear the builder before
- * the next block. */
+/* Completes the block by appending the offsets of its restart points and their count. Needs at
+ * least one entry. The block is valid until the builder changes; clear the builder before the next
+ * block. */
 MUST_CHECK enum varve_status block_builder_finish(struct block_builder *builder,
                                                   struct varve_slice *ret_block);
 
-/* Decodes the sizes of the entry at `at`, and returns a pointer to the unshared part of its key.
- * Returns NULL if the sizes are malformed or the entry extends beyond `end`. */
+/* Decodes the three sizes that begin the entry at `at`: the bytes that its key shares with the
+ * previous key, the other bytes of its key, and its value. Returns a pointer to those other bytes,
+ * or NULL if the sizes are malformed or the entry extends beyond `end`. */
 static inline const uint8_t *block_entry_sizes(const uint8_t *at, const uint8_t *end,
-                                               uint32_t *ret_shared, uint32_t *ret_own,
+                                               uint32_t *ret_shared, uint32_t *ret_unshared,
                                                uint32_t *ret_value)
 {
     if (end - at < 3)
         return NULL;
-    if ((at[0] | at[1] | at[2]) < 0x80) {
+    if ((at[0] | at[1] | at[2]) < VARINT_MORE) { /* the common case: one byte each */
         *ret_shared = at[0];
-        *ret_own = at[1];
+        *ret_unshared = at[1];
         *ret_value = at[2];
         at += 3;
     } else {
         at = varint32_decode(at, end, ret_shared);
         if (at != NULL)
-            at = varint32_decode(at, end, ret_own);
+            at = varint32_decode(at, end, ret_unshared);
         if (at != NULL)
             at = varint32_decode(at, end, ret_value);
         if (at == NULL)
             return NULL;
     }
-    return (uint64_t)*ret_own + *ret_value <= (uint64_t)(end - at) ? at : NULL;
+    return (uint64_t)*ret_unshared + *ret_value <= (uint64_t)(end - at) ? at : NULL;
 }
 
 /* Iterates over one block, whose bytes must outlive the iterator. Damage is reported as
@@ -97,20 +100,24 @@ static inline void block_key_copy(uint8_t *to, const uint8_t *from, size_t size,
 static inline void block_iterator_prefetch(const struct block_iterator *it)
 {
     const uintptr_t ahead = it->next_at + BLOCK_PREFETCHED_BYTES;
-    const uintptr_t address = ahead < it->restarts_offset
-                                  ? (uintptr_t)it->data + ahead
-                                  : it->following + (ahead - it->restarts_offset);
+    uintptr_t address;
+    if (ahead < it->restarts_offset)
+        address = (uintptr_t)it->data + ahead;
+    else
+        address = it->following + (ahead - it->restarts_offset);
     __builtin_prefetch((const void *)(address - CACHE_LINE_BYTES));
     __builtin_prefetch((const void *)address);
 }
 
-/* VARVE_CORRUPT (bad restart array), VARVE_NO_MEMORY. Reserves room for the longest key, unless the
- * iterator has a key buffer already. A smaller one grows, so moves may then lack memory too. */
+/* Points the iterator at `block`, on no entry yet. VARVE_CORRUPT (bad restart array),
+ * VARVE_NO_MEMORY. Reserves room for the longest key, unless the iterator has a key buffer already.
+ * A smaller buffer grows on demand, so moves may then fail with VARVE_NO_MEMORY too. */
 MUST_CHECK enum varve_status block_iterator_init(struct block_iterator *it,
                                                  struct varve_slice block);
 void block_iterator_deinit(struct block_iterator *it);
 void block_iterator_seek_first(struct block_iterator *it);
 void block_iterator_seek_last(struct block_iterator *it);
+/* Moves to the first entry >= `internal_key`. If there is none, the iterator becomes invalid. */
 void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_key);
 
 /* Evenly spaced entries of a block, with 4 bytes of their keys. They are kept beside a cached
@@ -118,26 +125,31 @@ void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_
 #define BLOCK_MARKS 10u
 struct block_marks {
     uint8_t count, restart_count;
-    uint16_t skipped; /* all keys of the block share their first `skipped` bytes */
+    uint16_t common_bytes; /* the length of the prefix that all keys of the block share */
     uint16_t offsets[BLOCK_MARKS];
-    uint32_t numbers[BLOCK_MARKS];
+    uint32_t numbers[BLOCK_MARKS]; /* the 4 key bytes after that prefix, as a big-endian number */
 };
-/* False if marks would not help, or the block is malformed. */
+/* Chooses the marks of a block: a few evenly spaced entries at which a seek can begin. Returns
+ * false if marks would not help, or the block is malformed. */
 bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks);
-/* Like block_iterator_init and block_iterator_seek. `marks` are those of this block, or NULL. The
- * iterator must have a key buffer. */
+/* Like block_iterator_init, but faster if `marks`, those of this block, is not NULL. The iterator
+ * must have a key buffer. */
 MUST_CHECK enum varve_status block_iterator_init_marked(struct block_iterator *it,
                                                         struct varve_slice block,
                                                         const struct block_marks *marks);
+/* Moves to the first entry >= `internal_key`, like block_iterator_seek. If `marks` is not NULL, it
+ * begins at the nearest of these sampled entries instead of doing a binary search. */
 void block_iterator_seek_marked(struct block_iterator *it, const struct block_marks *marks,
                                 struct varve_slice internal_key);
 
 void block_iterator_next(struct block_iterator *it);
+/* Moves to the previous entry. Before the first one, the iterator becomes invalid. */
 void block_iterator_prev(struct block_iterator *it);
 
-/* Does what ops->next would do, without the calls through all layers, if the next entry is a valid
- * one in the same block and has another user key. Otherwise changes nothing and returns false.
- * Bounds of the layers between `outer` and the block are not checked. */
+/* Moves to the next entry on a fast path: directly in the current data block, without the calls
+ * through all layers of iterators. Returns false and changes nothing unless that entry is valid and
+ * has another user key; the caller then uses ops->next. Bounds of the layers between `outer` and
+ * the block are not checked. */
 static inline bool entry_iterator_step(struct entry_iterator *outer)
 {
     struct block_iterator *it = outer->block;
@@ -145,25 +157,30 @@ static inline bool entry_iterator_step(struct entry_iterator *outer)
         return false;
 
     const uint8_t *const end = it->data + it->restarts_offset;
-    uint32_t shared = 0, own = 0, value = 0;
-    const uint8_t *at = block_entry_sizes(it->data + it->next_at, end, &shared, &own, &value);
-    const size_t size = (size_t)shared + own;
-    if (at == NULL || own <= ENTRY_TAG_BYTES || shared >= it->key.size - ENTRY_TAG_BYTES ||
-        size > ENTRY_KEY_BYTES_MAX || size + BLOCK_KEY_SLACK_BYTES > it->key.capacity ||
-        at[own - ENTRY_TAG_BYTES] > ENTRY_KIND_MAX)
+    uint32_t shared = 0, unshared = 0, value = 0;
+    const uint8_t *at = block_entry_sizes(it->data + it->next_at, end, &shared, &unshared, &value);
+    const size_t size = (size_t)shared + unshared;
+    if (at == NULL) /* the end of the block, or damage */
+        return false;
+    /* The shared prefix must end inside both user keys, so that the new tag lies whole at `at`. */
+    if (unshared <= ENTRY_TAG_BYTES || shared >= it->key.size - ENTRY_TAG_BYTES)
+        return false;
+    /* The key must fit into the buffer, and its kind, the first byte of the tag, must be known. */
+    if (size > ENTRY_KEY_BYTES_MAX || size + BLOCK_KEY_SLACK_BYTES > it->key.capacity ||
+        at[unshared - ENTRY_TAG_BYTES] > ENTRY_KIND_MAX)
         return false;
 
-    /* Another version of the same key takes the usual way. */
+    /* Leave another version of the same user key to the slow path. */
     uint8_t *const key = it->key.data + shared;
-    if (at[0] == key[0] && size == it->key.size && memcmp(at, key, own - ENTRY_TAG_BYTES) == 0)
+    if (at[0] == key[0] && size == it->key.size && memcmp(at, key, unshared - ENTRY_TAG_BYTES) == 0)
         return false;
 
     block_iterator_prefetch(it);
-    block_key_copy(key, at, own, end);
+    block_key_copy(key, at, unshared, end);
     it->key.size = it->base.key.size = outer->key.size = size;
-    it->base.value = outer->value = varve_slice_of(at + own, value);
+    it->base.value = outer->value = varve_slice_of(at + unshared, value);
     it->at = it->next_at;
-    it->next_at = (uint32_t)(at + own + value - it->data);
+    it->next_at = (uint32_t)(at + unshared + value - it->data);
     return true;
 }
 

@@ -2,6 +2,7 @@
  * one shares with it. */
 #include <assert.h>
 
+#include "base/minmax.h"
 #include "format/block.h"
 
 void block_builder_init(struct block_builder *builder, size_t restart_interval)
@@ -26,9 +27,11 @@ void block_builder_clear(struct block_builder *builder)
     builder->entries = 0;
 }
 
+/* Returns the length of the prefix that `a` and `b` share. Compares eight bytes at a time. */
 static size_t shared_prefix(struct varve_slice a, struct varve_slice b)
 {
-    size_t shorter = a.size < b.size ? a.size : b.size, i = 0;
+    const size_t shorter = min_u64(a.size, b.size);
+    size_t i = 0;
     for (; i + sizeof(uint64_t) <= shorter; i += sizeof(uint64_t)) {
         uint64_t differ = fixed64_decode(a.data + i) ^ fixed64_decode(b.data + i);
         if (differ != 0)
@@ -59,28 +62,25 @@ enum varve_status block_builder_add_parts(struct block_builder *builder, struct 
     const size_t value_bytes = header.size + rest.size;
     assert(key.size > ENTRY_TAG_BYTES && key.size <= ENTRY_KEY_BYTES_MAX);
     assert(builder->entries == 0 || entry_key_compare(buf_slice(&builder->last_key), key) < 0);
+
+    /* Offsets in a block have 32 bits. The entry may also add the offset of a restart point. */
     const size_t entry_bytes_max = 3 * VARINT32_BYTES_MAX + key.size;
     const size_t grown_bytes = block_builder_bytes(builder) + sizeof(uint32_t) + entry_bytes_max;
     if (grown_bytes > UINT32_MAX || value_bytes > UINT32_MAX - grown_bytes)
         return status_raise(VARVE_TOO_LARGE);
 
-    enum varve_status status = buf_reserve(&builder->data, entry_bytes_max + value_bytes);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(&builder->data, entry_bytes_max + value_bytes));
 
     /* A key omits the prefix that it shares with the previous key, except at a restart point. */
     size_t shared = shared_prefix(buf_slice(&builder->last_key), key), shared_encoded = shared;
     if (builder->entries == 0 || builder->since_restart == builder->restart_interval) {
-        status = buf_append_fixed32(&builder->restarts, (uint32_t)builder->data.size);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(buf_append_fixed32(&builder->restarts, (uint32_t)builder->data.size));
         shared_encoded = 0;
         builder->since_restart = 0;
     }
-    status = last_key_set(builder, key, shared);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(last_key_set(builder, key, shared));
 
+    /* The entry: three sizes, the rest of the key, and the value. */
     uint8_t *at = builder->data.data + builder->data.size;
     at = varint64_encode(at, shared_encoded);
     at = varint64_encode(at, key.size - shared_encoded);
@@ -101,10 +101,7 @@ size_t block_builder_bytes(const struct block_builder *builder)
 enum varve_status block_builder_finish(struct block_builder *builder, struct varve_slice *ret_block)
 {
     assert(builder->entries != 0);
-    enum varve_status status =
-        buf_reserve(&builder->data, builder->restarts.size + sizeof(uint32_t));
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(&builder->data, builder->restarts.size + sizeof(uint32_t)));
     uint8_t *at = builder->data.data + builder->data.size;
     memcpy(at, builder->restarts.data, builder->restarts.size);
     fixed32_encode(at + builder->restarts.size,

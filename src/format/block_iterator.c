@@ -16,9 +16,12 @@
 
 enum varve_status block_iterator_init(struct block_iterator *it, struct varve_slice block)
 {
-    it->base = (struct entry_iterator){.status = VARVE_CORRUPT};
+    it->base = (struct entry_iterator){.status = VARVE_CORRUPT}; /* until the checks have passed */
     it->data = NULL;
     it->restarts_offset = it->restart_count = it->at = it->next_at = 0;
+
+    /* A block ends with the offsets of its restart points and their count, fixed32 each. It has at
+     * least one entry, and the first restart point is at offset 0. */
     if (block.size < 2 * sizeof(uint32_t) || block.size > UINT32_MAX)
         return status_raise(VARVE_CORRUPT);
     uint32_t count = fixed32_decode(block.data + block.size - sizeof(uint32_t));
@@ -28,6 +31,7 @@ enum varve_status block_iterator_init(struct block_iterator *it, struct varve_sl
     uint32_t restarts_offset = (uint32_t)(room - (size_t)count * sizeof(uint32_t));
     if (fixed32_decode(block.data + restarts_offset) != 0)
         return status_raise(VARVE_CORRUPT);
+
     buf_clear(&it->key);
     if (it->key.capacity == 0 && buf_reserve(&it->key, BLOCK_KEY_ROOM_BYTES) != VARVE_OK)
         return VARVE_NO_MEMORY;
@@ -55,33 +59,36 @@ static void iterator_fail(struct block_iterator *it)
     it->base.status = status_raise(VARVE_CORRUPT);
 }
 
-/* Moves to the entry at `offset`. The key buffer must hold the previous key. */
+/* Moves to the entry at `offset`. Its key is built from the previous key, which the key buffer must
+ * hold. If the entry is damaged or memory runs out, invalidates the iterator and returns false. */
 static inline bool entry_load(struct block_iterator *it, uint32_t offset)
 {
     const uint8_t *end = it->data + it->restarts_offset;
-    uint32_t shared = 0, own = 0, value = 0;
-    const uint8_t *at = block_entry_sizes(it->data + offset, end, &shared, &own, &value);
+    uint32_t shared = 0, unshared = 0, value = 0;
+    const uint8_t *at = block_entry_sizes(it->data + offset, end, &shared, &unshared, &value);
     if (at == NULL || shared > it->key.size) {
         iterator_fail(it);
         return false;
     }
-    uint64_t key_bytes = (uint64_t)shared + own;
+    uint64_t key_bytes = (uint64_t)shared + unshared;
     if (key_bytes <= ENTRY_TAG_BYTES || key_bytes > ENTRY_KEY_BYTES_MAX) {
         iterator_fail(it);
         return false;
     }
+
+    /* Keep the prefix that is shared with the previous key, and append the rest. */
     it->key.size = shared;
-    if (buf_reserve(&it->key, own + BLOCK_KEY_SLACK_BYTES) != VARVE_OK) {
+    if (buf_reserve(&it->key, unshared + BLOCK_KEY_SLACK_BYTES) != VARVE_OK) {
         it->base.valid = false;
         it->base.status = VARVE_NO_MEMORY;
         return false;
     }
-    block_key_copy(it->key.data + shared, at, own, end);
+    block_key_copy(it->key.data + shared, at, unshared, end);
     it->key.size = (size_t)key_bytes;
     it->at = offset;
-    it->next_at = (uint32_t)(at + own + value - it->data);
+    it->next_at = (uint32_t)(at + unshared + value - it->data);
     it->base.key = buf_slice(&it->key);
-    it->base.value = varve_slice_of(at + own, value);
+    it->base.value = varve_slice_of(at + unshared, value);
     it->base.valid = true;
     return true;
 }
@@ -111,15 +118,16 @@ static bool restart_key(const struct block_iterator *it, uint32_t restart,
     uint32_t offset = restart_offset(it, restart);
     if (offset >= it->restarts_offset)
         return false;
-    uint32_t shared = 0, own = 0, value = 0;
-    const uint8_t *at =
-        block_entry_sizes(it->data + offset, it->data + it->restarts_offset, &shared, &own, &value);
-    if (at == NULL || shared != 0 || own <= ENTRY_TAG_BYTES || own > ENTRY_KEY_BYTES_MAX)
+    uint32_t shared = 0, unshared = 0, value = 0;
+    const uint8_t *at = block_entry_sizes(it->data + offset, it->data + it->restarts_offset,
+                                          &shared, &unshared, &value);
+    if (at == NULL || shared != 0 || unshared <= ENTRY_TAG_BYTES || unshared > ENTRY_KEY_BYTES_MAX)
         return false;
-    *ret_key = varve_slice_of(at, own);
+    *ret_key = varve_slice_of(at, unshared);
     return true;
 }
 
+/* Moves to the next entry, or invalidates the iterator at the end of the block. */
 static inline void next_load(struct block_iterator *it)
 {
     if (it->next_at >= it->restarts_offset)
@@ -130,7 +138,7 @@ static inline void next_load(struct block_iterator *it)
 
 /* Prefetches the entries after a restart point. The processor cannot predict the steps of the
  * linear search or the scan that follows. */
-static void walk_prefetch(const struct block_iterator *it)
+static void entries_prefetch(const struct block_iterator *it)
 {
     if (!it->base.valid)
         return;
@@ -152,11 +160,11 @@ void block_iterator_seek_first(struct block_iterator *it)
     it->base.status = VARVE_OK;
     it->key.size = 0;
     (void)entry_load(it, 0); /* the first restart point */
-    walk_prefetch(it);
+    entries_prefetch(it);
 }
 
 /* Moves forward to the last entry that begins before `limit`. */
-static void forward_to(struct block_iterator *it, uint32_t limit)
+static void advance_to_offset(struct block_iterator *it, uint32_t limit)
 {
     while (it->base.valid && it->next_at < limit)
         (void)entry_load(it, it->next_at);
@@ -165,7 +173,7 @@ static void forward_to(struct block_iterator *it, uint32_t limit)
 void block_iterator_seek_last(struct block_iterator *it)
 {
     if (restart_load(it, it->restart_count - 1))
-        forward_to(it, it->restarts_offset);
+        advance_to_offset(it, it->restarts_offset);
 }
 
 /* Prefetches the keys of all restart points in parallel, so that the binary search does not take
@@ -181,7 +189,8 @@ static void restarts_prefetch(const struct block_iterator *it)
     }
 }
 
-static inline void walk_to(struct block_iterator *it, struct varve_slice internal_key)
+/* Moves forward to the first entry >= `internal_key`. */
+static inline void advance_to_key(struct block_iterator *it, struct varve_slice internal_key)
 {
     while (it->base.valid && entry_key_compare(it->base.key, internal_key) < 0)
         next_load(it);
@@ -204,22 +213,23 @@ void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_
         else
             high = middle - 1;
     }
+
+    /* Search linearly from there. Damage invalidates the iterator, which ends the search. */
     (void)restart_load(it, low);
-    walk_prefetch(it);
-    walk_to(it, internal_key);
+    entries_prefetch(it);
+    advance_to_key(it, internal_key);
 }
 
+/* Returns the four bytes of the key that follow the block's common prefix, as a number that sorts
+ * like them. */
 static uint32_t mark_number(const struct block_marks *marks, struct varve_slice internal_key)
 {
-    return (uint32_t)(user_key_number(entry_user_key(internal_key), marks->skipped) >> 32);
+    return (uint32_t)(user_key_number(entry_user_key(internal_key), marks->common_bytes) >> 32);
 }
 
-/* Chooses the marks of a block: entries at which a search can begin without decoding those before.
- * An entry qualifies if the prefix that it shares with the previous key can be rebuilt from the
- * block's common prefix and the four bytes of its mark number. False if the block cannot have
- * marks. */
 bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
 {
+    /* Marks store offsets in 16 bits, and the number of restart points in 8. */
     uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator it = {0};
     struct varve_slice first = {0};
@@ -228,42 +238,54 @@ bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
         it.restart_count > UINT8_MAX || !restart_key(&it, 0, &first))
         return false;
 
+    /* All keys of the block have the prefix that its first and last key share. */
     block_iterator_seek_last(&it);
     if (!it.base.valid)
         return false;
-    struct block_marks marks = {
-        .restart_count = (uint8_t)it.restart_count,
-        .skipped = (uint16_t)user_key_common(entry_user_key(first), entry_user_key(it.base.key))};
+    const size_t common_bytes = user_key_common(entry_user_key(first), entry_user_key(it.base.key));
+    struct block_marks marks = {.restart_count = (uint8_t)it.restart_count,
+                                .common_bytes = (uint16_t)common_bytes};
 
-    /* Spread the marks evenly over the block, on entries whose numbers ascend. */
-    uint32_t before = mark_number(&marks, first), apart = 0;
-    for (block_iterator_seek_first(&it); it.base.valid && apart++ < MARKS_APART_MAX;
-         next_load(&it)) {
+    uint32_t last_number = mark_number(&marks, first), entries_since_mark = 0;
+    for (block_iterator_seek_first(&it); it.base.valid; next_load(&it)) {
+        if (entries_since_mark >= MARKS_APART_MAX)
+            break; /* a binary search is faster in this block */
+        entries_since_mark++;
+
+        /* Spread the marks evenly over the block, on entries whose numbers ascend. */
         const struct varve_slice user_key = entry_user_key(it.base.key);
         const uint32_t number = mark_number(&marks, it.base.key);
-        const size_t shared = block.data[it.at]; /* a longer varint is out of the question */
-
-        /* Skip an entry that lies before the next mark is due, or that does not qualify. */
-        if (it.at * (BLOCK_MARKS + 1) < it.restarts_offset * (marks.count + 1u) ||
-            number <= before ||
-            shared > min_u64(min_u64(marks.skipped + sizeof number, user_key.size), 0x7f) ||
-            user_key_common(user_key, entry_user_key(first)) < marks.skipped)
+        const bool is_due = it.at * (BLOCK_MARKS + 1) >= it.restarts_offset * (marks.count + 1u);
+        if (!is_due || number <= last_number)
             continue;
+
+        /* A seek knows only the common prefix and the mark's number, so the entry must not share
+         * more than these with the previous key. That size begins the entry, as a varint; only one
+         * of a single byte is accepted. */
+        const size_t shared = block.data[it.at];
+        const size_t known_bytes = min_u64(marks.common_bytes + sizeof number, user_key.size);
+        if (shared > min_u64(known_bytes, VARINT_MORE - 1) ||
+            user_key_common(user_key, entry_user_key(first)) < marks.common_bytes)
+            continue;
+
         marks.offsets[marks.count] = (uint16_t)it.at;
-        marks.numbers[marks.count++] = before = number;
-        apart = 0;
+        marks.numbers[marks.count++] = last_number = number;
+        entries_since_mark = 0;
     }
 
+    /* The marks are usable only if the loop has reached the end of the block. */
     *ret_marks = marks;
     return !it.base.valid && it.base.status == VARVE_OK;
 }
 
-/* The end of the block was checked when the marks were made. Loading it would be a cache miss. */
 enum varve_status block_iterator_init_marked(struct block_iterator *it, struct varve_slice block,
                                              const struct block_marks *marks)
 {
     if (marks == NULL)
         return block_iterator_init(it, block);
+
+    /* The end of the block was checked when the marks were made. Loading it again would be a cache
+     * miss. */
     it->base = (struct entry_iterator){0};
     it->data = block.data;
     it->restart_count = marks->restart_count;
@@ -279,31 +301,38 @@ void block_iterator_seek_marked(struct block_iterator *it, const struct block_ma
         return;
     }
 
-    /* Find the last mark before the target, and prefetch the entries from there to the next one. */
+    /* Find the last mark before the target. A mark's number holds the four key bytes that follow
+     * the block's common prefix. */
     const uint32_t number = mark_number(marks, internal_key);
-    size_t before = 0;
+    size_t marks_before = 0;
     for (size_t i = 0; i < marks->count; i++)
         if (marks->numbers[i] < number)
-            before++;
-    const uint32_t from = before > 0 ? marks->offsets[before - 1] : 0;
-    const uint32_t until = before < marks->count ? marks->offsets[before] : it->restarts_offset;
+            marks_before++;
+    const uint32_t from = marks_before > 0 ? marks->offsets[marks_before - 1] : 0;
+    const uint32_t until =
+        marks_before < marks->count ? marks->offsets[marks_before] : it->restarts_offset;
+
+    /* Prefetch the block's first entry, and the entries from this mark to the next one. */
     __builtin_prefetch(it->data);
     const size_t end = min_u64(until, from + BLOCK_PREFETCHED_BYTES) + 3 * CACHE_LINE_BYTES;
     for (size_t at = from; at < end; at += CACHE_LINE_BYTES)
         __builtin_prefetch((const void *)((uintptr_t)it->data + at));
 
-    /* Rebuild enough of the preceding key to decode the marked entry: the skipped bytes from the
+    /* Rebuild enough of the preceding key to decode the marked entry: the common prefix from the
      * block's first key, and four more from the mark. */
     it->key.size = 0;
     it->base.status = VARVE_OK;
-    if (entry_load(it, 0) && before > 0) {
-        const uint32_t bytes = __builtin_bswap32(marks->numbers[before - 1]);
-        memcpy(it->key.data + marks->skipped, &bytes, sizeof bytes);
-        it->key.size = marks->skipped + sizeof bytes;
+    if (entry_load(it, 0) && marks_before > 0) {
+        const uint32_t bytes = __builtin_bswap32(marks->numbers[marks_before - 1]);
+        memcpy(it->key.data + marks->common_bytes, &bytes, sizeof bytes);
+        it->key.size = marks->common_bytes + sizeof bytes;
+
+        /* If the mark is not before the target after all, the target lacks the common prefix, and
+         * its number meant nothing. */
         if (entry_load(it, from) && entry_key_compare(it->base.key, internal_key) >= 0)
-            block_iterator_seek(it, internal_key); /* the target lacks the skipped bytes */
+            block_iterator_seek(it, internal_key);
     }
-    walk_to(it, internal_key);
+    advance_to_key(it, internal_key);
 }
 
 void block_iterator_prev(struct block_iterator *it)
@@ -314,7 +343,8 @@ void block_iterator_prev(struct block_iterator *it)
         iterator_end(it);
         return;
     }
-    /* Find the last restart point before this entry. */
+    /* Keys can only be decoded forwards. So find the last restart point before this entry, and
+     * advance from there. */
     uint32_t low = 0, high = it->restart_count - 1;
     while (low < high) {
         uint32_t middle = low + (high - low + 1) / 2;
@@ -324,5 +354,5 @@ void block_iterator_prev(struct block_iterator *it)
             high = middle - 1;
     }
     if (restart_load(it, low))
-        forward_to(it, here);
+        advance_to_offset(it, here);
 }

@@ -9,7 +9,7 @@
 
 #include "os/pages.h"
 
-static void unpacked_drop(struct block_readahead *readahead)
+static void unpacked_free(struct block_readahead *readahead)
 {
     buffer_free(readahead->unpacked);
     readahead->unpacked = NULL;
@@ -18,7 +18,7 @@ static void unpacked_drop(struct block_readahead *readahead)
 enum varve_status block_readahead_read(struct block_readahead *readahead,
                                        struct sstable_reader *reader, uint64_t begin, size_t bytes)
 {
-    unpacked_drop(readahead);
+    unpacked_free(readahead);
     readahead->begin = readahead->end = 0;
     if (bytes > readahead->capacity) {
         uint8_t *stored = buffer_alloc(bytes);
@@ -28,9 +28,7 @@ enum varve_status block_readahead_read(struct block_readahead *readahead,
         readahead->stored = stored;
         readahead->capacity = bytes;
     }
-    enum varve_status status = sstable_reader_read_stored(reader, begin, readahead->stored, bytes);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(sstable_reader_read_stored(reader, begin, readahead->stored, bytes));
     readahead->begin = begin;
     readahead->end = begin + bytes;
     return VARVE_OK;
@@ -41,14 +39,14 @@ enum varve_status block_readahead_take(struct block_readahead *readahead,
                                        struct varve_slice *ret_data)
 {
     assert(block_readahead_holds(readahead, handle));
-    unpacked_drop(readahead);
+    unpacked_free(readahead);
     const uint8_t *stored = readahead->stored + (handle.offset - readahead->begin);
     return sstable_reader_unpack_block(reader, handle, stored, &readahead->unpacked, ret_data);
 }
 
 void block_readahead_deinit(struct block_readahead *readahead)
 {
-    unpacked_drop(readahead);
+    unpacked_free(readahead);
     buffer_free(readahead->stored);
     *readahead = (struct block_readahead){0};
 }

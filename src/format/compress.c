@@ -21,6 +21,11 @@
 #define ZSTD_LEVEL 3
 #define SPARE_CONTEXTS_MAX 8u
 
+/* From the LZ4 block format. */
+#define LZ4_LENGTH_CONTINUES 15u
+#define LZ4_DISTANCE_BYTES 2u
+#define LZ4_MATCH_BYTES_MIN 4u
+
 static _Atomic(ZSTD_DCtx *) spare_contexts[SPARE_CONTEXTS_MAX];
 
 static ZSTD_DCtx *context_acquire(void)
@@ -56,6 +61,7 @@ void compressor_deinit(struct compressor *compressor)
     compressor->zstd = NULL;
 }
 
+/* Compresses `raw` into `room` bytes. Returns the compressed size, or 0 if it does not fit. */
 static size_t lz4_compress(struct varve_slice raw, uint8_t *ret_bytes, size_t room)
 {
     int size =
@@ -63,6 +69,8 @@ static size_t lz4_compress(struct varve_slice raw, uint8_t *ret_bytes, size_t ro
     return size > 0 ? (size_t)size : 0;
 }
 
+/* Compresses `raw` into `room` bytes. *ret_size is the compressed size, or 0 if it does not fit.
+ * Fails only with VARVE_NO_MEMORY. */
 static enum varve_status zstd_compress(struct compressor *compressor, struct varve_slice raw,
                                        uint8_t *ret_bytes, size_t room, size_t *ret_size)
 {
@@ -81,18 +89,19 @@ static enum varve_status zstd_compress(struct compressor *compressor, struct var
 enum varve_status compress_block(struct compressor *compressor, enum compression kind,
                                  struct varve_slice raw, uint8_t *ret_bytes, size_t *ret_size)
 {
-    size_t worth = raw.size - (raw.size + 7) / 8, size = 0;
-    enum varve_status status = VARVE_OK;
-    if (kind != COMPRESSION_NONE && raw.size <= COMPRESS_BYTES_MAX && worth > SIZE_BYTES) {
-        uint8_t *at = ret_bytes + SIZE_BYTES;
-        size_t room = worth - SIZE_BYTES;
-        if (kind == COMPRESSION_LZ4)
-            size = lz4_compress(raw, at, room);
-        else
-            status = zstd_compress(compressor, raw, at, room, &size);
+    /* The result, with the uncompressed size in front of it, may take up to 7/8 of `raw`. */
+    const size_t stored_max = raw.size - (raw.size + 7) / 8;
+    if (kind == COMPRESSION_NONE || raw.size > COMPRESS_BYTES_MAX || stored_max <= SIZE_BYTES) {
+        *ret_size = 0;
+        return VARVE_OK;
     }
-    if (status != VARVE_OK)
-        return status;
+
+    const size_t room = stored_max - SIZE_BYTES;
+    size_t size = 0; /* stays 0 if the result does not fit */
+    if (kind == COMPRESSION_LZ4)
+        size = lz4_compress(raw, ret_bytes + SIZE_BYTES, room);
+    else
+        RETURN_UNLESS_OK(zstd_compress(compressor, raw, ret_bytes + SIZE_BYTES, room, &size));
     if (size != 0) {
         fixed32_encode(ret_bytes, (uint32_t)raw.size);
         size += SIZE_BYTES;
@@ -118,7 +127,9 @@ static enum varve_status zstd_uncompress(struct varve_slice bytes, uint8_t *ret_
     context_release(context);
     if (ZSTD_getErrorCode(got) == ZSTD_error_memory_allocation)
         return status_raise(VARVE_NO_MEMORY);
-    return got == size ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    if (got != size)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
 size_t uncompressed_bytes(struct varve_slice bytes)
@@ -134,7 +145,8 @@ enum varve_status uncompress_block(uint8_t kind, struct varve_slice bytes, uint8
     if (bytes.size <= SIZE_BYTES)
         return status_raise(VARVE_CORRUPT);
 
-    /* The size comes from the disk, so check it before it decides about an allocation. */
+    /* The uncompressed size comes from the disk, so check it before allocating. It must exceed the
+     * stored size, because a block is only compressed if that saves space. */
     size_t size = fixed32_decode(bytes.data);
     if (size > COMPRESS_BYTES_MAX || size <= bytes.size)
         return status_raise(VARVE_CORRUPT);
@@ -158,34 +170,43 @@ enum varve_status uncompress_block(uint8_t kind, struct varve_slice bytes, uint8
     return VARVE_OK;
 }
 
-/* A length of 15 in an LZ4 token is extended by adding the following bytes, up to and including the
- * first byte below 255. */
+/* Completes a 4-bit length from an LZ4 token. If it is 15, the following bytes are added to it, up
+ * to and including the first one below 255. Returns false if they are missing or add up to too
+ * much. */
 static bool lz4_length_take(struct varve_slice *rest, size_t *length)
 {
-    for (uint8_t more = *length == 15 ? 255 : 0; more == 255; *length += more)
+    if (*length != LZ4_LENGTH_CONTINUES)
+        return true;
+    for (uint8_t more = UINT8_MAX; more == UINT8_MAX; *length += more)
         if (*length > COMPRESS_BYTES_MAX || !slice_take_byte(rest, &more))
             return false;
     return true;
 }
 
-/* Passes over LZ4 sequences that produce exactly `size` bytes. The last one has only literals. */
+/* Advances `rest` past an LZ4 block without uncompressing it. Returns false unless the block is
+ * well-formed and would produce exactly `size` bytes. */
 static bool lz4_skip(struct varve_slice *rest, size_t size)
 {
     struct varve_slice taken = {0};
     uint8_t token = 0;
-    for (size_t made = 0; made < size && slice_take_byte(rest, &token);) {
-        size_t literals = token >> 4, match = token & 15;
-        if (!lz4_length_take(rest, &literals) || !slice_take_bytes(rest, literals, &taken))
+    for (size_t produced = 0; produced < size && slice_take_byte(rest, &token);) {
+        /* An LZ4 sequence is a token with two lengths, literal bytes, and a match. */
+        size_t literal_bytes = token >> 4, match_bytes = token & 0xf;
+        if (!lz4_length_take(rest, &literal_bytes) ||
+            !slice_take_bytes(rest, literal_bytes, &taken))
             return false;
-        made += literals;
-        if (made == size)
+        produced += literal_bytes;
+        if (produced == size) /* the last sequence has no match */
             return true;
-        if (!slice_take_bytes(rest, 2, &taken) || !lz4_length_take(rest, &match))
+
+        /* The match repeats earlier output, from `distance` bytes back. */
+        if (!slice_take_bytes(rest, LZ4_DISTANCE_BYTES, &taken) ||
+            !lz4_length_take(rest, &match_bytes))
             return false;
-        size_t distance = taken.data[0] | (size_t)taken.data[1] << 8;
-        if (distance == 0 || distance > made)
+        const size_t distance = taken.data[0] | (size_t)taken.data[1] << 8;
+        if (distance == 0 || distance > produced)
             return false;
-        made += match + 4;
+        produced += match_bytes + LZ4_MATCH_BYTES_MIN;
     }
     return false;
 }
@@ -196,8 +217,10 @@ size_t compressed_bytes(enum compression kind, struct varve_slice bytes)
     uint32_t size = 0;
     if (!slice_take_fixed32(&rest, &size) || size == 0 || size > COMPRESS_BYTES_MAX)
         return 0;
-    if (kind == COMPRESSION_LZ4)
-        return lz4_skip(&rest, size) ? bytes.size - rest.size : 0;
+    if (kind == COMPRESSION_LZ4) {
+        const bool is_block = lz4_skip(&rest, size);
+        return is_block ? bytes.size - rest.size : 0;
+    }
     size_t frame_bytes = ZSTD_findFrameCompressedSize(rest.data, rest.size);
     return ZSTD_isError(frame_bytes) ? 0 : SIZE_BYTES + frame_bytes;
 }

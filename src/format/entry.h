@@ -100,6 +100,8 @@ static inline int user_key_compare(struct varve_slice a, struct varve_slice b)
     }
     return varve_slice_compare(a, b);
 }
+
+/* Orders internal keys: by user key, and the entries of one key from the newest to the oldest. */
 static inline int entry_key_compare(struct varve_slice a, struct varve_slice b)
 {
     int order = user_key_compare(entry_user_key(a), entry_user_key(b));
@@ -109,6 +111,7 @@ static inline int entry_key_compare(struct varve_slice a, struct varve_slice b)
     return (tag_a < tag_b) - (tag_a > tag_b);
 }
 
+/* Returns the length of the prefix that the two keys share. */
 static inline size_t user_key_common(struct varve_slice a, struct varve_slice b)
 {
     size_t same = 0;
@@ -124,7 +127,10 @@ static inline uint64_t user_key_number(struct varve_slice user_key, size_t skipp
     const size_t word = sizeof(uint64_t);
     if (user_key.size >= skipped + word)
         return __builtin_bswap64(fixed64_decode(user_key.data + skipped));
-    if (user_key.size > skipped && user_key.size >= word) /* the last 8 bytes, shifted */
+
+    /* Fewer than 8 bytes are left. Load the key's last 8 bytes if it has that many, and shift
+     * out the skipped ones. */
+    if (user_key.size > skipped && user_key.size >= word)
         return __builtin_bswap64(fixed64_decode(user_key.data + user_key.size - word))
                << 8 * (skipped + word - user_key.size);
     uint64_t number = 0;
@@ -188,13 +194,15 @@ struct entry_iterator {
     struct block_iterator *block;
 };
 
-/* `put` is the current entry, decoded. If its value has a block, reads that and sets put->value,
- * which is valid until the next move. A failure concerns this value only: the iterator stays on the
- * entry and can move on. VARVE_CORRUPT, VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY. */
+/* Sets put->value if the value is in a value block. `put` is the current entry, decoded. The value
+ * is valid until the next move. A failure concerns this value only: the iterator stays on the entry
+ * and can move on. VARVE_CORRUPT, VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY. */
 MUST_CHECK static inline enum varve_status entry_iterator_read_value(struct entry_iterator *it,
                                                                      struct put *put)
 {
-    return put_has_value_block(put) ? it->ops->read_value(it, put) : VARVE_OK;
+    if (!put_has_value_block(put))
+        return VARVE_OK;
+    return it->ops->read_value(it, put);
 }
 
 static inline void entry_iterator_free(struct entry_iterator *it)

@@ -4,6 +4,7 @@
  */
 #include "format/filename.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -18,45 +19,29 @@
 #define CURRENT_CRC_MARK " crc32c="
 #define CURRENT_CRC_DIGITS 8u
 
-static bool kind_has_id(enum file_kind kind)
-{
-    return kind == FILE_MANIFEST || kind == FILE_WAL || kind == FILE_TABLE;
-}
+/* The name of each kind of file; NULL for the kinds whose names contain an id. */
+static const char *const fixed_names[] = {
+    [FILE_CURRENT] = "CURRENT",
+    [FILE_LOCK] = "LOCK",
+    [FILE_CURRENT_TEMPORARY] = "CURRENT.tmp",
+    [FILE_LOST_DIR] = "lost",
+    [FILE_RESERVE] = "RESERVE",
+    [FILE_LIVE] = "LIVE",
+    [FILE_LIVE_TEMPORARY] = "LIVE.tmp",
+};
 
+/* Writes the name of a file, without its directory. */
 static void name_make(char ret_name[NAME_BYTES_MAX], enum file_kind kind, uint64_t id)
 {
-    switch (kind) {
-    case FILE_CURRENT:
-        snprintf(ret_name, NAME_BYTES_MAX, "CURRENT");
-        break;
-    case FILE_LOCK:
-        snprintf(ret_name, NAME_BYTES_MAX, "LOCK");
-        break;
-    case FILE_MANIFEST:
+    assert(kind < ARRAY_COUNT(fixed_names));
+    if (kind == FILE_MANIFEST)
         snprintf(ret_name, NAME_BYTES_MAX, "manifest-%06" PRIu64, id);
-        break;
-    case FILE_WAL:
+    else if (kind == FILE_WAL)
         snprintf(ret_name, NAME_BYTES_MAX, "%06" PRIu64 ".wal", id);
-        break;
-    case FILE_TABLE:
+    else if (kind == FILE_TABLE)
         snprintf(ret_name, NAME_BYTES_MAX, "%06" PRIu64 ".sst", id);
-        break;
-    case FILE_CURRENT_TEMPORARY:
-        snprintf(ret_name, NAME_BYTES_MAX, "CURRENT.tmp");
-        break;
-    case FILE_LOST_DIR:
-        snprintf(ret_name, NAME_BYTES_MAX, "lost");
-        break;
-    case FILE_RESERVE:
-        snprintf(ret_name, NAME_BYTES_MAX, "RESERVE");
-        break;
-    case FILE_LIVE:
-        snprintf(ret_name, NAME_BYTES_MAX, "LIVE");
-        break;
-    case FILE_LIVE_TEMPORARY:
-        snprintf(ret_name, NAME_BYTES_MAX, "LIVE.tmp");
-        break;
-    }
+    else
+        snprintf(ret_name, NAME_BYTES_MAX, "%s", fixed_names[kind]);
 }
 
 enum varve_status filename_path(char *ret_path, const char *dir, enum file_kind kind, uint64_t id)
@@ -97,17 +82,16 @@ static uint64_t first_number(const char *text)
 
 bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id)
 {
-    static const enum file_kind kinds[] = {
-        FILE_CURRENT,           FILE_LOCK,     FILE_MANIFEST, FILE_WAL,  FILE_TABLE,
-        FILE_CURRENT_TEMPORARY, FILE_LOST_DIR, FILE_RESERVE,  FILE_LIVE, FILE_LIVE_TEMPORARY};
-    uint64_t id = first_number(name);
-    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
-        if (kind_has_id(kinds[i]) != (id != 0))
+    /* Build the name that each kind would have with this id, so that no other spelling passes. */
+    const uint64_t id = first_number(name); /* 0: the name has no id */
+    for (enum file_kind kind = 0; kind < ARRAY_COUNT(fixed_names); kind++) {
+        const bool kind_has_id = fixed_names[kind] == NULL;
+        if (kind_has_id != (id != 0))
             continue;
         char expected[NAME_BYTES_MAX] = {0};
-        name_make(expected, kinds[i], id);
+        name_make(expected, kind, id);
         if (strcmp(name, expected) == 0) {
-            *ret_kind = kinds[i];
+            *ret_kind = kind;
             *ret_id = id;
             return true;
         }
@@ -127,7 +111,7 @@ size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id)
 }
 
 /* True if the line ends in the crc of the preceding text. All format versions end this way. */
-static bool current_crc_holds(const char *text, size_t size)
+static bool current_crc_matches(const char *text, size_t size)
 {
     const size_t end_bytes = CURRENT_CRC_DIGITS + 1;
     if (size <= end_bytes)
@@ -144,12 +128,14 @@ enum varve_status current_decode(const void *data, size_t size, uint64_t *ret_ma
     if (size == 0 || size > CURRENT_BYTES_MAX)
         return status_raise(VARVE_CORRUPT);
     memcpy(text, data, size);
-    if (!current_crc_holds(text, size) || strncmp(text, CURRENT_BEGIN, strlen(CURRENT_BEGIN)) != 0)
+    if (!current_crc_matches(text, size) ||
+        strncmp(text, CURRENT_BEGIN, strlen(CURRENT_BEGIN)) != 0)
         return status_raise(VARVE_CORRUPT);
     const char *version = text + strlen(CURRENT_BEGIN);
     if (strncmp(version, CURRENT_VERSION " ", strlen(CURRENT_VERSION " ")) != 0)
         return status_raise(VARVE_UNSUPPORTED);
 
+    /* Encode the id again and compare, so that only one spelling is accepted. */
     uint64_t id = first_number(version + strlen(CURRENT_VERSION));
     char expected[CURRENT_BYTES_MAX] = {0};
     if (id == 0 || current_encode(expected, id) != size || memcmp(text, expected, size) != 0)
@@ -160,8 +146,8 @@ enum varve_status current_decode(const void *data, size_t size, uint64_t *ret_ma
 
 enum varve_status current_recognize(const void *data, size_t size, const char **ret_text)
 {
-    static const char others[] = "MANIFEST-", unfinished[] = CURRENT_UNFINISHED;
-    if (size >= sizeof others - 1 && memcmp(data, others, sizeof others - 1) == 0) {
+    static const char leveldb[] = "MANIFEST-", unfinished[] = CURRENT_UNFINISHED;
+    if (size >= sizeof leveldb - 1 && memcmp(data, leveldb, sizeof leveldb - 1) == 0) {
         *ret_text = "this is a LevelDB or RocksDB database, not a varve store";
         return status_raise(VARVE_UNSUPPORTED);
     }

@@ -42,12 +42,12 @@ MUST_CHECK enum varve_status filename_path(char *ret_path, const char *dir, enum
 /* The parent directory of `path`; "." for a bare name. `path` is shorter than FILENAME_BYTES_MAX
  * and does not end in a slash. */
 void filename_parent(char *ret_parent, const char *path);
-/* False for a name that the store does not use. */
+/* Finds the kind and the id (0 if it has none) of a file from its name. Returns false for a name
+ * that the store does not use. */
 bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id);
 
 /* The content of CURRENT is one line, "varve 1 manifest-000001 crc32c=0a1b2c3d\n". The crc covers
- * the text before it. current_decode fails with VARVE_CORRUPT, or with VARVE_UNSUPPORTED for
- * another format version. */
+ * the text before it. */
 #define CURRENT_BYTES_MAX 128
 /* The content of CURRENT while a restore is running, and after it was interrupted. */
 #define CURRENT_UNFINISHED "unfinished restore of a varve backup\n"
@@ -61,6 +61,8 @@ size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id);
  * otherwise VARVE_OK. */
 MUST_CHECK enum varve_status current_recognize(const void *data, size_t size,
                                                const char **ret_text);
+/* Reads the id of the manifest from the content of CURRENT, such as "varve 1 manifest-000001
+ * crc32c=0a1b2c3d\n". VARVE_CORRUPT; VARVE_UNSUPPORTED for an intact line of another version. */
 MUST_CHECK enum varve_status current_decode(const void *data, size_t size,
                                             uint64_t *ret_manifest_id);
 

@@ -6,17 +6,16 @@
 
 #include <assert.h>
 
-static enum varve_status partition_enter(struct index_cursor *cursor,
-                                         const struct partition_map *map, size_t at)
+/* Fetches and pins partition `at` of the index, in place of the one that the cursor holds. */
+static enum varve_status partition_pin(struct index_cursor *cursor, const struct partition_map *map,
+                                       size_t at)
 {
     const size_t end = partition_map_first_block(map, at + 1);
-    if (end == cursor->end)
+    if (end == cursor->end) /* it is pinned already */
         return VARVE_OK;
     index_cursor_release(cursor);
-    enum varve_status status = sstable_reader_fetch_partition(cursor->reader, cursor->fetcher, at,
-                                                              cursor->fill, &cursor->partition);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(sstable_reader_fetch_partition(cursor->reader, cursor->fetcher, at,
+                                                    cursor->fill, &cursor->partition));
     cursor->first = partition_map_first_block(map, at);
     cursor->end = end;
     return VARVE_OK;
@@ -36,14 +35,18 @@ struct varve_slice index_cursor_separator(const struct index_cursor *cursor, siz
 enum varve_status index_cursor_find_partitioned(struct index_cursor *cursor,
                                                 struct varve_slice target, size_t *ret_at)
 {
+    assert(cursor->resident == NULL);
     const struct partition_map *map = sstable_reader_partitions(cursor->reader);
     const size_t partition = partition_map_find(map, target);
     *ret_at = cursor->count;
-    if (partition == map->index_count)
+    if (partition == map->index_count) /* the target is after all separators */
         return VARVE_OK;
-    enum varve_status status = partition_enter(cursor, map, partition);
-    size_t low = cursor->first, high = partition_map_first_block(map, partition + 1) - 1;
-    while (status == VARVE_OK && low < high) {
+
+    /* The partition's last block is the result if the partition cannot be read. */
+    size_t high = partition_map_first_block(map, partition + 1) - 1;
+    *ret_at = high;
+    RETURN_UNLESS_OK(partition_pin(cursor, map, partition));
+    for (size_t low = cursor->first; low < high;) {
         const size_t middle = low + (high - low) / 2;
         if (entry_key_compare(entry_of(cursor, middle).separator, target) < 0)
             low = middle + 1;
@@ -51,12 +54,13 @@ enum varve_status index_cursor_find_partitioned(struct index_cursor *cursor,
             high = middle;
     }
     *ret_at = high;
-    return status;
+    return VARVE_OK;
 }
 
 /* Decodes the handle of block `at`. False if the handle is malformed, has size 0, or reaches beyond
  * the data blocks, which end where the filter begins. */
-static bool handle_of(const struct index_cursor *cursor, size_t at, struct block_handle *ret_handle)
+static bool handle_decode(const struct index_cursor *cursor, size_t at,
+                          struct block_handle *ret_handle)
 {
     return block_handle_decode(entry_of(cursor, at).handle, ret_handle) && ret_handle->size != 0 &&
            block_handle_fits(*ret_handle, sstable_reader_partitions(cursor->reader)->filter.offset);
@@ -67,20 +71,20 @@ enum varve_status index_cursor_handle_partitioned(struct index_cursor *cursor, s
 {
     if (at < cursor->first || at >= cursor->end) {
         const struct partition_map *map = sstable_reader_partitions(cursor->reader);
-        enum varve_status status = partition_enter(cursor, map, partition_map_find_block(map, at));
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(partition_pin(cursor, map, partition_map_find_block(map, at)));
     }
-    return handle_of(cursor, at, ret_handle) ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    if (!handle_decode(cursor, at, ret_handle))
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
-/* Like index_cursor_handle, but reads nothing: false if the block is beyond the pinned partition.
- */
+/* Like index_cursor_handle, but reads nothing. Returns false if the block is beyond the table or
+ * the pinned partition, or its handle is invalid. */
 static bool handle_peek(const struct index_cursor *cursor, size_t at,
                         struct block_handle *ret_handle)
 {
     if (cursor->resident == NULL)
-        return at < cursor->end && handle_of(cursor, at, ret_handle);
+        return at < cursor->end && handle_decode(cursor, at, ret_handle);
     if (at < cursor->count)
         *ret_handle = sstable_index_handle(cursor->resident, at);
     return at < cursor->count;

@@ -27,9 +27,10 @@ static inline void index_cursor_init(struct index_cursor *cursor, struct sstable
     cursor->fetcher = fetcher;
     cursor->fill = fill;
     cursor->resident = sstable_reader_index(reader);
-    cursor->count = cursor->resident != NULL
-                        ? cursor->resident->count
-                        : (size_t)sstable_reader_properties(reader)->data_block_count;
+    if (cursor->resident != NULL)
+        cursor->count = cursor->resident->count;
+    else
+        cursor->count = (size_t)sstable_reader_properties(reader)->data_block_count;
 }
 
 /* Unpins the partition. The cursor stays usable. */
@@ -41,10 +42,12 @@ static inline void index_cursor_release(struct index_cursor *cursor)
     cursor->first = cursor->end = 0;
 }
 
-/* The slow paths of index_cursor_find and index_cursor_handle, for a partitioned index. */
+/* The slow path of index_cursor_find, for an index that is read in partitions. Sets *ret_at to the
+ * first data block whose separator is >= `target`, or to `count` if there is none. */
 MUST_CHECK enum varve_status index_cursor_find_partitioned(struct index_cursor *cursor,
                                                            struct varve_slice target,
                                                            size_t *ret_at);
+/* The slow path of index_cursor_handle, for an index that is read in partitions. */
 MUST_CHECK enum varve_status index_cursor_handle_partitioned(struct index_cursor *cursor, size_t at,
                                                              struct block_handle *ret_handle);
 

@@ -1,5 +1,4 @@
-/* The magic contains the version. A list of an unknown version counts as damaged, and is not used.
- */
+/* The magic contains the version. A list of an unknown version counts as damaged. */
 #include "format/live_list.h"
 
 #include "base/coding.h"
@@ -17,19 +16,15 @@ enum varve_status live_list_encode(const struct live_list *list, struct buf *out
     fixed64_encode(header + NEXT_FILE_ID, list->next_file_id);
     fixed64_encode(header + FIRST_LIVE_SEGMENT, list->first_live_segment);
     fixed64_encode(header + LAST_SEQUENCE, list->last_sequence);
-    enum varve_status status = buf_assign(out, varve_slice_of(header, sizeof header));
-    if (status == VARVE_OK)
-        status = buf_append_fixed64(out, list->tables.size / sizeof(uint64_t));
-    if (status == VARVE_OK)
-        status = buf_append_slice(out, list->tables);
-    if (status == VARVE_OK)
-        status = buf_append_slice(out, list->ranges);
-    if (status == VARVE_OK)
-        status = buf_append_fixed32(out, crc32c_mask(crc32c_extend(0, out->data, out->size)));
-    return status;
+    RETURN_UNLESS_OK(buf_assign(out, varve_slice_of(header, sizeof header)));
+    RETURN_UNLESS_OK(buf_append_fixed64(out, list->tables.size / sizeof(uint64_t)));
+    RETURN_UNLESS_OK(buf_append_slice(out, list->tables));
+    RETURN_UNLESS_OK(buf_append_slice(out, list->ranges));
+    return buf_append_fixed32(out, crc32c_mask(crc32c_extend(0, out->data, out->size)));
 }
 
-/* Splits what follows the header into table ids and range tombstones. */
+/* Splits what follows the header into table ids and range tombstones. Returns false if either part
+ * is malformed. */
 static bool body_take(struct varve_slice body, struct live_list *list)
 {
     struct range_tombstone tombstone;

@@ -17,9 +17,10 @@ struct live_list {
     struct varve_slice ranges; /* borrowed: encoded range tombstones */
 };
 
-/* Replaces the content of `out`. VARVE_NO_MEMORY. */
+/* Replaces the content of `out` by the encoded list. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status live_list_encode(const struct live_list *list, struct buf *out);
-/* The slices of *ret_list point into `bytes`. On VARVE_CORRUPT, *ret_list is unchanged. */
+/* Verifies and decodes the content of the file LIVE. The slices of *ret_list point into `bytes`. On
+ * VARVE_CORRUPT, *ret_list is unchanged. */
 MUST_CHECK enum varve_status live_list_decode(struct varve_slice bytes, struct live_list *ret_list);
 
 /* True if the table was obsolete when the list was written. */

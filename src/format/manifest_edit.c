@@ -4,6 +4,7 @@
  */
 #include "format/manifest_edit.h"
 
+#include <assert.h>
 #include <stdlib.h>
 
 #include <varve/options.h>
@@ -97,14 +98,18 @@ void manifest_edit_deinit(struct manifest_edit *edit)
     *edit = (struct manifest_edit){0};
 }
 
-/* Makes room for one more element; arrays grow at each power of two. NULL when out of memory: the
- * old array is then still valid. */
+/* Returns the array of `count` elements with room for one more. Its capacity is not stored: it
+ * doubles whenever `count` is a power of two. Returns NULL without memory; the old array is then
+ * still valid. */
 static void *array_grow(void *array, size_t count, size_t element_bytes)
 {
-    if (count != 0 && (count & (count - 1)) != 0)
+    const bool is_full = (count & (count - 1)) == 0; /* 0, or a power of two */
+    if (!is_full)
         return array;
-    size_t room = count != 0 ? count * 2 : 1;
-    void *grown = room > SIZE_MAX / element_bytes ? NULL : realloc(array, room * element_bytes);
+    const size_t capacity = count != 0 ? count * 2 : 1;
+    void *grown = NULL;
+    if (capacity <= SIZE_MAX / element_bytes)
+        grown = realloc(array, capacity * element_bytes);
     if (grown == NULL)
         (void)status_raise(VARVE_NO_MEMORY);
     return grown;
@@ -170,34 +175,31 @@ enum varve_status manifest_edit_add_table(struct manifest_edit *edit,
 
 static enum varve_status numbers_encode(struct buf *out, const uint64_t *numbers, size_t count)
 {
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; i < count && status == VARVE_OK; i++)
-        status = buf_append_varint(out, numbers[i]);
-    return status;
+    for (size_t i = 0; i < count; i++)
+        RETURN_UNLESS_OK(buf_append_varint(out, numbers[i]));
+    return VARVE_OK;
 }
 
+/* Appends each of its arguments to `out` as a varint. */
 #define NUMBERS_ENCODE(out, ...)                                                                   \
     numbers_encode(out, (const uint64_t[]){__VA_ARGS__},                                           \
                    sizeof((const uint64_t[]){__VA_ARGS__}) / sizeof(uint64_t))
 
 static enum varve_status table_encode(const struct manifest_table *t, struct buf *out)
 {
-    enum varve_status status = NUMBERS_ENCODE(
+    RETURN_UNLESS_OK(NUMBERS_ENCODE(
         out, TAG_ADDED, t->level, t->run_id, t->file_id, t->file_bytes, t->entry_count,
         t->tombstone_count, t->expiring_count, t->expiry_min_ms, t->expiry_max_ms, t->sequence_min,
         t->sequence_max, t->time_min_ms, t->time_max_ms, t->compression, t->superseded_count,
-        t->superseded_min, t->superseded_max, t->applied);
-    if (status == VARVE_OK)
-        status = buf_append_fixed64(out, t->salt);
-    if (status == VARVE_OK)
-        status = buf_append_prefixed(out, buf_slice(&t->smallest));
-    if (status == VARVE_OK)
-        status = buf_append_prefixed(out, buf_slice(&t->largest));
-    return status;
+        t->superseded_min, t->superseded_max, t->applied));
+    RETURN_UNLESS_OK(buf_append_fixed64(out, t->salt));
+    RETURN_UNLESS_OK(buf_append_prefixed(out, buf_slice(&t->smallest)));
+    return buf_append_prefixed(out, buf_slice(&t->largest));
 }
 
-/* The field for a tag; NULL for a tag that is repeatable, a flag or unknown. */
-static uint64_t *single_field(struct manifest_edit *edit, uint64_t tag, bool **ret_has)
+/* Returns the member of `edit` for a tag that stands for one number, and points *ret_has at the
+ * flag that says whether it is present. Returns NULL for all other tags. */
+static uint64_t *number_field(struct manifest_edit *edit, uint64_t tag, bool **ret_has)
 {
     switch (tag) {
     case TAG_NEXT_FILE_ID:
@@ -238,103 +240,89 @@ static uint64_t *single_field(struct manifest_edit *edit, uint64_t tag, bool **r
     }
 }
 
-static enum varve_status singles_encode(const struct manifest_edit *edit, uint64_t first_tag,
-                                        uint64_t last_tag, struct buf *out)
+/* Appends those fields from `first_tag` to `last_tag` that the edit has. Each of these tags must
+ * stand for one number. */
+static enum varve_status number_fields_encode(const struct manifest_edit *edit, uint64_t first_tag,
+                                              uint64_t last_tag, struct buf *out)
 {
-    struct manifest_edit e = *edit; /* borrows the arrays */
-    enum varve_status status = VARVE_OK;
-    for (uint64_t tag = first_tag; tag <= last_tag && status == VARVE_OK; tag++) {
+    struct manifest_edit e = *edit; /* a shallow copy, because number_field takes no const edit */
+    for (uint64_t tag = first_tag; tag <= last_tag; tag++) {
         bool *has = NULL;
-        const uint64_t *field = single_field(&e, tag, &has);
+        const uint64_t *field = number_field(&e, tag, &has);
+        assert(field != NULL);
         if (*has)
-            status = NUMBERS_ENCODE(out, tag, *field);
+            RETURN_UNLESS_OK(NUMBERS_ENCODE(out, tag, *field));
     }
-    return status;
+    return VARVE_OK;
 }
 
+/* Appends a field with `tag` for each of the encoded range tombstones in `ranges`. */
 static enum varve_status ranges_encode(enum edit_tag tag, struct varve_slice ranges,
                                        struct buf *out)
 {
     struct range_tombstone tombstone;
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && range_tombstone_take(&ranges, &tombstone)) {
-        status = buf_append_varint(out, tag);
-        if (status == VARVE_OK)
-            status = range_tombstone_encode(&tombstone, out);
+    while (range_tombstone_take(&ranges, &tombstone)) {
+        RETURN_UNLESS_OK(buf_append_varint(out, tag));
+        RETURN_UNLESS_OK(range_tombstone_encode(&tombstone, out));
     }
-    return status;
+    return VARVE_OK;
 }
 
+/* Appends the edit's fields that concern the change feed. */
 static enum varve_status feed_encode(const struct manifest_edit *edit, struct buf *out)
 {
-    enum varve_status status = VARVE_OK;
     if (edit->has_feed_in_use)
-        status = NUMBERS_ENCODE(out, TAG_FEED_IN_USE, edit->feed_in_use);
-    for (size_t i = 0; i < edit->kept_count && status == VARVE_OK; i++) {
+        RETURN_UNLESS_OK(NUMBERS_ENCODE(out, TAG_FEED_IN_USE, edit->feed_in_use));
+    for (size_t i = 0; i < edit->kept_count; i++) {
         const struct manifest_segment *s = &edit->kept[i];
-        status = NUMBERS_ENCODE(out, TAG_KEPT, s->id, s->length, s->before, s->last, s->time_ms);
+        RETURN_UNLESS_OK(
+            NUMBERS_ENCODE(out, TAG_KEPT, s->id, s->length, s->before, s->last, s->time_ms));
     }
-    if (status == VARVE_OK)
-        status = singles_encode(edit, TAG_FIRST_KEPT_SEGMENT, TAG_FIRST_KEPT_SEGMENT, out);
-    return status;
+    return number_fields_encode(edit, TAG_FIRST_KEPT_SEGMENT, TAG_FIRST_KEPT_SEGMENT, out);
 }
 
+/* Appends the edit's fields that concern a replica. */
 static enum varve_status replica_encode(const struct manifest_edit *edit, struct buf *out)
 {
     const struct varve_position *p = &edit->position;
-    enum varve_status status = VARVE_OK;
     if (edit->has_replica)
-        status = NUMBERS_ENCODE(out, TAG_REPLICA, edit->replica);
-    if (edit->has_position && status == VARVE_OK)
-        status = NUMBERS_ENCODE(out, TAG_POSITION, p->version, p->log_revision, p->time_ms,
-                                p->entry_hash, p->running_hash, (uint64_t)p->clock_offset_ms);
-    if (edit->metadata != NULL && status == VARVE_OK)
-        status = NUMBERS_ENCODE(out, TAG_METADATA, edit->metadata->shown.revision,
-                                edit->metadata->shown.epoch);
-    if (edit->metadata != NULL && status == VARVE_OK)
-        status = buf_append_prefixed(out, edit->metadata->shown.bytes);
-    return status;
+        RETURN_UNLESS_OK(NUMBERS_ENCODE(out, TAG_REPLICA, edit->replica));
+    if (edit->has_position)
+        RETURN_UNLESS_OK(NUMBERS_ENCODE(out, TAG_POSITION, p->version, p->log_revision, p->time_ms,
+                                        p->entry_hash, p->running_hash,
+                                        (uint64_t)p->clock_offset_ms));
+    if (edit->metadata == NULL)
+        return VARVE_OK;
+    const struct varve_metadata *metadata = &edit->metadata->shown;
+    RETURN_UNLESS_OK(NUMBERS_ENCODE(out, TAG_METADATA, metadata->revision, metadata->epoch));
+    return buf_append_prefixed(out, metadata->bytes);
 }
 
 enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct buf *out)
 {
     /* Fields are written in the order of their tags, so that an edit has only one encoding. */
-    enum varve_status status = singles_encode(edit, TAG_NEXT_FILE_ID, TAG_LAST_SEGMENT, out);
-    if (edit->has_clean_shutdown && status == VARVE_OK)
-        status = NUMBERS_ENCODE(out, TAG_CLEAN_SHUTDOWN, edit->clean_shutdown);
-    for (size_t i = 0; i < edit->sealed_count && status == VARVE_OK; i++)
-        status =
-            NUMBERS_ENCODE(out, TAG_SEALED, edit->sealed[i].segment_id, edit->sealed[i].length);
-    for (size_t i = 0; i < edit->removed_count && status == VARVE_OK; i++)
-        status = NUMBERS_ENCODE(out, TAG_REMOVED, edit->removed[i].level, edit->removed[i].file_id);
-    for (size_t i = 0; i < edit->added_count && status == VARVE_OK; i++)
-        status = table_encode(&edit->added[i], out);
+    RETURN_UNLESS_OK(number_fields_encode(edit, TAG_NEXT_FILE_ID, TAG_LAST_SEGMENT, out));
+    if (edit->has_clean_shutdown)
+        RETURN_UNLESS_OK(NUMBERS_ENCODE(out, TAG_CLEAN_SHUTDOWN, edit->clean_shutdown));
+    for (size_t i = 0; i < edit->sealed_count; i++)
+        RETURN_UNLESS_OK(
+            NUMBERS_ENCODE(out, TAG_SEALED, edit->sealed[i].segment_id, edit->sealed[i].length));
+    for (size_t i = 0; i < edit->removed_count; i++)
+        RETURN_UNLESS_OK(
+            NUMBERS_ENCODE(out, TAG_REMOVED, edit->removed[i].level, edit->removed[i].file_id));
+    for (size_t i = 0; i < edit->added_count; i++)
+        RETURN_UNLESS_OK(table_encode(&edit->added[i], out));
 
-    if (status == VARVE_OK)
-        status = singles_encode(edit, TAG_HISTORY, TAG_HISTORY, out);
-    if (edit->has_copy && status == VARVE_OK)
-        status = NUMBERS_ENCODE(out, TAG_COPY, edit->copy);
-    if (status == VARVE_OK)
-        status = singles_encode(edit, TAG_WALL_TIME, TAG_BORN, out);
+    RETURN_UNLESS_OK(number_fields_encode(edit, TAG_HISTORY, TAG_HISTORY, out));
+    if (edit->has_copy)
+        RETURN_UNLESS_OK(NUMBERS_ENCODE(out, TAG_COPY, edit->copy));
+    RETURN_UNLESS_OK(number_fields_encode(edit, TAG_WALL_TIME, TAG_BORN, out));
 
-    if (status == VARVE_OK)
-        status = ranges_encode(TAG_RANGE_ADDED, buf_slice(&edit->ranges_added), out);
-    if (status == VARVE_OK)
-        status = ranges_encode(TAG_RANGE_RETIRED, buf_slice(&edit->ranges_retired), out);
-    if (status == VARVE_OK)
-        status = feed_encode(edit, out);
-    if (status == VARVE_OK)
-        status = singles_encode(edit, TAG_NEEDED_SEQUENCE, TAG_NEEDED_SEQUENCE, out);
-    return status == VARVE_OK ? replica_encode(edit, out) : status;
-}
-
-static bool numbers_take(struct varve_slice *in, uint64_t *ret_numbers, size_t count)
-{
-    for (size_t i = 0; i < count; i++) {
-        if (!slice_take_varint(in, &ret_numbers[i]))
-            return false;
-    }
-    return true;
+    RETURN_UNLESS_OK(ranges_encode(TAG_RANGE_ADDED, buf_slice(&edit->ranges_added), out));
+    RETURN_UNLESS_OK(ranges_encode(TAG_RANGE_RETIRED, buf_slice(&edit->ranges_retired), out));
+    RETURN_UNLESS_OK(feed_encode(edit, out));
+    RETURN_UNLESS_OK(number_fields_encode(edit, TAG_NEEDED_SEQUENCE, TAG_NEEDED_SEQUENCE, out));
+    return replica_encode(edit, out);
 }
 
 static bool id_is_valid(uint64_t id)
@@ -342,6 +330,8 @@ static bool id_is_valid(uint64_t id)
     return id != 0 && id <= ID_MAX;
 }
 
+/* Checks the count and the sequences of the overwritten entries that a table keeps for
+ * snapshots. */
 static bool superseded_is_valid(const struct manifest_table *t)
 {
     if (t->superseded_count == 0)
@@ -350,42 +340,36 @@ static bool superseded_is_valid(const struct manifest_table *t)
            t->superseded_max <= t->sequence_max;
 }
 
-/* Parses and validates an added table, and advances `in` past it. Its smallest and largest key are
- * returned as slices of the input; the key buffers of *ret_table stay empty. */
+/* Parses an added table into the zeroed *ret_table, and advances `in` past it. Its smallest and
+ * largest key are returned as slices of the input instead. Returns false if it is malformed or
+ * contradicts itself. */
 static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
                        struct varve_slice *ret_smallest, struct varve_slice *ret_largest)
 {
-    uint64_t n[18] = {0}, salt = 0;
-    if (!numbers_take(in, n, ARRAY_COUNT(n)) || !slice_take_fixed64(in, &salt) ||
-        !slice_take_prefixed(in, ret_smallest) || !slice_take_prefixed(in, ret_largest))
+    struct manifest_table *t = ret_table;
+    uint64_t level = 0, compression = 0;
+    /* clang-format off */
+    uint64_t *const numbers[] = { /* in the order of table_encode */
+        &level, &t->run_id, &t->file_id, &t->file_bytes, &t->entry_count, &t->tombstone_count,
+        &t->expiring_count, &t->expiry_min_ms, &t->expiry_max_ms, &t->sequence_min,
+        &t->sequence_max, &t->time_min_ms, &t->time_max_ms, &compression, &t->superseded_count,
+        &t->superseded_min, &t->superseded_max, &t->applied};
+    /* clang-format on */
+    for (size_t i = 0; i < ARRAY_COUNT(numbers); i++) {
+        if (!slice_take_varint(in, numbers[i]))
+            return false;
+    }
+    if (!slice_take_fixed64(in, &t->salt) || !slice_take_prefixed(in, ret_smallest) ||
+        !slice_take_prefixed(in, ret_largest))
         return false;
 
     /* Level and compression go into narrower types, so check them first. */
-    if (n[0] >= VARVE_LEVELS_MAX || n[13] > COMPRESSION_ZSTD)
+    if (level >= VARVE_LEVELS_MAX || compression > COMPRESSION_ZSTD)
         return false;
-
-    *ret_table = (struct manifest_table){.level = (uint32_t)n[0],
-                                         .run_id = n[1],
-                                         .file_id = n[2],
-                                         .file_bytes = n[3],
-                                         .entry_count = n[4],
-                                         .tombstone_count = n[5],
-                                         .expiring_count = n[6],
-                                         .expiry_min_ms = n[7],
-                                         .expiry_max_ms = n[8],
-                                         .sequence_min = n[9],
-                                         .sequence_max = n[10],
-                                         .time_min_ms = n[11],
-                                         .time_max_ms = n[12],
-                                         .compression = (enum compression)n[13],
-                                         .superseded_count = n[14],
-                                         .superseded_min = n[15],
-                                         .superseded_max = n[16],
-                                         .applied = n[17],
-                                         .salt = salt};
+    t->level = (uint32_t)level;
+    t->compression = (enum compression)compression;
 
     /* The engine subtracts these counts and searches by these bounds, without further checks. */
-    const struct manifest_table *t = ret_table;
     return id_is_valid(t->file_id) && t->tombstone_count <= t->entry_count &&
            t->expiring_count <= t->entry_count - t->tombstone_count &&
            t->expiry_min_ms <= t->expiry_max_ms && t->sequence_min <= t->sequence_max &&
@@ -395,6 +379,8 @@ static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
            entry_key_compare(*ret_smallest, *ret_largest) <= 0;
 }
 
+/* Takes an added table from the front of `*in`, and adds it to the edit. An invalid one is
+ * VARVE_CORRUPT, or VARVE_UNSUPPORTED if one of its keys has a kind from a newer version. */
 static enum varve_status table_decode(struct varve_slice *in, struct manifest_edit *edit)
 {
     struct manifest_table table = {0};
@@ -413,24 +399,29 @@ static enum varve_status table_decode(struct varve_slice *in, struct manifest_ed
 static enum varve_status range_decode(struct varve_slice *in, struct buf *ranges)
 {
     struct range_tombstone tombstone;
-    return range_tombstone_take(in, &tombstone) ? range_tombstone_encode(&tombstone, ranges)
-                                                : status_raise(VARVE_CORRUPT);
+    if (!range_tombstone_take(in, &tombstone))
+        return status_raise(VARVE_CORRUPT);
+    return range_tombstone_encode(&tombstone, ranges);
 }
 
 static enum varve_status kept_decode(struct varve_slice *in, struct manifest_edit *edit)
 {
-    uint64_t n[5] = {0};
-    if (!numbers_take(in, n, ARRAY_COUNT(n)) || !id_is_valid(n[0]) || n[2] > n[3] ||
-        n[3] > ENTRY_SEQUENCE_MAX)
+    struct manifest_segment s = {0};
+    if (!slice_take_varint(in, &s.id) || !slice_take_varint(in, &s.length) ||
+        !slice_take_varint(in, &s.before) || !slice_take_varint(in, &s.last) ||
+        !slice_take_varint(in, &s.time_ms) || !id_is_valid(s.id) || s.before > s.last ||
+        s.last > ENTRY_SEQUENCE_MAX)
         return status_raise(VARVE_CORRUPT);
-    return manifest_edit_add_kept(edit, &(struct manifest_segment){n[0], n[1], n[2], n[3], n[4]});
+    return manifest_edit_add_kept(edit, &s);
 }
 
 static enum varve_status position_decode(struct varve_slice *in, struct manifest_edit *edit)
 {
     uint64_t n[6] = {0};
-    if (!numbers_take(in, n, ARRAY_COUNT(n)))
-        return status_raise(VARVE_CORRUPT);
+    for (size_t i = 0; i < ARRAY_COUNT(n); i++) {
+        if (!slice_take_varint(in, &n[i]))
+            return status_raise(VARVE_CORRUPT);
+    }
     edit->has_position = true;
     edit->position = (struct varve_position){n[0], n[1], n[2], n[3], n[4], (int64_t)n[5]};
     return VARVE_OK;
@@ -447,13 +438,16 @@ static enum varve_status metadata_decode(struct varve_slice *in, struct manifest
     return manifest_metadata_new(&metadata, &edit->metadata);
 }
 
-static enum varve_status single_decode(struct varve_slice *in, uint64_t tag,
-                                       struct manifest_edit *edit)
+static enum varve_status number_field_decode(struct varve_slice *in, uint64_t tag,
+                                             struct manifest_edit *edit)
 {
     bool *has = NULL;
-    uint64_t *field = single_field(edit, tag, &has);
+    uint64_t *field = number_field(edit, tag, &has);
+    assert(field != NULL);
     *has = true;
-    return slice_take_varint(in, field) ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    if (!slice_take_varint(in, field))
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
 static enum varve_status flag_decode(struct varve_slice *in, bool *ret_has, bool *ret_flag)
@@ -466,10 +460,12 @@ static enum varve_status flag_decode(struct varve_slice *in, bool *ret_has, bool
     return VARVE_OK;
 }
 
+/* Takes the content of the field with `tag` from the front of `*in`, and stores it in the edit.
+ * VARVE_CORRUPT if it is invalid; VARVE_UNSUPPORTED for an unknown tag. */
 static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
                                       struct manifest_edit *edit)
 {
-    uint64_t n[2] = {0};
+    uint64_t id = 0, length = 0, level = 0;
     switch (tag) {
     /* Plain numbers. */
     case TAG_NEXT_FILE_ID:
@@ -482,7 +478,7 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
     case TAG_BORN:
     case TAG_FIRST_KEPT_SEGMENT:
     case TAG_NEEDED_SEQUENCE:
-        return single_decode(in, tag, edit);
+        return number_field_decode(in, tag, edit);
 
     case TAG_CLEAN_SHUTDOWN:
         return flag_decode(in, &edit->has_clean_shutdown, &edit->clean_shutdown);
@@ -491,19 +487,20 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
 
     /* 0 stands for a store that has no history yet, and is never written. */
     case TAG_HISTORY:
-        if (single_decode(in, tag, edit) != VARVE_OK || edit->history == 0)
+        if (number_field_decode(in, tag, edit) != VARVE_OK || edit->history == 0)
             return status_raise(VARVE_CORRUPT);
         return VARVE_OK;
 
     /* Fields that may be repeated: each adds an item to a list. */
     case TAG_SEALED:
-        if (!numbers_take(in, n, 2) || !id_is_valid(n[0]))
+        if (!slice_take_varint(in, &id) || !slice_take_varint(in, &length) || !id_is_valid(id))
             return status_raise(VARVE_CORRUPT);
-        return manifest_edit_add_sealed(edit, n[0], n[1]);
+        return manifest_edit_add_sealed(edit, id, length);
     case TAG_REMOVED:
-        if (!numbers_take(in, n, 2) || n[0] >= VARVE_LEVELS_MAX || !id_is_valid(n[1]))
+        if (!slice_take_varint(in, &level) || !slice_take_varint(in, &id) ||
+            level >= VARVE_LEVELS_MAX || !id_is_valid(id))
             return status_raise(VARVE_CORRUPT);
-        return manifest_edit_remove_table(edit, (uint32_t)n[0], n[1]);
+        return manifest_edit_remove_table(edit, (uint32_t)level, id);
     case TAG_ADDED:
         return table_decode(in, edit);
     case TAG_RANGE_ADDED:
@@ -536,6 +533,7 @@ enum varve_status manifest_edit_decode(struct varve_slice payload, struct manife
     enum varve_status status = VARVE_OK;
     while (payload.size != 0 && status == VARVE_OK) {
         uint64_t tag = 0;
+        /* Tags must ascend, and only those of lists may occur more than once. */
         if (!slice_take_varint(&payload, &tag) || tag < last_tag ||
             (tag == last_tag && !tag_is_repeatable(tag))) {
             status = status_raise(VARVE_CORRUPT);

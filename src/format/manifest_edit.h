@@ -107,8 +107,8 @@ struct manifest_edit {
     uint64_t wall_time_ms;       /* the wall clock at store_time_ms, if it differs */
     uint64_t history;            /* history id: random, not 0 */
     uint64_t born_ns;            /* creation time of this manifest's file */
-    uint64_t needed_sequence; /* the tables are no state without the log up to here; 0: they are */
-    bool copy;                /* a copied store: the next open starts a new history */
+    uint64_t needed_sequence;    /* the tables are consistent only with the WAL up to here; or 0 */
+    bool copy;                   /* a copied store: the next open starts a new history */
     struct manifest_sealed *sealed;
     size_t sealed_count;
     struct manifest_table *added;
@@ -135,19 +135,20 @@ MUST_CHECK enum varve_status manifest_edit_add_sealed(struct manifest_edit *edit
                                                       uint64_t segment_id, uint64_t length);
 MUST_CHECK enum varve_status manifest_edit_add_kept(struct manifest_edit *edit,
                                                     const struct manifest_segment *segment);
-/* Copies the keys. */
+/* Appends a copy of `table`, with copies of its keys, to the added tables. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_edit_add_table(struct manifest_edit *edit,
                                                      const struct manifest_table *table);
 MUST_CHECK enum varve_status manifest_edit_remove_table(struct manifest_edit *edit, uint32_t level,
                                                         uint64_t file_id);
 
-/* Encode appends to `out`; VARVE_NO_MEMORY. Decode: VARVE_UNSUPPORTED for an unknown tag.
- * VARVE_CORRUPT for tags out of order, a repeated single field, a level above the maximum, a file
- * or segment id of 0 or above 2^63 - 1, bad keys, ranges that end before they begin, more
- * tombstones than entries, an unknown compression, or trailing bytes. The
- * caller frees a decoded edit with manifest_edit_deinit. */
+/* Appends the fields that the edit has to `out`, each as its tag and its content.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_edit_encode(const struct manifest_edit *edit,
                                                   struct buf *out);
+/* Decodes an edit, which the caller frees with manifest_edit_deinit. VARVE_UNSUPPORTED for an
+ * unknown tag. VARVE_CORRUPT for tags out of order, a repeated single field, a level above the
+ * maximum, a file or segment id of 0 or above 2^63 - 1, bad keys, ranges that end before they
+ * begin, more tombstones than entries, an unknown compression, or trailing bytes. */
 MUST_CHECK enum varve_status manifest_edit_decode(struct varve_slice payload,
                                                   struct manifest_edit *ret_edit);
 

@@ -8,6 +8,7 @@
 #include <assert.h>
 
 #include "base/crc32c.h"
+#include "base/slice.h"
 #include "format/version.h"
 
 enum header_field {
@@ -43,11 +44,9 @@ enum varve_status manifest_writer_create(struct manifest_writer *writer, struct 
 
     struct manifest_writer w = {
         .manifest_id = manifest_id, .offset = MANIFEST_HEADER_BYTES, .record_number = 1};
-    enum varve_status status =
-        env_open(env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &w.file);
-    if (status != VARVE_OK)
-        return status;
-    status = env_file_write(w.file, 0, varve_slice_of(header, sizeof header));
+    RETURN_UNLESS_OK(
+        env_open(env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &w.file));
+    enum varve_status status = env_file_write(w.file, 0, varve_slice_of(header, sizeof header));
     if (status != VARVE_OK) {
         manifest_writer_close(&w);
         return status;
@@ -65,17 +64,15 @@ void manifest_writer_close(struct manifest_writer *writer)
     buf_deinit(&writer->scratch);
 }
 
+/* Builds the manifest's next record in `writer->scratch`: a header, and then the encoded edit. The
+ * header is filled in last, because it has the size and the crc. */
 static enum varve_status record_make(struct manifest_writer *writer,
                                      const struct manifest_edit *edit)
 {
     struct buf *record = &writer->scratch;
     buf_clear(record);
-    enum varve_status status = buf_append_zeros(record, MANIFEST_RECORD_HEADER_BYTES);
-    if (status != VARVE_OK)
-        return status;
-    status = manifest_edit_encode(edit, record);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_append_zeros(record, MANIFEST_RECORD_HEADER_BYTES));
+    RETURN_UNLESS_OK(manifest_edit_encode(edit, record));
     if (record->size > UINT32_MAX)
         return status_raise(VARVE_TOO_LARGE);
     fixed32_encode(record->data + RECORD_PAYLOAD_BYTES,
@@ -90,10 +87,9 @@ enum varve_status manifest_writer_append(struct manifest_writer *writer,
                                          const struct manifest_edit *edit, bool sync)
 {
     assert(!writer->failed);
-    enum varve_status status = record_make(writer, edit);
-    if (status != VARVE_OK)
-        return status;
-    status = env_file_write(writer->file, writer->offset, buf_slice(&writer->scratch));
+    RETURN_UNLESS_OK(record_make(writer, edit));
+    enum varve_status status =
+        env_file_write(writer->file, writer->offset, buf_slice(&writer->scratch));
     if (status == VARVE_OK && sync)
         status = env_file_sync(writer->file);
     if (status != VARVE_OK) {
@@ -105,10 +101,10 @@ enum varve_status manifest_writer_append(struct manifest_writer *writer,
     return VARVE_OK;
 }
 
-/* True when there is a valid record of this manifest at `at`, with a number from `number_min` to
- * `number_max`. */
-static bool record_take(uint64_t manifest_id, struct varve_slice at, uint64_t number_min,
-                        uint64_t number_max, struct varve_slice *ret_payload)
+/* Returns true and the payload if `at` begins with an intact record of this manifest whose number
+ * is from `number_min` to `number_max`. */
+static bool record_decode(uint64_t manifest_id, struct varve_slice at, uint64_t number_min,
+                          uint64_t number_max, struct varve_slice *ret_payload)
 {
     if (at.size < MANIFEST_RECORD_HEADER_BYTES)
         return false;
@@ -135,13 +131,15 @@ static size_t find_valid_record(uint64_t manifest_id, struct varve_slice content
     struct varve_slice payload = {0};
     for (size_t at = bad_offset + 1; at < content.size; at++) {
         uint64_t between = (at - bad_offset) / MANIFEST_RECORD_HEADER_BYTES;
-        if (record_take(manifest_id, varve_slice_of(content.data + at, content.size - at),
-                        bad_number, bad_number + between, &payload))
+        if (record_decode(manifest_id, slice_skip(content, at), bad_number, bad_number + between,
+                          &payload))
             return at;
     }
     return content.size;
 }
 
+/* Validates the header at the start of a manifest's `content`, and describes the first fault in
+ * `ret_error`. VARVE_CORRUPT; VARVE_UNSUPPORTED for an intact header of another format version. */
 static enum varve_status header_check(struct varve_slice content, const char *path,
                                       uint64_t manifest_id, struct varve_error *ret_error)
 {
@@ -155,16 +153,16 @@ static enum varve_status header_check(struct varve_slice content, const char *pa
     if (crc32c_unmask(fixed32_decode(at + HEADER_CRC)) != crc32c_extend(0, at, HEADER_CRC))
         return error_set_at(ret_error, VARVE_CORRUPT, path, HEADER_CRC,
                             "the manifest header is damaged (checksum mismatch)");
-    const enum varve_status status =
-        format_version_check(fixed32_decode(at + HEADER_VERSION), path, HEADER_VERSION, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(
+        format_version_check(fixed32_decode(at + HEADER_VERSION), path, HEADER_VERSION, ret_error));
     if (fixed32_decode(at + HEADER_RESERVED) != 0 || fixed64_decode(at + HEADER_ID) != manifest_id)
         return error_set_at(ret_error, VARVE_CORRUPT, path, HEADER_ID,
                             "the manifest's id does not match its file name");
     return VARVE_OK;
 }
 
+/* Reads the whole manifest into the empty buf `ret`, which the caller frees also after a
+ * failure. */
 static enum varve_status content_read(struct env *env, const char *path, struct buf *ret,
                                       struct varve_error *ret_error)
 {
@@ -173,8 +171,10 @@ static enum varve_status content_read(struct env *env, const char *path, struct 
     enum varve_status status = env_open(env, path, ENV_OPEN_READ, &file);
     if (status == VARVE_OK)
         status = env_file_size(file, &bytes);
+    if (status == VARVE_OK && bytes > SIZE_MAX)
+        status = VARVE_TOO_LARGE;
     if (status == VARVE_OK)
-        status = bytes <= SIZE_MAX ? buf_reserve(ret, (size_t)bytes) : VARVE_TOO_LARGE;
+        status = buf_reserve(ret, (size_t)bytes);
     if (status == VARVE_OK)
         status = env_file_read(file, 0, ret->data, (size_t)bytes, &ret->size);
     if (file != NULL)
@@ -185,7 +185,8 @@ static enum varve_status content_read(struct env *env, const char *path, struct 
     return VARVE_OK;
 }
 
-/* Decodes a record and passes it to `each`. */
+/* Decodes the edit in a record's payload and passes it to `each`. `path`, `offset` and `number`
+ * identify the record in an error message. */
 static enum varve_status record_apply(struct varve_slice payload, const char *path, uint64_t offset,
                                       uint64_t number, manifest_edit_fn each, void *context,
                                       struct varve_error *ret_error)
@@ -205,32 +206,28 @@ enum varve_status manifest_read(struct env *env, const char *path, uint64_t mani
                                 bool *ret_valid_follows, struct varve_error *ret_error)
 {
     struct buf content = {0};
-    uint64_t bad_offset = UINT64_MAX;
-    bool valid_follows = false;
     enum varve_status status = content_read(env, path, &content, ret_error);
-    if (status != VARVE_OK)
-        goto out;
-    status = header_check(buf_slice(&content), path, manifest_id, ret_error);
-    if (status != VARVE_OK)
-        goto out;
+    const struct varve_slice all = buf_slice(&content);
+    if (status == VARVE_OK)
+        status = header_check(all, path, manifest_id, ret_error);
+
+    /* Apply the records, which are numbered from 1, up to the end or the first bad one. */
     size_t at = MANIFEST_HEADER_BYTES;
-    for (uint64_t number = 1; at < content.size; number++) {
-        struct varve_slice rest = varve_slice_of(content.data + at, content.size - at),
-                           payload = {0};
-        if (!record_take(manifest_id, rest, number, number, &payload)) {
-            bad_offset = at;
-            valid_follows =
-                find_valid_record(manifest_id, buf_slice(&content), at, number) < content.size;
+    uint64_t number = 1;
+    for (; status == VARVE_OK && at < all.size; number++) {
+        struct varve_slice payload = {0};
+        if (!record_decode(manifest_id, slice_skip(all, at), number, number, &payload))
             break;
-        }
         status = record_apply(payload, path, at, number, each, context, ret_error);
-        if (status != VARVE_OK)
-            goto out;
         at += MANIFEST_RECORD_HEADER_BYTES + payload.size;
     }
-    *ret_bad_offset = bad_offset;
-    *ret_valid_follows = valid_follows;
-out:
+
+    if (status == VARVE_OK) {
+        const bool has_bad_record = at < all.size;
+        *ret_bad_offset = has_bad_record ? at : UINT64_MAX;
+        *ret_valid_follows =
+            has_bad_record && find_valid_record(manifest_id, all, at, number) < all.size;
+    }
     buf_deinit(&content);
     return status;
 }
@@ -242,22 +239,27 @@ enum varve_status manifest_read_around_damage(struct env *env, const char *path,
 {
     struct buf content = {0};
     enum varve_status status = content_read(env, path, &content, ret_error);
+    const struct varve_slice all = buf_slice(&content);
     if (status == VARVE_OK)
-        status = header_check(buf_slice(&content), path, manifest_id, ret_error);
-    struct varve_slice all = buf_slice(&content);
-    if (status == VARVE_CORRUPT && find_valid_record(manifest_id, all, 0, 1) < all.size) {
+        status = header_check(all, path, manifest_id, ret_error);
+
+    /* A valid record shows that this is the right manifest, although its header is bad. */
+    if (status == VARVE_CORRUPT &&
+        find_valid_record(manifest_id, all, /* bad_offset */ 0, /* bad_number */ 1) < all.size) {
         damaged(context, 0, MANIFEST_HEADER_BYTES);
         status = VARVE_OK;
     }
+
     size_t at = MANIFEST_HEADER_BYTES;
-    for (uint64_t number = 1; status == VARVE_OK && at < content.size; number++) {
-        struct varve_slice rest = varve_slice_of(content.data + at, content.size - at),
-                           payload = {0};
-        if (!record_take(manifest_id, rest, number, number, &payload)) {
-            size_t next = find_valid_record(manifest_id, buf_slice(&content), at, number);
+    uint64_t number = 1; /* that the record at `at` must have */
+    while (status == VARVE_OK && at < all.size) {
+        struct varve_slice payload = {0};
+        if (!record_decode(manifest_id, slice_skip(all, at), number, number, &payload)) {
+            /* Continue at the next valid record, with whatever number it has. */
+            const size_t next = find_valid_record(manifest_id, all, at, number);
             damaged(context, at, next - at);
-            if (next < content.size)
-                number = fixed64_decode(content.data + next + RECORD_NUMBER) - 1;
+            if (next < all.size)
+                number = fixed64_decode(all.data + next + RECORD_NUMBER);
             at = next;
             continue;
         }
@@ -267,6 +269,7 @@ enum varve_status manifest_read_around_damage(struct env *env, const char *path,
             status = VARVE_OK;
         }
         at += MANIFEST_RECORD_HEADER_BYTES + payload.size;
+        number++;
     }
     buf_deinit(&content);
     return status;

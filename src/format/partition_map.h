@@ -14,7 +14,7 @@
 
 /* True if index and filter together are large enough to be partitioned. If not, they are always
  * read as a whole, and the table has no map. */
-static inline bool partition_map_pays(uint64_t index_bytes, uint64_t filter_bytes)
+static inline bool partition_map_is_worthwhile(uint64_t index_bytes, uint64_t filter_bytes)
 {
     return index_bytes + filter_bytes > 8192;
 }

@@ -48,7 +48,8 @@ uint8_t *put_reference_encode(uint8_t *at, const struct varve_attributes *attrib
     return varint64_encode(at, reference->block_bytes);
 }
 
-/* A block is stored compressed only if that makes it smaller. */
+/* Decodes where a large value is stored; `in` must hold nothing else. The block cannot be larger
+ * than the value, because it is compressed only if that makes it smaller. */
 static bool reference_decode(struct varve_slice in, struct value_reference *ret)
 {
     return slice_take_varint(&in, &ret->value_bytes) &&
@@ -57,7 +58,8 @@ static bool reference_decode(struct varve_slice in, struct value_reference *ret)
            ret->block_bytes <= ret->value_bytes && ret->value_bytes <= VARVE_VALUE_BYTES_MAX;
 }
 
-/* An absent attribute is 0 in the struct, so a stored 0 could not be told from it. */
+/* Takes the attributes that `flags` names from the front of `*in`. Returns false if one is
+ * truncated or 0, which in the struct would mean that it is absent. */
 static bool attributes_take(struct varve_slice *in, uint8_t flags, struct varve_attributes *ret)
 {
     if ((flags & PUT_EXPIRES) != 0 &&
@@ -84,9 +86,10 @@ enum varve_status put_decode(struct varve_slice stored, struct put *ret_put)
         stored.size > VARVE_VALUE_BYTES_MAX)
         return status_raise(VARVE_CORRUPT);
 
-    if ((flags & PUT_VALUE_BLOCK) != 0)
-        return reference_decode(stored, &ret_put->reference) ? VARVE_OK
-                                                             : status_raise(VARVE_CORRUPT);
-    ret_put->value = stored;
+    /* The rest is the value itself, or the place of the block that holds it. */
+    if ((flags & PUT_VALUE_BLOCK) == 0)
+        ret_put->value = stored;
+    else if (!reference_decode(stored, &ret_put->reference))
+        return status_raise(VARVE_CORRUPT);
     return VARVE_OK;
 }

@@ -80,9 +80,9 @@ static inline void put_set_expiry(uint8_t *stored, uint64_t expires_ms)
     fixed64_encode(stored + PUT_FLAGS_BYTES, expires_ms);
 }
 
-/* Treats `stored` as untrusted. VARVE_UNSUPPORTED: an unknown flag. VARVE_CORRUPT: it is truncated,
- * an attribute is 0, or the value exceeds VARVE_VALUE_BYTES_MAX. The place of a value block is
- * checked only when the block is read. */
+/* Decodes the stored form of a put, which is untrusted. VARVE_UNSUPPORTED: an unknown flag.
+ * VARVE_CORRUPT: it is truncated, an attribute is 0, or the value exceeds VARVE_VALUE_BYTES_MAX.
+ * The place of a value block is checked only when the block is read. */
 MUST_CHECK enum varve_status put_decode(struct varve_slice stored, struct put *ret_put);
 
 /* A shortcut for scans. Most puts have a time of change and no other attribute; for these, it

@@ -64,10 +64,10 @@ uint64_t varve_replica_headroom_bytes(struct varve_db *db);
  * room. Fails like varve_flush. */
 MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
 
-/* A replica opens writing the oldest version of the format that this build knows, so that an older
- * build can still open it, and fetch its checkpoints. This lets new files have `format`, until the
- * store is closed; a lower number changes nothing. VARVE_UNSUPPORTED: this build does not know it.
- */
+/* Lets new files have the format version `format`, until the store is closed. A lower number
+ * changes nothing. A replica opens writing the oldest version that this build knows, so that an
+ * older build can still open it, and fetch its checkpoints. VARVE_UNSUPPORTED: this build does not
+ * know `format`. */
 MUST_CHECK enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned format);
 
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
@@ -170,8 +170,8 @@ void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batc
 
 struct varve_applied {
     struct varve_batch *batch; /* from varve_batch_decode; borrowed during the call */
-    enum varve_status
-        status; /* result: VARVE_OK, VARVE_CONFLICT, or VARVE_MOVED for other replica metadata */
+    /* Result: VARVE_OK, VARVE_CONFLICT, or VARVE_MOVED for other replica metadata. */
+    enum varve_status status;
     uint64_t revision; /* result: 0 unless it is accepted */
 };
 

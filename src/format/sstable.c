@@ -80,6 +80,7 @@ static uint64_t *property_number(struct sstable_properties *p, uint64_t tag)
     }
 }
 
+/* The key that `tag` names; NULL if the property is unknown or not a key. */
 static struct buf *property_key(struct sstable_properties *p, uint64_t tag)
 {
     if (tag == SSTABLE_PROPERTY_SMALLEST)
@@ -90,24 +91,25 @@ static struct buf *property_key(struct sstable_properties *p, uint64_t tag)
 enum varve_status sstable_properties_encode(const struct sstable_properties *properties,
                                             struct buf *out)
 {
-    struct sstable_properties p = *properties; /* borrows the keys */
+    struct sstable_properties p = *properties; /* a shallow copy, for the non-const accessors */
+
+    /* Each required property is a number or a key. */
     for (uint64_t tag = 1; tag <= SSTABLE_PROPERTY_MAX; tag++) {
-        enum varve_status status = buf_append_varint(out, tag);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(buf_append_varint(out, tag));
         const uint64_t *number = property_number(&p, tag);
-        status = number != NULL ? buf_append_prefixed(out, varve_slice_of(number, sizeof *number))
-                                : buf_append_prefixed(out, buf_slice(property_key(&p, tag)));
-        if (status != VARVE_OK)
-            return status;
+        if (number != NULL)
+            RETURN_UNLESS_OK(buf_append_prefixed(out, varve_slice_of(number, sizeof *number)));
+        else
+            RETURN_UNLESS_OK(buf_append_prefixed(out, buf_slice(property_key(&p, tag))));
     }
-    if (p.partition_map.size == 0)
+
+    if (p.partition_map.size == 0) /* a small table has none */
         return VARVE_OK;
-    enum varve_status status = buf_append_varint(out, SSTABLE_PROPERTY_PARTITION_MAP);
-    return status == VARVE_OK ? buf_append_prefixed(out, buf_slice(&p.partition_map)) : status;
+    RETURN_UNLESS_OK(buf_append_varint(out, SSTABLE_PROPERTY_PARTITION_MAP));
+    return buf_append_prefixed(out, buf_slice(&p.partition_map));
 }
 
-static bool properties_agree(const struct sstable_properties *p)
+static bool properties_are_consistent(const struct sstable_properties *p)
 {
     struct varve_slice smallest = buf_slice(&p->smallest), largest = buf_slice(&p->largest);
     return p->entry_count != 0 && p->tombstone_count <= p->entry_count &&
@@ -119,8 +121,11 @@ static bool properties_agree(const struct sstable_properties *p)
            entry_key_compare(smallest, largest) <= 0;
 }
 
-static enum varve_status property_take(struct varve_slice *bytes, uint64_t *last_tag, size_t *known,
-                                       struct sstable_properties *p)
+/* Takes one property from the front of `*bytes` and stores it in `p`. Its tag must be above
+ * *last_tag, which is updated. If every table must have this property, increments
+ * *required_count. */
+static enum varve_status property_take(struct varve_slice *bytes, uint64_t *last_tag,
+                                       size_t *required_count, struct sstable_properties *p)
 {
     uint64_t tag = 0;
     struct varve_slice content = {0};
@@ -133,14 +138,15 @@ static enum varve_status property_take(struct varve_slice *bytes, uint64_t *last
 
     uint64_t *number = property_number(p, tag);
     struct buf *key = property_key(p, tag);
-    if (number != NULL || key != NULL)
-        (*known)++;
-    if (number != NULL) {
-        if (content.size != sizeof *number)
-            return status_raise(VARVE_CORRUPT);
-        *number = fixed64_decode(content.data);
-    }
-    return key != NULL ? buf_assign(key, content) : VARVE_OK;
+    if (number == NULL && key == NULL)
+        return VARVE_OK; /* a property from a newer version, which may be ignored */
+    (*required_count)++;
+    if (key != NULL)
+        return buf_assign(key, content);
+    if (content.size != sizeof *number)
+        return status_raise(VARVE_CORRUPT);
+    *number = fixed64_decode(content.data);
+    return VARVE_OK;
 }
 
 enum varve_status sstable_properties_decode(struct varve_slice bytes,
@@ -148,15 +154,16 @@ enum varve_status sstable_properties_decode(struct varve_slice bytes,
 {
     struct sstable_properties p = {0};
     uint64_t last_tag = 0;
-    size_t known = 0;
+    size_t required_count = 0;
     enum varve_status status = VARVE_OK;
     while (bytes.size != 0 && status == VARVE_OK)
-        status = property_take(&bytes, &last_tag, &known, &p);
+        status = property_take(&bytes, &last_tag, &required_count, &p);
 
     if (status == VARVE_OK &&
         (entry_key_is_newer(buf_slice(&p.smallest)) || entry_key_is_newer(buf_slice(&p.largest))))
         status = status_raise(VARVE_UNSUPPORTED);
-    if (status == VARVE_OK && (known != SSTABLE_PROPERTY_MAX || !properties_agree(&p)))
+    if (status == VARVE_OK &&
+        (required_count != SSTABLE_PROPERTY_MAX || !properties_are_consistent(&p)))
         status = status_raise(VARVE_CORRUPT);
 
     if (status != VARVE_OK) {
@@ -185,7 +192,7 @@ bool sstable_header_decode(struct varve_slice file, struct sstable_identity *ret
                                               .salt = fixed64_decode(file.data + HEADER_SALT)};
     const uint32_t version = fixed32_decode(file.data + HEADER_VERSION);
 
-    /* All other bytes follow from those. */
+    /* Encoding these fields again and comparing checks the magic and the crc. */
     uint8_t expected[SSTABLE_HEADER_BYTES];
     sstable_header_encode(expected, identity, version);
     if (!format_version_is_known(version) || memcmp(file.data, expected, sizeof expected) != 0)
@@ -239,6 +246,7 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
     ret_footer->version = fixed32_decode(bytes + FOOTER_VERSION);
     if (!format_version_is_known(ret_footer->version))
         return status_raise(VARVE_UNSUPPORTED);
+
     struct sstable_footer footer = {
         .filter = footer_handle_decode(bytes + FOOTER_FILTER),
         .index = footer_handle_decode(bytes + FOOTER_INDEX),
@@ -247,6 +255,8 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
                      .salt = fixed64_decode(bytes + FOOTER_SALT)},
         .version = ret_footer->version,
     };
+
+    /* The file must end with filter, index, properties and footer, without gaps. */
     if (memcmp(bytes + FOOTER_RESERVED, reserved, sizeof reserved) != 0 ||
         file_bytes < SSTABLE_FOOTER_BYTES ||
         !handle_ends_at(footer.properties, file_bytes - SSTABLE_FOOTER_BYTES) ||

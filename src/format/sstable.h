@@ -10,16 +10,18 @@
  *           masked crc32c (fixed32). The crc covers the salt, the file id and the block's offset
  *           (fixed64 each), then the bytes as stored and the compression. So a block from another
  *           table or another offset fails the check, and so does a value that imitates a block.
- *   value block: one large value, with SSTABLE_VALUE_BLOCK_FLAG in its compression byte. Before it
- * stands its prefix, a stored block of 8 bytes: the mark "vblk" and the size of the value block as
- * stored (fixed32). filter: bloom.h, or 0 bytes index:  a block (block.h) whose keys separate the
- * data blocks: key k is >= the last key of data block k and < the first key of block k + 1. Values
- * are handles: offset and size (varints); the size excludes the trailer of 5 bytes. properties:
- * fields (varint tag, varint length, bytes) in ascending order of tags; numbers are fixed64. Tags
- * up to SSTABLE_PROPERTY_MAX are required; unknown ones are ignored. footer: 96 bytes: handles of
- * filter, index, properties (fixed64 offset, fixed64 size each), file id (fixed64), format version
- * (fixed32), salt (fixed64), reserved (16 zeros), masked crc32c of the bytes before it (fixed32),
- * magic "varvesst" (8)
+ *   value block: one large value, with SSTABLE_VALUE_BLOCK_FLAG in its compression byte. Before
+ *           it stands its prefix, a stored block of 8 bytes: the mark "vblk" and the size of the
+ *           value block as stored (fixed32).
+ *   filter: bloom.h, or 0 bytes
+ *   index:  a block (block.h) whose keys separate the data blocks: key k is >= the last key of
+ *           data block k and < the first key of block k + 1. Values are handles: offset and size
+ *           (varints); the size excludes the trailer of 5 bytes.
+ *   properties: fields (varint tag, varint length, bytes) in ascending order of tags; numbers are
+ *           fixed64. Tags up to SSTABLE_PROPERTY_MAX are required; unknown ones are ignored.
+ *   footer: 96 bytes: handles of filter, index, properties (fixed64 offset, fixed64 size each),
+ *           file id (fixed64), format version (fixed32), salt (fixed64), reserved (16 zeros),
+ *           masked crc32c of the bytes before it (fixed32), magic "varvesst" (8)
  */
 #ifndef FORMAT_SSTABLE_H
 #define FORMAT_SSTABLE_H
@@ -79,8 +81,9 @@ static inline struct block_handle value_block_handle(const struct value_referenc
 /* Writes the prefix at `offset` of the file, with its trailer. */
 void value_prefix_encode(uint8_t ret_stored[VALUE_PREFIX_STORED_BYTES],
                          struct sstable_identity identity, uint64_t offset, uint32_t block_bytes);
-/* False unless `stored` begins with an intact prefix that belongs at `offset`. Returns the handle
- * of the value block behind it, whose end is not checked. */
+/* Decodes the prefix that announces a value block, and returns the handle of that block, whose end
+ * is not checked. Returns false unless `stored` begins with an intact prefix that belongs at
+ * `offset`. */
 bool value_prefix_decode(struct varve_slice stored, struct sstable_identity identity,
                          uint64_t offset, struct block_handle *ret_block);
 
@@ -123,15 +126,17 @@ void sstable_properties_deinit(struct sstable_properties *properties);
 /* Appends the encoding to `out`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_properties_encode(const struct sstable_properties *properties,
                                                        struct buf *out);
-/* VARVE_CORRUPT: malformed, a missing field, or counts, ranges or keys that contradict each other.
- * VARVE_NO_MEMORY. The caller frees the result with sstable_properties_deinit. */
+/* Decodes a table's properties block. The caller frees the result with sstable_properties_deinit.
+ * VARVE_CORRUPT: it is malformed, a field is missing, or counts, ranges or keys contradict each
+ * other. VARVE_UNSUPPORTED: a key has a kind from a newer version. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_properties_decode(struct varve_slice bytes,
                                                        struct sstable_properties *ret);
 
-/* The header is needed only when the footer is lost. */
+/* Writes a table's header. Readers need it only when the footer is lost. */
 void sstable_header_encode(uint8_t ret_bytes[SSTABLE_HEADER_BYTES],
                            struct sstable_identity identity, uint32_t version);
-/* False unless `file` begins with an intact header of a format version that this build reads. */
+/* Reads the file id and the salt from the header at the start of `file`. Returns false unless the
+ * header is intact and has a format version that this build reads. */
 bool sstable_header_decode(struct varve_slice file, struct sstable_identity *ret_identity);
 
 struct sstable_footer {

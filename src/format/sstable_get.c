@@ -2,10 +2,12 @@
  * index cursor. */
 #include "format/index_cursor.h"
 
-/* Returns the iterator's current entry if it has the target's user key. */
-static inline enum varve_status found_take(const struct block_iterator *data,
-                                           struct varve_slice target, uint64_t *ret_tag,
-                                           struct varve_slice *ret_value)
+/* Returns the tag and the value of the iterator's current entry if it has the target's user key.
+ * Otherwise returns VARVE_NOT_FOUND, or the error if the iterator has failed or the key is
+ * invalid. */
+static inline enum varve_status entry_get_if_match(const struct block_iterator *data,
+                                                   struct varve_slice target, uint64_t *ret_tag,
+                                                   struct varve_slice *ret_value)
 {
     if (!data->base.valid)
         return status_failed(data->base.status) ? data->base.status : VARVE_NOT_FOUND;
@@ -18,11 +20,13 @@ static inline enum varve_status found_take(const struct block_iterator *data,
     return VARVE_OK;
 }
 
-/* Searches a pinned block for the target. *ret_after is true when the target is after all keys of
- * the block. The block stays pinned, in *ret_pin, only on VARVE_OK. */
+/* Looks up the target in the pinned data block `pin`. On VARVE_OK the pin moves to *ret_pin;
+ * otherwise it is released. Sets *ret_is_past_block if the result is VARVE_NOT_FOUND because the
+ * target is after all keys of the block. */
 static enum varve_status block_get(struct block_fetcher *fetcher, struct block_ref *pin,
-                                   struct varve_slice target, bool *ret_after, uint64_t *ret_tag,
-                                   struct varve_slice *ret_value, struct block_ref *ret_pin)
+                                   struct varve_slice target, bool *ret_is_past_block,
+                                   uint64_t *ret_tag, struct varve_slice *ret_value,
+                                   struct block_ref *ret_pin)
 {
     uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator data = {0};
@@ -30,8 +34,8 @@ static enum varve_status block_get(struct block_fetcher *fetcher, struct block_r
     enum varve_status status = block_iterator_init_marked(&data, pin->data, pin->marks);
     if (status == VARVE_OK) {
         block_iterator_seek_marked(&data, pin->marks, target);
-        *ret_after = !data.base.valid && data.base.status == VARVE_OK;
-        status = found_take(&data, target, ret_tag, ret_value);
+        *ret_is_past_block = !data.base.valid && data.base.status == VARVE_OK;
+        status = entry_get_if_match(&data, target, ret_tag, ret_value);
     }
     if (status == VARVE_OK)
         *ret_pin = *pin;
@@ -40,30 +44,33 @@ static enum varve_status block_get(struct block_fetcher *fetcher, struct block_r
     return status;
 }
 
-/* sstable_reader_get for a partitioned reader. Each index access may have to read a partition. */
-static enum varve_status partitioned_get(struct sstable_reader *reader,
-                                         struct block_fetcher *fetcher, struct varve_slice target,
-                                         bool fill, uint64_t *ret_tag,
-                                         struct varve_slice *ret_value, struct block_ref *ret_pin)
+/* Looks up the internal key `target` as sstable_reader_get does, in a table whose index is not in
+ * memory. Each use of the cursor may have to read a partition of the index. */
+static enum varve_status cursor_get(struct index_cursor *cursor, struct varve_slice target,
+                                    uint64_t *ret_tag, struct varve_slice *ret_value,
+                                    struct block_ref *ret_pin)
 {
-    struct index_cursor cursor = {0};
+    struct block_fetcher *fetcher = cursor->fetcher;
     size_t at = 0;
-    index_cursor_init(&cursor, reader, fetcher, fill);
-    enum varve_status status = index_cursor_find(&cursor, target, &at);
-    for (bool goes_on = status == VARVE_OK; goes_on; at++) {
+    RETURN_UNLESS_OK(index_cursor_find(cursor, target, &at));
+    for (; at < cursor->count; at++) {
         struct block_handle handle = {0};
         struct block_ref pin = {0};
-        bool after = false;
-        status = at < cursor.count ? index_cursor_handle(&cursor, at, &handle) : VARVE_NOT_FOUND;
-        if (status == VARVE_OK)
-            status = fetcher->fetch(fetcher, reader, handle, fill, &pin);
-        if (status == VARVE_OK)
-            status = block_get(fetcher, &pin, target, &after, ret_tag, ret_value, ret_pin);
-        goes_on = after && varve_slice_compare(entry_user_key(index_cursor_separator(&cursor, at)),
-                                               entry_user_key(target)) == 0;
+        bool is_past_block = false;
+        RETURN_UNLESS_OK(index_cursor_handle(cursor, at, &handle));
+        RETURN_UNLESS_OK(fetcher->fetch(fetcher, cursor->reader, handle, cursor->fill, &pin));
+        const enum varve_status status =
+            block_get(fetcher, &pin, target, &is_past_block, ret_tag, ret_value, ret_pin);
+
+        /* The search continues only if the target is past this block's last key. Even then the next
+         * block can have the target's user key only if the separator, this block's key in the
+         * index, has it too. */
+        if (!is_past_block ||
+            varve_slice_compare(entry_user_key(index_cursor_separator(cursor, at)),
+                                entry_user_key(target)) != 0)
+            return status;
     }
-    index_cursor_release(&cursor);
-    return status;
+    return VARVE_NOT_FOUND;
 }
 
 enum varve_status sstable_reader_get(struct sstable_reader *reader, struct block_fetcher *fetcher,
@@ -71,18 +78,25 @@ enum varve_status sstable_reader_get(struct sstable_reader *reader, struct block
                                      struct varve_slice *ret_value, struct block_ref *ret_pin)
 {
     const struct sstable_index *index = sstable_reader_index(reader);
-    if (index == NULL)
-        return partitioned_get(reader, fetcher, target, fill, ret_tag, ret_value, ret_pin);
+    if (index == NULL) { /* it is not in memory, but is read in partitions */
+        struct index_cursor cursor = {0};
+        index_cursor_init(&cursor, reader, fetcher, fill);
+        const enum varve_status status = cursor_get(&cursor, target, ret_tag, ret_value, ret_pin);
+        index_cursor_release(&cursor);
+        return status;
+    }
+
     for (size_t at = sstable_index_find(index, target); at < index->count; at++) {
         struct block_ref pin = {0};
-        bool after = false;
-        enum varve_status status = block_fetch_at(fetcher, reader, index, at, fill, &pin);
-        if (status == VARVE_OK)
-            status = block_get(fetcher, &pin, target, &after, ret_tag, ret_value, ret_pin);
-        /* If the target is after this block's last key, it is not after its separator. All keys of
-         * the next block are. So that block can only have the target's user key if the separator
-         * has it too. */
-        if (!after || !sstable_index_user_key_is(index, at, entry_user_key(target)))
+        bool is_past_block = false;
+        RETURN_UNLESS_OK(block_fetch_at(fetcher, reader, index, at, fill, &pin));
+        const enum varve_status status =
+            block_get(fetcher, &pin, target, &is_past_block, ret_tag, ret_value, ret_pin);
+
+        /* The search continues only if the target is past this block's last key. Even then the next
+         * block can have the target's user key only if the separator, this block's key in the
+         * index, has it too. */
+        if (!is_past_block || !sstable_index_user_key_is(index, at, entry_user_key(target)))
             return status;
     }
     return VARVE_NOT_FOUND;

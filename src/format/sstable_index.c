@@ -51,6 +51,8 @@ static struct varve_slice separator_at(const struct separators *separators, size
     return varve_slice_of(separators->bytes + begin, separators->ends[at] - begin);
 }
 
+/* Allocates room for the `count` separators of an index block of `block_bytes`. VARVE_CORRUPT if
+ * the block cannot have that many. The caller frees them, also after a failure. */
 static enum varve_status separators_new(struct separators *separators, uint64_t count,
                                         size_t block_bytes, uint64_t data_end)
 {
@@ -78,7 +80,9 @@ static enum varve_status offsets_new(struct sstable_index *index, uint64_t count
         index->offsets = malloc(((size_t)count + 1) * sizeof *index->offsets);
     else
         index->far = malloc(((size_t)count + 1) * sizeof *index->far);
-    return index->offsets != NULL || index->far != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+    if (index->offsets == NULL && index->far == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    return VARVE_OK;
 }
 
 static void offset_set(struct sstable_index *index, size_t at, uint64_t offset)
@@ -92,39 +96,46 @@ static void offset_set(struct sstable_index *index, size_t at, uint64_t offset)
 static enum varve_status sizes_new(struct sstable_index *index, uint64_t count)
 {
     index->sizes = malloc((size_t)count * sizeof *index->sizes);
-    return index->sizes != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+    if (index->sizes == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    return VARVE_OK;
 }
 
-/* Validates and records the place of block `at`. Until then, its offset is the end of the block
- * before it. */
-static bool handle_take(struct sstable_index *index, size_t at, struct varve_slice value,
-                        uint64_t data_end)
+/* Decodes the handle in `value`, and records it as the place of data block `at`. Returns false if
+ * it is malformed, ends after `data_end`, or does not follow the previous block. */
+static bool handle_add(struct sstable_index *index, size_t at, struct varve_slice value,
+                       uint64_t data_end)
 {
     struct block_handle handle = {0};
     if (!block_handle_decode(value, &handle) || handle.size == 0 ||
         !block_handle_fits(handle, data_end))
         return false;
 
+    /* So far, offset `at` holds the end of the previous block. Only value blocks may lie between
+     * that and this one, and only a table with value blocks has `sizes`. */
     const uint64_t previous_end = sstable_index_offset(index, at);
-    if (index->sizes == NULL ? handle.offset != previous_end
-                             : handle.offset < previous_end || handle.size > UINT32_MAX)
+    if (index->sizes == NULL && handle.offset != previous_end)
         return false;
-
-    if (index->sizes != NULL)
+    if (index->sizes != NULL) {
+        if (handle.offset < previous_end || handle.size > UINT32_MAX)
+            return false;
         index->sizes[at] = (uint32_t)handle.size;
+    }
     offset_set(index, at, handle.offset);
     offset_set(index, at + 1, block_handle_end(handle));
     return true;
 }
 
-/* Validates and adds the next separator and its handle. */
-static enum varve_status entry_take(struct sstable_index *index, struct separators *separators,
-                                    struct varve_slice key, struct varve_slice value)
+/* Adds the next entry of the index block: its key, which separates two data blocks, to
+ * `separators`, and its value, a block handle, to `index`. VARVE_CORRUPT if there are too many
+ * entries, the handle is invalid, or the keys do not ascend. */
+static enum varve_status entry_add(struct sstable_index *index, struct separators *separators,
+                                   struct varve_slice key, struct varve_slice value)
 {
     const size_t at = separators->count, begin = at != 0 ? separators->ends[at - 1] : 0;
     if (at == separators->count_max || key.size > separators->bytes_max - begin)
         return status_raise(VARVE_CORRUPT);
-    if (!handle_take(index, at, value, separators->data_end))
+    if (!handle_add(index, at, value, separators->data_end))
         return status_raise(VARVE_CORRUPT);
     if (at != 0 && entry_key_compare(separator_at(separators, at - 1), key) >= 0)
         return status_raise(VARVE_CORRUPT);
@@ -135,15 +146,17 @@ static enum varve_status entry_take(struct sstable_index *index, struct separato
     return VARVE_OK;
 }
 
-static enum varve_status entries_take(struct sstable_index *index, struct separators *separators,
-                                      struct varve_slice block)
+/* Validates all entries of the index block, and adds their keys to `separators` and their block
+ * handles to `index`. */
+static enum varve_status entries_add_all(struct sstable_index *index, struct separators *separators,
+                                         struct varve_slice block)
 {
     struct block_iterator it = {0};
     enum varve_status status = block_iterator_init(&it, block);
     if (status == VARVE_OK)
         block_iterator_seek_first(&it);
     while (status == VARVE_OK && it.base.valid) {
-        status = entry_take(index, separators, it.base.key, it.base.value);
+        status = entry_add(index, separators, it.base.key, it.base.value);
         if (status == VARVE_OK)
             block_iterator_next(&it);
     }
@@ -153,8 +166,9 @@ static enum varve_status entries_take(struct sstable_index *index, struct separa
     return status;
 }
 
-static bool index_agrees(const struct sstable_index *index, const struct separators *separators,
-                         const struct sstable_properties *properties, uint64_t data_end)
+static bool index_covers_table(const struct sstable_index *index,
+                               const struct separators *separators,
+                               const struct sstable_properties *properties, uint64_t data_end)
 {
     return separators->count == properties->data_block_count &&
            sstable_index_offset(index, separators->count) == data_end &&
@@ -180,31 +194,39 @@ static struct varve_slice group_separator(const struct sstable_index *index, siz
                           index->groups[group].last_bytes);
 }
 
-static size_t numbered_bytes(struct varve_slice user_key, size_t skipped)
+/* How many bytes of the key its number holds, if the number begins after `skipped` bytes. */
+static size_t bytes_in_number(struct varve_slice user_key, size_t skipped)
 {
     return min_u64(user_key.size - skipped, PREFIX_BYTES);
 }
 
-/* Fills the groups and their numbers, and returns the size of their last separators. */
+/* Describes each group of separators: the place of its last separator in `index->keys`, the number
+ * that stands for that separator in searches, and the length of the prefix that all its keys share.
+ * Returns the total size of the last separators. */
 static size_t groups_pack(struct sstable_index *index, const struct separators *separators)
 {
     size_t bytes = 0;
-    struct varve_slice before = {0};
+    struct varve_slice previous = {0};
     for (size_t g = 0; g < group_count(index->count); g++) {
         const struct varve_slice last = separator_at(separators, group_last(index->count, g));
         const struct varve_slice user_key = entry_user_key(last);
+
+        /* The group's keys lie between the previous group's last one and its own, so they begin
+         * with the bytes that these two share. */
+        const size_t shared = g > 0 ? user_key_common(previous, user_key) : index->common_bytes;
         index->group_prefixes[g] = user_key_number(user_key, index->common_bytes);
-        index->groups[g] = (struct index_group){
-            .last_at = (uint32_t)bytes,
-            .last_bytes = (uint16_t)last.size,
-            .skipped = (uint16_t)(g > 0 ? user_key_common(before, user_key) : index->common_bytes)};
+        index->groups[g] = (struct index_group){.last_at = (uint32_t)bytes,
+                                                .last_bytes = (uint16_t)last.size,
+                                                .skipped = (uint16_t)shared};
         bytes += last.size;
-        before = user_key;
+        previous = user_key;
     }
     return bytes;
 }
 
-/* Numbers the separators, and sizes their tails, which begin at `end`. Returns where they end. */
+/* Computes each separator's number, which holds the 8 bytes after its group's shared prefix. Also
+ * reserves a place in `index->keys` for its tail, the rest of the separator. The tails begin at
+ * offset `end`; returns where they end. */
 static size_t prefixes_pack(struct sstable_index *index, const struct separators *separators,
                             size_t end)
 {
@@ -213,12 +235,16 @@ static size_t prefixes_pack(struct sstable_index *index, const struct separators
         const size_t skipped = index->groups[i / GROUP_SIZE].skipped;
         index->prefixes[i] = user_key_number(user_key, skipped);
         index->tail_begins[i] = (uint32_t)end;
+        /* The last separator of a group is stored whole, and has no tail. */
         if (i != group_last(index->count, i / GROUP_SIZE))
-            end += TAIL_BYTES_MIN + user_key.size - skipped - numbered_bytes(user_key, skipped);
+            end += TAIL_BYTES_MIN + user_key.size - skipped - bytes_in_number(user_key, skipped);
     }
     return end;
 }
 
+/* Fills `index->keys`. The last separator of each group is copied whole. Of the others only the
+ * tail is kept: what follows the group's shared prefix and the up to 8 bytes in the separator's
+ * number. */
 static void keys_pack(struct sstable_index *index, const struct separators *separators)
 {
     for (size_t i = 0; i < index->count; i++) {
@@ -228,19 +254,21 @@ static void keys_pack(struct sstable_index *index, const struct separators *sepa
             memcpy(index->keys + group->last_at, separator.data, separator.size);
             continue;
         }
-        const size_t numbered = numbered_bytes(entry_user_key(separator), group->skipped);
+        const size_t numbered = bytes_in_number(entry_user_key(separator), group->skipped);
         const size_t skipped = group->skipped + numbered;
         uint8_t *tail = index->keys + index->tail_begins[i];
-        tail[0] = (uint8_t)numbered;
+        tail[0] = (uint8_t)numbered; /* tells the key's own zeros from the number's padding */
         memcpy(tail + 1, separator.data + skipped, separator.size - skipped);
     }
 }
 
-/* Builds the search arrays from the separators. */
+/* Builds the arrays in which the index is searched from the decoded separators. After
+ * VARVE_NO_MEMORY, the caller frees the index. */
 static enum varve_status index_pack(struct sstable_index *index,
                                     const struct separators *separators)
 {
-    const size_t count = index->count = separators->count, groups = group_count(count);
+    const size_t count = separators->count, groups = group_count(count);
+    index->count = count;
     index->common_bytes = user_key_common(entry_user_key(separator_at(separators, 0)),
                                           entry_user_key(separator_at(separators, count - 1)));
     index->prefixes = malloc((count + groups) * sizeof *index->prefixes);
@@ -250,12 +278,35 @@ static enum varve_status index_pack(struct sstable_index *index,
     if (index->prefixes == NULL || index->tail_begins == NULL || index->groups == NULL ||
         index->hints == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    index->group_prefixes = index->prefixes + count;
-    index->keys = malloc(prefixes_pack(index, separators, groups_pack(index, separators)));
+    index->group_prefixes = index->prefixes + count; /* the two share one allocation */
+
+    /* `keys` holds the last separator of each group, and then the tails of all others. */
+    const size_t tails_begin = groups_pack(index, separators);
+    const size_t keys_bytes = prefixes_pack(index, separators, tails_begin);
+    index->keys = malloc(keys_bytes);
     if (index->keys == NULL)
         return status_raise(VARVE_NO_MEMORY);
     keys_pack(index, separators);
     return VARVE_OK;
+}
+
+/* Decodes the index block into `separators`, checks it against the table's properties, and then
+ * packs it into `index` for searches. The caller frees both, also after a failure. */
+static enum varve_status index_build(struct sstable_index *index, struct separators *separators,
+                                     struct varve_slice block,
+                                     const struct sstable_properties *properties, uint64_t data_end)
+{
+    const uint64_t count = properties->data_block_count;
+    RETURN_UNLESS_OK(separators_new(separators, count, block.size, data_end));
+    RETURN_UNLESS_OK(offsets_new(index, count, data_end));
+    if (properties->value_block_count > 0) /* sizes do not follow from the offsets then */
+        RETURN_UNLESS_OK(sizes_new(index, count));
+    offset_set(index, 0, SSTABLE_HEADER_BYTES);
+
+    RETURN_UNLESS_OK(entries_add_all(index, separators, block));
+    if (!index_covers_table(index, separators, properties, data_end))
+        return status_raise(VARVE_CORRUPT);
+    return index_pack(index, separators);
 }
 
 enum varve_status sstable_index_init(struct sstable_index *index, struct varve_slice block,
@@ -263,23 +314,7 @@ enum varve_status sstable_index_init(struct sstable_index *index, struct varve_s
 {
     struct sstable_index made = {0};
     struct separators separators = {0};
-    const uint64_t count = properties->data_block_count;
-    enum varve_status status = separators_new(&separators, count, block.size, data_end);
-    if (status == VARVE_OK)
-        status = offsets_new(&made, count, data_end);
-    if (status == VARVE_OK && properties->value_block_count > 0)
-        status = sizes_new(&made, count);
-    if (status == VARVE_OK)
-        offset_set(&made, 0, SSTABLE_HEADER_BYTES);
-
-    /* Decode the block, check it against the properties, and only then pack it for searches. */
-    if (status == VARVE_OK)
-        status = entries_take(&made, &separators, block);
-    if (status == VARVE_OK && !index_agrees(&made, &separators, properties, data_end))
-        status = status_raise(VARVE_CORRUPT);
-    if (status == VARVE_OK)
-        status = index_pack(&made, &separators);
-
+    const enum varve_status status = index_build(&made, &separators, block, properties, data_end);
     separators_deinit(&separators);
     if (status == VARVE_OK)
         *index = made;
@@ -316,25 +351,28 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index)
            index->tail_begins[index->count - 1];
 }
 
-/* `max` is an upper bound because only keys vary in size, and a key is no larger in memory than in
- * the index block. `far` needs 4 more bytes per entry, but `block_bytes` covers these: it includes
- * a 4-byte restart offset per entry, which is not kept in memory. */
 struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
                                                    size_t block_bytes)
 {
     const size_t count = (size_t)properties->data_block_count;
-    const size_t entry_bytes = PREFIX_BYTES + 2 * sizeof(uint32_t) + TAIL_BYTES_MIN;
+    /* In memory, an entry has a number, two offsets and a tail. */
+    const size_t packed_bytes_min = PREFIX_BYTES + 2 * sizeof(uint32_t) + TAIL_BYTES_MIN;
+    const size_t added = added_bytes(count, properties->value_block_count > 0);
+
+    /* Most likely, each entry is smaller than in the block by the keys' common prefix and 8 more
+     * bytes. */
     const size_t common = user_key_common(entry_user_key(buf_slice(&properties->smallest)),
                                           entry_user_key(buf_slice(&properties->largest)));
-    const size_t least = count * entry_bytes, saved = count * (common + PREFIX_BYTES);
-    const size_t added = added_bytes(count, properties->value_block_count > 0);
-    return (struct size_estimate){
-        .likely = added + (block_bytes > least + saved ? block_bytes - saved : least),
-        .max = added + block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
-    };
+    const size_t saved = count * (common + PREFIX_BYTES);
+    const size_t likely = max_u64(left_of(block_bytes, saved), count * packed_bytes_min);
+
+    /* Only keys vary in size, and a key is no larger in memory than in the block. 64-bit offsets
+     * need 4 more bytes per entry, but so do the block's restart offsets, which are not kept. */
+    const size_t max = block_bytes + (count + 1) * (packed_bytes_min - ENTRY_BYTES_MIN);
+    return (struct size_estimate){.likely = added + likely, .max = added + max};
 }
 
-/* A separator that is the last of its group has no tail. */
+/* Returns the tail of separator `at`, which must not be the last of its group. */
 static struct varve_slice tail_at(const struct sstable_index *index, size_t at)
 {
     return varve_slice_of(index->keys + index->tail_begins[at],
@@ -348,7 +386,7 @@ static int tail_compare(const struct sstable_index *index, size_t at, struct var
 {
     const struct varve_slice tail = tail_at(index, at);
     const size_t common = index->groups[at / GROUP_SIZE].skipped;
-    const size_t numbered = numbered_bytes(user_key, common), skipped = common + numbered;
+    const size_t numbered = bytes_in_number(user_key, common), skipped = common + numbered;
     if (tail.data[0] != numbered)
         return tail.data[0] < numbered ? -1 : 1;
     return varve_slice_compare(varve_slice_of(tail.data + 1, tail.size - TAIL_BYTES_MIN),
@@ -360,9 +398,10 @@ static bool separator_is_before(const struct sstable_index *index, size_t at,
 {
     const int order = tail_compare(index, at, entry_user_key(target));
     const struct varve_slice tail = tail_at(index, at);
-    return order != 0 ? order < 0
-                      : fixed64_decode(tail.data + tail.size - ENTRY_TAG_BYTES) >
-                            entry_key_tag(target); /* newer entries come first */
+    if (order != 0)
+        return order < 0;
+    /* Newer entries, which have greater tags, come first. */
+    return fixed64_decode(tail.data + tail.size - ENTRY_TAG_BYTES) > entry_key_tag(target);
 }
 
 static bool group_is_before(const struct sstable_index *index, size_t group,
@@ -383,7 +422,8 @@ bool sstable_index_user_key_is(const struct sstable_index *index, size_t at,
            tail_compare(index, at, user_key) == 0;
 }
 
-/* The first position in [begin, end) whose number is >= `prefix`; `end` if there is none. */
+/* Returns the first position in [begin, end) whose number is >= `prefix`; `end` if there is none.
+ * This binary search has no branch that depends on the numbers. */
 static inline size_t prefix_lower_bound(const uint64_t *prefixes, size_t begin, size_t end,
                                         uint64_t prefix)
 {
@@ -396,16 +436,20 @@ static inline size_t prefix_lower_bound(const uint64_t *prefixes, size_t begin, 
     return (size_t)(at - prefixes);
 }
 
-/* The first position in [begin, end) that is not before the target; `end` if there is none. */
-__attribute__((always_inline)) static inline size_t
-search(const struct sstable_index *index, const uint64_t *prefixes, size_t begin, size_t end,
-       size_t skipped, struct varve_slice target,
-       bool (*is_before)(const struct sstable_index *index, size_t at, struct varve_slice target))
+/* Returns the first position in [begin, end) whose key is not before `target`; `end` if there is
+ * none. `prefixes` has a number for each key, made of its 8 bytes after the first `skipped`.
+ * `is_before` compares a whole key. */
+__attribute__((always_inline)) static inline size_t key_lower_bound(
+    const struct sstable_index *index, const uint64_t *prefixes, size_t begin, size_t end,
+    size_t skipped, struct varve_slice target,
+    bool (*is_before)(const struct sstable_index *index, size_t at, struct varve_slice target))
 {
     const uint64_t prefix = user_key_number(entry_user_key(target), skipped);
     size_t low = prefix_lower_bound(prefixes, begin, end, prefix);
     if (low == end || prefixes[low] != prefix)
         return low;
+
+    /* The keys in [low, high) have the target's number, so they must be compared in full. */
     size_t high = prefix == UINT64_MAX ? end : prefix_lower_bound(prefixes, low, end, prefix + 1);
     while (low < high) {
         const size_t middle = low + (high - low) / 2;
@@ -421,15 +465,23 @@ size_t sstable_index_find(const struct sstable_index *index, struct varve_slice 
 {
     const struct varve_slice user_key = entry_user_key(target);
     const size_t common = index->common_bytes, groups = group_count(index->count);
+
+    /* All separators begin with the same `common` bytes. A target that does not is before or after
+     * all of them. */
     const int order = memcmp(user_key.data, index->keys, min_u64(user_key.size, common));
     if (order != 0)
         return order < 0 ? 0 : index->count;
     if (user_key.size < common)
         return 0;
+
+    /* Separators are kept in groups. Find the first group whose last one is >= the target. */
     const size_t group =
-        search(index, index->group_prefixes, 0, groups, common, target, group_is_before);
+        key_lower_bound(index, index->group_prefixes, 0, groups, common, target, group_is_before);
     if (group == groups)
         return index->count;
+
+    /* Prefetch the group's numbers for the search, and its cache hints for the fetch that
+     * follows. */
     const size_t first = group * GROUP_SIZE, last = group_last(index->count, group);
     for (size_t at = first; at <= last; at += CACHE_LINE_BYTES / sizeof *index->prefixes) {
         __builtin_prefetch(&index->prefixes[at]);
@@ -437,6 +489,8 @@ size_t sstable_index_find(const struct sstable_index *index, struct varve_slice 
     }
     __builtin_prefetch(&index->prefixes[last]);
     __builtin_prefetch(&index->hints[last]);
-    return search(index, index->prefixes, first, last, index->groups[group].skipped, target,
-                  separator_is_before);
+
+    /* The last separator needs no comparison: it is the result if all others are too small. */
+    return key_lower_bound(index, index->prefixes, first, last, index->groups[group].skipped,
+                           target, separator_is_before);
 }

@@ -37,11 +37,13 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index);
 struct size_estimate {
     size_t likely, max;
 };
-/* Estimates sstable_index_memory_bytes from a table's properties and its index block's size. */
+/* Estimates the likely and the largest result of sstable_index_memory_bytes, from a table's
+ * properties and the size of its index block. */
 struct size_estimate sstable_index_memory_estimate(const struct sstable_properties *properties,
                                                    size_t block_bytes);
 
-/* The first block whose separator is >= the internal key `target`; `count` if there is none. */
+/* Returns the first data block whose separator, its key in the index, is >= the internal key
+ * `target`; `count` if there is none. */
 size_t sstable_index_find(const struct sstable_index *index, struct varve_slice target);
 
 /* True when the separator of block `at` (< count) has this user key. */

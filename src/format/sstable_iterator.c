@@ -54,48 +54,55 @@ struct sstable_iterator {
     struct prefetch data_prefetch, value_prefetch;
 };
 
-static struct sstable_iterator *of(struct entry_iterator *it)
+static struct sstable_iterator *sstable_iterator_of(struct entry_iterator *it)
 {
     return (struct sstable_iterator *)(void *)it;
 }
 
-static inline void value_drop(struct sstable_iterator *it)
+static inline void value_release(struct sstable_iterator *it)
 {
     if (it->value.pin != NULL)
         it->index.fetcher->release(it->index.fetcher, &it->value);
 }
 
-static void block_drop(struct sstable_iterator *it)
+static void block_release(struct sstable_iterator *it)
 {
-    value_drop(it);
+    value_release(it);
     it->index.fetcher->release(it->index.fetcher, &it->pin);
     it->pinned_at = it->index.count;
 }
 
 /* Invalidates the iterator, at either end of the table or after a failure. */
-static void stop(struct sstable_iterator *it, enum varve_status status)
+static void invalidate(struct sstable_iterator *it, enum varve_status status)
 {
-    block_drop(it);
+    block_release(it);
     it->base.valid = false;
     it->base.status = status;
 }
 
-/* Requests prefetching if the block at `handle` continues a sequential scan. A scan may pass over
- * small blocks of the other kind. */
+/* Records that the iterator has reached the block at `handle`. If that continues a sequential scan,
+ * asks the kernel to prefetch what follows. `was_read`: the block came from the file, not from the
+ * block cache. */
 static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *reader,
                              struct block_handle handle, bool was_read)
 {
-    const bool sequential = prefetch->read_end != 0 && handle.offset > prefetch->read_end &&
-                            handle.offset - prefetch->read_end <= PREFETCH_BYTES_MIN;
-    const uint64_t end = prefetch->read_end = handle.offset + handle.size;
-    if (!sequential)
+    /* A scan may leave small gaps, because data blocks and value blocks are interleaved. */
+    const bool is_sequential = prefetch->read_end != 0 && handle.offset > prefetch->read_end &&
+                               handle.offset - prefetch->read_end <= PREFETCH_BYTES_MIN;
+    const uint64_t end = handle.offset + handle.size;
+    prefetch->read_end = end;
+    if (!is_sequential) {
         prefetch->bytes = prefetch->until = 0;
-    if (!sequential || !was_read || end + prefetch->bytes / 2 < prefetch->until)
+        return;
+    }
+
+    /* Nothing is needed for a cached block, or while over half of the last request is ahead. */
+    if (!was_read || end + prefetch->bytes / 2 < prefetch->until)
         return;
 
+    /* Each request is twice as large as the last one, within limits. */
     const uint64_t from = max_u64(prefetch->until, end);
-    prefetch->bytes = prefetch->bytes == 0 ? PREFETCH_BYTES_MIN
-                                           : min_u64(2 * prefetch->bytes, PREFETCH_BYTES_MAX);
+    prefetch->bytes = min_u64(max_u64(2 * prefetch->bytes, PREFETCH_BYTES_MIN), PREFETCH_BYTES_MAX);
     sstable_reader_will_read(reader, from, prefetch->bytes);
     prefetch->until = from + prefetch->bytes;
 }
@@ -122,53 +129,40 @@ static void readahead_fill(struct sstable_iterator *it, size_t at, struct block_
                                (int64_t)it->readahead.capacity - (int64_t)held);
 }
 
-/* A block that is damaged in the readahead buffer is fetched, because it may still be cached. */
-static enum varve_status block_take(struct sstable_iterator *it, size_t at,
+/* Puts data block `at` into `it->pin`: from the readahead buffer if that holds it, and otherwise
+ * through the fetcher. */
+static enum varve_status block_load(struct sstable_iterator *it, size_t at,
                                     struct block_handle handle)
 {
     if (block_readahead_holds(&it->readahead, handle)) {
-        enum varve_status status =
+        const enum varve_status status =
             block_readahead_take(&it->readahead, it->index.reader, handle, &it->pin.data);
         it->pin.was_read = true;
         if (status != VARVE_CORRUPT)
             return status;
+        /* The block is damaged on the disk, but the cache may still have a good copy. */
     }
     const struct index_cursor *index = &it->index;
-    return index->resident != NULL ? block_fetch_at(index->fetcher, index->reader, index->resident,
-                                                    at, index->fill, &it->pin)
-                                   : index->fetcher->fetch(index->fetcher, index->reader, handle,
-                                                           index->fill, &it->pin);
+    if (index->resident != NULL) /* an index in memory has hints that speed up the cache */
+        return block_fetch_at(index->fetcher, index->reader, index->resident, at, index->fill,
+                              &it->pin);
+    return index->fetcher->fetch(index->fetcher, index->reader, handle, index->fill, &it->pin);
 }
 
-/* Pins block `at`. False when there is no such block or it is damaged; the iterator is then
- * invalid. */
-static bool block_enter(struct sstable_iterator *it, size_t at)
+/* Pins data block `at` in place of the current one, and points the block iterator at it. */
+static enum varve_status block_replace(struct sstable_iterator *it, size_t at)
 {
-    if (at >= it->index.count) {
-        stop(it, VARVE_OK);
-        return false;
-    }
-    if (it->pinned_at == at)
-        return true;
-
     struct block_handle handle;
-    enum varve_status status = index_cursor_handle(&it->index, at, &handle);
-    if (status != VARVE_OK) {
-        stop(it, status);
-        return false;
-    }
+    RETURN_UNLESS_OK(index_cursor_handle(&it->index, at, &handle));
 
-    /* Replace the pinned block. A scan reads several blocks at once, into the readahead buffer. */
+    /* A scan reads several blocks at once, into the readahead buffer. That decision depends on the
+     * old block, so it comes before the release. */
     const bool reads_ahead =
         may_read_ahead(it, at) && !block_readahead_holds(&it->readahead, handle);
-    block_drop(it);
+    block_release(it);
     if (reads_ahead)
         readahead_fill(it, at, handle);
-    status = block_take(it, at, handle);
-    if (status != VARVE_OK) {
-        stop(it, status);
-        return false;
-    }
+    RETURN_UNLESS_OK(block_load(it, at, handle));
     it->pinned_at = at;
 
     /* Let the kernel prefetch only while blocks are entered in order. */
@@ -177,21 +171,32 @@ static bool block_enter(struct sstable_iterator *it, size_t at)
     it->next_at = at + 1;
     prefetch_advance(&it->data_prefetch, it->index.reader, handle, it->pin.was_read);
 
-    status = block_iterator_init_marked(&it->data, it->pin.data, it->pin.marks);
-    if (status != VARVE_OK) {
-        stop(it, status);
-        return false;
-    }
-    return true;
+    return block_iterator_init_marked(&it->data, it->pin.data, it->pin.marks);
 }
 
-/* Makes the block iterator's entry the current one, or invalidates the iterator on an error.
- * Returns true in both cases, and false only if the block iterator has run off either end of the
- * block. */
-static inline bool entry_show(struct sstable_iterator *it)
+/* Makes data block `at` the current one. If there is no such block or it cannot be read,
+ * invalidates the iterator and returns false. */
+static bool block_enter(struct sstable_iterator *it, size_t at)
+{
+    if (at >= it->index.count) {
+        invalidate(it, VARVE_OK);
+        return false;
+    }
+    if (it->pinned_at == at)
+        return true;
+    const enum varve_status status = block_replace(it, at);
+    if (status != VARVE_OK)
+        invalidate(it, status);
+    return status == VARVE_OK;
+}
+
+/* Updates the table's iterator after the iterator of its current block has moved: takes over that
+ * entry, or its error. Returns false only if the move has left the block at either end, so that the
+ * caller must continue in the next block. */
+static inline bool adopt_block_position(struct sstable_iterator *it)
 {
     const struct entry_iterator *data = &it->data.base;
-    value_drop(it);
+    value_release(it);
     if (data->valid && entry_key_is_valid(data->key)) {
         it->base.valid = true;
         it->base.status = VARVE_OK;
@@ -199,10 +204,10 @@ static inline bool entry_show(struct sstable_iterator *it)
         it->base.value = data->value;
         return true;
     }
-    if (data->valid)
-        stop(it, entry_key_refuse(data->key));
+    if (data->valid) /* but its key is not */
+        invalidate(it, entry_key_refuse(data->key));
     else if (data->status != VARVE_OK)
-        stop(it, data->status);
+        invalidate(it, data->status);
     else
         return false;
     return true;
@@ -210,7 +215,7 @@ static inline bool entry_show(struct sstable_iterator *it)
 
 /* If the iterator failed on a damaged block and may skip damage, counts the block, clears the error
  * and returns true. */
-static inline bool is_to_skip(struct sstable_iterator *it)
+static inline bool skip_if_damaged(struct sstable_iterator *it)
 {
     const enum varve_status status = it->base.status;
     if (it->base.valid || it->skipped == NULL || !status_is_damage(status))
@@ -220,8 +225,10 @@ static inline bool is_to_skip(struct sstable_iterator *it)
     return true;
 }
 
-/* If the index cannot be read, the bound is ignored: a move that needs that part reports it. */
-static size_t bound_block(struct sstable_iterator *it, struct bound *bound)
+/* Returns the outermost block that may have entries within `bound`. Looks it up in the index at the
+ * first call. If the index cannot be read, the bound is ignored: a move that needs that part
+ * reports it. */
+static size_t bound_resolve(struct sstable_iterator *it, struct bound *bound)
 {
     size_t at = 0;
     if (bound->key.size > 0 && index_cursor_find(&it->index, bound->key, &at) == VARVE_OK)
@@ -230,9 +237,9 @@ static size_t bound_block(struct sstable_iterator *it, struct bound *bound)
     return bound->at;
 }
 
-/* Lets a scan of block `at` prefetch the next block, and the entry to that block what it needs for
- * the one after. */
-static void following_locate(struct sstable_iterator *it, size_t at)
+/* Tells the block iterator where the block after `at` probably is in memory, so that it can
+ * prefetch across the boundary. Also prefetches what this function will read for the next block. */
+static void prefetch_next_block(struct sstable_iterator *it, size_t at)
 {
     const struct sstable_index *index = it->index.resident;
     if (index == NULL || it->index.fetcher->locate == NULL || at + 2 >= index->count)
@@ -241,101 +248,117 @@ static void following_locate(struct sstable_iterator *it, size_t at)
     __builtin_prefetch(atomic_load_explicit(&index->hints[at + 2], memory_order_relaxed));
 }
 
-static void go_first_of_block(struct sstable_iterator *it, size_t at)
+/* Moves to the first entry of block `at`, or of the next intact block if damage is skipped. Beyond
+ * the end bound, the iterator becomes invalid. */
+static void seek_first_in_block(struct sstable_iterator *it, size_t at)
 {
     do {
-        if (at > bound_block(it, &it->end)) {
-            stop(it, VARVE_OK);
+        if (at > bound_resolve(it, &it->end)) {
+            invalidate(it, VARVE_OK);
         } else if (block_enter(it, at)) {
-            following_locate(it, at);
+            prefetch_next_block(it, at);
             block_iterator_seek_first(&it->data);
-            (void)entry_show(it); /* every block has an entry, or is reported as damaged */
+            /* Every block has an entry, or is reported as damaged. */
+            (void)adopt_block_position(it);
         }
         at++;
-    } while (is_to_skip(it));
+    } while (skip_if_damaged(it));
 }
 
-static void go_last_of_block(struct sstable_iterator *it, size_t at)
+/* Moves to the last entry of block `at`, or of the previous intact block if damage is skipped.
+ * Before the start bound, the iterator becomes invalid. */
+static void seek_last_in_block(struct sstable_iterator *it, size_t at)
 {
-    do {
-        if (at < bound_block(it, &it->start)) {
-            stop(it, VARVE_OK);
+    for (;; at--) {
+        if (at < bound_resolve(it, &it->start)) {
+            invalidate(it, VARVE_OK);
         } else if (block_enter(it, at)) {
             block_iterator_seek_last(&it->data);
-            (void)entry_show(it);
+            (void)adopt_block_position(it);
         }
-    } while (is_to_skip(it) && at-- > 0);
+        const bool was_skipped = skip_if_damaged(it);
+        if (!was_skipped || at == 0)
+            return;
+    }
 }
 
 static void seek_first(struct entry_iterator *base)
 {
-    go_first_of_block(of(base), 0);
+    seek_first_in_block(sstable_iterator_of(base), 0);
 }
 
 static void seek_last(struct entry_iterator *base)
 {
-    struct sstable_iterator *it = of(base);
-    go_last_of_block(it, bound_block(it, &it->end));
+    struct sstable_iterator *it = sstable_iterator_of(base);
+    seek_last_in_block(it, bound_resolve(it, &it->end));
 }
 
+/* Moves to the table's first entry >= `internal_key`. */
 static void seek(struct entry_iterator *base, struct varve_slice internal_key)
 {
-    struct sstable_iterator *it = of(base);
+    struct sstable_iterator *it = sstable_iterator_of(base);
     size_t at;
+    bool is_past_block = false;
     const enum varve_status status = index_cursor_find(&it->index, internal_key, &at);
-    if (status != VARVE_OK)
-        stop(it, status);
-    const bool entered = status == VARVE_OK && block_enter(it, at);
-    if (entered)
+    if (status != VARVE_OK) {
+        invalidate(it, status);
+    } else if (block_enter(it, at)) {
         block_iterator_seek_marked(&it->data, it->pin.marks, internal_key);
-    if ((entered && !entry_show(it)) || is_to_skip(it))
-        /* The target is between the block's last key and its separator, or the block was skipped as
-         * damaged. */
-        go_first_of_block(it, at + 1);
+        is_past_block = !adopt_block_position(it);
+    }
+
+    /* The index has only an upper bound for the keys of each block, so the target may be past the
+     * block's last key. Continue in the next block then, and also if this one is skipped as
+     * damaged. */
+    if (is_past_block || skip_if_damaged(it))
+        seek_first_in_block(it, at + 1);
 }
 
 static void next(struct entry_iterator *base)
 {
     assert(base->valid);
-    struct sstable_iterator *it = of(base);
+    struct sstable_iterator *it = sstable_iterator_of(base);
     const size_t at = it->pinned_at;
     block_iterator_next(&it->data);
-    if (!entry_show(it) || is_to_skip(it))
-        go_first_of_block(it, at + 1);
+    const bool has_left_block = !adopt_block_position(it);
+    if (has_left_block || skip_if_damaged(it))
+        seek_first_in_block(it, at + 1);
 }
 
+/* Moves to the table's previous entry, which may be the last one of the previous block. */
 static void prev(struct entry_iterator *base)
 {
     assert(base->valid);
-    struct sstable_iterator *it = of(base);
+    struct sstable_iterator *it = sstable_iterator_of(base);
     const size_t at = it->pinned_at;
     block_iterator_prev(&it->data);
-    if (entry_show(it) && !is_to_skip(it))
+    const bool has_left_block = !adopt_block_position(it);
+    if (!has_left_block && !skip_if_damaged(it))
         return;
     if (at == 0)
-        stop(it, VARVE_OK);
+        invalidate(it, VARVE_OK);
     else
-        go_last_of_block(it, at - 1);
+        seek_last_in_block(it, at - 1);
 }
 
+/* Sets put->value for the current entry, whose value is in a block of its own. That block stays
+ * pinned until the iterator moves. */
 static enum varve_status read_value(struct entry_iterator *base, struct put *put)
 {
     assert(base->valid);
-    struct sstable_iterator *it = of(base);
+    struct sstable_iterator *it = sstable_iterator_of(base);
 
-    /* A slow reader pauses and resumes on the same entry many times. */
+    /* The value may still be pinned: a slow reader pauses and resumes on one entry many times. */
     if (it->value.pin != NULL && it->value_offset == put->reference.block_offset &&
         it->value.data.size == put->reference.value_bytes) {
         put->value = it->value.data;
         return VARVE_OK;
     }
 
-    value_drop(it);
+    value_release(it);
     it->value_offset = put->reference.block_offset;
-    const enum varve_status status = sstable_reader_fetch_value(
-        it->index.reader, it->index.fetcher, &put->reference, it->index.fill, &it->value);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(sstable_reader_fetch_value(it->index.reader, it->index.fetcher,
+                                                &put->reference, it->index.fill, &it->value));
 
     prefetch_advance(&it->value_prefetch, it->index.reader, value_block_handle(&put->reference),
                      it->value.was_read);
@@ -345,8 +368,8 @@ static enum varve_status read_value(struct entry_iterator *base, struct put *put
 
 static void iterator_free(struct entry_iterator *base)
 {
-    struct sstable_iterator *it = of(base);
-    block_drop(it);
+    struct sstable_iterator *it = sstable_iterator_of(base);
+    block_release(it);
     index_cursor_release(&it->index);
     if (it->readahead.capacity > 0)
         it->index.fetcher->account(it->index.fetcher, 0, 0, -(int64_t)it->readahead.capacity);
@@ -378,21 +401,21 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
         return VARVE_NO_MEMORY;
     }
     index_cursor_init(&it->index, reader, fetcher, fill);
-    it->base.block = &it->data;
-    it->pinned_at = it->index.count;
-    it->end.at = it->index.count - 1;
+    it->base.block = &it->data;       /* enables the fast path of entry_iterator_step */
+    it->pinned_at = it->index.count;  /* no block is pinned */
+    it->end.at = it->index.count - 1; /* no bound */
     *ret_iterator = &it->base;
     return VARVE_OK;
 }
 
 void sstable_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)
 {
-    of(it)->skipped = skipped;
+    sstable_iterator_of(it)->skipped = skipped;
 }
 
 void sstable_iterator_bound(struct entry_iterator *it, struct varve_slice start,
                             struct varve_slice end)
 {
-    of(it)->start.key = start;
-    of(it)->end.key = end;
+    sstable_iterator_of(it)->start.key = start;
+    sstable_iterator_of(it)->end.key = end;
 }

@@ -30,11 +30,14 @@ struct sstable_search {
 };
 void sstable_search_deinit(struct sstable_search *search);
 
-/* Finds the next data block. VARVE_END, VARVE_NO_MEMORY. */
+/* Finds the next intact data block, and sets the gap to the damaged bytes before it. Returns
+ * VARVE_END if there is none; the gap then covers the rest of the file, unless no data block is
+ * missing there. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_search_next(struct sstable_search *search);
 
-/* Like entry_iterator_read_value, for an entry of the block found. The value is valid until the
- * next call. VARVE_CORRUPT, VARVE_UNSUPPORTED (compression), VARVE_NO_MEMORY. */
+/* Sets put->value for an entry of the block found, if that value is in a block of its own. The
+ * value is valid until the next call. VARVE_CORRUPT, VARVE_UNSUPPORTED (compression),
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_search_read_value(struct sstable_search *search,
                                                        struct put *put);
 

@@ -50,7 +50,7 @@ struct sstable_writer {
 };
 
 /* Updates the memory meter to the size of the writer and its buffers, plus `more_bytes`. */
-static void memory_tell(struct sstable_writer *writer, size_t more_bytes)
+static void memory_meter_update(struct sstable_writer *writer, size_t more_bytes)
 {
     size_t bytes = sizeof *writer + writer->out.capacity + writer->data.data.capacity +
                    writer->index.data.capacity + writer->index.restarts.capacity +
@@ -73,9 +73,7 @@ static uint32_t format_of(const struct sstable_writer *writer)
 static enum varve_status header_store(struct sstable_writer *writer, struct env *env)
 {
     uint64_t *salt = &writer->properties.salt;
-    const enum varve_status status = env_random(env, salt, sizeof *salt);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(env_random(env, salt, sizeof *salt));
 
     uint8_t header[SSTABLE_HEADER_BYTES];
     sstable_header_encode(header, identity_of(writer), format_of(writer));
@@ -130,15 +128,13 @@ void sstable_writer_free(struct sstable_writer *writer)
     free(writer);
 }
 
+/* Writes the buffered output to the file. A writer without a file only counts the bytes. */
 static enum varve_status out_write(struct sstable_writer *writer)
 {
     if (writer->out.size == 0)
         return VARVE_OK;
     if (writer->file != NULL) {
-        enum varve_status status =
-            env_file_write(writer->file, writer->out_offset, buf_slice(&writer->out));
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(env_file_write(writer->file, writer->out_offset, buf_slice(&writer->out)));
         /* Starts writeback now. Otherwise the final sync would flush the whole table at once and
          * delay all other I/O. */
         env_file_will_sync(writer->file, writer->out_offset, writer->out.size);
@@ -150,7 +146,9 @@ static enum varve_status out_write(struct sstable_writer *writer)
 
 static enum varve_status out_write_if_full(struct sstable_writer *writer)
 {
-    return writer->out.size >= WRITE_BYTES ? out_write(writer) : VARVE_OK;
+    if (writer->out.size < WRITE_BYTES)
+        return VARVE_OK;
+    return out_write(writer);
 }
 
 /* Appends a block and its trailer to the output, compressed if that saves enough space. `flags` go
@@ -160,21 +158,18 @@ static enum varve_status block_append(struct sstable_writer *writer, struct varv
                                       struct block_handle *ret_handle)
 {
     struct buf *out = &writer->out;
-    enum varve_status status = buf_reserve(out, block.size + SSTABLE_BLOCK_TRAILER_BYTES);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(out, block.size + SSTABLE_BLOCK_TRAILER_BYTES));
     uint64_t offset = writer->out_offset + out->size;
     uint8_t *at = out->data + out->size;
     size_t size = 0;
-    status = compress_block(&writer->compressor, compression, block, at, &size);
-    if (status != VARVE_OK)
-        return status;
-    if (size == 0) {
+    RETURN_UNLESS_OK(compress_block(&writer->compressor, compression, block, at, &size));
+    if (size == 0) { /* compression is off, or would save too little */
         compression = COMPRESSION_NONE;
         size = block.size;
-        if (size != 0)
-            memcpy(at, block.data, size);
+        slice_copy(at, block);
     }
+
+    /* The trailer: one byte for the compression and the flags, and a crc that covers it too. */
     at[size] = (uint8_t)(compression | flags);
     uint32_t crc = sstable_block_crc(identity_of(writer), offset, at, size + 1);
     fixed32_encode(at + size + 1, crc32c_mask(crc));
@@ -186,71 +181,69 @@ static enum varve_status block_append(struct sstable_writer *writer, struct varv
 static enum varve_status block_store(struct sstable_writer *writer, struct varve_slice block,
                                      enum compression compression, struct block_handle *ret_handle)
 {
-    const enum varve_status status = block_append(writer, block, compression, 0, ret_handle);
-    return status == VARVE_OK ? out_write_if_full(writer) : status;
+    RETURN_UNLESS_OK(block_append(writer, block, compression, /* flags */ 0, ret_handle));
+    return out_write_if_full(writer);
 }
 
-/* Appends a value block behind its prefix. The prefix is filled in last, because it has the size
- * after compression. */
-static enum varve_status value_store(struct sstable_writer *writer, struct varve_slice value,
-                                     struct value_reference *ret_reference)
+/* Appends a block for one large value to the output, and returns where it is. A short prefix
+ * precedes the block. It is filled in last, because it has the size after compression. */
+static enum varve_status value_block_store(struct sstable_writer *writer, struct varve_slice value,
+                                           struct value_reference *ret_reference)
 {
     const size_t prefix_at = writer->out.size;
     struct block_handle block = {0};
-    enum varve_status status = buf_append_zeros(&writer->out, VALUE_PREFIX_STORED_BYTES);
-    if (status == VARVE_OK)
-        status = block_append(writer, value, writer->options.compression, SSTABLE_VALUE_BLOCK_FLAG,
-                              &block);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_append_zeros(&writer->out, VALUE_PREFIX_STORED_BYTES));
+    RETURN_UNLESS_OK(
+        block_append(writer, value, writer->options.compression, SSTABLE_VALUE_BLOCK_FLAG, &block));
     value_prefix_encode(writer->out.data + prefix_at, identity_of(writer),
                         writer->out_offset + prefix_at, (uint32_t)block.size);
 
     *ret_reference = (struct value_reference){value.size, block.offset, block.size};
     writer->referred_bytes += value.size;
     writer->properties.value_block_count++;
-    memory_tell(writer, 0);
+    memory_meter_update(writer, 0);
     return out_write_if_full(writer);
 }
 
-static enum varve_status data_block_end(struct sstable_writer *writer)
+/* Appends the current data block to the output and starts a new one. The block's index entry stays
+ * pending until the first key of the next block is known. */
+static enum varve_status data_block_finish(struct sstable_writer *writer)
 {
+    assert(!writer->block_pending);
     struct varve_slice block = {0};
-    enum varve_status status = block_builder_finish(&writer->data, &block);
-    if (status != VARVE_OK)
-        return status;
-    status = block_store(writer, block, writer->options.compression, &writer->pending);
-    if (status != VARVE_OK)
-        return status;
-    struct buf key = writer->pending_key; /* the buffers are swapped to avoid a copy */
+    RETURN_UNLESS_OK(block_builder_finish(&writer->data, &block));
+    RETURN_UNLESS_OK(block_store(writer, block, writer->options.compression, &writer->pending));
+
+    /* Keep the block's last key for its index entry. The buffers are swapped to avoid a copy. */
+    struct buf key = writer->pending_key;
     writer->pending_key = writer->data.last_key;
     writer->data.last_key = key;
     writer->block_pending = true;
     writer->referred_bytes = 0;
     writer->properties.data_block_count++;
     block_builder_clear(&writer->data);
-    memory_tell(writer, 0);
+    memory_meter_update(writer, 0);
     return VARVE_OK;
 }
 
-/* Returns the size of the shortest separator of the user keys `last` <= `next`, or 0 if none is
- * shorter than `last`. If *ret_raise is true, the separator is a prefix of `last` with its final
- * byte incremented. Otherwise it is a prefix of `next`. */
-static size_t separator_size(struct varve_slice last, struct varve_slice next, bool *ret_raise)
+/* Finds the shortest key that sorts after the user key `last`, but before `next`. Returns its size,
+ * or 0 if none is shorter than `last`. If *ret_increment is true, it is a prefix of `last` with its
+ * final byte incremented. Otherwise it is a prefix of `next`. */
+static size_t separator_size(struct varve_slice last, struct varve_slice next, bool *ret_increment)
 {
-    size_t same = 0;
-    while (same < last.size && same < next.size && last.data[same] == next.data[same])
-        same++;
+    const size_t same = user_key_common(last, next);
     if (same + 1 >= last.size)
         return 0;
 
+    /* End at the first byte that differs, if there is room between the two bytes or `next`
+     * continues after it. */
     assert(same < next.size && last.data[same] < next.data[same]);
-    *ret_raise = last.data[same] + 1 < next.data[same];
-    if (*ret_raise || next.size > same + 1)
+    *ret_increment = last.data[same] + 1 < next.data[same];
+    if (*ret_increment || next.size > same + 1)
         return same + 1;
 
     /* No proper prefix of `next` separates the keys, so increment a later byte of `last`. */
-    *ret_raise = true;
+    *ret_increment = true;
     for (size_t i = same + 1; i + 1 < last.size; i++) {
         if (last.data[i] != UINT8_MAX)
             return i + 1;
@@ -258,51 +251,49 @@ static size_t separator_size(struct varve_slice last, struct varve_slice next, b
     return 0;
 }
 
-/* Builds an internal key s with last <= s < next. `next` is empty after the last block. */
+/* Builds the key of an index entry in `out`: a short internal key s with last <= s < next. `last`
+ * ends one data block and `next` begins the following one; it is empty after the last block. */
 static enum varve_status separator_make(struct varve_slice last, struct varve_slice next,
                                         struct buf *out)
 {
-    bool raise = false;
+    bool increment = false;
     size_t size = 0;
     struct varve_slice last_user = entry_user_key(last), next_user = {0};
     if (next.size != 0) {
         next_user = entry_user_key(next);
-        size = separator_size(last_user, next_user, &raise);
+        size = separator_size(last_user, next_user, &increment);
     }
-    if (size == 0)
+    if (size == 0) /* nothing shorter separates them */
         return buf_assign(out, last);
-    enum varve_status status =
-        buf_assign(out, varve_slice_of(raise ? last_user.data : next_user.data, size));
-    if (status != VARVE_OK)
-        return status;
-    if (raise)
+
+    RETURN_UNLESS_OK(
+        buf_assign(out, varve_slice_of(increment ? last_user.data : next_user.data, size)));
+    if (increment)
         out->data[size - 1]++;
     /* The separator's user key is greater than that of `last`, so use the tag that sorts first. */
     return buf_append_fixed64(out, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
 }
 
+/* Adds the index entry of the last finished data block, unless it has one already. `next` is the
+ * first key after that block, or empty at the end of the table. */
 static enum varve_status index_add_pending(struct sstable_writer *writer, struct varve_slice next)
 {
     if (!writer->block_pending)
         return VARVE_OK;
     struct varve_slice last = buf_slice(&writer->pending_key);
     assert(next.size == 0 || entry_key_compare(last, next) < 0);
-    enum varve_status status = separator_make(last, next, &writer->separator);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(separator_make(last, next, &writer->separator));
     uint8_t handle[BLOCK_HANDLE_BYTES_MAX];
     size_t size = (size_t)(block_handle_encode(handle, writer->pending) - handle);
-    status = block_builder_add(&writer->index, buf_slice(&writer->separator),
-                               varve_slice_of(handle, size));
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(block_builder_add(&writer->index, buf_slice(&writer->separator),
+                                       varve_slice_of(handle, size)));
     writer->block_pending = false;
     return VARVE_OK;
 }
 
 /* Records the key's hash for the filter. Skips a hash that equals the previous one, because it
  * would set the same bits again. */
-static enum varve_status hash_add(struct sstable_writer *writer, struct varve_slice user_key)
+static enum varve_status filter_add_key(struct sstable_writer *writer, struct varve_slice user_key)
 {
     if (writer->options.bloom_bits_per_key == 0)
         return VARVE_OK;
@@ -313,8 +304,9 @@ static enum varve_status hash_add(struct sstable_writer *writer, struct varve_sl
     return buf_append_fixed64(&writer->hashes, hash);
 }
 
-static void properties_count(struct sstable_properties *properties, struct varve_slice internal_key,
-                             const struct put *put)
+/* Counts an entry in the table's properties. */
+static void properties_add_entry(struct sstable_properties *properties,
+                                 struct varve_slice internal_key, const struct put *put)
 {
     const uint64_t tag = entry_key_tag(internal_key), sequence = entry_tag_sequence(tag);
     const uint64_t expires_ms = put->attributes.expires_at_ms;
@@ -345,13 +337,12 @@ static bool value_is_large(const struct sstable_writer *writer, struct varve_sli
            value.size / LARGE_VALUE_BLOCKS >= writer->options.block_bytes;
 }
 
+/* Stores the value in a block of its own, and appends an entry that refers to it. */
 static enum varve_status large_entry_append(struct sstable_writer *writer,
                                             struct varve_slice internal_key, const struct put *put)
 {
     struct value_reference reference;
-    const enum varve_status status = value_store(writer, put->value, &reference);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(value_block_store(writer, put->value, &reference));
 
     uint8_t stored[PUT_REFERENCE_BYTES_MAX];
     const uint8_t *end = put_reference_encode(stored, &put->attributes, &reference);
@@ -380,20 +371,21 @@ enum varve_status sstable_writer_add(struct sstable_writer *writer, struct varve
     assert(entry_key_is_valid(internal_key));
     assert(put->value.size == put_value_bytes(put));
 
-    enum varve_status status = index_add_pending(writer, internal_key);
-    if (status == VARVE_OK && writer->properties.entry_count == 0)
-        status = buf_assign(&writer->properties.smallest, internal_key);
-    if (status == VARVE_OK)
-        status = hash_add(writer, entry_user_key(internal_key));
-    if (status == VARVE_OK)
-        status = entry_append(writer, internal_key, put);
-    if (status != VARVE_OK)
-        return status;
-    properties_count(&writer->properties, internal_key, put);
+    /* If this key begins a data block, the previous block can now get its index entry. */
+    RETURN_UNLESS_OK(index_add_pending(writer, internal_key));
+    if (writer->properties.entry_count == 0)
+        RETURN_UNLESS_OK(buf_assign(&writer->properties.smallest, internal_key));
+    RETURN_UNLESS_OK(filter_add_key(writer, entry_user_key(internal_key)));
+    RETURN_UNLESS_OK(entry_append(writer, internal_key, put));
+    properties_add_entry(&writer->properties, internal_key, put);
 
+    /* A block also ends if it refers to many large values, because they would all be lost with
+     * it. */
     const bool is_full = block_builder_bytes(&writer->data) >= writer->options.block_bytes ||
                          writer->referred_bytes >= REFERRED_BYTES_MAX;
-    return is_full ? data_block_end(writer) : VARVE_OK;
+    if (is_full)
+        return data_block_finish(writer);
+    return VARVE_OK;
 }
 
 uint64_t sstable_writer_bytes(const struct sstable_writer *writer)
@@ -404,7 +396,9 @@ uint64_t sstable_writer_bytes(const struct sstable_writer *writer)
     return bytes;
 }
 
-/* Writes the filter block. Also builds the partition map, which needs the filter and `index`. */
+/* Builds the Bloom filter and appends it to the output; without a filter, the block is empty. For a
+ * large table, also builds the partition map, which lets readers load the filter and `index` in
+ * parts. */
 static enum varve_status filter_store(struct sstable_writer *writer, struct varve_slice index,
                                       struct block_handle *ret_handle)
 {
@@ -414,10 +408,10 @@ static enum varve_status filter_store(struct sstable_writer *writer, struct varv
         status = bloom_build((const uint64_t *)(const void *)writer->hashes.data,
                              writer->hashes.size / sizeof(uint64_t),
                              writer->options.bloom_bits_per_key, &filter);
-    memory_tell(writer, filter.capacity);
+    memory_meter_update(writer, filter.capacity);
     if (status == VARVE_OK)
         status = block_store(writer, buf_slice(&filter), COMPRESSION_NONE, ret_handle);
-    if (status == VARVE_OK && partition_map_pays(index.size, filter.size))
+    if (status == VARVE_OK && partition_map_is_worthwhile(index.size, filter.size))
         status = partition_map_build(index, buf_slice(&filter), &writer->properties.partition_map);
     buf_deinit(&filter);
     return status;
@@ -436,22 +430,14 @@ static enum varve_status properties_store(struct sstable_writer *writer,
 }
 
 /* Writes the filter, index and properties blocks and the footer. */
-static enum varve_status meta_store(struct sstable_writer *writer)
+static enum varve_status meta_blocks_store(struct sstable_writer *writer)
 {
     struct sstable_footer footer = {.identity = identity_of(writer), .version = format_of(writer)};
     struct varve_slice index = {0};
-    enum varve_status status = block_builder_finish(&writer->index, &index);
-    if (status != VARVE_OK)
-        return status;
-    status = filter_store(writer, index, &footer.filter);
-    if (status != VARVE_OK)
-        return status;
-    status = block_store(writer, index, COMPRESSION_NONE, &footer.index);
-    if (status != VARVE_OK)
-        return status;
-    status = properties_store(writer, &footer.properties);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(block_builder_finish(&writer->index, &index));
+    RETURN_UNLESS_OK(filter_store(writer, index, &footer.filter));
+    RETURN_UNLESS_OK(block_store(writer, index, COMPRESSION_NONE, &footer.index));
+    RETURN_UNLESS_OK(properties_store(writer, &footer.properties));
     uint8_t bytes[SSTABLE_FOOTER_BYTES];
     sstable_footer_encode(bytes, &footer);
     return buf_append(&writer->out, bytes, sizeof bytes);
@@ -459,10 +445,8 @@ static enum varve_status meta_store(struct sstable_writer *writer)
 
 static enum varve_status file_finish(struct sstable_writer *writer)
 {
-    enum varve_status status = env_file_sync(writer->file);
-    if (status != VARVE_OK)
-        return status;
-    status = env_file_close(writer->file);
+    RETURN_UNLESS_OK(env_file_sync(writer->file));
+    enum varve_status status = env_file_close(writer->file);
     writer->file = NULL;
     return status;
 }
@@ -472,28 +456,19 @@ enum varve_status sstable_writer_finish(struct sstable_writer *writer,
                                         uint64_t *ret_file_bytes)
 {
     assert(writer->properties.entry_count != 0);
-    enum varve_status status = VARVE_OK;
     if (writer->data.entries != 0)
-        status = data_block_end(writer);
-    if (status != VARVE_OK)
-        return status;
-    status = buf_assign(&writer->properties.largest, buf_slice(&writer->pending_key));
-    if (status != VARVE_OK)
-        return status;
-    status = index_add_pending(writer, (struct varve_slice){0});
-    if (status != VARVE_OK)
-        return status;
-    status = meta_store(writer);
-    if (status != VARVE_OK)
-        return status;
-    status = out_write(writer);
-    if (status != VARVE_OK)
-        return status;
-    status = writer->file != NULL ? file_finish(writer) : VARVE_OK;
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(data_block_finish(writer));
+
+    /* The last data block still lacks its index entry. Its last key is the table's largest. */
+    RETURN_UNLESS_OK(buf_assign(&writer->properties.largest, buf_slice(&writer->pending_key)));
+    RETURN_UNLESS_OK(index_add_pending(writer, /* next */ (struct varve_slice){0}));
+    RETURN_UNLESS_OK(meta_blocks_store(writer));
+    RETURN_UNLESS_OK(out_write(writer));
+    if (writer->file != NULL) /* without one, the writer only computes the size */
+        RETURN_UNLESS_OK(file_finish(writer));
+
     *ret_file_bytes = writer->out_offset;
     *ret_properties = writer->properties;
-    writer->properties = (struct sstable_properties){0};
+    writer->properties = (struct sstable_properties){0}; /* the caller owns them now */
     return VARVE_OK;
 }

@@ -27,6 +27,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "base/coding.h"
+#include "base/crc32c.h"
+
 #define WAL_MAGIC "varvewal"
 #define WAL_MAGIC_BYTES 8u
 #define WAL_HEADER_BLOCK_BYTES 4096u
@@ -73,6 +76,15 @@ static inline uint64_t wal_frame_bytes(uint64_t payload_bytes)
 {
     uint64_t bytes = WAL_FRAME_HEADER_BYTES + payload_bytes;
     return (bytes + WAL_FRAME_ALIGN - 1) & ~(uint64_t)(WAL_FRAME_ALIGN - 1);
+}
+
+/* The header crc of the frame at `frame`, not masked. The frame's other crc continues it. */
+static inline uint32_t wal_frame_header_crc(uint64_t salt, const uint8_t *frame)
+{
+    uint8_t bytes[sizeof salt];
+    fixed64_encode(bytes, salt);
+    return crc32c_extend(crc32c_extend(0, bytes, sizeof bytes), frame + WAL_FRAME_PAYLOAD_BYTES,
+                         WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES);
 }
 
 #endif

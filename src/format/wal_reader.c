@@ -9,11 +9,13 @@
  */
 #include "format/wal_reader.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "base/coding.h"
 #include "base/crc32c.h"
+#include "base/minmax.h"
 #include "format/entry.h"
 #include "format/version.h"
 
@@ -21,6 +23,8 @@
 
 static const char zero_bytes[WAL_HEADER_BLOCK_BYTES];
 
+/* Validates `block`, the header of a segment, and describes the first fault in `ret_error`.
+ * VARVE_CORRUPT; VARVE_UNSUPPORTED for an intact header of another format version. */
 static enum varve_status header_check(const struct wal_reader *reader, const uint8_t *block,
                                       struct varve_error *ret_error)
 {
@@ -32,10 +36,8 @@ static enum varve_status header_check(const struct wal_reader *reader, const uin
     if (crc != crc32c_extend(0, block, WAL_HEADER_CRC))
         return error_set_at(ret_error, VARVE_CORRUPT, path, WAL_HEADER_CRC,
                             "the segment header is damaged (checksum mismatch)");
-    const enum varve_status status = format_version_check(
-        fixed32_decode(block + WAL_HEADER_VERSION), path, WAL_HEADER_VERSION, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(format_version_check(fixed32_decode(block + WAL_HEADER_VERSION), path,
+                                          WAL_HEADER_VERSION, ret_error));
     if (fixed32_decode(block + WAL_HEADER_RESERVED) != 0 ||
         memcmp(block + WAL_HEADER_END, zero_bytes, WAL_HEADER_BLOCK_BYTES - WAL_HEADER_END) != 0)
         return error_set_at(ret_error, VARVE_CORRUPT, path, WAL_HEADER_RESERVED,
@@ -48,6 +50,8 @@ static enum varve_status header_check(const struct wal_reader *reader, const uin
     return VARVE_OK;
 }
 
+/* Reads and validates the segment's header. Takes the salt even from an invalid one, because a
+ * repair may still find frames with it. */
 static enum varve_status header_read(struct wal_reader *reader, struct varve_error *ret_error)
 {
     uint8_t block[WAL_HEADER_BLOCK_BYTES] = {0};
@@ -63,6 +67,9 @@ static enum varve_status header_read(struct wal_reader *reader, struct varve_err
     return header_check(reader, block, ret_error);
 }
 
+/* Sets the offset at which reading ends: the length that the manifest recorded when it sealed the
+ * segment, or the size of the file if `sealed_length` is 0. VARVE_CORRUPT for a length that the
+ * file cannot have. */
 static enum varve_status limit_set(struct wal_reader *reader, uint64_t sealed_length,
                                    struct varve_error *ret_error)
 {
@@ -81,6 +88,8 @@ static enum varve_status limit_set(struct wal_reader *reader, uint64_t sealed_le
     return VARVE_OK;
 }
 
+/* Initializes the reader, opens the segment's file and finds its size. The caller closes the
+ * reader, also after a failure. */
 static enum varve_status file_open(struct wal_reader *reader, struct env *env, const char *path,
                                    uint64_t segment_id, struct varve_error *ret_error)
 {
@@ -122,28 +131,26 @@ void wal_reader_close(struct wal_reader *reader)
         (void)env_file_close(reader->file); /* opened for reading only */
     reader->file = NULL;
     buf_deinit(&reader->window);
-    reader->window = (struct buf){0};
 }
 
-/* Loads [offset, offset + size), which must be within the file, and reads ahead. */
+/* Makes the reader's buffer, the window, hold the `size` bytes at `offset` of the file. If it has
+ * to read them, it also reads ahead. */
 static enum varve_status window_load(struct wal_reader *reader, uint64_t offset, size_t size)
 {
     struct buf *window = &reader->window;
     if (offset >= reader->window_offset && offset - reader->window_offset <= window->size &&
         window->size - (size_t)(offset - reader->window_offset) >= size)
-        return VARVE_OK;
+        return VARVE_OK; /* the window holds them already */
 
-    uint64_t left = reader->file_bytes - offset;
-    size_t want = size > reader->readahead_bytes ? size : reader->readahead_bytes;
-    if (want > left)
-        want = (size_t)left;
+    assert(offset <= reader->file_bytes && size <= reader->file_bytes - offset);
+    const size_t want =
+        min_u64(max_u64(size, reader->readahead_bytes), reader->file_bytes - offset);
     buf_clear(window);
-    enum varve_status status = buf_reserve(window, want);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(window, want));
     window->size = want;
 
-    if (reader->salvage)
+    enum varve_status status;
+    if (reader->salvage) /* unreadable sectors become zeros */
         status =
             env_file_salvage(reader->file, offset, window->data, want, &reader->unreadable_end);
     else
@@ -154,7 +161,9 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
     }
 
     reader->window_offset = offset;
-    return window->size >= size ? VARVE_OK : status_raise(VARVE_IO); /* the file has shrunk */
+    if (window->size < size) /* the file has shrunk since it was opened */
+        return status_raise(VARVE_IO);
+    return VARVE_OK;
 }
 
 static const uint8_t *window_at(const struct wal_reader *reader, uint64_t offset)
@@ -171,21 +180,16 @@ struct frame_header {
     uint32_t crc_so_far; /* over the salt and the header, up to the header's crc */
 };
 
-static uint32_t frame_header_crc(uint64_t salt, const uint8_t *at)
-{
-    uint8_t bytes[sizeof salt];
-    fixed64_encode(bytes, salt);
-    return crc32c_extend(crc32c_extend(0, bytes, sizeof bytes), at + WAL_FRAME_PAYLOAD_BYTES,
-                         WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES);
-}
-
-/* Decodes the header at `at`, WAL_FRAME_HEADER_BYTES long. False when it is not valid. */
+/* Decodes the frame header at `at`, which was read from `offset` in the file. Returns false unless
+ * it is an intact header of this segment, for a frame that ends by `limit` and has no sequence
+ * below `next_sequence`. Does not look at the payload. */
 static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *at, uint64_t offset,
                                 uint64_t next_sequence, uint64_t limit, struct frame_header *ret)
 {
     if (fixed64_decode(at + WAL_FRAME_SEGMENT) != reader->segment_id)
         return false;
 
+    /* A flag in the count of batches says that the payload ends with the position of a replica. */
     uint32_t payload_bytes = fixed32_decode(at + WAL_FRAME_PAYLOAD_BYTES);
     uint64_t frame_bytes = wal_frame_bytes(payload_bytes);
     const uint32_t count = fixed32_decode(at + WAL_FRAME_BATCH_COUNT);
@@ -202,12 +206,16 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
         .synced_offset = fixed64_decode(at + WAL_FRAME_SYNCED),
         .batch_count = count & ~WAL_FRAME_HAS_POSITION,
     };
+
+    /* Each batch takes one sequence, and all of them must be in range. */
     if (frame.first_sequence < next_sequence || frame.first_sequence > ENTRY_SEQUENCE_MAX ||
-        frame.batch_count > ENTRY_SEQUENCE_MAX + 1 - frame.first_sequence ||
-        frame.synced_offset > offset || frame.time.wall_ms > VARVE_MODIFIED_AT_MS_MAX)
+        frame.batch_count > ENTRY_SEQUENCE_MAX + 1 - frame.first_sequence)
+        return false;
+    /* When a frame was written, only the bytes before it can have been synced. */
+    if (frame.synced_offset > offset || frame.time.wall_ms > VARVE_MODIFIED_AT_MS_MAX)
         return false;
 
-    uint32_t crc = frame_header_crc(reader->salt, at);
+    uint32_t crc = wal_frame_header_crc(reader->salt, at);
     if (crc != crc32c_unmask(fixed32_decode(at + WAL_FRAME_HEADER_CRC)))
         return false;
     *ret = (struct frame_header){
@@ -228,36 +236,35 @@ static struct varve_position position_decode(const uint8_t *at)
     return (struct varve_position){n[0], n[1], n[2], n[3], n[4], (int64_t)n[5]};
 }
 
-/* Loads the frame at `offset` into the window. *ret_valid is false if no valid frame begins
- * there. */
-static enum varve_status frame_load(struct wal_reader *reader, uint64_t offset, bool *ret_valid,
+/* Reads and verifies the frame at `offset`. Its payload points into the reader's buffer. Returns
+ * VARVE_END if no valid frame begins there. */
+static enum varve_status frame_load(struct wal_reader *reader, uint64_t offset,
                                     struct wal_frame *ret_frame)
 {
-    *ret_valid = false;
-    uint64_t limit = reader->limit < reader->file_bytes ? reader->limit : reader->file_bytes;
+    /* A repair also reads files that are shorter than their sealed length. */
+    const uint64_t limit = min_u64(reader->limit, reader->file_bytes);
     if (limit < offset || limit - offset < WAL_FRAME_HEADER_BYTES)
-        return VARVE_OK;
-    enum varve_status status = window_load(reader, offset, WAL_FRAME_HEADER_BYTES);
-    if (status != VARVE_OK)
-        return status;
+        return VARVE_END;
+
+    /* Validate the header first, so that a damaged length cannot make the buffer grow. */
+    RETURN_UNLESS_OK(window_load(reader, offset, WAL_FRAME_HEADER_BYTES));
     struct frame_header header = {0};
     if (!frame_header_decode(reader, window_at(reader, offset), offset, reader->next_sequence,
                              limit, &header))
-        return VARVE_OK;
-    size_t frame_bytes = (size_t)(header.frame.end_offset - offset);
-    status = window_load(reader, offset, frame_bytes);
-    if (status != VARVE_OK)
-        return status;
+        return VARVE_END;
+
+    const size_t frame_bytes = (size_t)(header.frame.end_offset - offset);
+    RETURN_UNLESS_OK(window_load(reader, offset, frame_bytes));
     const uint8_t *at = window_at(reader, offset);
-    uint32_t crc = crc32c_extend(header.crc_so_far, at + WAL_FRAME_HEADER_CRC,
-                                 frame_bytes - WAL_FRAME_HEADER_CRC);
+    const uint32_t crc = crc32c_extend(header.crc_so_far, at + WAL_FRAME_HEADER_CRC,
+                                       frame_bytes - WAL_FRAME_HEADER_CRC);
     if (crc != header.crc_stored)
-        return VARVE_OK;
+        return VARVE_END;
+
     header.frame.payload = varve_slice_of(at + WAL_FRAME_HEADER_BYTES, header.payload_bytes);
     if (header.has_position)
         header.frame.position = position_decode(header.frame.payload.data + header.payload_bytes);
     *ret_frame = header.frame;
-    *ret_valid = true;
     return VARVE_OK;
 }
 
@@ -265,19 +272,16 @@ enum varve_status wal_reader_next(struct wal_reader *reader, struct wal_frame *r
 {
     if (reader->sealed && reader->offset == reader->limit)
         return VARVE_END;
-    bool valid = false;
-    struct wal_frame frame = {0};
-    enum varve_status status = frame_load(reader, reader->offset, &valid, &frame);
+    const enum varve_status status = frame_load(reader, reader->offset, ret_frame);
+    if (status == VARVE_END && reader->sealed) /* its valid frames end too early */
+        return status_raise(VARVE_CORRUPT);
     if (status != VARVE_OK)
         return status;
-    if (!valid)
-        return reader->sealed ? status_raise(VARVE_CORRUPT) : VARVE_END;
-    reader->offset = frame.end_offset;
-    reader->next_sequence = frame.first_sequence + frame.batch_count;
-    if (frame.synced_offset > reader->synced_offset)
-        reader->synced_offset = frame.synced_offset;
+
+    reader->offset = ret_frame->end_offset;
+    reader->next_sequence = ret_frame->first_sequence + ret_frame->batch_count;
+    reader->synced_offset = max_u64(reader->synced_offset, ret_frame->synced_offset);
     reader->frames++;
-    *ret_frame = frame;
     return VARVE_OK;
 }
 
@@ -294,18 +298,16 @@ enum varve_status wal_frame_next_batch(struct varve_slice *payload_rest,
     return VARVE_OK;
 }
 
-/* Checks the crc of a whole frame, piece by piece. The header must be valid. */
-static enum varve_status frame_crc_stream(struct wal_reader *reader,
-                                          const struct frame_header *header, bool *ret_valid)
+/* Sets *ret_valid to whether the crc of the whole frame matches. Its header must be valid. Reads
+ * the frame in pieces, so that a large one needs no large buffer. */
+static enum varve_status frame_crc_check(struct wal_reader *reader,
+                                         const struct frame_header *header, bool *ret_valid)
 {
     uint32_t crc = header->crc_so_far;
     uint64_t at = header->frame.offset + WAL_FRAME_HEADER_CRC;
     while (at < header->frame.end_offset) {
-        uint64_t left = header->frame.end_offset - at;
-        size_t piece = left < WINDOW_BYTES ? (size_t)left : WINDOW_BYTES;
-        enum varve_status status = window_load(reader, at, piece);
-        if (status != VARVE_OK)
-            return status;
+        const size_t piece = min_u64(header->frame.end_offset - at, WINDOW_BYTES);
+        RETURN_UNLESS_OK(window_load(reader, at, piece));
         crc = crc32c_extend(crc, window_at(reader, at), piece);
         at += piece;
     }
@@ -313,8 +315,9 @@ static enum varve_status frame_crc_stream(struct wal_reader *reader,
     return VARVE_OK;
 }
 
-/* Returns the file offset of the first valid frame header in the window at or after `from`, and
- * sets *ret_found. If there is none, returns the offset at which the search must continue. */
+/* Searches the reader's buffer, from the file offset `from` on, for a valid frame header. If there
+ * is one, sets *ret_found and returns its offset. Otherwise returns the offset at which the search
+ * must continue. */
 static uint64_t window_search(const struct wal_reader *reader, uint64_t from,
                               uint64_t next_sequence, bool *ret_found, struct frame_header *ret)
 {
@@ -323,7 +326,7 @@ static uint64_t window_search(const struct wal_reader *reader, uint64_t from,
     size_t i = 0;
     for (; i + WAL_FRAME_HEADER_BYTES <= size; i += WAL_FRAME_ALIGN) {
         if (fixed64_decode(at + i + WAL_FRAME_SEGMENT) != reader->segment_id)
-            continue;
+            continue; /* a cheap test that rules out nearly every offset */
         if (frame_header_decode(reader, at + i, from + i, next_sequence, reader->file_bytes, ret)) {
             *ret_found = true;
             break;
@@ -332,48 +335,47 @@ static uint64_t window_search(const struct wal_reader *reader, uint64_t from,
     return from + i;
 }
 
-/* Marks the tail as torn if a partial frame of this segment follows the last valid frame. */
-static enum varve_status bad_place_look(struct wal_reader *reader, struct wal_tail *tail)
+/* Looks for a partly written frame at `tail->offset`, where the last valid frame ends. If the bytes
+ * there have this segment's id, marks the tail as torn and sets its end. */
+static enum varve_status detect_torn_frame(struct wal_reader *reader, struct wal_tail *tail)
 {
-    uint64_t left = reader->file_bytes > tail->offset ? reader->file_bytes - tail->offset : 0;
-    if (left < WAL_FRAME_SEGMENT + sizeof(uint64_t))
+    const uint64_t left = left_of(reader->file_bytes, tail->offset);
+    if (left < WAL_FRAME_SEGMENT + sizeof(uint64_t)) /* too short to hold a segment id */
         return VARVE_OK;
-    size_t size = left < WAL_FRAME_HEADER_BYTES ? (size_t)left : WAL_FRAME_HEADER_BYTES;
-    enum varve_status status = window_load(reader, tail->offset, size);
-    if (status != VARVE_OK)
-        return status;
+    const size_t size = min_u64(left, WAL_FRAME_HEADER_BYTES);
+    RETURN_UNLESS_OK(window_load(reader, tail->offset, size));
     const uint8_t *at = window_at(reader, tail->offset);
     if (fixed64_decode(at + WAL_FRAME_SEGMENT) != reader->segment_id)
-        return VARVE_OK;
-    struct frame_header header = {0};
+        return VARVE_OK; /* zeros, or old content of a recycled file */
+
+    /* The length of the torn frame is known only if its header is intact. */
     tail->kind = WAL_TAIL_TORN;
     tail->end_offset = tail->offset + size;
+    struct frame_header header = {0};
     if (size == WAL_FRAME_HEADER_BYTES &&
-        frame_header_decode(reader, at, tail->offset, 0, reader->file_bytes, &header))
+        frame_header_decode(reader, at, tail->offset, /* next_sequence */ 0, reader->file_bytes,
+                            &header))
         tail->end_offset = header.frame.end_offset;
     return VARVE_OK;
 }
 
-/* Searches for a valid frame at or after *at, and sets *at to its offset. */
-static enum varve_status frame_search(struct wal_reader *reader, uint64_t *at,
-                                      uint64_t next_sequence, bool *ret_found,
-                                      struct frame_header *ret)
+/* Searches the file from offset `at` on for a valid frame that has no sequence below
+ * `next_sequence`, and returns its header. Returns VARVE_END if there is none. */
+static enum varve_status frame_search(struct wal_reader *reader, uint64_t at,
+                                      uint64_t next_sequence, struct frame_header *ret)
 {
-    *ret_found = false;
-    while (*at <= reader->file_bytes && reader->file_bytes - *at >= WAL_FRAME_HEADER_BYTES) {
-        bool has_header = false;
-        enum varve_status status = window_load(reader, *at, WAL_FRAME_HEADER_BYTES);
-        if (status != VARVE_OK)
-            return status;
-        *at = window_search(reader, *at, next_sequence, &has_header, ret);
+    while (at <= reader->file_bytes && reader->file_bytes - at >= WAL_FRAME_HEADER_BYTES) {
+        bool has_header = false, is_intact = false;
+        RETURN_UNLESS_OK(window_load(reader, at, WAL_FRAME_HEADER_BYTES));
+        at = window_search(reader, at, next_sequence, &has_header, ret);
         if (!has_header)
-            continue;
-        status = frame_crc_stream(reader, ret, ret_found);
-        if (status != VARVE_OK || *ret_found)
-            return status;
-        *at += WAL_FRAME_ALIGN;
+            continue; /* with the next part of the file */
+        RETURN_UNLESS_OK(frame_crc_check(reader, ret, &is_intact));
+        if (is_intact)
+            return VARVE_OK;
+        at += WAL_FRAME_ALIGN;
     }
-    return VARVE_OK;
+    return VARVE_END;
 }
 
 enum varve_status wal_reader_classify_tail(struct wal_reader *reader, struct wal_tail *ret_tail)
@@ -381,23 +383,24 @@ enum varve_status wal_reader_classify_tail(struct wal_reader *reader, struct wal
     struct wal_tail tail = {.offset = reader->offset,
                             .end_offset = reader->offset,
                             .synced_offset = reader->synced_offset};
+    RETURN_UNLESS_OK(detect_torn_frame(reader, &tail));
+
+    /* Visit all valid frames after the bad offset. VARVE_END: there are no more. */
     struct frame_header header = {0};
-    uint64_t next_sequence = reader->next_sequence, at = reader->offset;
-    bool found = false;
-    enum varve_status status = bad_place_look(reader, &tail);
-    if (status == VARVE_OK)
-        status = frame_search(reader, &at, next_sequence, &found, &header);
-    while (status == VARVE_OK && found) {
-        at = header.frame.end_offset;
-        next_sequence = header.frame.first_sequence + header.frame.batch_count;
+    enum varve_status status = frame_search(reader, reader->offset, reader->next_sequence, &header);
+    while (status == VARVE_OK) {
+        const struct wal_frame frame = header.frame;
         tail.frames_dropped++;
-        tail.end_offset = at > tail.end_offset ? at : tail.end_offset;
-        if (header.frame.synced_offset > tail.synced_offset)
-            tail.synced_offset = header.frame.synced_offset;
-        status = frame_search(reader, &at, next_sequence, &found, &header);
+        tail.end_offset = max_u64(tail.end_offset, frame.end_offset);
+        tail.synced_offset = max_u64(tail.synced_offset, frame.synced_offset);
+        status = frame_search(reader, frame.end_offset, frame.first_sequence + frame.batch_count,
+                              &header);
     }
-    if (status != VARVE_OK)
+    if (status != VARVE_END)
         return status;
+
+    /* A crash can tear only bytes that were not synced. If a later frame says that the bad offset
+     * had been synced, the disk has lost data. */
     if (tail.frames_dropped != 0)
         tail.kind = tail.synced_offset > tail.offset ? WAL_TAIL_DAMAGED : WAL_TAIL_TORN;
     *ret_tail = tail;
@@ -407,42 +410,58 @@ enum varve_status wal_reader_classify_tail(struct wal_reader *reader, struct wal
 enum varve_status wal_reader_skip_damage(struct wal_reader *reader, uint64_t *ret_sequence)
 {
     struct frame_header header = {0};
-    uint64_t at = reader->offset;
-    bool found = false;
-    enum varve_status status = frame_search(reader, &at, reader->next_sequence, &found, &header);
-    if (status != VARVE_OK)
+    const enum varve_status status =
+        frame_search(reader, reader->offset, reader->next_sequence, &header);
+    if (status != VARVE_OK && status != VARVE_END)
         return status;
-    found = found && header.frame.end_offset <= reader->limit;
-    reader->offset = found ? at : reader->limit;
-    *ret_sequence = found ? header.frame.first_sequence : 0;
-    return found ? VARVE_OK : VARVE_END;
+
+    /* The search covers the whole file, but a frame beyond the sealed length does not count. */
+    if (status == VARVE_END || header.frame.end_offset > reader->limit) {
+        reader->offset = reader->limit;
+        *ret_sequence = 0;
+        return VARVE_END;
+    }
+    reader->offset = header.frame.offset;
+    *ret_sequence = header.frame.first_sequence;
+    return VARVE_OK;
 }
 
-/* Recovers the salt of a damaged segment header. If no frame matches the stored salt, derives a
- * salt from the first frame's header, the only position that cannot hold user data. Even garbage
- * there yields a salt, so a second frame must confirm it. */
-static enum varve_status salt_recover(struct wal_reader *reader)
+/* Tries to give the reader a working salt, the secret that seeds the crcs of all frames, although
+ * the segment's header is damaged. Returns VARVE_OK also if it finds none. */
+static enum varve_status salt_recover(struct wal_reader *reader, struct env *env)
 {
-    const size_t covered = sizeof reader->salt + WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES;
+    /* A salt of all zeros or all ones can be guessed, so a user's value may contain forged frames
+     * that match it. Replace it by a random one. */
+    if (reader->salt == 0 || reader->salt == UINT64_MAX)
+        RETURN_UNLESS_OK(env_random(env, &reader->salt, sizeof reader->salt));
+
+    /* Keep the salt if any frame matches it. VARVE_END: none does. */
     struct frame_header header = {0};
-    uint64_t at = reader->offset, stored = reader->salt;
-    bool found = false;
-    enum varve_status status = frame_search(reader, &at, 0, &found, &header);
-    at = reader->offset + WAL_FRAME_HEADER_BYTES;
-    if (status != VARVE_OK || found || reader->file_bytes < at)
+    enum varve_status status = frame_search(reader, reader->offset, /* next_sequence */ 0, &header);
+    if (status != VARVE_END)
         return status;
-    status = window_load(reader, reader->offset, WAL_FRAME_HEADER_BYTES);
-    if (status != VARVE_OK)
-        return status;
+
+    /* Otherwise use the first frame's header, the only place that cannot hold user data. */
+    const uint64_t header_end = reader->offset + WAL_FRAME_HEADER_BYTES;
+    if (reader->file_bytes < header_end)
+        return VARVE_OK;
+    RETURN_UNLESS_OK(window_load(reader, reader->offset, WAL_FRAME_HEADER_BYTES));
     const uint8_t *first = window_at(reader, reader->offset);
     if (fixed64_decode(first + WAL_FRAME_SEGMENT) != reader->segment_id)
         return VARVE_OK;
-    uint32_t crc = crc32c_unmask(fixed32_decode(first + WAL_FRAME_HEADER_CRC));
-    reader->salt = crc32c_trace_back(crc ^ frame_header_crc(0, first), covered);
-    status = frame_search(reader, &at, 0, &found, &header);
-    if (!found)
-        reader->salt = stored;
-    return status;
+
+    /* A crc is linear. So the difference between the stored crc and the one for a salt of 0 can be
+     * traced back to a salt that gives the same crcs as the lost one. */
+    const size_t crc_bytes = sizeof reader->salt + WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES;
+    const uint32_t crc = crc32c_unmask(fixed32_decode(first + WAL_FRAME_HEADER_CRC));
+    const uint64_t old_salt = reader->salt;
+    reader->salt = crc32c_trace_back(crc ^ wal_frame_header_crc(0, first), crc_bytes);
+
+    /* Even garbage yields a salt, so a second frame must confirm it. */
+    status = frame_search(reader, header_end, /* next_sequence */ 0, &header);
+    if (status != VARVE_OK)
+        reader->salt = old_salt;
+    return status == VARVE_END ? VARVE_OK : status;
 }
 
 enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env *env,
@@ -455,42 +474,46 @@ enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env 
     reader->limit = reader->sealed ? sealed_length : reader->file_bytes;
     if (status == VARVE_OK) {
         status = header_read(reader, ret_error);
-        if (status == VARVE_IO)
+        if (status == VARVE_IO) /* a bad sector counts as damage */
             status =
                 error_set_at(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
     }
 
-    /* Replace a salt of all zeros or all ones by a random one. Such a salt can be guessed, so a
-     * user's value may contain forged frames that match it. */
-    enum varve_status recovered = VARVE_OK;
-    if (status == VARVE_CORRUPT && (reader->salt == 0 || reader->salt == UINT64_MAX))
-        recovered = env_random(env, &reader->salt, sizeof reader->salt);
-    if (status == VARVE_CORRUPT && recovered == VARVE_OK)
-        recovered = salt_recover(reader);
-
-    status = recovered != VARVE_OK ? recovered : status;
+    /* The frames may have outlived the header, but they can only be verified with its salt. */
+    if (status == VARVE_CORRUPT) {
+        const enum varve_status recovery_status = salt_recover(reader, env);
+        if (recovery_status != VARVE_OK)
+            status = recovery_status;
+    }
     if (status != VARVE_OK && status != VARVE_CORRUPT)
         wal_reader_close(reader);
     return status;
+}
+
+/* Sets *ret_has to whether a segment with an invalid header has a valid frame anywhere. Such a
+ * frame proves that the header was once written. */
+static enum varve_status damaged_segment_has_frame(struct env *env, const char *path,
+                                                   uint64_t segment_id, bool *ret_has)
+{
+    struct wal_reader reader = {0};
+    uint64_t sequence = 0;
+    enum varve_status status =
+        wal_reader_open_damaged(&reader, env, path, segment_id, /* sealed_length */ 0, NULL);
+    if (status == VARVE_OK || status == VARVE_CORRUPT) /* a bad header leaves the reader open */
+        status = wal_reader_skip_damage(&reader, &sequence);
+    wal_reader_close(&reader);
+    *ret_has = status == VARVE_OK;
+    return status == VARVE_END ? VARVE_OK : status; /* VARVE_END: it has no frame */
 }
 
 enum varve_status wal_segment_has_frame(struct env *env, const char *path, uint64_t segment_id,
                                         bool thorough, bool *ret_has)
 {
     struct wal_reader reader = {0};
-    struct wal_frame frame = {0};
-    struct wal_tail tail = {0};
-
-    enum varve_status status = wal_reader_open(&reader, env, path, segment_id, 0, NULL);
-    if (status == VARVE_CORRUPT && thorough) { /* any frame proves the header was written */
-        uint64_t sequence = 0;
-        status = wal_reader_open_damaged(&reader, env, path, segment_id, 0, NULL);
-        if (status == VARVE_OK || status == VARVE_CORRUPT)
-            status = wal_reader_skip_damage(&reader, &sequence);
-        wal_reader_close(&reader);
-        *ret_has = status == VARVE_OK;
-        return status == VARVE_END ? VARVE_OK : status;
-    }
+    enum varve_status status =
+        wal_reader_open(&reader, env, path, segment_id, /* sealed_length */ 0, NULL);
+    if (status == VARVE_CORRUPT && thorough)
+        return damaged_segment_has_frame(env, path, segment_id, ret_has);
     if (status == VARVE_CORRUPT || status == VARVE_NOT_FOUND) {
         *ret_has = false; /* no header of this segment: it was never initialized */
         return VARVE_OK;
@@ -498,12 +521,15 @@ enum varve_status wal_segment_has_frame(struct env *env, const char *path, uint6
     if (status != VARVE_OK)
         return status;
 
-    status = wal_reader_next(&reader, &frame);
-    bool has = status == VARVE_OK;
-    if (status == VARVE_END)
-        status = thorough ? wal_reader_classify_tail(&reader, &tail) : VARVE_OK;
+    struct wal_frame frame = {0};
+    struct wal_tail tail = {.kind = WAL_TAIL_CLEAN};
+    status = wal_reader_next(&reader, &frame); /* VARVE_END: the first frame is not valid */
+    const bool has_first_frame = status == VARVE_OK;
+    if (status == VARVE_END && thorough)
+        status = wal_reader_classify_tail(&reader, &tail);
     wal_reader_close(&reader);
-    if (status == VARVE_OK)
-        *ret_has = has || tail.kind != WAL_TAIL_CLEAN;
-    return status;
+    if (status != VARVE_OK && status != VARVE_END)
+        return status;
+    *ret_has = has_first_frame || tail.kind != WAL_TAIL_CLEAN;
+    return VARVE_OK;
 }

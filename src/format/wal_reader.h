@@ -45,8 +45,9 @@ struct wal_reader {
 MUST_CHECK enum varve_status wal_reader_open(struct wal_reader *reader, struct env *env,
                                              const char *path, uint64_t segment_id,
                                              uint64_t sealed_length, struct varve_error *ret_error);
-/* Like wal_reader_open, but for salvaging every intact frame. Truncation and unreadable sectors are
- * treated as damaged frames. A bad header returns VARVE_CORRUPT but leaves the reader open. */
+/* Opens a segment like wal_reader_open, but for salvaging every intact frame. Truncation and
+ * unreadable sectors are treated as damaged frames. A bad header returns VARVE_CORRUPT but leaves
+ * the reader open. `sealed_length` is 0 when it is not known. */
 MUST_CHECK enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env *env,
                                                      const char *path, uint64_t segment_id,
                                                      uint64_t sealed_length,
@@ -92,14 +93,15 @@ struct wal_tail {
     uint64_t frames_dropped; /* valid frames after the bad offset */
     uint64_t synced_offset;  /* the largest synced_offset of all valid frames, even dropped ones */
 };
-/* Classifies the tail of an unsealed segment after wal_reader_next has returned VARVE_END. Searches
- * every 8-byte aligned offset up to the end of the file for frames with this segment's salt and id
- * and a sequence of at least next_sequence. Memory use is bounded. */
+/* Finds out whether an unsealed segment ends cleanly, torn by a crash, or damaged. Call it after
+ * wal_reader_next has returned VARVE_END; the "bad offset" is where that has stopped. Searches
+ * every 8-byte aligned offset from there to the end of the file for valid frames. Memory use is
+ * bounded. */
 MUST_CHECK enum varve_status wal_reader_classify_tail(struct wal_reader *reader,
                                                       struct wal_tail *ret_tail);
 
-/* After damage: moves to the next valid frame, and sets *ret_sequence to its first sequence.
- * VARVE_END: there is none, and the reader is at the end of the segment. */
+/* Moves the reader past damaged bytes to the next valid frame, and sets *ret_sequence to its first
+ * sequence. VARVE_END: there is none, and the reader is at the end of the segment. */
 MUST_CHECK enum varve_status wal_reader_skip_damage(struct wal_reader *reader,
                                                     uint64_t *ret_sequence);
 

@@ -16,7 +16,7 @@
 
 #define ZERO_PIECE_BYTES 65536u
 #define PADDING_BYTES_MAX (WAL_FRAME_ALIGN - 1) /* always reserved, so commit allocates nothing */
-#define STORE_AFTER_FRAMES 64u                  /* frames without a sync before mmap is used */
+#define MMAP_AFTER_FRAMES 64u                   /* frames without a sync before mmap is used */
 #define FRAME_KEEP_BYTES_MAX (4u << 20)         /* a larger frame buffer is freed, not reused */
 
 /* Preallocation for small frames that are synced one by one. See "Size of the log" in
@@ -27,14 +27,13 @@
 
 static const uint8_t zeros[ZERO_PIECE_BYTES];
 
+/* Extends the file with zeros up to the offset `until`, in writes of at most `piece_bytes`. */
 static enum varve_status zero_fill(struct wal_writer *writer, uint64_t until, size_t piece_bytes)
 {
     while (writer->written_until < until) {
         size_t piece = (size_t)min_u64(until - writer->written_until, piece_bytes);
-        enum varve_status status =
-            env_file_write(writer->file, writer->written_until, varve_slice_of(zeros, piece));
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(
+            env_file_write(writer->file, writer->written_until, varve_slice_of(zeros, piece)));
         writer->written_until += piece;
     }
     return VARVE_OK;
@@ -56,30 +55,36 @@ void wal_writer_trim(struct wal_writer *writer)
     writer->was_trimmed = true;
 }
 
-/* Preallocates up to `until`, and up to a full growth step if disk space allows. If the disk fills
- * before `until`, the file is truncated to its previous size. */
-static enum varve_status make_room(struct wal_writer *writer, uint64_t until)
+/* Extends the file with zeros to at least `until`, and by a full growth step if disk space allows.
+ * If the disk fills before `until`, the file is truncated to its previous size. */
+static enum varve_status preallocate(struct wal_writer *writer, uint64_t until)
 {
     if (until <= writer->written_until)
         return VARVE_OK;
-    uint64_t before = writer->written_until, target = WAL_GROWTH_FACTOR * before;
+
+    /* Growth makes the next sync write metadata too. So a writer that syncs every small frame gets
+     * a large first step. Its zeros are written page by page, because larger writes create large
+     * folios in the page cache, and each sync would process a whole folio. */
+    const uint64_t old_size = writer->written_until;
     const bool syncs_often =
         writer->frames_since_sync == 0 && until - writer->offset <= SYNCED_FRAME_BYTES_MAX;
+    uint64_t target = WAL_GROWTH_FACTOR * old_size;
     if (syncs_often && !writer->was_trimmed)
         target = max_u64(target, SYNCED_FILE_BYTES_MIN);
-    target = max_u64(min_u64(target, before + writer->zero_step_bytes), until);
-    enum varve_status status =
+    target = max_u64(min_u64(target, old_size + writer->zero_step_bytes), until);
+
+    const enum varve_status status =
         zero_fill(writer, target, syncs_often ? SYNCED_PIECE_BYTES : ZERO_PIECE_BYTES);
     if (status == VARVE_NO_SPACE && writer->written_until >= until)
-        return VARVE_OK;
+        return VARVE_OK; /* the disk is full, but the required part fits */
     if (status == VARVE_NO_SPACE)
-        wal_writer_shrink(writer, before);
+        wal_writer_shrink(writer, old_size);
     return status;
 }
 
 enum varve_status wal_writer_extend(struct wal_writer *writer, uint64_t frame_bytes)
 {
-    return make_room(writer, writer->offset + frame_bytes);
+    return preallocate(writer, writer->offset + frame_bytes);
 }
 
 static enum varve_status header_write(struct wal_writer *writer, uint64_t now_ms, uint32_t format)
@@ -94,6 +99,19 @@ static enum varve_status header_write(struct wal_writer *writer, uint64_t now_ms
     return env_file_write(writer->file, 0, varve_slice_of(block, sizeof block));
 }
 
+/* Writes the header of a segment that was just opened, gives the file its minimum size, and syncs
+ * it. */
+static enum varve_status segment_prepare(struct wal_writer *writer, uint64_t now_ms,
+                                         uint32_t format)
+{
+    /* The old content of a recycled file counts as preallocated space. */
+    RETURN_UNLESS_OK(env_file_size(writer->file, &writer->written_until));
+    RETURN_UNLESS_OK(header_write(writer, now_ms, format));
+    writer->written_until = max_u64(writer->written_until, WAL_HEADER_BLOCK_BYTES);
+    RETURN_UNLESS_OK(zero_fill(writer, WAL_BYTES_MIN, ZERO_PIECE_BYTES));
+    return env_file_sync(writer->file);
+}
+
 enum varve_status wal_writer_open(struct wal_writer *writer, struct env *env, const char *path,
                                   uint64_t segment_id, uint64_t now_ms, uint64_t zero_step_bytes,
                                   uint32_t format)
@@ -102,48 +120,31 @@ enum varve_status wal_writer_open(struct wal_writer *writer, struct env *env, co
                            .segment_id = segment_id,
                            .offset = WAL_HEADER_BLOCK_BYTES,
                            .zero_step_bytes = zero_step_bytes};
-    enum varve_status status = env_random(env, &w.salt, sizeof w.salt);
-    if (status != VARVE_OK)
+    RETURN_UNLESS_OK(env_random(env, &w.salt, sizeof w.salt));
+    RETURN_UNLESS_OK(env_open(env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &w.file));
+    const enum varve_status status = segment_prepare(&w, now_ms, format);
+    if (status != VARVE_OK) {
+        wal_writer_close(&w);
         return status;
-    status = env_open(env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &w.file);
-    if (status != VARVE_OK)
-        return status;
-    status = env_file_size(w.file, &w.written_until);
-    if (status != VARVE_OK)
-        goto out;
-    status = header_write(&w, now_ms, format);
-    if (status != VARVE_OK)
-        goto out;
-    if (w.written_until < WAL_HEADER_BLOCK_BYTES)
-        w.written_until = WAL_HEADER_BLOCK_BYTES;
-    status = zero_fill(&w, WAL_BYTES_MIN, ZERO_PIECE_BYTES);
-    if (status != VARVE_OK)
-        goto out;
-    status = env_file_sync(w.file);
-    if (status != VARVE_OK)
-        goto out;
+    }
     w.synced_offset = w.offset;
     *writer = w;
-    w.file = NULL;
-out:
-    wal_writer_close(&w);
-    return status;
+    return VARVE_OK;
 }
 
-enum varve_status wal_writer_take_up(struct wal_writer *writer, struct env *env, const char *path,
-                                     uint64_t segment_id, uint64_t offset)
+enum varve_status wal_writer_open_for_sealing(struct wal_writer *writer, struct env *env,
+                                              const char *path, uint64_t segment_id,
+                                              uint64_t offset)
 {
     struct env_file *file = NULL;
-    enum varve_status status = env_open(env, path, ENV_OPEN_WRITE, &file);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(env_open(env, path, ENV_OPEN_WRITE, &file));
     *writer = (struct wal_writer){.env = env,
                                   .file = file,
                                   .segment_id = segment_id,
                                   .offset = offset,
                                   .written_until = offset,
                                   .synced_offset = offset,
-                                  .damaged = true};
+                                  .damaged = true}; /* so that it accepts no frames */
     return VARVE_OK;
 }
 
@@ -161,16 +162,13 @@ enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_seq
 {
     assert(!writer->damaged);
     assert(first_sequence <= ENTRY_SEQUENCE_MAX && time.wall_ms <= VARVE_MODIFIED_AT_MS_MAX);
-    if (writer->frame.capacity > FRAME_KEEP_BYTES_MAX) {
+    if (writer->frame.capacity > FRAME_KEEP_BYTES_MAX) /* left from a very large frame */
         buf_deinit(&writer->frame);
-        writer->frame = (struct buf){0};
-    }
     buf_clear(&writer->frame);
     writer->batch_count = 0;
-    enum varve_status status =
-        buf_reserve(&writer->frame, WAL_FRAME_HEADER_BYTES + PADDING_BYTES_MAX);
-    if (status != VARVE_OK)
-        return status;
+
+    /* Fill in the fields of the header that are known now. The commit adds the others. */
+    RETURN_UNLESS_OK(buf_reserve(&writer->frame, WAL_FRAME_HEADER_BYTES + PADDING_BYTES_MAX));
     writer->frame.size = WAL_FRAME_HEADER_BYTES;
     fixed64_encode(writer->frame.data + WAL_FRAME_SEGMENT, writer->segment_id);
     fixed64_encode(writer->frame.data + WAL_FRAME_SEQUENCE, first_sequence);
@@ -183,17 +181,15 @@ enum varve_status wal_writer_add(struct wal_writer *writer, struct varve_slice b
 {
     struct buf *frame = &writer->frame;
     assert(frame->size >= WAL_FRAME_HEADER_BYTES);
+
+    /* The size of the frame, with its padding, must fit into 32 bits. */
     const size_t frame_bytes_max = UINT32_MAX - WAL_FRAME_ALIGN;
     if (batch.size > frame_bytes_max - WAL_BATCH_PREFIX_BYTES ||
         frame->size > frame_bytes_max - WAL_BATCH_PREFIX_BYTES - batch.size)
         return status_raise(VARVE_TOO_LARGE);
-    enum varve_status status =
-        buf_reserve(frame, WAL_BATCH_PREFIX_BYTES + batch.size + PADDING_BYTES_MAX);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(frame, WAL_BATCH_PREFIX_BYTES + batch.size + PADDING_BYTES_MAX));
     fixed32_encode(frame->data + frame->size, (uint32_t)batch.size);
-    if (batch.size != 0)
-        memcpy(frame->data + frame->size + WAL_BATCH_PREFIX_BYTES, batch.data, batch.size);
+    slice_copy(frame->data + frame->size + WAL_BATCH_PREFIX_BYTES, batch);
     frame->size += WAL_BATCH_PREFIX_BYTES + batch.size;
     writer->batch_count++;
     return VARVE_OK;
@@ -206,11 +202,10 @@ enum varve_status wal_writer_add_position(struct wal_writer *writer,
                                 position->time_ms,      position->entry_hash,
                                 position->running_hash, (uint64_t)position->clock_offset_ms};
     struct buf *frame = &writer->frame;
+    assert(frame->size >= WAL_FRAME_HEADER_BYTES);
     if (frame->size > UINT32_MAX - WAL_FRAME_ALIGN - WAL_POSITION_BYTES)
         return status_raise(VARVE_TOO_LARGE);
-    enum varve_status status = buf_reserve(frame, WAL_POSITION_BYTES + PADDING_BYTES_MAX);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(frame, WAL_POSITION_BYTES + PADDING_BYTES_MAX));
     for (size_t i = 0; i < ARRAY_COUNT(numbers); i++, frame->size += sizeof numbers[0])
         fixed64_encode(frame->data + frame->size, numbers[i]);
     writer->batch_count |= WAL_FRAME_HAS_POSITION;
@@ -232,11 +227,8 @@ static void frame_finish(struct wal_writer *writer)
     fixed64_encode(at + WAL_FRAME_SYNCED, writer->synced_offset);
     fixed32_encode(at + WAL_FRAME_BATCH_COUNT, writer->batch_count);
 
-    uint8_t salt[8];
-    fixed64_encode(salt, writer->salt);
-    uint32_t crc = crc32c_extend(0, salt, sizeof salt);
-    crc = crc32c_extend(crc, at + WAL_FRAME_PAYLOAD_BYTES,
-                        WAL_FRAME_HEADER_CRC - WAL_FRAME_PAYLOAD_BYTES);
+    /* The crc of the whole frame continues that of the header. */
+    uint32_t crc = wal_frame_header_crc(writer->salt, at);
     fixed32_encode(at + WAL_FRAME_HEADER_CRC, crc32c_mask(crc));
     crc = crc32c_extend(crc, at + WAL_FRAME_HEADER_CRC, frame->size - WAL_FRAME_HEADER_CRC);
     fixed32_encode(at + WAL_FRAME_CRC, crc32c_mask(crc));
@@ -246,7 +238,7 @@ static void frame_finish(struct wal_writer *writer)
 static enum varve_status frame_write(struct wal_writer *writer)
 {
     struct varve_slice frame = buf_slice(&writer->frame);
-    if (writer->frames_since_sync < STORE_AFTER_FRAMES)
+    if (writer->frames_since_sync < MMAP_AFTER_FRAMES)
         return env_file_write(writer->file, writer->offset, frame);
     return env_file_store(writer->file, writer->offset, frame);
 }
@@ -256,18 +248,19 @@ enum varve_status wal_writer_commit(struct wal_writer *writer)
     assert(!writer->damaged);
     assert(writer->frame.size >= WAL_FRAME_HEADER_BYTES);
     frame_finish(writer);
-    enum varve_status status = make_room(writer, writer->offset + writer->frame.size);
+    enum varve_status status = preallocate(writer, writer->offset + writer->frame.size);
     if (status != VARVE_OK) {
+        /* After a full disk the writer stays usable, because no byte of the frame was written. */
         writer->damaged = status != VARVE_NO_SPACE;
         goto out;
     }
     status = frame_write(writer);
     if (status != VARVE_OK) {
-        writer->damaged = true;
+        writer->damaged = true; /* a part of the frame may be in the file */
         goto out;
     }
     writer->offset += writer->frame.size;
-    if (writer->frames_since_sync < STORE_AFTER_FRAMES)
+    if (writer->frames_since_sync < MMAP_AFTER_FRAMES) /* frame_write needs no higher count */
         writer->frames_since_sync++;
 out:
     buf_clear(&writer->frame);

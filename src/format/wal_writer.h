@@ -43,9 +43,9 @@ void wal_writer_close(struct wal_writer *writer); /* does not sync; a zeroed wri
 
 /* Opens a segment whose frames end at `offset` and are all on stable storage. It accepts no more
  * frames and can only be sealed. */
-MUST_CHECK enum varve_status wal_writer_take_up(struct wal_writer *writer, struct env *env,
-                                                const char *path, uint64_t segment_id,
-                                                uint64_t offset);
+MUST_CHECK enum varve_status wal_writer_open_for_sealing(struct wal_writer *writer, struct env *env,
+                                                         const char *path, uint64_t segment_id,
+                                                         uint64_t offset);
 
 /* Preallocates space for a frame of `frame_bytes`, and more if disk space allows. The frame's
  * commit can then fail with VARVE_NO_SPACE only if the file system needs new blocks to overwrite
@@ -57,18 +57,22 @@ void wal_writer_shrink(struct wal_writer *writer, uint64_t until);
  * multiple of WAL_BYTES_MIN. Does nothing if the writer is closed or damaged. */
 void wal_writer_trim(struct wal_writer *writer);
 
-/* begin and add build a frame in memory, and commit writes it. If begin or add returns
- * VARVE_NO_MEMORY, start again with begin. If the frame would exceed 4 GiB, add returns
- * VARVE_TOO_LARGE and leaves it unchanged. If commit gets VARVE_NO_SPACE while preallocating,
- * nothing of the frame was written and `damaged` stays false. Any other failure of commit sets
- * `damaged`, because part of the frame may be in the file. A damaged writer accepts none of these
- * calls. */
+/* A frame is built in memory by wal_writer_begin and wal_writer_add, and written by
+ * wal_writer_commit. After VARVE_NO_MEMORY, start again with wal_writer_begin. A damaged writer
+ * accepts none of these calls. */
+
+/* Starts a new frame in memory, whose first batch will have `first_sequence`. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_sequence,
                                               struct commit_time time);
+/* Appends a batch, with its length in front, to the frame that was begun. VARVE_NO_MEMORY.
+ * VARVE_TOO_LARGE if the frame would exceed 4 GiB; it is then unchanged. */
 MUST_CHECK enum varve_status wal_writer_add(struct wal_writer *writer, struct varve_slice batch);
 /* Ends the frame's payload with a replica's position. Fails like wal_writer_add. */
 MUST_CHECK enum varve_status wal_writer_add_position(struct wal_writer *writer,
                                                      const struct varve_position *position);
+/* Completes the frame and writes it to the file, without a sync. If preallocating gives
+ * VARVE_NO_SPACE, nothing of the frame was written and `damaged` stays false. Any other failure
+ * sets `damaged`. */
 MUST_CHECK enum varve_status wal_writer_commit(struct wal_writer *writer);
 
 /* Syncs all frames written so far. Allowed on a writer that a failed write has damaged: the frames
