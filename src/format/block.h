@@ -127,10 +127,12 @@ struct block_marks {
     uint8_t count, restart_count;
     uint16_t common_bytes; /* the length of the prefix that all keys of the block share */
     uint16_t offsets[BLOCK_MARKS];
-    uint32_t numbers[BLOCK_MARKS]; /* the 4 key bytes after that prefix, as a big-endian number */
+    uint32_t key_words[BLOCK_MARKS]; /* the 4 key bytes after that prefix, big-endian */
 };
-/* Chooses the marks of a block: a few evenly spaced entries at which a seek can begin. Returns
- * false if marks would not help, or the block is malformed. */
+/* Builds a small index for seeks in a block: up to BLOCK_MARKS evenly spaced entries (marks) at
+ * which a seek can begin. Each mark has the entry's offset and its key word: the 4 key bytes after
+ * the prefix that all keys of the block share, as a number that sorts like them. Returns false if
+ * marks would not help, or the block is malformed. */
 bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks);
 /* Like block_iterator_init, but faster if `marks`, those of this block, is not NULL. The iterator
  * must have a key buffer. */

@@ -220,9 +220,9 @@ void block_iterator_seek(struct block_iterator *it, struct varve_slice internal_
     advance_to_key(it, internal_key);
 }
 
-/* Returns the four bytes of the key that follow the block's common prefix, as a number that sorts
- * like them. */
-static uint32_t mark_number(const struct block_marks *marks, struct varve_slice internal_key)
+/* Returns the key word: the four bytes of the key that follow the block's common prefix, as a
+ * number that sorts like them. */
+static uint32_t key_word_of(const struct block_marks *marks, struct varve_slice internal_key)
 {
     return (uint32_t)(user_key_number(entry_user_key(internal_key), marks->common_bytes) >> 32);
 }
@@ -246,30 +246,33 @@ bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
     struct block_marks marks = {.restart_count = (uint8_t)it.restart_count,
                                 .common_bytes = (uint16_t)common_bytes};
 
-    uint32_t last_number = mark_number(&marks, first), entries_since_mark = 0;
+    uint32_t last_word = key_word_of(&marks, first), entries_since_mark = 0;
     for (block_iterator_seek_first(&it); it.base.valid; next_load(&it)) {
         if (entries_since_mark >= MARKS_APART_MAX)
-            break; /* a binary search is faster in this block */
+            break; /* the marks are too far apart, so a binary search is faster */
         entries_since_mark++;
 
-        /* Spread the marks evenly over the block, on entries whose numbers ascend. */
+        /* The marks divide the entries' bytes into BLOCK_MARKS + 1 equal parts, so the next one is
+         * due at the fraction (count + 1) / (BLOCK_MARKS + 1) of them. Its key word must also be
+         * greater than the last one, because a seek chooses its mark by that alone. */
         const struct varve_slice user_key = entry_user_key(it.base.key);
-        const uint32_t number = mark_number(&marks, it.base.key);
+        const uint32_t word = key_word_of(&marks, it.base.key);
         const bool is_due = it.at * (BLOCK_MARKS + 1) >= it.restarts_offset * (marks.count + 1u);
-        if (!is_due || number <= last_number)
+        if (!is_due || word <= last_word)
             continue;
 
-        /* A seek knows only the common prefix and the mark's number, so the entry must not share
-         * more than these with the previous key. That size begins the entry, as a varint; only one
-         * of a single byte is accepted. */
-        const size_t shared = block.data[it.at];
-        const size_t known_bytes = min_u64(marks.common_bytes + sizeof number, user_key.size);
-        if (shared > min_u64(known_bytes, VARINT_MORE - 1) ||
+        /* An entry omits the first bytes of its key, which it shares with the previous key. A seek
+         * that begins here can rebuild only the common prefix and the key word, so the entry must
+         * not omit more. It begins with the omitted length, as a varint; only one of a single byte
+         * is accepted. The key lacks the common prefix only in a block that is not sorted. */
+        const size_t omitted_bytes = block.data[it.at];
+        const size_t rebuildable_bytes = min_u64(marks.common_bytes + sizeof word, user_key.size);
+        if (omitted_bytes > min_u64(rebuildable_bytes, VARINT_MORE - 1) ||
             user_key_common(user_key, entry_user_key(first)) < marks.common_bytes)
             continue;
 
         marks.offsets[marks.count] = (uint16_t)it.at;
-        marks.numbers[marks.count++] = last_number = number;
+        marks.key_words[marks.count++] = last_word = word;
         entries_since_mark = 0;
     }
 
@@ -301,12 +304,12 @@ void block_iterator_seek_marked(struct block_iterator *it, const struct block_ma
         return;
     }
 
-    /* Find the last mark before the target. A mark's number holds the four key bytes that follow
+    /* Find the last mark before the target, by comparing key words: the four key bytes that follow
      * the block's common prefix. */
-    const uint32_t number = mark_number(marks, internal_key);
+    const uint32_t word = key_word_of(marks, internal_key);
     size_t marks_before = 0;
     for (size_t i = 0; i < marks->count; i++)
-        if (marks->numbers[i] < number)
+        if (marks->key_words[i] < word)
             marks_before++;
     const uint32_t from = marks_before > 0 ? marks->offsets[marks_before - 1] : 0;
     const uint32_t until =
@@ -323,12 +326,12 @@ void block_iterator_seek_marked(struct block_iterator *it, const struct block_ma
     it->key.size = 0;
     it->base.status = VARVE_OK;
     if (entry_load(it, 0) && marks_before > 0) {
-        const uint32_t bytes = __builtin_bswap32(marks->numbers[marks_before - 1]);
+        const uint32_t bytes = __builtin_bswap32(marks->key_words[marks_before - 1]);
         memcpy(it->key.data + marks->common_bytes, &bytes, sizeof bytes);
         it->key.size = marks->common_bytes + sizeof bytes;
 
         /* If the mark is not before the target after all, the target lacks the common prefix, and
-         * its number meant nothing. */
+         * its key word meant nothing. Fall back to the binary search. */
         if (entry_load(it, from) && entry_key_compare(it->base.key, internal_key) >= 0)
             block_iterator_seek(it, internal_key);
     }
