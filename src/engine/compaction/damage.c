@@ -379,6 +379,7 @@ enum varve_status compaction_damage_recheck(struct compactions *compactions,
     struct manifest_edit edit = {0};
     enum varve_status status = VARVE_OK;
     for (size_t s = 0; status == VARVE_OK && s < plan->source_count; s++) {
+        /* Each source of such a plan is one quarantined table. */
         const struct table *table = plan->sources[s].run.tables[0];
         if (core_is_closing(core))
             status = VARVE_CANCELLED;

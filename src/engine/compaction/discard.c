@@ -138,8 +138,9 @@ static bool walk_is_outdated(struct block_walk *walk)
         if (order > 0)
             continue;
 
-        /* Only a key that a gap ends in can have lost newer entries. If the gap also begins in that
-         * key, the entries before the gap are newer than the lost ones. */
+        /* Entries of a key are stored newest first. So only the last key of a gap can have lost
+         * entries that are newer than an intact one. The exception is an entry that lies before the
+         * gap, in a key that spans all of it: that entry is newer than the lost ones. */
         const bool precedes_gap = gap->first_tag != 0 && key_equals(&gap->first_key, key) &&
                                   entry_key_tag(walk->base.key) >= gap->first_tag;
         return order == 0 && !gap->last_key_is_intact && !precedes_gap;
@@ -235,8 +236,9 @@ static bool entry_is_newest(const struct discard *discard, struct varve_slice in
                                 sstable_index_find(index, internal_key);
 }
 
-/* Records a gap: damaged bytes between the intact entries with the internal keys `before` and
- * `after`. An empty key stands for that end of the table. */
+/* Records a gap, the range of user keys that may have had entries in a stretch of damaged bytes.
+ * `before` and `after` are the internal keys of the intact entries on either side; an empty one
+ * stands for that end of the table. */
 static enum varve_status gap_add(struct discard *discard, struct varve_slice before,
                                  struct varve_slice after)
 {
@@ -464,9 +466,10 @@ static bool older_is_past(const struct entry_iterator *older, const struct gap *
     return order > 0 || (order == 0 && gap->last_key_is_intact);
 }
 
-/* Takes one step through the older runs' entries that lie in the gaps (the damaged key ranges): to
- * the next entry, or to the next gap. Sets *ret_found if the entry that it leaves may have been
- * hidden by a lost one. It then needs a tombstone, whose internal key is in it->key. */
+/* Does one step of the search for older values that the loss would uncover. These are the entries
+ * of older runs (it->older) that lie in a gap, a key range that the damaged table has lost. Moves
+ * to the next such entry, or to the next gap. Sets *ret_found if the entry that it leaves needs a
+ * tombstone, whose internal key is then in it->key. */
 static enum varve_status tombstones_step(struct tombstones *it, bool *ret_found)
 {
     struct entry_iterator *older = it->older;
@@ -480,8 +483,8 @@ static enum varve_status tombstones_step(struct tombstones *it, bool *ret_found)
     if (discard_is_cancelled(it->discard))
         return VARVE_CANCELLED;
 
-    /* Only the newest older entry of each key needs a tombstone. That gets the next sequence, the
-     * lowest that the lost entry can have had. */
+    /* Only the newest of a key's older entries needs a tombstone. The tombstone gets that entry's
+     * sequence plus one, the lowest that the lost entry can have had. */
     const struct varve_slice key = entry_user_key(older->key);
     const bool is_new_key =
         it->key.size == 0 || varve_slice_compare(entry_user_key(buf_slice(&it->key)), key) < 0;
@@ -671,7 +674,8 @@ static void discard_deinit(struct discard *discard)
 }
 
 /* Writes the tables that replace the damaged one in its run, and adds them to `edit`. They have its
- * intact entries, and tombstones for the older values that its lost entries may have hidden. */
+ * intact entries, and tombstones for the older values that its lost entries may have hidden.
+ * VARVE_CORRUPT: an older table cannot be read either. */
 static enum varve_status outputs_write(struct discard *discard, struct manifest_edit *edit)
 {
     const struct manifest_table *meta = &discard->table->meta;
@@ -694,7 +698,10 @@ static enum varve_status outputs_write(struct discard *discard, struct manifest_
     if (status == VARVE_OK)
         status = merge_run(&job, edit);
 
-    /* An older table could not be read. The read has reported it, so it will be verified. */
+    /* Making the tombstones reads the older tables. If that has met damage or an I/O error, return
+     * VARVE_CORRUPT, by which varve_discard_damaged tells its caller that there is new damage, and
+     * to try again later. The failed read has already reported the table, so a job will verify it
+     * and put it in quarantine. */
     if (status_is_damage(status) && status == tombstones.base.status)
         status = status_raise(VARVE_CORRUPT);
     entry_iterator_free(job.input);

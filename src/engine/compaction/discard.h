@@ -9,10 +9,10 @@
 
 #include "engine/compaction/running.h"
 
-/* Replaces a quarantined table by its readable entries, and by tombstones that keep older values
- * hidden. Appends what is lost to `losses`. A registered plan must hold the table, and no older
- * table may be in quarantine. VARVE_CORRUPT: an older table cannot be read. After a failure the
- * table stays. */
+/* Replaces a quarantined (damaged) table by its readable entries, and by tombstones that keep older
+ * values hidden. Appends what is lost to `losses`. The table must be an input of the caller's
+ * running compaction, so that no other takes it, and no older table may be in quarantine.
+ * VARVE_CORRUPT: an older table cannot be read. After a failure the table stays. */
 MUST_CHECK enum varve_status discard_table(struct compactions *compactions,
                                            const struct table *table, struct buf *losses);
 

@@ -68,8 +68,9 @@ enum varve_status flush_write_table(struct version_set *versions, struct flush_i
     struct merge_job job = job_make(versions, input);
     job.run_id = manifest_new_run_id(&versions->manifest);
 
-    /* Converted ranges must hide nothing during the merge. They are not kept, so only their point
-     * tombstones will hide the older entries. */
+    /* The merge drops the entries that job.ranges hide, so give it only the range tombstones that
+     * remain ranges. A converted one is not kept, and only point tombstones will hide its keys. So
+     * it must not make the merge drop any of those. */
     if (job.ranges.count == 0) /* there is no input->all_ranges */
         job.ranges = range_view_of(&ranges, input->keep.sequence);
     const enum varve_status status = merge_run(&job, edit);
@@ -163,11 +164,13 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     uint64_t segment_id = memtable_segment_id(memtable);
     struct flush_input input = {.ranges = memtable_ranges(memtable)};
 
-    /* Normally small range deletions become point tombstones, which needs the version. Those would
-     * take space, so on a full disk the ranges only serve to leave entries out. */
+    /* Normally small range deletions become point tombstones, for which the version must list the
+     * older keys. But point tombstones take space. So on a full disk nothing is converted, and all
+     * range tombstones of the store serve to leave entries out. Read `keep` after the read state,
+     * because its lists omit tombstones that only earlier snapshots could need. */
     if (input.ranges != NULL || is_disk_full)
         read_state = read_state_slot_acquire(&versions->read_state, &sequence);
-    input.keep = version_set_keep(versions); /* must be newer than the lists of ranges */
+    input.keep = version_set_keep(versions);
     if (is_disk_full)
         input.all_ranges = read_state_ranges(read_state, input.keep.sequence);
     else if (read_state != NULL)
@@ -225,20 +228,25 @@ out:
 static enum varve_status flush_finding_space(const struct flush *flush, struct memtable *memtable)
 {
     bool too_large = false;
+
+    /* Try an ordinary flush, unless the disk has less space than the memtable takes. That counts as
+     * a failure for lack of space. */
     enum varve_status status = VARVE_NO_SPACE;
     if (core_space(flush->core).free_bytes >= memtable_used_bytes(memtable))
         status = flush_memtable(flush, memtable, /* is_disk_full */ false, &too_large);
     if (!core_lacks_space(flush->core, status))
         return status;
 
+    /* From here on, write the smallest possible table. */
     for (;;) {
         too_large = false;
         status = flush_memtable(flush, memtable, /* is_disk_full */ true, &too_large);
         if (!core_lacks_space(flush->core, status))
             return status;
 
-        /* Release the disk space that is set aside for this, unless the table is known to be too
-         * large even then. After that, only removing garbage from other tables can help. */
+        /* Release the reserve, disk space that is set aside for this, unless the table is known to
+         * be too large even with it. After that, only removing garbage from other tables (a sweep)
+         * can help. */
         bool has_freed = false;
         if (!too_large)
             has_freed = reserve_free_space(flush->reserve);

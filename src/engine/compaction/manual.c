@@ -14,7 +14,7 @@
 /* A waiting caller checks for an interruption at this interval. */
 #define WAIT_CHECK_MS 100u
 
-void manual_drop_locked(struct manual_compaction *request)
+void manual_unref_locked(struct manual_compaction *request)
 {
     request->references--;
     if (request->references > 0)
@@ -34,7 +34,7 @@ void manual_end_locked(struct background *background, struct manual_compaction *
     request->next = NULL;
     request->done = true;
     request->status = status;
-    manual_drop_locked(request);
+    manual_unref_locked(request);
 }
 
 /* Creates a request with copies of its bounds. The caller owns its one reference. */
@@ -51,7 +51,7 @@ static enum varve_status manual_new(struct varve_slice start, struct varve_slice
     if (status == VARVE_OK)
         *ret_request = request;
     else
-        manual_drop_locked(request); /* not shared yet, so no lock is needed */
+        manual_unref_locked(request); /* not shared yet, so no lock is needed */
     return status;
 }
 
@@ -199,7 +199,7 @@ static enum varve_status manual_queue(const struct manual *manual, struct varve_
 
     mutex_lock(&background->mu.lock);
     const enum varve_status status = manual_queue_locked(background, request, ret_queued);
-    manual_drop_locked(request); /* frees it, unless the queue has taken it */
+    manual_unref_locked(request); /* frees it, unless the queue has taken it */
     mutex_unlock(&background->mu.lock);
     if (status == VARVE_OK)
         background_schedule_compaction(background);
@@ -219,7 +219,7 @@ enum varve_status manual_compact_for_reads(const struct manual *manual, struct v
 
     /* Nobody waits for this compaction, so release the reference. The queue has its own. */
     mutex_lock(&manual->background->mu.lock);
-    manual_drop_locked(queued);
+    manual_unref_locked(queued);
     mutex_unlock(&manual->background->mu.lock);
     return VARVE_OK;
 }
@@ -252,7 +252,7 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
         status = status_raise(VARVE_CORRUPT);
 
     mutex_lock(&background->mu.lock);
-    manual_drop_locked(queued);
+    manual_unref_locked(queued);
     mutex_unlock(&background->mu.lock);
     return status;
 }
@@ -293,7 +293,7 @@ enum varve_status manual_discard(const struct manual *manual, struct buf *ret_lo
     mutex_lock(&manual->background->mu.lock);
     *ret_losses = queued->losses;
     queued->losses = (struct buf){0};
-    manual_drop_locked(queued);
+    manual_unref_locked(queued);
     mutex_unlock(&manual->background->mu.lock);
     return status;
 }

@@ -53,6 +53,6 @@ MUST_CHECK enum varve_status manual_discard(const struct manual *manual, struct 
 void manual_end_locked(struct background *background, struct manual_compaction *request,
                        enum varve_status status);
 /* Releases a reference to the request, and frees it with the last one. */
-void manual_drop_locked(struct manual_compaction *request);
+void manual_unref_locked(struct manual_compaction *request);
 
 #endif

@@ -134,9 +134,10 @@ static int boundary_compare(const void *a, const void *b)
 }
 
 /* Returns the keys at which output tables must end, sorted: the largest key of each table of
- * `source`. If `source` is NULL, takes all sources that leave entries behind under a quarantined
- * table. Without these boundaries an output could overlap several such tables, which would then
- * have to be compacted together. The caller frees the array. */
+ * `source`. If `source` is NULL, uses each source of which some entries must stay in their old run,
+ * below a quarantined (damaged) table. Those entries get one table for each input table. An output
+ * that overlapped several of these would force a later compaction to take them all at once. The
+ * caller frees the array. */
 static enum varve_status boundaries_gather(const struct compaction *compaction,
                                            const struct compaction_source *source,
                                            struct varve_slice **ret_boundaries, size_t *ret_count)
@@ -358,8 +359,9 @@ enum varve_status compaction_execute(struct compaction *compaction)
     compaction->bytes_read = 0;
     RETURN_UNLESS_OK(version_set_repair(compaction->all->versions));
 
-    /* Verify quarantined tables again. VARVE_CORRUPT means that they are still damaged. Then give
-     * up the damaged data, if the task asks for that by collecting `losses`. */
+    /* A `recheck` verifies quarantined (damaged) tables again, and returns VARVE_CORRUPT if they
+     * are still damaged. If the task is to discard damage, for which it passes `losses`, the plan
+     * has one table, which is then replaced by its readable part. */
     if (plan->recheck) {
         const enum varve_status status = compaction_damage_recheck(compaction->all, plan);
         if (status != VARVE_CORRUPT || compaction->losses == NULL)
@@ -367,8 +369,8 @@ enum varve_status compaction_execute(struct compaction *compaction)
         return discard_table(compaction->all, plan->sources[0].run.tables[0], compaction->losses);
     }
 
-    /* A read has met damage in the table. All that is planned is for compaction_finish to verify
-     * it. */
+    /* A plan to `inspect` a table in which a read has met damage writes nothing. It only has
+     * compaction_finish verify that table. */
     compaction->must_verify_inputs = plan->inspect;
     if (plan->inspect)
         return VARVE_OK;
@@ -397,9 +399,9 @@ static void failure_report(struct core *core, enum varve_status status, bool was
                   status_reason(status));
 }
 
-/* Plans to verify the table in which a read found damage, if there is one. If a running compaction
- * holds the table, the check is postponed rather than dropped, because that compaction may move the
- * table without reading it. */
+/* Plans to verify the table in which a read has met damage (the table cache's suspect), if there is
+ * one, and clears the suspect. If a running compaction uses the table, leaves the suspect for a
+ * later call, because that compaction may move the table without reading it. */
 static enum varve_status plan_suspected(struct compaction *compaction,
                                         const struct compaction_policy *policy)
 {
@@ -480,9 +482,10 @@ static enum varve_status plan_choose(struct compaction *compaction,
     /* When a manual compaction has nothing else left to do or to wait for, it checks whether
      * quarantined tables can be read again. */
     if (plan->source_count == 0 && is_manual && !*policy->blocked &&
-        !compaction_runs_wanted(policy))
+        !policy_wants_busy_table(policy))
         RETURN_UNLESS_OK(compaction_plan_recheck(compaction->version, policy, plan));
 
+    /* Compactions that scans have triggered may write only a limited number of bytes. */
     if (task->for_reads)
         drop_plan_over_read_credit(compaction->all->core, plan);
     return VARVE_OK;
@@ -533,7 +536,7 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
     }
 
     const enum varve_status status = plan_choose(compaction, task, &policy);
-    *ret_is_unblocked = !blocked && !compaction_runs_wanted(&policy);
+    *ret_is_unblocked = !blocked && !policy_wants_busy_table(&policy);
     if (status == VARVE_OK && compaction->plan.source_count > 0)
         plan_register_locked(compaction, task);
     return status;

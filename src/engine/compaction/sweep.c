@@ -84,8 +84,9 @@ static bool is_under_range_tombstone(const struct sweep_job *job, struct range_v
     return false;
 }
 
-/* Creates an iterator over the entries of the job's table that nothing newer hides. Leaves
- * *ret_input NULL if the table cannot have any garbage. */
+/* Creates an iterator over the entries of the job's table that nothing newer hides, and sets
+ * job->ranges to the range tombstones that the rewrite may apply. Leaves *ret_input NULL if the
+ * table cannot have any garbage. */
 static enum varve_status input_open(struct sweep_job *job, struct entry_iterator **ret_input)
 {
     const struct manifest_table *meta = &job->table->meta;
@@ -101,7 +102,7 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
         job->ranges = read_state_ranges(job->read_state, job->keep.sequence);
     } else {
         job->ranges = range_view_of(&job->read_state->version->ranges, job->keep.sequence);
-        job->sweep->last.incomplete = true;
+        job->sweep->last.incomplete = true; /* a later pass may drop more */
     }
 
     struct table_cache *tables = job->sweep->compactions->tables;
@@ -311,9 +312,9 @@ static enum varve_status tables_list(struct sweep *sweep, struct buf *ids)
     return status;
 }
 
-/* Sweeps each table once, or until `goal_bytes` are freed, and records the outcome in
- * `sweep->last`. A `thorough` pass rewrites a table for any gain. Returns true if it has ended
- * early because something else has freed that much space. */
+/* Makes one pass over all tables, and rewrites those that have enough garbage, until `goal_bytes`
+ * are freed. A `thorough` pass rewrites a table for any gain. Records the outcome in `sweep->last`.
+ * Returns true if it has ended early because something else has freed that much space. */
 static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
 {
     struct core *core = sweep->core;
@@ -329,19 +330,20 @@ static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
                                 .failed_bytes = UINT64_MAX};
 
     pass->incomplete = tables_list(sweep, &ids) != VARVE_OK;
-    const uint64_t available_bytes = reserve_available_bytes(sweep->reserve);
-    bool has_room = false;
+    const uint64_t bytes_at_start = reserve_available_bytes(sweep->reserve);
+    bool others_freed_enough = false;
     for (size_t at = 0; at < ids.size && pass->freed_bytes < goal_bytes; at += sizeof(uint64_t)) {
-        /* Stop if something else has freed `goal_bytes` meanwhile. A pass may read the whole store
-         * on a worker that compactions need, so new writes would fill level 0 and stall. */
-        has_room = left_of(reserve_available_bytes(sweep->reserve), available_bytes) >=
-                   pass->freed_bytes + goal_bytes;
-        if (has_room)
+        /* Stop if the available space has grown by `goal_bytes` beyond what this pass has freed. A
+         * pass may read the whole store on a worker that compactions need, so new writes would fill
+         * level 0 and stall. */
+        others_freed_enough = left_of(reserve_available_bytes(sweep->reserve), bytes_at_start) >=
+                              pass->freed_bytes + goal_bytes;
+        if (others_freed_enough)
             break;
         if (!core_is_closing(core) && core_state(core) != VARVE_STATE_READ_ONLY)
             table_sweep(sweep, fixed64_decode(ids.data + at));
     }
-    pass->incomplete |= has_room;
+    pass->incomplete |= others_freed_enough;
     log_write(&core->log, VARVE_LOG_DEBUG, "%s sweep of %zu tables freed %" PRIu64 " bytes",
               thorough ? "a thorough" : "a", ids.size / sizeof(uint64_t), pass->freed_bytes);
     buf_deinit(&ids);
@@ -351,11 +353,13 @@ static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
     const bool failed = pass->failed_bytes != UINT64_MAX;
     pass->pause_until_us =
         now_us + max_u64(now_us - began_us, failed ? SWEEP_PAUSE_AFTER_FAILURE_US : SWEEP_PAUSE_US);
-    return has_room;
+    return others_freed_enough;
 }
 
-/* True if another pass may free space. A pass reads all tables, so one that replaced nothing is
- * repeated only after something has changed. `thorough`: any gain would be enough. */
+/* True if another pass over the tables, to remove their garbage, may free disk space. A pass reads
+ * all tables, so after one that replaced nothing, the next waits until something has changed.
+ * `thorough` is set if the disk is so full that any gain is worth a rewrite, which an ordinary pass
+ * has not tried. */
 static bool pass_is_due(struct sweep *sweep, bool thorough)
 {
     const struct sweep_pass *last = &sweep->last;
@@ -375,8 +379,9 @@ static bool pass_is_due(struct sweep *sweep, bool thorough)
     }
     read_state_unref(read_state);
 
-    /* Deletes are waiting for a thorough pass, so it does not observe the pause. Without it they
-     * would conclude that nothing can be freed, and use up the space that it needs. */
+    /* Clients' deletes wait for a thorough pass, so it runs after any change, without the pause.
+     * Otherwise those deletes would conclude that nothing can be freed, and use up the space that
+     * the pass needs. `fits_now`: a table that was too large to rewrite has space now. */
     const bool has_writes = keep.sequence > last->sequence;
     const bool fits_now = reserve_available_bytes(sweep->reserve) >= last->needed_bytes;
     if (thorough && (has_writes || fits_now))
@@ -399,16 +404,17 @@ static bool passes_run(struct sweep *sweep)
         min_u64(SWEEP_GOAL_TABLES * core_space(sweep->core).max_table_bytes, SWEEP_GOAL_BYTES_MAX);
     bool replaced = false, thorough = false;
     for (;;) {
-        const bool has_room = pass_run(sweep, thorough, goal_bytes);
+        const bool others_freed_enough = pass_run(sweep, thorough, goal_bytes);
         replaced |= !last->replaced_nothing;
-        if (has_room) /* something else has freed enough */
+        if (others_freed_enough)
             return replaced;
         if (last->freed_bytes >= goal_bytes)
             return true;
         goal_bytes -= last->freed_bytes;
 
-        /* After a pass that replaced nothing, only a thorough one can help. That is costly, so it
-         * runs only if the reserve is nearly used up and deletes are about to be refused. */
+        /* After a pass that replaced nothing, only a thorough one can help, which rewrites a table
+         * for any gain. That is costly, so it runs only if the space that is set aside for a full
+         * disk (the reserve) is nearly used up, and deletes are about to be refused. */
         if (last->replaced_nothing && (thorough || !reserve_is_low(sweep->reserve)))
             return replaced;
         thorough = last->replaced_nothing;

@@ -3,12 +3,12 @@
  * marked to run again. The mark is set under the lock that the job takes when it finishes, so no
  * request is lost.
  *
- * A compaction job picks a compaction and executes it. Any event that may make a compaction
- * due (a flush, a finished compaction, an API call) requests two picks: one for due work
- * (automatic compactions) and one for manual compactions. Each request stays pending until a pick
- * of its own kind begins. While a request is pending, some compaction slot is queued or busy, and a
- * slot that finishes queues the next pick. After a failure, the next pick for due work is
- * delayed, because it would fail again.
+ * A compaction job plans one compaction and executes it. Any event that may make a compaction due
+ * (a flush, a finished compaction, an API call) sets two requests: one for automatic compactions
+ * and one for manual ones. Each request stays pending until a job of its own kind begins. While a
+ * request is pending, some compaction slot is queued or busy, and a slot that finishes queues the
+ * next job. After a failure, the next job for automatic compactions is delayed, because it would
+ * fail again.
  */
 #include "engine/core/background.h"
 
@@ -66,7 +66,8 @@ void background_schedule_sweep(struct background *background)
 
 void background_schedule_sample(struct background *background)
 {
-    /* A running sample need not be repeated: the pick that follows it checks for changes. */
+    /* A running sample need not be repeated: the compaction job that follows it checks whether
+     * another is due. */
     mutex_lock(&background->mu.lock);
     const bool submit = !background->mu.sample.queued && !background->mu.closing;
     background->mu.sample.queued |= submit;
@@ -90,16 +91,16 @@ bool background_manual_is_ready_locked(const struct background *background)
            atomic_load(&background->core->figures.first_live_segment) > first->segment_id;
 }
 
-bool background_pick_is_requested_locked(const struct background *background)
+bool background_compaction_is_requested_locked(const struct background *background)
 {
     bool manual = background->mu.manual_pending && background_manual_is_ready_locked(background);
-    return !background->mu.closing && (background->mu.due_pending || manual);
+    return !background->mu.closing && (background->mu.automatic_pending || manual);
 }
 
-struct compaction_slot *background_queue_pick_locked(struct background *background)
+struct compaction_slot *background_claim_slot_locked(struct background *background)
 {
     assert(mutex_is_held(&background->mu.lock));
-    if (!background_pick_is_requested_locked(background))
+    if (!background_compaction_is_requested_locked(background))
         return NULL;
 
     struct compaction_slot *idle = NULL;
@@ -115,13 +116,13 @@ struct compaction_slot *background_queue_pick_locked(struct background *backgrou
     return idle;
 }
 
-struct compaction_slot *background_request_pick_locked(struct background *background)
+struct compaction_slot *background_request_compaction_locked(struct background *background)
 {
-    background->mu.due_pending = background->mu.manual_pending = true;
-    return background_queue_pick_locked(background);
+    background->mu.automatic_pending = background->mu.manual_pending = true;
+    return background_claim_slot_locked(background);
 }
 
-void background_submit_pick(struct background *background, struct compaction_slot *slot)
+void background_submit_slot(struct background *background, struct compaction_slot *slot)
 {
     if (slot != NULL)
         thread_pool_submit(background->core->pool, &slot->job);
@@ -130,18 +131,18 @@ void background_submit_pick(struct background *background, struct compaction_slo
 void background_schedule_compaction(struct background *background)
 {
     mutex_lock(&background->mu.lock);
-    struct compaction_slot *slot = background_request_pick_locked(background);
+    struct compaction_slot *slot = background_request_compaction_locked(background);
     mutex_unlock(&background->mu.lock);
-    background_submit_pick(background, slot);
+    background_submit_slot(background, slot);
 }
 
 void background_request_idle_compactions(struct background *background)
 {
     mutex_lock(&background->mu.lock);
     background->mu.idle_compactions = true;
-    struct compaction_slot *slot = background_request_pick_locked(background);
+    struct compaction_slot *slot = background_request_compaction_locked(background);
     mutex_unlock(&background->mu.lock);
-    background_submit_pick(background, slot);
+    background_submit_slot(background, slot);
 }
 
 bool background_is_compacting_locked(const struct background *background)
@@ -231,12 +232,12 @@ bool background_retry_due(struct background *background)
     const bool submit_flush =
         needs_flush && !background->mu.flush.queued && !background->mu.closing;
     background->mu.flush.queued |= submit_flush;
-    struct compaction_slot *slot = background_request_pick_locked(background);
+    struct compaction_slot *slot = background_request_compaction_locked(background);
     mutex_unlock(&background->mu.lock);
 
     if (submit_flush)
         thread_pool_submit(background->core->pool, &background->flush_job);
-    background_submit_pick(background, slot);
+    background_submit_slot(background, slot);
     return false;
 }
 

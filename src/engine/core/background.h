@@ -26,7 +26,7 @@ struct background_job_state {
 };
 
 /* A manual compaction (manual.h). The queue holds one reference, and so does each waiting caller
- * and each running pick for it. Guarded by background.lock. */
+ * and each job that works on it. Guarded by background.lock. */
 struct manual_compaction {
     struct manual_compaction *next;
     unsigned references;
@@ -42,7 +42,7 @@ struct manual_compaction {
     enum varve_status status; /* the result, valid once it is done */
 };
 
-/* A job that picks a compaction and executes it. */
+/* A compaction job, which plans one compaction and executes it. Each worker has one slot. */
 struct compaction_slot {
     struct thread_job job;
     struct background *background;
@@ -59,21 +59,21 @@ struct background {
         struct background_job_state flush, log, sweep, sample;
         struct compaction_slot compactions[VARVE_COMPACTION_WORKERS_MAX];
         size_t compactions_running;
-        /* True while a pick for due (automatic) or manual compactions, respectively, is
-         * requested. Cleared when such a pick begins or has failed. */
-        bool due_pending, manual_pending;
-        bool due_deferred; /* running compactions blocked some work in the last pick */
-        bool closing;      /* no new jobs start, and running compactions stop */
+        /* True while a job is to look for an automatic or a manual compaction, respectively.
+         * Cleared when such a job begins or has failed. */
+        bool automatic_pending, manual_pending;
+        bool automatic_deferred;         /* running compactions blocked the last planning */
+        bool closing;                    /* no new jobs start, and running compactions stop */
         enum varve_status flush_failure; /* result of the last flush */
         /* The error of the last automatic compaction that failed. Reset to VARVE_OK when a
-         * compaction of level 0 succeeds, or when a pick finds that no work is due. */
+         * compaction of level 0 succeeds, or when a job finds that none is due. */
         enum varve_status compaction_failure;
         uint64_t retry_at_us;       /* monotonic time to retry failed jobs; 0: no retry pending */
         uint64_t no_space_since_us; /* since when jobs have failed for lack of space, or 0 */
         struct manual_compaction *manual; /* a queue, oldest first */
-        bool manual_passed;    /* the last pick gave due work priority over the manual queue */
-        unsigned waiters;      /* threads in manual_compact */
-        bool idle_compactions; /* picks for due work include idle compactions */
+        bool manual_was_passed_over;      /* the last job preferred automatic work */
+        unsigned waiters;                 /* threads in manual_compact */
+        bool idle_compactions;            /* automatic compactions include the idle ones */
     } mu;
     struct thread_job flush_job, log_job, sweep_job, sample_job;
     size_t slot_count; /* number of slots in mu.compactions */
@@ -128,22 +128,22 @@ void background_signal_locked(struct background *background);
 
 /* The following are for jobs/jobs.c. */
 
-/* Requests both kinds of pick, for due and for manual compactions, after a change that may affect
- * either. Then calls background_queue_pick_locked. */
-struct compaction_slot *background_request_pick_locked(struct background *background);
-/* Marks an idle compaction slot as queued if a pick is requested, and returns it. A pick is a job
- * that chooses a compaction and runs it. The caller submits the slot after unlocking. Returns NULL
- * if no slot is needed, or if all are busy: the first to finish then queues the pick. */
-struct compaction_slot *background_queue_pick_locked(struct background *background);
+/* Requests that a job looks for both automatic and manual compactions, after a change that may
+ * affect either. Returns the result of background_claim_slot_locked. */
+struct compaction_slot *background_request_compaction_locked(struct background *background);
+/* Claims the slot of an idle compaction worker if a compaction job is requested: marks the slot as
+ * queued, and returns it. The caller submits it after unlocking. Returns NULL if no further job is
+ * needed, or if all slots are busy: the first job to finish then queues the next. */
+struct compaction_slot *background_claim_slot_locked(struct background *background);
 /* Hands the slot to the worker pool. Does nothing for NULL. */
-void background_submit_pick(struct background *background, struct compaction_slot *slot);
+void background_submit_slot(struct background *background, struct compaction_slot *slot);
 
 /* True if the first queued manual compaction can start, because all writes that it covers are
  * flushed. False if the queue is empty. */
 bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
-/* True if a pick of either kind is pending and may start. */
-bool background_pick_is_requested_locked(const struct background *background);
+/* True if a job is to look for an automatic or a manual compaction, and may start. */
+bool background_compaction_is_requested_locked(const struct background *background);
 /* Schedules a retry of failed jobs, unless an earlier one is pending. */
 void background_retry_later_locked(struct background *background, uint64_t delay_us);
 

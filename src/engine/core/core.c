@@ -239,8 +239,9 @@ enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool 
     if (expires_ms <= saved_ms || core_state(core) != VARVE_STATE_OK || core_is_replica(core))
         return VARVE_OK;
 
-    /* The saved time is a lease: it also covers expiries up to STORE_CLOCK_LEASE_MS later, which
-     * recovery allows for. Beyond that, the read has to save the time itself. */
+    /* Recovery resumes at least STORE_CLOCK_LEASE_MS after the saved time if the wall clock is in
+     * doubt. So the saved time is a lease that also covers expiries up to that much later. For a
+     * later expiry, the read has to save the time itself. */
     if (expires_ms > saved_ms + STORE_CLOCK_LEASE_MS) {
         if (!may_wait)
             return VARVE_WOULD_BLOCK;

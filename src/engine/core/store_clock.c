@@ -110,8 +110,8 @@ static struct clock_step step_handle_locked(struct store_clock *clock)
 
     /* If the wall clock has jumped ahead by up to a day, that time has probably passed, as in a
      * suspended virtual machine, so store time follows. It does not follow a larger jump, or a
-     * clock that is set for the first time after a boot. `base_ms` cancels out such a jump, so that
-     * later calls do not see it again. */
+     * clock that is set for the first time after a boot. Such a jump is recorded in `base_ms`, a
+     * negative correction of the wall clock, so that later calls do not see it again. */
     int64_t ahead_us = (before_ms + base_ms) * 1000 - now_us;
     bool is_first_setting =
         now_us / 1000 - clock_offset_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
@@ -190,8 +190,9 @@ void store_clock_raise(struct store_clock *clock, uint64_t time_ms)
 {
     mutex_lock(&clock->lock);
     int64_t behind_us = clamp_ms(time_ms) * 1000 - read_store_us(clock);
-    /* store_clock_pass_lease needs to know if the clock was clearly behind a saved time. */
-    clock->was_behind = clock->was_behind || behind_us > STEP_MS_MIN * 1000;
+    /* If the clock is clearly behind a time that was saved earlier, it does not show how long the
+     * store was closed. store_clock_pass_lease then adds a margin after a crash. */
+    clock->downtime_is_unknown = clock->downtime_is_unknown || behind_us > STEP_MS_MIN * 1000;
     if (behind_us > 0) {
         time_advance_locked(clock, behind_us);
         set_offset_locked(clock, read_store_us(clock) / 1000 - read_wall_ms(clock));
@@ -238,12 +239,12 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
     int64_t clock_offset_ms = clamp_ms(time_ms) - then_ms;
 
     /* If the wall clock seems to have been set while the store was closed, it does not show how
-     * much time has passed. store_clock_pass_lease needs to know that. */
-    clock->was_behind =
+     * much time has passed. store_clock_pass_lease then adds a margin after a crash. */
+    clock->downtime_is_unknown =
         llabs(now_ms - then_ms - passed_since(then_ms, clock_offset_ms, now_ms)) > STEP_MS_MIN;
 
-    /* Let store time run from `store_ms`. If that is behind the wall clock, a negative `base_ms`
-     * keeps the difference from being taken for a jump. */
+    /* Let store time run from `store_ms`. Store time normally catches up with a wall clock that is
+     * ahead, as with a jump. A negative `base_ms` exempts the present difference from that. */
     atomic_store(&clock->uptime_offset_us, store_ms * 1000 - read_uptime_us(clock));
     atomic_store(&clock->base_ms, store_ms < now_ms ? store_ms - now_ms : 0);
     set_offset_locked(clock, store_ms - now_ms);
@@ -258,9 +259,9 @@ void store_clock_resume(struct store_clock *clock, uint64_t time_ms, uint64_t wa
 
 void store_clock_pass_lease(struct store_clock *clock)
 {
-    if (clock->was_behind)
+    if (clock->downtime_is_unknown)
         store_clock_raise(clock, (uint64_t)read_store_us(clock) / 1000 + STORE_CLOCK_LEASE_MS);
-    clock->was_behind = false;
+    clock->downtime_is_unknown = false;
 }
 
 int64_t store_clock_offset_ms(const struct store_clock *clock)

@@ -28,8 +28,8 @@ struct store_clock {
     _Atomic int64_t clock_offset_ms;  /* store time minus the wall clock, 0 while they agree */
     _Atomic uint64_t steps;           /* jumps of the wall clock since the store was opened */
     atomic_bool unsaved;              /* the manifest should get the time soon */
-    bool was_behind;   /* at the open, the wall clock did not show how much time had passed */
-    struct mutex lock; /* held while a jump is handled */
+    bool downtime_is_unknown; /* the wall clock did not show how long the store was closed */
+    struct mutex lock;        /* held while a jump is handled */
 };
 void store_clock_init(struct store_clock *clock, struct env *env, const struct log *log);
 void store_clock_deinit(struct store_clock *clock);

@@ -136,9 +136,9 @@ struct store_sample {
     double bytes[FATE_COUNT];      /* how the size of all tables divides */
 };
 
-/* Examines one point (the block at a byte offset) in every `step_bytes` of each table. From those,
- * estimates how many of the store's bytes are live and how many are each kind of garbage (enum
- * entry_fate). The caller frees sample->tables. */
+/* Estimates how many bytes of all tables are live, and how many are each kind of garbage (enum
+ * entry_fate), in sample->bytes. For that it examines a few hundred sample points, which are byte
+ * offsets in the files, one in every `step_bytes`. The caller frees sample->tables. */
 static enum varve_status store_sample_take(const struct core *core, struct store_sample *sample)
 {
     const struct version *version = sample->sampler.read_state->version;
@@ -184,8 +184,9 @@ static void live_bytes_record(const struct store_sample *sample, struct garbage_
     survey->replaced_bytes = min_u64((uint64_t)sample->bytes[FATE_UNFLUSHED], memtable_bytes);
 }
 
-/* Marks the tables for a rewrite in which at least the share `share_min` of the sampled points is
- * droppable garbage. Marks at most MARKS_MAX. Sets `*found_any` if it marks one. */
+/* Marks for a rewrite each table in which at least the fraction `share_min` of the sampled bytes is
+ * garbage that a rewrite would drop. Marks at most MARKS_MAX tables. Sets `*found_any` if it marks
+ * one. */
 static enum varve_status tables_mark(const struct core *core, struct store_sample *sample,
                                      double share_min, bool *found_any)
 {
@@ -197,8 +198,8 @@ static enum varve_status tables_mark(const struct core *core, struct store_sampl
         if (found->points == 0 || found->fates[FATE_DROPPABLE] < share_min * found->points)
             continue;
 
-        /* In a large store, a table has too few of the points for a decision. Sample it again, more
-         * densely. */
+        /* In a large store, few of the sample points fall into any one table, which is too little
+         * evidence. So sample this table again, more densely. */
         if (found->points < TABLE_POINTS)
             RETURN_UNLESS_OK(garbage_sample_table(
                 &sample->sampler, table, 1 + table->meta.file_bytes / TABLE_POINTS, found));
@@ -231,14 +232,16 @@ static bool flush_pays(const struct core *core, const struct core_space *space,
     else if (survey->activity == GARBAGE_TRICKLE)
         bytes_min = max_double(bytes_min, TRICKLE_UNFLUSHED_BYTES_MIN);
 
-    /* A nearly full disk keeps its WAL segment; see "Disk space" in engine/wal/README.md. */
+    /* An early flush also starts a new WAL segment, which a nearly full disk avoids; see "Disk
+     * space" in engine/wal/README.md. */
     return sample->bytes[FATE_UNFLUSHED] >= bytes_min &&
            (space->free_bytes >= space->usable_bytes / 8 || core_disk_has_space(core));
 }
 
-/* Returns the share of droppable bytes from which a table is rewritten now. While the store's
- * garbage is within its limit, only tables that are nearly all garbage qualify. Beyond the limit,
- * the share is so low that some table must reach it. */
+/* Returns the fraction of a table that must be droppable garbage for the table to be rewritten now.
+ * While the whole store's garbage is within its limit, that is SHARE_CHEAP: only tables that are
+ * nearly all garbage qualify. Beyond the limit, it is the fraction that the limit allows the store,
+ * which at least one table must then reach. */
 static double rewrite_threshold(const struct core *core, const struct core_space *space,
                                 const struct store_sample *sample,
                                 const struct garbage_survey *survey)
@@ -255,15 +258,18 @@ static double rewrite_threshold(const struct core *core, const struct core_space
     if (total - bytes[FATE_LIVE] < limit)
         return SHARE_CHEAP;
 
-    /* The store is over its limit. Tombstones that still hide something count as garbage, but can
-     * be dropped only after what they hide. So lower the share by their part of the garbage. */
+    /* The store is over its limit. But its garbage includes tombstones that still hide older
+     * entries (FATE_HIDING), which a rewrite cannot drop yet. So scale the threshold down to the
+     * droppable part of the garbage, or else no table might reach it. */
     double droppable_part = 1;
     if (bytes[FATE_HIDING] > 0)
         droppable_part = bytes[FATE_DROPPABLE] / (bytes[FATE_DROPPABLE] + bytes[FATE_HIDING]);
     return min_double(SHARE_CHEAP, limit / total * max_double(droppable_part, DROPPABLE_PART_MIN));
 }
 
-/* Requests the flush or the rewrites that the sample calls for, and notes that in `survey`. */
+/* Acts on an estimate of the store's garbage: flushes the memtable early if it has deleted much,
+ * and otherwise marks the tables that are worth a rewrite. If it does either, sets
+ * survey->must_repeat, so that another sample is taken after that work. */
 static enum varve_status store_sample_act(struct garbage *garbage, struct store_sample *sample,
                                           struct garbage_survey *survey)
 {
@@ -296,8 +302,10 @@ void garbage_sample_and_act(struct garbage *garbage)
         .activity = activity_now(core),
     };
 
-    /* If the work that the last sample requested has not been done, double the next pause. A full
-     * disk is no reason for that, because it may have space again at any time. */
+    /* `survey` records the store's state at this sample, and `last` that at the previous one. If
+     * the flush or the rewrites that the previous one requested have not happened, double the pause
+     * before the next. A full disk is no reason for that, because it may have space again at any
+     * time. */
     if (last.must_repeat && !has_progressed(core, &last) &&
         core_state(core) != VARVE_STATE_NO_SPACE)
         survey.futile_count = (unsigned)min_u64(last.futile_count + 1, PAUSE_DOUBLINGS_MAX);
@@ -312,10 +320,14 @@ void garbage_sample_and_act(struct garbage *garbage)
     survey.horizon = min_u64(sample.sampler.keep.sequence, visible);
     survey.live_bytes = garbage_live_bytes(garbage, survey.tables_bytes);
 
+    /* Take the sample. If it fails, survey.live_bytes keeps the value above, which is derived from
+     * the previous one. */
     enum varve_status status = store_sample_take(core, &sample);
     if (status == VARVE_OK)
         live_bytes_record(&sample, &survey);
-    /* A full disk is left to the sweeps, and a read-only store to the operator. */
+
+    /* Request work only in a healthy store. On a full disk sweeps (sweep.h) remove the garbage, and
+     * a read-only store runs no jobs. */
     if (status == VARVE_OK && survey.tables_bytes > 0 && core_state(core) == VARVE_STATE_OK)
         status = store_sample_act(garbage, &sample, &survey);
     read_state_unref(read_state);

@@ -53,8 +53,8 @@ void garbage_deinit(struct garbage *garbage);
 /* Schedules a sample if the tables have changed enough. Call it after a flush, and when no
  * compaction is left. Does not block. */
 void garbage_check_after_job(struct garbage *garbage);
-/* Schedules a sample if the pause after the last one is over, and the result can have changed. Call
- * it regularly. Does not block. */
+/* Schedules the job that estimates the garbage in tables from a sample, if the pause after the last
+ * sample is over and the result can have changed. Call it regularly. Does not block. */
 void garbage_check_after_pause(struct garbage *garbage);
 
 /* Estimates the garbage in the tables from a sample, and starts a flush or marks tables for a

@@ -70,7 +70,8 @@ static bool memtables_shrink_key(struct garbage_sampler *sampler, struct varve_s
     return false;
 }
 
-/* Classifies the iterator's entry as live or as a kind of garbage. Calls it droppable only if a
+/* Classifies the current entry of the sampled table as live or as a kind of garbage. For that it
+ * looks the key up in the other runs and in the memtables. Calls the entry droppable only if a
  * compaction (merge.c) would drop it. */
 static enum varve_status entry_fate_find(struct sampling *sampling,
                                          const struct entry_iterator *entry,
@@ -102,7 +103,7 @@ static enum varve_status entry_fate_find(struct sampling *sampling,
         *ret_fate =
             table_probes_older_may_hold(&sampling->probes, key) ? FATE_HIDING : FATE_DROPPABLE;
     else if (memtables_shrink_key(sampler, key, sequence, put_value_bytes(&put)))
-        *ret_fate = FATE_UNFLUSHED;
+        *ret_fate = FATE_UNFLUSHED; /* garbage once the memtables are flushed */
     else
         *ret_fate = FATE_LIVE;
     return VARVE_OK;
@@ -134,9 +135,10 @@ static enum varve_status compressed_live_share(struct sampling *sampling, uint64
     RETURN_UNLESS_OK(compressed_size(sampling, &sampling->live, &live_bytes));
     RETURN_UNLESS_OK(compressed_size(sampling, &sampling->dead, &dead_bytes));
 
-    /* The two parts together are larger than the whole, by what they have in common. Each block
-     * stores that once, and the number of blocks follows the uncompressed size. So the common bytes
-     * are divided in that proportion. */
+    /* Compressed separately, the two parts are larger than the block, because both then contain
+     * what they have in common. A block stores that once, and after a rewrite the number of blocks
+     * follows the uncompressed size. So subtract the dead entries' part of the common bytes, by
+     * their uncompressed size. */
     const double live = (double)min_u64(live_bytes, stored_bytes);
     const double common = live + (double)min_u64(dead_bytes, stored_bytes) - (double)stored_bytes;
     const double dead_part =

@@ -39,7 +39,9 @@
 #define SPACE_BACK_BYTES ((uint64_t)32 << 20)
 #define SPACE_BACK_FRACTION 16u
 
-/* Measures the write rate once per window, and publishes whether it is low (a trickle). */
+/* Measures the write rate once per TRICKLE_WINDOW_US, and publishes whether it is so low (a
+ * trickle) that the store counts as quiet. It does while the total of written bytes is below
+ * `trickle_until_bytes`, so 0 there means that the store is busy. */
 static void trickle_measure(struct housekeeping *self)
 {
     struct figures *figures = &self->core->figures;
@@ -84,9 +86,10 @@ static void long_wal_flush(struct housekeeping *self)
         wal_flush_early(self->wal, segment_id);
 }
 
-/* Starts the flush or the compaction that removes range tombstones, if the store has many. Returns
- * true while it has. Nothing else may start that work: a client that waits for room for its range
- * deletion commits nothing, and the release of a snapshot schedules no job. */
+/* Starts a flush or a compaction that removes range tombstones, if the store is nearing its limit
+ * of them. Returns true while it is, so that the caller checks again. No other event may come to
+ * start that work: a client that waits for room for its range deletion commits nothing, and the
+ * release of a snapshot schedules no job. */
 static bool range_tombstones_reduce(struct housekeeping *self)
 {
     uint64_t sequence = 0;
@@ -141,9 +144,9 @@ static void range_compaction_request(struct housekeeping *self, struct varve_sli
                   status_reason(status));
 }
 
-/* Updates the budget of read-triggered compactions: each byte that clients have written since the
- * last call lets them write REWRITE_BYTES_PER_BYTE more. Returns true if the unspent credit is
- * worth another attempt. */
+/* Updates the budget of the compactions that scans trigger when they skip much garbage. Each byte
+ * that clients have written since the last call lets these compactions write REWRITE_BYTES_PER_BYTE
+ * more. Returns true if the unspent credit is worth another attempt. */
 static bool read_compactions_credit(struct housekeeping *self)
 {
     struct figures *figures = &self->core->figures;
@@ -152,8 +155,9 @@ static bool read_compactions_credit(struct housekeeping *self)
     const uint64_t payment = REWRITE_BYTES_PER_BYTE * (client_bytes - self->for_reads.client_bytes);
     self->for_reads.client_bytes = client_bytes;
 
-    /* The credit never exceeds one rewrite of the store, with a few steps for what is still in the
-     * WAL. Otherwise a large load would let reads rewrite the store again and again for months. */
+    /* Cap the credit at one rewrite of all tables, plus a few rewrites of what is still in the
+     * active WAL segment. Otherwise a large load would let scans have the store rewritten again and
+     * again for months. */
     const uint64_t credit_max =
         atomic_load(&figures->tables_bytes) + 4 * atomic_load(&figures->active_bytes);
     const uint64_t limit =
@@ -179,8 +183,9 @@ static bool compact_for_reads(struct housekeeping *self)
         /* The last one may still be queued or running. */
         if (background_has_manual(self->background))
             return true;
-        /* It has ended. The next starts when reads have spent as long skipping garbage as this one
-         * took, including its time in the queue. So their cost stays in line with their benefit. */
+        /* It has ended. Start the next only when scans have spent as long skipping garbage as this
+         * one took, including its time in the queue, so that the cost stays in line with the
+         * benefit. `garbage_tolerated` is that time as a number of skipped entries. */
         const uint64_t took_us = min_u64(now_us - self->for_reads.began_us, TOOK_US_MAX);
         atomic_store(&iterators->garbage_tolerated, took_us * ENTRIES_PER_US);
         self->for_reads.began_us = 0;
@@ -228,9 +233,9 @@ static bool wal_trim_when_quiet(struct housekeeping *self)
     return false;
 }
 
-/* Lets a store with a full disk recover by itself, even if nobody writes: schedules a sweep, which
- * removes garbage, and clears the causes of NO_SPACE that have passed. True if the store is still
- * short of space. */
+/* Lets a store in state NO_SPACE recover by itself, even if nobody writes. Schedules a sweep, which
+ * frees space by removing garbage from tables, and checks whether the WAL has space again. Returns
+ * true if the store is still short of space. */
 static bool full_disk_recheck(struct housekeeping *self)
 {
     struct core *core = self->core;
@@ -260,8 +265,9 @@ bool housekeeping_run(struct housekeeping *self)
     long_wal_flush(self);
     garbage_check_after_pause(self->garbage);
 
-    /* The WAL's job also saves the store time, and drops the segments that subscribers no longer
-     * need. Both may wait for the disk. */
+    /* The WAL's background job also writes the store time to the manifest, and removes the old
+     * segments that subscribers of the change feed no longer need. Schedule it if either is due,
+     * because both may wait for the disk. */
     if ((atomic_load(&self->core->clock.unsaved) || feed_is_due(self->feed)) &&
         core_state(self->core) == VARVE_STATE_OK)
         background_schedule_log(self->background);

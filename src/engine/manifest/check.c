@@ -139,12 +139,15 @@ static enum varve_status segment_open(const struct store_files *files, uint64_t 
 }
 
 /* Looks for a WAL segment that proves the manifest outdated, and sets *ret_id to it, or to 0.
- * `last` is the manifest's last segment. Later ids without a gap are normal after a crash. A gap
- * means that a segment was flushed and removed, which the manifest does not know. */
+ * `last` is the last segment that the manifest knows. `is_torn`: the manifest ends in an incomplete
+ * record. */
 static enum varve_status find_newer_segment(const struct store_files *files, uint64_t last,
                                             bool is_torn, uint64_t *ret_id)
 {
     const struct id_list *segments = &files->scan.segments;
+
+    /* Segments that follow `last` without a gap are normal after a crash. But a gap means that a
+     * segment was flushed and removed, which the manifest would have recorded. */
     while (last < UINT64_MAX && id_list_has(segments, last + 1))
         last++;
 
@@ -373,8 +376,9 @@ size_t store_check_kept(const struct store_files *files, const struct manifest_s
     uint64_t next_id = state->first_live_segment, next_before = UINT64_MAX;
     size_t first = state->kept_count;
 
-    /* Walk back from the live segments while each kept one precedes the next in id and in
-     * revisions, has a valid length, and exists. */
+    /* Walk back from the live segments, and stop at the first kept one that does not continue the
+     * chain: its id or its revisions do not lead up to the following segment, its length is
+     * invalid, or its file is missing. */
     for (; state->feed_in_use && first > 0; first--) {
         const struct manifest_segment *segment = &state->kept[first - 1];
         if (segment->id + 1 != next_id || segment->last > next_before ||

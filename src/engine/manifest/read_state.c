@@ -134,8 +134,9 @@ struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_
     return read_state;
 }
 
-/* Readers count their references in one stripe per processor. The slot holds a reference to each
- * stripe of its read state, so that a stripe's count reaches 0 only once, after the replacement. */
+/* To avoid contention, readers count their references to a read state in one counter (stripe) per
+ * processor. The slot itself holds one reference in each stripe. So a stripe's count reaches 0 only
+ * once, after the next replacement, and the stripe then releases the read state. */
 struct read_state *read_state_slot_replace(struct read_state_slot *slot,
                                            struct read_state *read_state)
 {
@@ -154,6 +155,7 @@ struct read_state *read_state_slot_replace(struct read_state_slot *slot,
     for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         rwlock_write_unlock(&slot->rw.stripes[i].lock);
 
+    /* Drop the slot's references in the stripes of the previous read state. */
     for (size_t i = 0; before != NULL && i < PROCESSOR_STRIPES; i++)
         read_state_stripe_unref(&before->stripes[i]);
     return before;

@@ -71,8 +71,10 @@ void version_set_stamp(struct version_set *versions, struct manifest_edit *edit)
     edit->wall_time_ms = edit->store_time_ms - (uint64_t)clock_offset_ms;
 }
 
-/* Handles a failure of manifest_log_locked. `begun` says whether the append had started. Returns
- * `status` if the edit certainly did not take effect, and VARVE_OUTCOME_UNKNOWN otherwise. */
+/* Handles a failure to write an edit to the manifest. If the file can no longer be appended to,
+ * puts the store in state NO_SPACE or READ_ONLY. `begun` says whether the append had started.
+ * Returns `status` if the edit certainly did not take effect, and VARVE_OUTCOME_UNKNOWN
+ * otherwise. */
 static enum varve_status edit_failed_locked(struct version_set *versions, enum varve_status status,
                                             bool begun)
 {
@@ -233,9 +235,10 @@ void version_set_write_live(struct version_set *versions)
                   "cannot write the LIVE file (needed only for repair): %s", status_reason(status));
 }
 
-/* Sets the edit's needed_sequence: the tables are consistent only together with the WAL up to this
- * sequence, because a job on a full disk has dropped entries that only the WAL hides. It only
- * rises, until the WAL has been flushed that far; then it returns to 0. */
+/* Sets the edit's needed_sequence, up to which recovery must find the WAL intact. On a full disk,
+ * jobs drop entries from tables that only unflushed writes hide, so the tables are not consistent
+ * without those writes. The value only rises, until the WAL has been flushed that far; then it
+ * returns to 0. */
 static void needed_sequence_update(struct manifest_edit *edit, const struct manifest_state *state,
                                    const struct version *version, const struct memtable *flushed)
 {

@@ -27,6 +27,8 @@ static enum varve_status plan_down(const struct version *version,
                                    const struct compaction_policy *policy, size_t level,
                                    struct key_range range, struct compaction_plan *plan)
 {
+    /* A table is compacted as a whole. So in each level, widen the range until no table is only
+     * partly inside it. */
     key_range_widen(&range, version, level);
     enum varve_status status = plan_add_level(plan, version, level, &range);
     key_range_widen(&range, version, level + 1);
@@ -41,7 +43,10 @@ static enum varve_status plan_down(const struct version *version,
     plan->output_run_id = level_newest_run(version, policy, level + 1);
     plan->output_bytes = policy->table_bytes;
     plan->reason = level == 0 ? COMPACTION_LEVEL0 : COMPACTION_SIZE;
-    if (level == 0) /* it is compacted for its number of runs, however small they are */
+
+    /* Level 0 is due by its number of runs, however small they are. If they are too small to
+     * justify rewriting level 1, only merge them with each other. */
+    if (level == 0)
         plan_keep_small_runs_in_level(policy, plan);
     plan->move = plan_can_move(policy, plan);
     plan_finish_or_clear(policy, plan);

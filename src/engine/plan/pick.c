@@ -167,7 +167,8 @@ enum varve_status compaction_plan_recheck(const struct version *version,
     for (size_t i = 0; status == VARVE_OK && i < quarantine.count; i++) {
         if (!policy_wants(policy, quarantine.tables[i]))
             continue;
-        /* The topmost table gives the plan its place, for conflicts with other compactions. */
+        /* A recheck writes no table, but its output level decides which compactions may run beside
+         * it. Take that of the first table, which is the topmost. */
         if (plan_is_empty(&plan)) {
             plan.output_level = quarantine.tables[i]->meta.level;
             plan.output_run_id = quarantine.tables[i]->meta.run_id;
@@ -245,8 +246,8 @@ enum varve_status compaction_plan_around(const struct version *version,
     struct version readable = {0};
     around.quarantine = &quarantine;
 
-    /* Plan as usual, on a version without the quarantined tables. A plan that would pass one of
-     * them is discarded, and leaves that table in `in_the_way`. */
+    /* Plan as usual, on a version without the quarantined tables. If a plan would move newer
+     * entries below one of them, the planner drops it, and records that table in `in_the_way`. */
     RETURN_UNLESS_OK(quarantine_init(&quarantine, version));
     enum varve_status status = partial_version_init(&readable, version, NULL);
     if (status == VARVE_OK)

@@ -58,7 +58,7 @@ bool policy_wants_all(const struct compaction_policy *policy)
            policy->only == NULL;
 }
 
-bool compaction_runs_wanted(const struct compaction_policy *policy)
+bool policy_wants_busy_table(const struct compaction_policy *policy)
 {
     for (size_t i = 0; i < policy->running_count; i++) {
         const struct compaction_plan *plan = policy->running[i];

@@ -138,8 +138,8 @@ bool policy_wants_all(const struct compaction_policy *policy);
 /* True if two compactions may run at the same time and end in any order. */
 bool compaction_plans_agree(const struct compaction_plan *a, const struct compaction_plan *b);
 
-/* True if a running compaction has a table that the policy wants. */
-bool compaction_runs_wanted(const struct compaction_policy *policy);
+/* True if a table that the policy wants is busy, that is, an input of a running compaction. */
+bool policy_wants_busy_table(const struct compaction_policy *policy);
 
 /* True if the key may be in a table of the output level or a deeper level, not counting the plan's
  * inputs. */

@@ -84,7 +84,9 @@ MUST_CHECK enum varve_status compaction_push(const struct version *version,
 
 /* Plans the next compaction of a version with quarantined (damaged) tables, which cannot be merged.
  * Newer entries must stay above those tables, so if one blocks a compaction, the plan is a step in
- * moving it further down. */
+ * moving it further down. A plan may still have inputs that are older than a quarantined table of
+ * its output level. The merge then leaves the keys that this table may have in their old run; see
+ * struct quarantine in compaction/damage.h. */
 MUST_CHECK enum varve_status compaction_plan_around(const struct version *version,
                                                     const struct compaction_policy *policy,
                                                     struct compaction_plan *plan);
@@ -108,11 +110,9 @@ MUST_CHECK enum varve_status compaction_plan_inspect(const struct version *versi
  * Plans the next compaction of any version, with damaged tables or without. Pure.
  */
 
-/* Plans the next compaction. The plan is empty if there is nothing to do, or nothing that may run
- * now. Quarantined tables are moved, never merged. The output may lie above a quarantined table of
- * the output level even if some inputs are older than that table; struct quarantine handles their
- * entries. The caller frees the plan with compaction_plan_deinit; the version must outlive the
- * plan. VARVE_NO_MEMORY. */
+/* Plans the next compaction of `version`. The plan is empty if there is nothing to do, or nothing
+ * that may run now. A quarantined (damaged) table is never an input of a merge. The caller frees
+ * the plan with compaction_plan_deinit; the version must outlive the plan. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compaction_plan_make(const struct version *version,
                                                   const struct compaction_policy *policy,
                                                   struct compaction_plan *ret_plan);

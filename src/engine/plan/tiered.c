@@ -187,8 +187,9 @@ static enum varve_status plan_into_last(const struct version *version,
         .version = version, .policy = policy, .tier = tier, .output = last, .depth_min = depth_min};
     struct key_range under = {0};
 
-    /* In a manual compaction of a range, a deeper tier may still have keys of the chosen unit.
-     * Newer entries must never pass older ones, so a unit of that tier is then chosen instead. */
+    /* In a manual compaction of a range, a deeper tier may still have older entries of the chosen
+     * unit's keys. Newer entries must never move below older ones. So search again in that tier,
+     * among the units that overlap the chosen one, until no deeper tier has keys of the choice. */
     for (;;) {
         RETURN_UNLESS_OK(units_walk(version, choice.tier, last, unit_consider, &choice));
         if (!choice.found)
@@ -247,9 +248,9 @@ static enum varve_status plan_share(const struct version *version,
     if (choice.exists)
         return VARVE_OK; /* a unit qualifies, but has to wait for a running compaction */
 
-    /* No unit of the deepest tier is large enough to justify rewriting the last level under it. So
-     * move the tier above into it first. There is such a tier: if a single one had the whole share,
-     * one of its units would be large enough. */
+    /* No unit of the deepest tier is large enough to justify rewriting the tables under it in the
+     * last level. So enlarge that tier first, with a unit of the tier above. That one exists: if a
+     * single tier had the whole share, one of its units would be large enough. */
     const size_t above = deepest_wanted(version, policy, 1, deepest - 1);
     assert(above > 0);
     return plan_down(version, policy, above, deepest, /* depth_min */ 1, plan);

@@ -222,9 +222,9 @@ enum varve_status plan_set_boundaries(struct compaction_plan *plan, const struct
     for (size_t t = 0; t < inside.count; t++)
         plan->boundaries[plan->boundary_count++] = table_last_key(inside.tables[t]);
 
-    /* One in `boundary_mask + 1` boundaries is shared, selected by a hash of its key. Each of those
-     * may leave a small table before it. So halve their number until the inputs have enough bytes
-     * for SHARED_BOUNDARY_TABLES tables from one to the next. */
+    /* A hash of the key selects one in `boundary_mask + 1` boundaries as shared. A shared boundary
+     * ends an output table however small that is. To avoid many small tables, halve their number
+     * until the inputs have enough bytes for SHARED_BOUNDARY_TABLES tables between two of them. */
     while (inside.count / (plan->boundary_mask + 1) * bytes * SHARED_BOUNDARY_TABLES >
            plan_bytes(plan))
         plan->boundary_mask = 2 * plan->boundary_mask + 1;
@@ -263,8 +263,9 @@ bool plan_can_move(const struct compaction_policy *policy, const struct compacti
 
     const bool enters_last_level = plan->output_level + 1 == policy->max_levels;
     for (size_t a = 0; a < plan->source_count; a++) {
-        /* A source in the output level would rise to a newer run, perhaps past a quarantined table.
-         * Only a merge can leave that table's keys behind. */
+        /* A move would put a source that is already in the output level into a newer run, perhaps
+         * above a quarantined (damaged) table with newer entries of its keys. Only a merge can
+         * leave those keys in their old run. */
         if (plan->sources[a].level == plan->output_level)
             return false;
 

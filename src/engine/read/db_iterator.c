@@ -48,7 +48,7 @@
 
 struct varve_iterator {
     struct entry_source *entries;
-    struct entry_iterator *merged; /* entries->merged; do not use it while parked */
+    struct entry_iterator *merged; /* entries->merged; invalid while the source is paused */
     struct iterator_view view;
     uint64_t horizon;    /* HORIZON_UNKNOWN until garbage is met */
     uint64_t max_hidden; /* 0: no limit */
@@ -58,7 +58,7 @@ struct varve_iterator {
 
     bool on_key;
     bool paused;              /* waits for varve_iterator_resume */
-    bool parked;              /* the source is paused; `target` holds the position */
+    bool source_is_paused;    /* the store may free `merged`; `target` has the position */
     bool paused_on_copy;      /* paused on a key that is copied to `current` and `candidate` */
     bool backward;            /* direction of the last move */
     uint64_t hidden;          /* hidden entries passed since the last pause */
@@ -114,7 +114,7 @@ void varve_iterator_free(struct varve_iterator *it)
 {
     if (it == NULL || is_in_forked_child(it))
         return;
-    if (it->parked) /* a source must not be freed while it is paused */
+    if (it->source_is_paused) /* a source must not be freed while it is paused */
         it->entries->ops->resume(it->entries);
     it->entries->ops->free(it->entries);
     buf_deinit(&it->start);
@@ -299,9 +299,9 @@ static enum varve_status merged_seek_before(struct varve_iterator *it, struct va
 /* Resumes the source. Sets *ret_renewed if the merged iterator is new and needs a seek. */
 static enum varve_status entries_resume(struct varve_iterator *it, bool *ret_renewed)
 {
-    if (it->parked)
+    if (it->source_is_paused)
         it->entries->ops->resume(it->entries);
-    it->parked = false;
+    it->source_is_paused = false;
     it->merged = it->entries->merged;
     *ret_renewed = it->merged == NULL;
     if (it->merged == NULL) /* freed during the pause, or by a failed varve_iterator_renew */
@@ -438,8 +438,9 @@ static enum varve_status skip_newer_forward(struct varve_iterator *it)
             continue;
         }
 
-        /* Every few steps, check whether a step stays on the same key. That key may have very many
-         * new versions, so seek its newest visible one. */
+        /* After each HIDDEN_STEPS_MAX steps, check whether the next entry has the same key. That
+         * key may then have very many new versions, so seek its newest visible one instead of
+         * stepping on. */
         steps = 0;
         RETURN_UNLESS_OK(buf_assign(&it->current, merged_user_key(it)));
         it->merged->ops->next(it->merged);
@@ -617,11 +618,13 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
             return fail_move(it, status);
 
-        /* VARVE_NOT_FOUND: the key is not shown, so its newest entry counts as hidden too. Much
-         * garbage leads to a compaction. */
+        /* VARVE_NOT_FOUND: the key is deleted, expired, unreadable or too new, so its newest entry
+         * counts as skipped too. Record the skipped entries as garbage, because a range with much
+         * of it gets compacted. */
+        const bool has_visible_entry = tag != TAG_BEFORE_ALL;
         if (status == VARVE_NOT_FOUND)
             it->hidden++;
-        if (status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL)
+        if (status == VARVE_NOT_FOUND && has_visible_entry)
             it->hidden_bytes += it->candidate.size;
         garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden_before);
         if (status == VARVE_OK)
@@ -647,9 +650,9 @@ enum varve_status varve_iterator_renew(struct varve_iterator *it)
 {
     if (is_in_forked_child(it))
         return status_raise(VARVE_CLOSED);
-    if (it->parked)
+    if (it->source_is_paused)
         it->entries->ops->resume(it->entries);
-    it->on_key = it->paused = it->parked = false;
+    it->on_key = it->paused = it->source_is_paused = false;
     it->horizon = HORIZON_UNKNOWN;
     it->hidden = it->hidden_bytes = 0;
     it->status = it->entries->ops->advance(it->entries, &it->view);
@@ -806,13 +809,15 @@ static void position_restore(struct varve_iterator *it)
 
 void varve_iterator_pause(struct varve_iterator *it)
 {
-    const bool has_merged = !it->parked && it->merged != NULL; /* NULL after a failed resume */
+    /* The merged iterator is NULL after a failed resume. */
+    const bool has_merged = !it->source_is_paused && it->merged != NULL;
     const bool has_position = it->on_key || it->paused;
     if (is_in_forked_child(it) || !has_merged || !has_position)
         return;
 
     /* A backward move has copied its key and value, so varve_iterator_resume can show them again
-     * without a search. */
+     * without a search. After a forward move it searches from the saved position, and finds the
+     * same key. */
     it->paused_on_copy = it->backward && (it->on_key || it->paused_on_copy);
     it->on_key = false;
     it->paused = true;
@@ -820,7 +825,7 @@ void varve_iterator_pause(struct varve_iterator *it)
     /* Save the position as a key, so that the store may free the merged iterator meanwhile. */
     if (position_save(it) != VARVE_OK)
         return; /* keep the merged iterator, which still has the position */
-    it->parked = true;
+    it->source_is_paused = true;
     it->entries->ops->pause(it->entries);
 }
 

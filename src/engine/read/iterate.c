@@ -188,9 +188,9 @@ static enum varve_status source_renew(struct entry_source *base)
         read_state_slot_stripe(&source->iterators->versions->read_state, &sequence);
     const struct read_state *read_state = stripe->read_state;
 
-    /* Keep the merged iterator if a new one would be the same: it has this read state, has not left
-     * out an active memtable that has entries now, and there are no range tombstones, whose effect
-     * depends on the sequence. */
+    /* Keep the merged iterator if a new one would be the same. That needs the same read state, and
+     * no range tombstones, whose effect depends on the sequence. Also, an empty active memtable is
+     * left out of the merge, so it must not have got entries since. */
     const bool has_active = memtable_entry_count(read_state->active) > 0;
     if (source->stripe != NULL && source->stripe->read_state == read_state &&
         source->has_active == has_active && read_state->range_list_count == 0) {

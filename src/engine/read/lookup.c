@@ -217,8 +217,8 @@ enum varve_status lookup_find(struct lookup *lookup)
         read_state_ranges(lookup->read_state, entry_tag_sequence(entry_key_tag(lookup->target)));
     enum varve_status status = lookup_memtables(lookup);
 
-    /* Find the newest range tombstone over the key before the tables are searched, so that tables
-     * with only hidden entries are not read. */
+    /* Find the newest range tombstone over the key. It hides the entries below its sequence. Do so
+     * before the tables are searched, so that those with only hidden entries are not read. */
     if (ranges.count > 0) {
         const uint64_t found_sequence = status == VARVE_OK ? entry_tag_sequence(lookup->tag) : 0;
         const struct range_tombstone *hiding =
@@ -295,8 +295,9 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
         ret_state->expires_ms <= core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4)
         status = core_expiry_seen(env->core, ret_state->expires_ms, !must_not_wait);
 
-    /* Tell the caller how much work this was. Unpacking blocks counts only if the thread must not
-     * wait, or if the blocks are large. */
+    /* Add the work of this lookup to *bytes: the size of the entry, or that of the blocks that were
+     * not cached and had to be unpacked. The blocks count only if the thread must not wait, or if
+     * they are large. */
     const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
     const bool counts_blocks = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
     *bytes += counts_blocks ? max_u64(lookup.read_bytes, value_bytes) : value_bytes;

@@ -68,9 +68,10 @@ static bool is_divided_by_filter(const struct order_check *check, const struct t
            (is_above(added, table) || is_remainder(check));
 }
 
-/* Checks the entries that the added table has taken from `input`, a table of the base version. Each
- * table that overlaps them must be on the same side of them, above or below, as before the edit.
- * Sets check->misordered to one that is not. */
+/* Checks that an edit keeps newer entries above older ones, for the entries that check->added has
+ * taken from `input`, a table of the version before the edit. Each table that overlaps them must be
+ * on the same side of them, above or below, as before. Sets check->misordered to one that is
+ * not. */
 static void input_check(struct order_check *check, const struct table *input)
 {
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
@@ -82,6 +83,9 @@ static void input_check(struct order_check *check, const struct table *input)
                 const struct table *before = version_find(check->base, table->meta.file_id);
                 if (before == NULL) /* this edit adds it too, so it has no earlier place */
                     continue;
+
+                /* Changing sides is allowed only with a quarantined (damaged) table, whose Bloom
+                 * filter has decided which entries may pass it. */
                 const bool changes_sides = is_above(input, before) != is_above(check->added, table);
                 if (changes_sides && !is_divided_by_filter(check, table, input)) {
                     check->misordered = table;
