@@ -169,7 +169,7 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
         backup_list_deinit(&earlier);
 
     COUNT(core->counters.copies, 1); /* counts the running ones */
-    checkpoint_clear_beside(core, path);
+    checkpoint_remove_leftovers(core, path);
     enum varve_status status = staged_dir_begin(&dir, core->env, path, ret_error);
     if (status == VARVE_OK)
         status = checkpoint_fill(source, &dir, &checkpoint, ret_error);
@@ -179,7 +179,7 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
         status = store_verify_copy(core, source->tables, dir.env, dir.partial, kind.salvage,
                                    &earlier, ret_error);
     /* If the files are hard links, the damage is in the store itself. Name that file. */
-    if (status == VARVE_CORRUPT && !checkpoint.copies)
+    if (status == VARVE_CORRUPT && !checkpoint.must_copy)
         error_point_to_store(core, dir.partial, ret_error);
 
     /* The list makes the checkpoint a backup. Then the directory gets its final name. */

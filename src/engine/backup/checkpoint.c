@@ -22,7 +22,7 @@ void checkpoint_deinit(struct checkpoint *checkpoint)
     *checkpoint = (struct checkpoint){0};
 }
 
-/* Tests whether files of the store can be hard-linked into `dir`, and sets checkpoint->copies if
+/* Tests whether files of the store can be hard-linked into `dir`, and sets checkpoint->must_copy if
  * not. That failure is returned only with `links_only`; otherwise copying reports any real problem.
  * The test links LOCK, which has no content to lose. */
 static enum varve_status links_try(const struct core *core, const char *dir,
@@ -32,8 +32,8 @@ static enum varve_status links_try(const struct core *core, const char *dir,
     RETURN_UNLESS_OK(filename_path(from, core->dir, FILE_LOCK, 0));
     RETURN_UNLESS_OK(filename_path(to, dir, FILE_CURRENT_TEMPORARY, 0));
     const enum varve_status status = env_link(checkpoint->env, from, to);
-    checkpoint->copies = status != VARVE_OK;
-    if (!checkpoint->copies)
+    checkpoint->must_copy = status != VARVE_OK;
+    if (!checkpoint->must_copy)
         return env_remove(checkpoint->env, to);
     return checkpoint->links_only ? status : VARVE_OK;
 }
@@ -60,7 +60,7 @@ static enum varve_status file_link_or_copy(struct core *core, const char *dir,
     uint32_t crc = 0;
     RETURN_UNLESS_OK(filename_path(from, core->dir, kind, id));
     RETURN_UNLESS_OK(filename_path(to, dir, kind, id));
-    if (!checkpoint->copies)
+    if (!checkpoint->must_copy)
         return env_link(checkpoint->env, from, to);
     /* A missing file is VARVE_IO, as it is for a link. */
     return env_needed(file_copy(checkpoint->env, from, to, bytes, &watch, &crc));
@@ -100,7 +100,7 @@ static enum varve_status state_capture_locked(const struct checkpoint_source *so
     assert(state->last_segment + 1 - state->first_live_segment == state->sealed_count);
 
     checkpoint->manifest_id = manifest_new_file_id(source->manifest);
-    if (!checkpoint->copies)
+    if (!checkpoint->must_copy)
         return segments_link_or_copy(source->core, dir, checkpoint);
     wal_pin(&source->wal->pins, pin, state->first_live_segment, state->last_segment);
     return VARVE_OK;
@@ -130,7 +130,7 @@ static enum varve_status state_capture(const struct checkpoint_source *source, c
     mutex_unlock(&source->manifest->mu.lock);
 
     /* Without hard links, the segments have only been pinned. Copy them now, without a lock. */
-    if (status == VARVE_OK && checkpoint->copies) {
+    if (status == VARVE_OK && checkpoint->must_copy) {
         status = segments_link_or_copy(source->core, dir, checkpoint);
         wal_unpin(source->wal, &pin);
     }
@@ -150,7 +150,7 @@ static enum varve_status table_salvage(struct core *core, const char *dir,
     uint32_t crc = 0;
     RETURN_UNLESS_OK(filename_path(from, core->dir, FILE_TABLE, meta->file_id));
     RETURN_UNLESS_OK(filename_path(to, dir, FILE_TABLE, meta->file_id));
-    if (!checkpoint->copies &&
+    if (!checkpoint->must_copy &&
         file_checksum(checkpoint->env, from, meta->file_bytes, &watch, &crc) == VARVE_OK)
         return env_link(checkpoint->env, from, to);
 
@@ -216,11 +216,11 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                       .salvage = checkpoint->salvage,
                                       .is_replica = checkpoint->is_replica};
     enum varve_status status = links_try(source->core, dir, checkpoint);
-    if (checkpoint->copies && checkpoint->links_only)
+    if (checkpoint->must_copy && checkpoint->links_only)
         return error_set_path(ret_error, VARVE_UNSUPPORTED, dir, "%s", status_reason(status));
 
     /* WAL segments stay pinned while they are copied, so flush first to have few of them. */
-    if (status == VARVE_OK && checkpoint->copies) {
+    if (status == VARVE_OK && checkpoint->must_copy) {
         what = "flushing";
         status = manual_flush(source->manual, /* wait */ true);
     }
@@ -241,7 +241,7 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
     return VARVE_OK;
 }
 
-void checkpoint_clear_beside(struct core *core, const char *path)
+void checkpoint_remove_leftovers(struct core *core, const char *path)
 {
     uint64_t count = staged_dir_sweep_beside(core->env, path);
     if (count > 0)
@@ -258,7 +258,7 @@ enum varve_status checkpoint_create(const struct checkpoint_source *source, cons
     struct core *core = source->core;
 
     COUNT(core->counters.copies, 1); /* counts the running ones */
-    checkpoint_clear_beside(core, path);
+    checkpoint_remove_leftovers(core, path);
     enum varve_status status = staged_dir_begin(&dir, core->env, path, &error);
     if (status == VARVE_OK)
         status = checkpoint_fill(source, &dir, &checkpoint, &error);

@@ -35,7 +35,7 @@ struct checkpoint {
     struct manifest_state state; /* all its segments are sealed */
     uint64_t manifest_id;
     uint32_t format; /* of its manifest: that which the store writes */
-    bool copies;     /* hard links failed, so files are copied */
+    bool must_copy;  /* hard links failed, so files are copied */
     bool links_only; /* fail instead of copying */
     bool salvage;    /* unreadable quarantined tables may be left out */
     bool is_replica; /* the copy of a replica remains one */
@@ -47,7 +47,7 @@ void checkpoint_deinit(struct checkpoint *checkpoint);
 
 /* Removes unfinished checkpoints and backups from the parent directory of `path`, and logs how many
  * it removed. */
-void checkpoint_clear_beside(struct core *core, const char *path);
+void checkpoint_remove_leftovers(struct core *core, const char *path);
 
 /* Fills `staged`, which has no store files yet, with a complete copy of the current store. The copy
  * is durable, but the parent directory is not synced. The caller first sets `salvage`,

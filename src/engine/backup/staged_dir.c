@@ -16,7 +16,7 @@
 #define PARTIAL_SUFFIX ".partial"
 #define TEMPORARY_SUFFIX ".tmp" /* the suffix that env_replace_file uses */
 
-static bool name_is_ours(const char *name)
+static bool is_store_file_name(const char *name)
 {
     enum file_kind kind = FILE_CURRENT;
     uint64_t id = 0;
@@ -30,7 +30,7 @@ static bool name_is_ours(const char *name)
 static enum varve_status name_gather(void *context, const char *name)
 {
     struct buf *names = context;
-    if (!name_is_ours(name) || strcmp(name, "CURRENT") == 0)
+    if (!is_store_file_name(name) || strcmp(name, "CURRENT") == 0)
         return VARVE_OK;
     return buf_append(names, name, strlen(name) + 1);
 }
@@ -110,28 +110,28 @@ static enum varve_status not_empty_refuse(void *context, const char *name)
 {
     static const char *const ignored[] = {"lost+found", "LOCK", ("CURRENT" TEMPORARY_SUFFIX)};
     const bool *unfinished = context;
-    bool may_stay = *unfinished && (name_is_ours(name) || strcmp(name, STAGED_DIR_WORK) == 0);
+    bool may_stay = *unfinished && (is_store_file_name(name) || strcmp(name, STAGED_DIR_WORK) == 0);
     for (size_t i = 0; i < ARRAY_COUNT(ignored); i++)
         may_stay = may_stay || strcmp(name, ignored[i]) == 0;
     return may_stay ? VARVE_OK : status_raise(VARVE_EXISTS);
 }
 
-/* Returns VARVE_EXISTS unless `name` is LOCK or the mark. */
-static enum varve_status foreign_refuse(void *context, const char *name)
+/* Returns VARVE_EXISTS unless `name` is LOCK or STAGED_DIR_MARKER. */
+static enum varve_status foreign_file_refuse(void *context, const char *name)
 {
     enum file_kind kind = FILE_CURRENT;
     uint64_t id = 0;
     (void)context;
     bool stays = (filename_parse(name, &kind, &id) && kind == FILE_LOCK) ||
-                 strcmp(name, STAGED_DIR_MARK) == 0;
+                 strcmp(name, STAGED_DIR_MARKER) == 0;
     return stays ? VARVE_OK : status_raise(VARVE_EXISTS);
 }
 
-static enum varve_status mark_create(struct env *env, const char *dir)
+static enum varve_status marker_file_create(struct env *env, const char *dir)
 {
     struct buf path = {0};
     struct env_file *file = NULL;
-    enum varve_status status = buf_append_format(&path, "%s/" STAGED_DIR_MARK, dir);
+    enum varve_status status = buf_append_format(&path, "%s/" STAGED_DIR_MARKER, dir);
     if (status == VARVE_OK)
         status = env_open(env, (const char *)path.data, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file);
     if (status == VARVE_OK)
@@ -140,10 +140,10 @@ static enum varve_status mark_create(struct env *env, const char *dir)
     return status;
 }
 
-static enum varve_status mark_remove(struct env *env, const char *dir)
+static enum varve_status marker_file_remove(struct env *env, const char *dir)
 {
     struct buf path = {0};
-    enum varve_status status = buf_append_format(&path, "%s/" STAGED_DIR_MARK, dir);
+    enum varve_status status = buf_append_format(&path, "%s/" STAGED_DIR_MARKER, dir);
     if (status == VARVE_OK)
         status = env_remove(env, (const char *)path.data);
     buf_deinit(&path);
@@ -193,10 +193,11 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
     if (status == VARVE_OK)
         status = files_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
-        status = env_list(dir->env, dir->partial, foreign_refuse, NULL);
-    /* The mark is removed after the data, because staged_dir_sweep looks for it. */
+        status = env_list(dir->env, dir->partial, foreign_file_refuse, NULL);
+    /* The marker file identifies the directory as unfinished. Remove it after the data, so that
+     * staged_dir_sweep can complete this removal after a crash. */
     if (status == VARVE_OK)
-        status = mark_remove(dir->env, dir->partial);
+        status = marker_file_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
         status = file_remove(dir->env, dir->partial, FILE_LOCK);
     if (status == VARVE_OK)
@@ -205,7 +206,8 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
     return status;
 }
 
-/* Creates, locks and marks NAME.partial. If a crash left one, removes that first. */
+/* Creates and locks NAME.partial, and puts the marker file into it. If a crash left such a
+ * directory, removes that first. */
 static enum varve_status partial_create(struct staged_dir *dir)
 {
     enum varve_status status = env_make_dir(dir->outer, dir->partial);
@@ -214,9 +216,9 @@ static enum varve_status partial_create(struct staged_dir *dir)
         status = env_make_dir(dir->outer, dir->partial);
     }
     RETURN_UNLESS_OK(status);
-    dir->made = true;
+    dir->needs_cleanup = true;
     RETURN_UNLESS_OK(partial_lock(dir));
-    return mark_create(dir->env, dir->partial);
+    return marker_file_create(dir->env, dir->partial);
 }
 
 /* Checks whether `path` is the CURRENT of an interrupted restore. */
@@ -229,9 +231,10 @@ static enum varve_status unfinished_check(struct env *env, const char *path, boo
     return status == VARVE_NOT_FOUND || status == VARVE_TOO_LARGE ? VARVE_OK : status;
 }
 
-/* Prepares to fill the existing directory `dir->path` in place: locks it and writes the placeholder
- * CURRENT. VARVE_EXISTS unless it is empty, except for the leftovers of an unfinished attempt,
- * which are removed. */
+/* Prepares to fill the existing directory `dir->path` in place: locks it, and writes a placeholder
+ * CURRENT that keeps it from being opened as a store. VARVE_EXISTS unless it is empty, except for
+ * the leftovers of an unfinished attempt, which are removed. Those are known by that
+ * placeholder. */
 static enum varve_status in_place_prepare(struct staged_dir *dir)
 {
     char current[FILENAME_BYTES_MAX];
@@ -250,7 +253,7 @@ static enum varve_status in_place_prepare(struct staged_dir *dir)
 
     RETURN_UNLESS_OK(
         env_replace_file(dir->env, dir->partial, current, varve_slice_str(CURRENT_UNFINISHED)));
-    dir->made = true;
+    dir->needs_cleanup = true;
     return data_files_remove(dir->env, dir->partial);
 }
 
@@ -317,9 +320,10 @@ enum varve_status staged_dir_remove(struct env *env, const char *path)
     struct env *held = NULL;
     RETURN_UNLESS_OK(paths_make(&dir, path));
 
-    /* Make it look like an unfinished directory: marked, and named NAME.partial. */
+    /* Make it look like an unfinished directory, which has the marker file and is named
+     * NAME.partial. */
     RETURN_UNLESS_OK(env_hold_dir(env, dir.path, ENV_HOLD_NO_LINKS, &held));
-    const enum varve_status status = mark_create(held, dir.path);
+    const enum varve_status status = marker_file_create(held, dir.path);
     env_release_dir(held);
     RETURN_UNLESS_OK(status);
     RETURN_UNLESS_OK(env_rename(env, dir.path, dir.partial));
@@ -331,12 +335,17 @@ enum varve_status staged_dir_remove(struct env *env, const char *path)
 
 enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *ret_error)
 {
-    assert(dir->made);
-    if (dir->in_place) { /* writing the real CURRENT was the commit */
-        dir->made = false;
+    assert(dir->needs_cleanup);
+
+    /* A directory that was filled in place has its final name. It became a store when the caller
+     * replaced its placeholder CURRENT, so it only has to be kept now. */
+    if (dir->in_place) {
+        dir->needs_cleanup = false;
         return VARVE_OK;
     }
-    enum varve_status status = mark_remove(dir->env, dir->partial);
+
+    /* The marker file identifies an unfinished directory, so a complete one must not have it. */
+    enum varve_status status = marker_file_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
         status = env_rename(dir->outer, dir->partial, dir->path);
     if (status == VARVE_OK) {
@@ -351,7 +360,7 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
     if (status != VARVE_OK)
         return error_set_path(ret_error, status, dir->path, "cannot be renamed: %s",
                               status_reason(status));
-    dir->made = false;
+    dir->needs_cleanup = false;
     return VARVE_OK;
 }
 
@@ -361,7 +370,7 @@ static enum varve_status uncommitted_remove(const struct staged_dir *dir)
 {
     if (dir->env != NULL) {
         RETURN_UNLESS_OK(files_remove(dir->env, dir->partial));
-        RETURN_UNLESS_OK(mark_remove(dir->env, dir->partial));
+        RETURN_UNLESS_OK(marker_file_remove(dir->env, dir->partial));
     }
     if (dir->lock != NULL)
         RETURN_UNLESS_OK(file_remove(dir->env, dir->partial, FILE_LOCK));
@@ -373,14 +382,15 @@ static enum varve_status uncommitted_remove(const struct staged_dir *dir)
 void staged_dir_end(struct staged_dir *dir)
 {
     assert(dir->lock == NULL || dir->env != NULL); /* the lock is taken through it */
-    if (dir->made)
+    if (dir->needs_cleanup)
         (void)uncommitted_remove(dir); /* the next attempt to create it removes what is left */
     partial_release(dir);
     *dir = (struct staged_dir){0};
 }
 
-/* Moves the store in `work` up into the directory. Its CURRENT comes last: in a directory that is
- * filled in place, that is the commit. */
+/* Moves the files of the store in the subdirectory `work` up into the staged directory, and removes
+ * `work`. CURRENT comes last, because a directory that is filled in place opens as a store from
+ * then on. */
 static enum varve_status work_move_up(const struct staged_dir *dir, const char *work)
 {
     char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
@@ -431,7 +441,7 @@ enum varve_status staged_dir_build_store(struct env *env, const char *path,
                                          struct varve_error *ret_error)
 {
     struct staged_dir dir = {0};
-    (void)staged_dir_sweep_beside(env, path);
+    (void)staged_dir_sweep_beside(env, path); /* removes the leftovers of interrupted attempts */
     enum varve_status status = staged_dir_begin_in(&dir, env, path, ret_error);
     if (status == VARVE_OK)
         status = work_build(&dir, build, context, ret_error);
@@ -456,29 +466,29 @@ static enum varve_status partial_gather(void *context, const char *name)
     return buf_append_byte(names, 0);
 }
 
-static bool is_marked(struct env *env, const char *path)
+static bool has_marker_file(struct env *env, const char *path)
 {
     struct buf mark = {0};
     struct env_file_info info = {0};
     enum varve_status status =
-        buf_append_format(&mark, "%s" PARTIAL_SUFFIX "/" STAGED_DIR_MARK, path);
+        buf_append_format(&mark, "%s" PARTIAL_SUFFIX "/" STAGED_DIR_MARKER, path);
     if (status == VARVE_OK)
         status = env_info(env, (const char *)mark.data, &info);
     buf_deinit(&mark);
     return status == VARVE_OK;
 }
 
-/* Removes `path`.partial if it has the mark, and returns true if it is gone. staged_dir_begin
- * removes the leftovers of an earlier attempt, and staged_dir_end without a commit removes the
- * directory. */
-static bool sweep_one(struct env *env, const char *path)
+/* Removes `path`.partial if it has the marker file, and returns true if it is gone.
+ * staged_dir_begin removes the leftovers of an earlier attempt, and staged_dir_end without a commit
+ * removes the directory. */
+static bool unfinished_dir_remove(struct env *env, const char *path)
 {
     struct staged_dir dir = {0};
-    if (!is_marked(env, path))
+    if (!has_marker_file(env, path))
         return false;
     enum varve_status status = staged_dir_begin(&dir, env, path, NULL);
     staged_dir_end(&dir);
-    return status == VARVE_OK && !is_marked(env, path);
+    return status == VARVE_OK && !has_marker_file(env, path);
 }
 
 enum varve_status staged_dir_sweep(struct env *env, const char *parent, uint64_t *ret_count)
@@ -490,7 +500,7 @@ enum varve_status staged_dir_sweep(struct env *env, const char *parent, uint64_t
          at += strlen((const char *)names.data + at) + 1) {
         buf_clear(&path);
         status = buf_append_format(&path, "%s/%s", parent, (const char *)names.data + at);
-        if (status == VARVE_OK && sweep_one(env, (const char *)path.data))
+        if (status == VARVE_OK && unfinished_dir_remove(env, (const char *)path.data))
             count++;
     }
 

@@ -11,7 +11,7 @@
 
 /* An empty marker file. An incomplete directory has it from the time it is locked until it is
  * renamed. It distinguishes such a directory from a store that somebody named NAME.partial. */
-#define STAGED_DIR_MARK "STAGED"
+#define STAGED_DIR_MARKER "STAGED"
 /* A subdirectory that may have a store. It is removed together with an incomplete directory. */
 #define STAGED_DIR_WORK "restoring"
 
@@ -21,7 +21,7 @@ struct staged_dir {
     struct env_lock *lock;
     char path[FILENAME_BYTES_MAX];    /* the directory's final name */
     char partial[FILENAME_BYTES_MAX]; /* its name until staged_dir_commit */
-    bool made;                        /* begun but not committed: staged_dir_end removes it */
+    bool needs_cleanup;               /* begun but not committed: staged_dir_end removes it */
     bool in_place;                    /* an existing directory is filled; both names are the same */
 };
 
@@ -39,7 +39,8 @@ MUST_CHECK enum varve_status staged_dir_begin(struct staged_dir *dir, struct env
 MUST_CHECK enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env,
                                                  const char *path, struct varve_error *ret_error);
 
-/* Renames the directory to its final name, durably. Its content must be durable already.
+/* Completes the directory: renames it from NAME.partial to its final name, durably. Its content
+ * must be durable already. An existing directory that was filled in place needs no rename.
  * VARVE_EXISTS if somebody else has used the name meanwhile. */
 MUST_CHECK enum varve_status staged_dir_commit(struct staged_dir *dir,
                                                struct varve_error *ret_error);
@@ -55,9 +56,9 @@ MUST_CHECK enum varve_status staged_dir_build_store(struct env *env, const char 
                                                     staged_dir_build_fn build, void *context,
                                                     struct varve_error *ret_error);
 
-/* Removes what crashes left in `parent`: every NAME.partial that contains the mark, is not locked,
- * and has no foreign files. Returns how many were removed. VARVE_NOT_FOUND: `parent` does not
- * exist. */
+/* Removes the unfinished directories that crashes have left in `parent`: every NAME.partial that
+ * contains the file STAGED_DIR_MARKER, is not locked, and has only files of a store. Returns how
+ * many were removed. VARVE_NOT_FOUND: `parent` does not exist. */
 MUST_CHECK enum varve_status staged_dir_sweep(struct env *env, const char *parent,
                                               uint64_t *ret_count);
 /* Calls staged_dir_sweep on the parent directory of `path`, to remove the unfinished directories

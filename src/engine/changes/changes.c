@@ -135,8 +135,9 @@ enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
     enum varve_status status = feed_join(feed, &changes->subscriber, options);
     changes->epoch = store_epoch(changes);
 
-    /* An epoch begins when a shard gets or loses keys, which no change describes. So a subscriber
-     * from before it must begin again. That matters more than a segment that is gone. */
+    /* A new epoch begins at the revision at which this shard gets or loses keys, which the feed
+     * does not show as changes. So a subscriber from before that revision must start over. This
+     * reason is reported even if its WAL segment is gone too. */
     if ((status == VARVE_OK || status == VARVE_HISTORY_GONE) &&
         changes->subscriber.position < changes->epoch)
         status = status_raise(VARVE_HISTORY_CHANGED);
@@ -253,8 +254,9 @@ static enum varve_status find_next_change(struct varve_changes *changes, bool mu
     if (core_is_forked(changes->feed->core))
         return status_raise(VARVE_CLOSED);
 
-    /* VARVE_END promises all commits up to this revision. A caller that must not wait gets a weaker
-     * promise, so that it can leave reading the latest commits to the feed's reader. */
+    /* VARVE_END promises that the subscriber has got all commits up to this revision. For a caller
+     * that must not wait, that is only the revision at which it was opened. It then need not read
+     * the latest commits from disk, but is woken when a background job has read them. */
     const uint64_t promised_revision =
         must_not_wait ? changes->opened_revision : store_revision(changes);
     for (;;) {

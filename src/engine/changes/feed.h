@@ -17,12 +17,14 @@
 
 #define FEED_RECENT_MAX 512u
 
-/* What a watch and a subscriber have in common. Whatever changes is guarded by feed.lock. */
+/* A range of keys, and the function that wakes whoever waits for a commit to it. A watch (which is
+ * only woken) and a subscriber (which also reads the changes) each have one. Whatever changes is
+ * guarded by feed.lock. */
 struct listener {
     struct interval interval;
     void (*wake)(void *context);
     void *context;
-    bool is_armed; /* it is in the tree */
+    bool is_armed; /* it is in the tree feed.armed, and waits to be woken */
 };
 
 struct subscriber {
@@ -30,10 +32,10 @@ struct subscriber {
     struct subscriber *previous, *next; /* guarded by feed.lock */
 
     /* These belong to the subscriber's thread. */
-    uint64_t position;      /* the listener's follows it with a delay, or leads while armed */
-    struct chunk *chunk;    /* the one that it holds, or NULL */
-    struct log_place place; /* the end of its last chunk */
-    size_t refused_bytes;   /* the size of its next chunk, after VARVE_BUSY */
+    uint64_t position;          /* the last revision that it has consumed or skipped */
+    struct chunk *chunk;        /* the one that it holds, or NULL */
+    struct log_place place;     /* the end of its last chunk */
+    size_t refused_chunk_bytes; /* the size of its next chunk after VARVE_BUSY; else 0 */
     bool (*may_hold)(void *context, size_t bytes); /* see struct varve_changes_options */
 };
 
@@ -66,8 +68,9 @@ void feed_init(struct feed *feed, struct core *core, struct wal_set *wal);
 void feed_deinit(struct feed *feed); /* no subscriber or watch may be left, and no job */
 /* Restores from the manifest whether the feed is in use. Call it after recovery. */
 void feed_open(struct feed *feed);
-/* Wakes the reader. For wal_segments.grew. */
-void feed_grew(struct feed *feed);
+/* Schedules the reader, the job that reads new commits from the WAL and wakes those who wait for
+ * them. Does nothing if it is queued or running. */
+void feed_schedule_reader(struct feed *feed);
 
 /* Wakes all who are armed. Call it after a commit without a frame. */
 void feed_wake_all(struct feed *feed);
@@ -83,12 +86,12 @@ MUST_CHECK enum varve_status feed_join(struct feed *feed, struct subscriber *sub
 /* Removes the subscriber from the feed, and releases what it holds. */
 void feed_leave(struct feed *feed, struct subscriber *subscriber);
 
-/* Replaces the subscriber's chunk (consecutive commits in memory) by the one that continues its
- * position, reading it from the WAL if necessary. VARVE_END: the subscriber has caught up with the
- * reader and with `revision`, and is armed to be woken. Fails like varve_changes_next, or with
- * `must_not_wait` like varve_changes_next_cached. */
+/* Replaces the subscriber's chunk (consecutive commits in memory) by the one that has the commit
+ * after its position, reading it from the WAL if necessary. VARVE_END: the subscriber has caught
+ * up, at least to `target_revision`, and will be woken by the next commit to its keys. Fails like
+ * varve_changes_next, or with `must_not_wait` like varve_changes_next_cached. */
 MUST_CHECK enum varve_status feed_next_chunk(struct feed *feed, struct subscriber *subscriber,
-                                             uint64_t revision, bool must_not_wait);
+                                             uint64_t target_revision, bool must_not_wait);
 /* Advances the subscriber's position over the commits that the reader has found to be of no
  * concern. */
 void feed_catch_up(struct feed *feed, struct subscriber *subscriber);

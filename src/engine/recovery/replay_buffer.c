@@ -79,7 +79,8 @@ void replay_buffer_clear(struct replay_buffer *buffer)
         logs_close(buffer, buffer->log_count - 1);
 }
 
-enum varve_status replay_buffer_log(struct replay_buffer *buffer, struct env *env, const char *path)
+enum varve_status replay_buffer_open_segment(struct replay_buffer *buffer, struct env *env,
+                                             const char *path)
 {
     struct env_file **logs = realloc(buffer->logs, (buffer->log_count + 1) * sizeof(*logs));
     if (logs == NULL)

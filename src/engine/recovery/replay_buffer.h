@@ -30,8 +30,8 @@ void replay_buffer_clear(struct replay_buffer *buffer);
 /* Opens the log file that contains the entries added from now on. Large values are read back from
  * it, so it must not change until its last entry has been cleared or the buffer is freed. Returns
  * VARVE_NO_MEMORY or the errors of env_open. */
-MUST_CHECK enum varve_status replay_buffer_log(struct replay_buffer *buffer, struct env *env,
-                                               const char *path);
+MUST_CHECK enum varve_status replay_buffer_open_segment(struct replay_buffer *buffer,
+                                                        struct env *env, const char *path);
 
 /* Adds an operation whose value is at `value_offset` in the current log file. Copies the key, and
  * the value unless it is large. `sequence` must not be lower than in earlier calls.

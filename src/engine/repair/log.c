@@ -16,11 +16,11 @@
 struct log_repair {
     struct repair_job *job;
     struct replay_buffer buffer;
-    uint64_t segment_id;     /* the segment that is being read */
-    uint64_t next_sequence;  /* the first sequence not yet seen in a table or frame */
-    uint64_t obsolete_until; /* frames up to this sequence are left out */
-    struct buf damage;       /* array of struct finding: damage since the last frame */
-    uint64_t uncertain_id;   /* a segment that may be truncated after the last frame; 0: none */
+    uint64_t segment_id;         /* the segment that is being read */
+    uint64_t next_sequence;      /* the first sequence not yet seen in a table or frame */
+    uint64_t obsolete_until;     /* frames up to this sequence are left out */
+    struct buf damage;           /* array of struct finding: damage since the last frame */
+    uint64_t maybe_truncated_id; /* a segment that may have lost its end; 0: none */
     /* With stop_at_damage: set at the first loss. Then the intact batches that were left out. */
     bool has_stopped;
     struct finding dropped;
@@ -44,14 +44,15 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
 
     /* Sequences may be missing without visible damage, if a segment has lost its end. A very large
      * gap is a deliberate skip of revisions instead. */
-    if (log->damage.size == 0 && log->uncertain_id != 0 && is_loss &&
+    if (log->damage.size == 0 && log->maybe_truncated_id != 0 && is_loss &&
         last - log->next_sequence < SKIP_MIN)
         RETURN_UNLESS_OK(
-            damage_add(log, log->uncertain_id, 0, 0,
+            damage_add(log, log->maybe_truncated_id, 0, 0,
                        "writes are missing from the WAL, and were not flushed to a table"));
 
-    /* On a full disk, the tables may have dropped keys because of batches up to needed_sequence.
-     * See "A log that the tables need" in recovery/README.md. */
+    /* On a full disk, the tables may have dropped keys that batches up to needed_sequence delete or
+     * replace. If such a batch is lost, that part of its effect remains. See "A log that the tables
+     * need" in recovery/README.md. */
     const bool loses_writes = log->damage.size > 0 && is_loss;
     const bool splits_batches =
         loses_writes && log->next_sequence <= log->job->state.needed_sequence;
@@ -71,7 +72,10 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
         RETURN_UNLESS_OK(repair_report(log->job, &found[i]));
     }
     buf_clear(&log->damage);
-    log->uncertain_id = 0;
+    log->maybe_truncated_id = 0;
+
+    /* stop_at_damage asks for the state before the first loss, which no longer exists if a lost
+     * batch has had a part of its effect. */
     if (!loses_writes || !log->job->options->stop_at_damage)
         return VARVE_OK;
 
@@ -112,7 +116,8 @@ static enum varve_status frame_found(void *context, const struct wal_frame *fram
 
     repair_raise_maxima(log->job, frame->first_sequence + frame->batch_count - 1,
                         frame->time.store_ms);
-    /* Level 0 must be newer than all other data. If this frame is not, merge all tables. */
+    /* The WAL's entries go to level 0, which must be newer than all other data. If this frame is
+     * older than data seen before, all tables have to be merged by sequence instead. */
     if (frame->batch_count > 0 && frame->first_sequence < log->next_sequence)
         log->job->must_merge = true;
     log->next_sequence = log->job->last_sequence + 1;
@@ -170,9 +175,9 @@ static enum varve_status damage_found(void *context, const struct log_damage *da
     const char *text = damage->next_sequence != 0 ? "damaged frames" : END_DAMAGED;
 
     if (damage->offset < WAL_HEADER_BLOCK_BYTES) {
-        /* A segment without frames that no record of the manifest names is no damage: a crash may
-         * have come before its header was written. The intact records of a damaged manifest count
-         * too. */
+        /* A bad header is no damage if the segment has no frames and the manifest does not name it
+         * yet: a crash may have come before the header was written. For a damaged manifest,
+         * `traces` has the last segment that its intact records name. */
         const uint64_t last_named =
             max_u64(log->job->state.last_segment, log->job->traces.last_segment);
         if (damage->segment_id > last_named && damage->next_sequence == 0)
@@ -198,14 +203,14 @@ static enum varve_status segment_repair(struct log_repair *log, uint64_t id)
 
     log->segment_id = id;
     RETURN_UNLESS_OK(filename_path(path, job->files.dir, FILE_WAL, id));
-    RETURN_UNLESS_OK(replay_buffer_log(&log->buffer, job->files.env, path));
+    RETURN_UNLESS_OK(replay_buffer_open_segment(&log->buffer, job->files.env, path));
     RETURN_UNLESS_OK(log_replay_segment(&replay, id, &end, job->error));
     if (end.torn != NULL)
         RETURN_UNLESS_OK(damage_add(log, id, end.offset, end.end_offset, END_DAMAGED));
 
     /* Without a recorded length, the segment may have lost its end unnoticed. */
     if (manifest_state_sealed_length(&job->state, id) == 0)
-        log->uncertain_id = id;
+        log->maybe_truncated_id = id;
     return buffer_flush(log);
 }
 
@@ -216,7 +221,7 @@ static enum varve_status missing_segments_add(struct log_repair *log, uint64_t f
     uint64_t last = log->job->state.last_segment;
     if (first >= end)
         return VARVE_OK;
-    log->uncertain_id = end - 1;
+    log->maybe_truncated_id = end - 1;
     if (first > last)
         return VARVE_OK;
     const bool are_several = first + 1 < end && first < last;
@@ -265,7 +270,8 @@ static enum varve_status segments_repair(struct log_repair *log)
     const bool has_manifest = state->last_segment != 0;
     const uint64_t flushed_sequence = job->last_sequence; /* the newest in the tables */
 
-    /* Skip the flushed segments. Without a manifest, the file LIVE may know more of them. */
+    /* Skip the flushed segments. Without a manifest, the file LIVE, which says what files are
+     * obsolete, may know more of them. */
     uint64_t expected = state->first_live_segment;
     if (!has_manifest)
         expected = max_u64(expected, job->live.first_live_segment);
@@ -284,7 +290,8 @@ static enum varve_status segments_repair(struct log_repair *log)
         expected = id + 1;
     }
 
-    /* Report what is missing at the end. Only a clean shutdown tells the last revision. */
+    /* Report what is missing at the end. The last revision is known only after a clean shutdown;
+     * otherwise a loss has no upper bound. */
     RETURN_UNLESS_OK(missing_segments_add(log, expected, state->last_segment + 1));
     if (!has_manifest)
         RETURN_UNLESS_OK(unknown_end_report(log, expected));

@@ -56,8 +56,8 @@ static bool lacks_files(const struct repair_job *job)
 }
 
 /* Reads manifest `id` into job->state, and decides whether tables that it does not list must be
- * recovered too (adopt_orphans). `is_guess` says that it may not be the current one. Returns
- * VARVE_CORRUPT if it is damaged, or if there is evidence that it is outdated. */
+ * recovered too. `is_guess` says that it may not be the current one. Returns VARVE_CORRUPT if it is
+ * damaged, or if there is evidence that it is outdated. */
 static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool is_guess)
 {
     const struct id_list *segments = &job->files.scan.segments;
@@ -77,17 +77,18 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
                                          job->error);
 
     /* After a torn record, tables that the manifest does not name may hold live data. */
-    job->adopt_orphans = torn_offset != UINT64_MAX;
+    job->adopts_unlisted_tables = torn_offset != UINT64_MAX;
     if (status != VARVE_OK || !lacks_files(job))
         return status;
 
-    /* Files that it lists are missing. If the manifest may be an old one, they were probably
-     * replaced. A higher file id in LIVE shows that the store has continued. */
+    /* Files that the manifest lists are missing. If it may be an old one, compactions and flushes
+     * have probably replaced them. One sign of that is a higher file id in LIVE, the separate list
+     * of live files. */
     if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id)
         return error_set(job->error, VARVE_CORRUPT, "the manifest is older than the other files");
 
     /* The manifest may still have lost its last records, unless it ends with a clean shutdown. */
-    job->adopt_orphans = !job->state.clean_shutdown;
+    job->adopts_unlisted_tables = !job->state.clean_shutdown;
     return VARVE_OK;
 }
 
@@ -100,7 +101,7 @@ static enum varve_status manifest_discard(struct repair_job *job, enum file_kind
     if (status == VARVE_OK && id_list_has(&job->files.scan.manifests, id))
         status = repair_traces_read(&job->traces, &job->files, id, &job->state);
     job->manifest_id = 0;
-    job->adopt_orphans = true;
+    job->adopts_unlisted_tables = true;
     RETURN_UNLESS_OK(status);
     return remark_report(
         job, kind, id,
@@ -126,8 +127,9 @@ static enum varve_status manifest_choose(struct repair_job *job)
     if (manifests->count == 0)
         return manifest_discard(job, id != 0 ? FILE_MANIFEST : FILE_CURRENT, id);
 
-    /* The named manifest is a guess if a newer one exists. Without it, the newest one is a guess if
-     * another one exists, or if CURRENT has named a later one. */
+    /* Decide whether the manifest to load may be outdated (`is_guess`). The one that CURRENT names
+     * may be if a newer one exists. Without that one, the newest is taken. It may be outdated if it
+     * is not the only one, or if CURRENT names a later one. */
     const uint64_t newest = manifests->ids[manifests->count - 1];
     bool is_guess = id < newest;
     if (!is_named) {
@@ -208,7 +210,7 @@ static enum varve_status ranges_keep(struct repair_job *job)
     struct buf *ranges = &job->tables.ranges_added;
     struct range_tombstone tombstone;
     enum varve_status status = range_list_encode(job->state.version->ranges, ranges);
-    if (status == VARVE_OK && job->adopt_orphans)
+    if (status == VARVE_OK && job->adopts_unlisted_tables)
         status = buf_append_slice(ranges, job->live.ranges);
     for (struct varve_slice rest = buf_slice(ranges); range_tombstone_take(&rest, &tombstone);)
         repair_raise_maxima(job, tombstone.sequence, 0);
@@ -223,7 +225,7 @@ static enum varve_status tables_keep_exactly(struct repair_job *job)
         return repair_refuse_to_stop(job, "the manifest is lost");
 
     /* Tables that the manifest does not name may have writes from after the damage. */
-    job->adopt_orphans = false;
+    job->adopts_unlisted_tables = false;
     enum varve_status status = repair_tables(job);
     if (status == VARVE_OK && job->losses > 0)
         return repair_refuse_to_stop(job, "data of tables is lost");
@@ -337,7 +339,8 @@ enum varve_status store_repair(struct env *env, const char *path,
         (void)error_set_path(&error, status, path, "%s", status_reason(status));
     if (status != VARVE_OK && ret_error != NULL)
         *ret_error = error;
-    ret_result->is_uncertain = job.adopt_orphans && job.manifest_id == 0;
+    const bool ran_without_manifest = job.adopts_unlisted_tables && job.manifest_id == 0;
+    ret_result->is_uncertain = ran_without_manifest;
     ret_result->losses = job.losses;
 
     buf_deinit(&job.report);

@@ -215,7 +215,8 @@ enum varve_status repair_stage_install(struct repair_stage *stage,
     if (status == VARVE_OK)
         status = dir_visit(install.env, home, original_set_aside, &install);
 
-    /* Once all moves are durable, the new CURRENT replaces the mark. */
+    /* Once all moves are durable, the new CURRENT replaces the one that marks the store as under
+     * repair. Then the store can be opened again. */
     for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(dirs); i++)
         status = env_sync_dir(install.env, dirs[i]);
     if (status == VARVE_OK)

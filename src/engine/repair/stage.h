@@ -25,14 +25,15 @@ void repair_stage_close(struct repair_stage *stage);
 /* Removes all staged files. Not allowed between repair_stage_commit and repair_stage_install. */
 MUST_CHECK enum varve_status repair_stage_clear(struct repair_stage *stage);
 
-/* Commits a repair: adds the report and a copy of the store's CURRENT to the staging directory, and
- * then replaces that CURRENT by a mark that no version opens. The stage must already have the new
- * manifest and CURRENT. The store may be marked even if the call fails. */
+/* Commits a repair: adds the report and a copy of the store's CURRENT to the staging directory.
+ * Then marks the store as under repair, by giving CURRENT a content that no version opens. The
+ * staging directory must already have the new manifest and CURRENT. The store may be marked even if
+ * the call fails. */
 MUST_CHECK enum varve_status repair_stage_commit(struct repair_stage *stage,
                                                  struct varve_slice report);
-/* Moves the staged files into the store, which must be marked as under repair. Moves the replaced
- * originals to the directory returned in `ret_aside`. Finally removes the mark; a call that fails
- * before that can be repeated. */
+/* Moves the repair's new files from the staging directory into the store, after
+ * repair_stage_commit. Moves the replaced originals to the directory returned in `ret_aside`. The
+ * new CURRENT is moved last; a call that fails before that can be repeated. */
 MUST_CHECK enum varve_status repair_stage_install(struct repair_stage *stage,
                                                   char ret_aside[FILENAME_BYTES_MAX],
                                                   struct varve_error *ret_error);

@@ -206,6 +206,9 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
     salvage->search = (struct sstable_search){.identity = identity};
     if (salvage->is_listed || is_identified)
         salvage->search.file = buf_slice(&content);
+
+    /* Keep nothing of a table that the file LIVE shows to be obsolete under its real id. It could
+     * bring deleted keys back. */
     const bool is_obsolete =
         is_identified && live_list_excludes(&salvage->job->live, identity.file_id);
     if (status == VARVE_OK && !is_obsolete)
@@ -252,8 +255,9 @@ static enum varve_status table_repair(struct repair_job *job, uint64_t id,
     if (status == VARVE_OK)
         status = table_verify(job->files.env, job->files.dir, &salvage.meta, &blocks, &why);
 
-    /* Keep an intact table as it is. One that was in quarantine has no counts in the manifest, so
-     * it is written anew like a damaged one. */
+    /* Keep an intact table as it is. A table that the store had set aside as damaged (in
+     * quarantine) has an entry count of 0 in the manifest. Even if it passes the checks now, it is
+     * written anew like a damaged one. */
     const bool is_short = info.size_bytes < SSTABLE_FOOTER_BYTES;
     if (is_foreign)
         status = loss_report(&salvage, buf_slice(&salvage.meta.largest),
@@ -278,20 +282,21 @@ static bool manifest_knows(const struct repair_job *job, uint64_t id)
     return id < job->manifest_id;
 }
 
-/* True if a missing table may have been removed by a compaction whose manifest record is lost.
- * `trace` is the last intact record of the table, and `gaps` counts the places before a record
- * where records are lost. */
+/* True if a missing table may have been removed by a compaction whose manifest record is lost, so
+ * that its data need not be lost. `trace` is the table's last intact record in the damaged
+ * manifest. A gap is a place where records are lost; a record's `gaps` counts those before it. */
 static bool may_be_replaced(const struct repair_job *job, const struct table_trace *trace)
 {
     const struct id_list *files = &job->files.scan.tables;
 
-    /* A compaction without output shows only in the file LIVE. If there is none, any gap after the
-     * trace may hide one. */
+    /* A compaction that wrote no table shows only in the file LIVE, the separate list of live
+     * files. Without that file (next_file_id is 0), any gap after the table's record may hide
+     * one. */
     if (job->live.next_file_id == 0 && trace->gaps < job->traces.gaps)
         return true;
 
-    /* Any other has left a newer table that is not obsolete. Either its record is lost, or that
-     * comes after a gap and has replaced tables. */
+    /* Any other compaction has left a table with a higher id that is not obsolete. Look for one
+     * whose record is lost, or whose record comes after a further gap and has removed tables. */
     for (size_t i = files->count; i > 0 && files->ids[i - 1] > trace->file_id; i--) {
         const struct table_trace *later = repair_traces_find(&job->traces, files->ids[i - 1]);
         if (!live_list_excludes(&job->live, files->ids[i - 1]) &&
@@ -301,8 +306,9 @@ static bool may_be_replaced(const struct repair_job *job, const struct table_tra
     return false;
 }
 
-/* Reports the missing tables of a store without a usable manifest. They are known from its intact
- * records (traces), or from the file LIVE. */
+/* Reports the missing tables of a store without a usable manifest. They are known from that
+ * manifest's intact records (traces), or from the file LIVE, the separate list of live files. A
+ * table that a compaction may have replaced is reported only as possibly lost. */
 static enum varve_status missing_report(struct repair_job *job)
 {
     const char *text = "the file is missing, but a compaction may have replaced it";
@@ -340,7 +346,7 @@ enum varve_status repair_tables(struct repair_job *job)
 
     /* Adopt the tables that lost manifest records may have added, unless they are known to be
      * obsolete. It is unknown which tables they are newer than, so all must be merged. */
-    for (size_t i = 0; job->adopt_orphans && i < files->count; i++) {
+    for (size_t i = 0; job->adopts_unlisted_tables && i < files->count; i++) {
         const uint64_t id = files->ids[i];
         const struct table_trace *trace = repair_traces_find(&job->traces, id);
         if (manifest_knows(job, id) || live_list_excludes(&job->live, id) ||

@@ -25,8 +25,8 @@ static enum varve_status trace_add(struct repair_traces *traces, struct table_tr
     return buf_append(&traces->tables, &trace, sizeof trace);
 }
 
-/* Records an intact edit of a damaged manifest: saves a trace for each table that it adds or
- * removes, and applies the rest of it to the state. */
+/* Records an intact edit of a damaged manifest. For each table that it adds or removes, saves that
+ * fact (a trace). Applies the rest of the edit, such as counters and WAL segments, to the state. */
 static enum varve_status edit_record(void *context, const struct manifest_edit *edit)
 {
     const struct reading *reading = context;
@@ -40,8 +40,8 @@ static enum varve_status edit_record(void *context, const struct manifest_edit *
     rest.ranges_retired = (struct buf){0};
     const enum varve_status status = manifest_replay_edit(&replay, &rest);
     manifest_replay_deinit(&replay);
-    traces->has_first |= edit->has_first_live_segment;
-    traces->has_last |= edit->has_last_segment;
+    traces->knows_first_segment |= edit->has_first_live_segment;
+    traces->knows_last_segment |= edit->has_last_segment;
     RETURN_UNLESS_OK(status);
 
     for (size_t i = 0; i < edit->removed_count; i++)
@@ -62,7 +62,7 @@ static void gap_record(void *context, uint64_t offset, uint64_t size)
     (void)offset;
     (void)size;
     traces->gaps++;
-    traces->has_first = traces->has_last = false;
+    traces->knows_first_segment = traces->knows_last_segment = false;
 }
 
 static int id_compare(const void *a, const void *b)
@@ -102,9 +102,9 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
         status = manifest_read_around_damage(files->env, path, id, edit_record, gap_record,
                                              &reading, NULL);
 
-    /* Assume that records are lost at the end too (a gap), if the manifest may be outdated: it was
-     * not read to its end, it has no damage to explain its rejection, another one exists, or a WAL
-     * segment is two beyond its last. */
+    /* Assume that records are lost at the end too (a gap), if the manifest may be outdated. That is
+     * so if it could not be read to its end, or if it was rejected although it shows no damage. It
+     * is also so if another manifest exists, or a WAL segment two beyond its last one. */
     if (status != VARVE_OK || traces->gaps == 0 || manifests->count > 1 ||
         id_list_has(&files->scan.segments, state->last_segment + 2))
         gap_record(&reading, 0, 0);
@@ -112,12 +112,14 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
     tables_sort(&traces->tables);
     traces->last_segment = state->last_segment;
 
-    /* Only records after the last gap say for certain which segments are live. */
-    if (!traces->has_first || !traces->has_last) {
+    /* Only records after the last gap say for certain which WAL segments are live. Without them, a
+     * last_segment of 0 tells the repair that this is unknown. */
+    if (!traces->knows_first_segment || !traces->knows_last_segment) {
         state->last_segment = 0;
         state->clean_shutdown = false;
     }
-    return status == VARVE_CORRUPT || status == VARVE_IO ? VARVE_OK : status;
+    const bool is_damage = status == VARVE_CORRUPT || status == VARVE_IO;
+    return is_damage ? VARVE_OK : status;
 }
 
 const struct table_trace *repair_traces_at(const struct repair_traces *traces, size_t index)

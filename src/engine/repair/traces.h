@@ -23,7 +23,7 @@ struct repair_traces {
     size_t gaps;
     uint64_t last_segment; /* the store's last segment id is at least this */
     /* Whether a record after the last gap set first_live_segment and last_segment, respectively. */
-    bool has_first, has_last;
+    bool knows_first_segment, knows_last_segment;
 };
 void repair_traces_deinit(struct repair_traces *traces);
 

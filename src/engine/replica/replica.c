@@ -403,7 +403,7 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
 /* Turns VARVE_OUTCOME_UNKNOWN on a full disk into VARVE_NO_SPACE, so that the caller tries again.
  * The frame in doubt does no harm: if a recovery finds it, its position says so, and otherwise it
  * is sealed off before the next attempt. */
-static enum varve_status failure_for_caller(const struct core *core, enum varve_status status)
+static enum varve_status retryable_if_disk_full(const struct core *core, enum varve_status status)
 {
     return core_lacks_space(core, status) ? VARVE_NO_SPACE : status;
 }
@@ -456,11 +456,12 @@ static enum varve_status entry_commit_locked(struct commit_write *write, struct 
         env->publish(env, group);
     }
     commit_group_account(env, group, status);
-    return failure_for_caller(env->core, status);
+    return retryable_if_disk_full(env->core, status);
 }
 
-/* Makes new replica metadata durable, as a manifest edit between two WAL segments. The edit takes a
- * revision, and only the start of a segment may skip one. */
+/* Makes new replica metadata durable, by writing `edit` to the manifest. The change uses up a
+ * revision but has no WAL frame, and revisions may jump only between two WAL segments. So this
+ * first ends the active segment and starts a new one. */
 static enum varve_status metadata_write_locked(struct commit_write *write,
                                                struct manifest_edit *edit)
 {
@@ -478,7 +479,8 @@ static enum varve_status metadata_write_locked(struct commit_write *write,
     return version_set_install(wal->versions, edit, NULL);
 }
 
-/* Commits the replica metadata in `edit`, and then shows it and its revision to readers. */
+/* Makes the new replica metadata in `edit` durable, and then shows it to readers, together with the
+ * revision and the position in the replicated log that `edit` records. */
 static enum varve_status metadata_commit_locked(struct commit_write *write,
                                                 struct manifest_edit *edit)
 {
@@ -487,7 +489,7 @@ static enum varve_status metadata_commit_locked(struct commit_write *write,
 
     const enum varve_status status = metadata_write_locked(write, edit);
     if (status != VARVE_OK)
-        return failure_for_caller(wal->core, status);
+        return retryable_if_disk_full(wal->core, status);
 
     position_publish(write, &edit->position);
     core_position_synced(wal->core, &edit->position);
@@ -512,14 +514,17 @@ static enum varve_status entry_set_metadata(struct replication *replica, struct 
     const uint64_t last_revision = atomic_load(&write->env.read_state->visible);
     const bool is_accepted = metadata_matches(write, batch);
 
-    /* The batch may ask for a revision above a given one. The running hash, by which replicas
-     * compare their results, covers the outcome. */
+    /* The change gets the next revision, or a higher one if the batch names a revision that it must
+     * exceed (`above`). The outcome goes into the running hash, by which replicas compare their
+     * results. */
     applied->status = is_accepted ? VARVE_OK : VARVE_MOVED;
     applied->revision = is_accepted ? max_u64(last_revision, batch->metadata.above) + 1 : 0;
     hash_add(entry, entry->position.entry_hash);
     hash_add(entry, last_revision);
     hash_add(entry, applied->revision);
 
+    /* Prepare the manifest edit. The epoch is the revision of the last change that makes
+     * subscribers of the change feed start over. */
     struct manifest_edit edit = {.has_last_sequence = true,
                                  .last_sequence = applied->revision,
                                  .has_position = true,
@@ -534,7 +539,7 @@ static enum varve_status entry_set_metadata(struct replication *replica, struct 
         status = manifest_metadata_new(&metadata, &edit.metadata);
 
     mutex_lock(write->env.lock);
-    if (!is_accepted)
+    if (!is_accepted) /* the entry writes nothing, so this only advances the position */
         status = entry_commit_locked(write, entry);
     else if (status == VARVE_OK)
         status = metadata_commit_locked(write, &edit);
@@ -574,12 +579,13 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
             return status_raise(VARVE_NO_MEMORY);
     }
 
-    /* Log time never goes back, and stands still if the entry has no time (0). */
+    /* The replica's time never goes back, and stands still if the entry has no time (0). */
     entry.position.time_ms = max_u64(before.time_ms, position->time_ms);
     entry.position.running_hash = before.running_hash;
 
-    /* The time of change that puts get must be equal on all replicas, so only numbers from the log
-     * decide it. */
+    /* Compute the wall-clock time that the entry's puts get as their modification time. It must be
+     * equal on all replicas, so it comes from the entry and not from this machine's clock. An entry
+     * with a time also advances the replica's clock. */
     if (position->time_ms != 0) {
         replica_clock_follow(&core->clock, position->time_ms, position->clock_offset_ms);
         entry.group.entry_wall_ms = wall_time_at(position->time_ms, position->clock_offset_ms);
@@ -608,7 +614,8 @@ enum varve_status replica_sync(struct replication *replica)
     struct wal_set *wal = replica->write->wal;
     struct varve_position position = {0};
 
-    /* The marker needs the previous segment sealed. Do that now, and not under the lock. */
+    /* The previous WAL segment must be sealed (synced, with its length in the manifest) before the
+     * marker is written. Do that before taking the lock, so that entries are applied meanwhile. */
     enum varve_status status = wal_seal(wal);
 
     /* Markers never fill a memtable, so rotate after many of them. Otherwise the WAL of an idle
@@ -617,20 +624,22 @@ enum varve_status replica_sync(struct replication *replica)
     if (status == VARVE_OK && replica->marked_segment == wal->writer.segment_id &&
         replica->markers >= SEGMENT_MARKERS_MAX)
         status = write_room_rotate_locked(replica->write->room);
+
+    /* Append the marker, count it for its segment, and sync it. */
     if (status == VARVE_OK)
         status = commit_write_position_locked(replica->write, &position);
     if (status == VARVE_OK) {
-        if (replica->marked_segment != wal->writer.segment_id)
+        if (replica->marked_segment != wal->writer.segment_id) /* the segment's first marker */
             replica->markers = 0;
         replica->markers++;
         replica->marked_segment = wal->writer.segment_id;
-        status = wal_sync_unlocking(wal);
+        status = wal_sync_active_locked(wal);
     }
     mutex_unlock(&wal->lock);
 
     if (status == VARVE_OK)
         core_position_synced(replica->core, &position);
-    return failure_for_caller(replica->core, status);
+    return retryable_if_disk_full(replica->core, status);
 }
 
 enum varve_status replica_reclaim(struct replication *replica)

@@ -63,20 +63,22 @@ enum varve_status log_frame_check(const struct wal_frame *frame)
 }
 
 /* Passes a frame to the replay's callbacks, and advances the replay past it. VARVE_CORRUPT if its
- * batches are invalid, or if frames are missing before it. `unlisted`: see is_unlisted. */
+ * batches are invalid, or if frames are missing before it. `unlisted` says that the manifest does
+ * not list the frame's segment yet; sequences then must not jump even at its first frame. */
 static enum varve_status frame_replay(struct log_replay *replay, const struct wal_frame *frame,
                                       bool unlisted)
 {
     uint64_t next_sequence = frame->first_sequence + frame->batch_count;
 
-    /* Any sequence may come first, or after a gap that was reported. A repair looks for gaps
-     * itself. */
+    /* Each frame must continue the sequence of the one before. Exceptions are the very first frame,
+     * the first after reported damage, and all frames in a repair, which looks for gaps itself. */
     const bool must_follow = !is_repair(replay) && !replay->has_gap && replay->next_sequence != 0;
     if (must_follow && !wal_sequence_follows(frame, replay->next_sequence, unlisted))
         return status_raise(VARVE_CORRUPT);
 
-    /* If the replay skips damage, validate the whole frame first, so that no frame is partly
-     * applied. Without `each`, nothing else would read the batches. */
+    /* If the replay continues after damage, validate the whole frame first, so that no frame is
+     * partly applied. Also do so if there is no callback for batches (`each`), because nothing else
+     * would read them. */
     if (replay->damaged != NULL || replay->each == NULL)
         RETURN_UNLESS_OK(log_frame_check(frame));
     if (replay->found != NULL)
@@ -95,18 +97,20 @@ static enum varve_status frame_replay(struct log_replay *replay, const struct wa
     return VARVE_OK;
 }
 
-/* Replays the segment's remaining frames. If the manifest does not list the segment and it does not
- * begin where the previous one ended, sets *continues to false and reads the frames without
+/* Replays the segment's remaining frames. A crash during a WAL rotation leaves a segment that the
+ * manifest does not list yet. Such a segment counts only if it begins exactly where the previous
+ * one ends. If it does not, this sets *follows_previous to false, and reads its frames without
  * replaying them. */
 static enum varve_status frames_replay(struct log_replay *replay, struct wal_reader *reader,
-                                       bool *continues, struct varve_error *ret_error)
+                                       bool *follows_previous, struct varve_error *ret_error)
 {
     bool unlisted = is_unlisted(replay, reader->segment_id);
     struct wal_frame frame = {0};
     enum varve_status status = VARVE_OK;
 
-    /* An unlisted segment must continue the store's last sequence. That may be the manifest's, if
-     * the previous segment has no frames and began after a skip of revisions. */
+    /* An unlisted segment must continue the store's last sequence. That may come from the manifest
+     * instead of a frame: revisions may have been skipped before a previous segment that has no
+     * frames. */
     if (unlisted)
         replay->next_sequence = log_replay_last_sequence(replay) + 1;
 
@@ -116,8 +120,8 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
             break;
 
         if (unlisted && reader->frames == 1 && !replay->has_gap)
-            *continues = frame.first_sequence == replay->next_sequence;
-        if (*continues)
+            *follows_previous = frame.first_sequence == replay->next_sequence;
+        if (*follows_previous)
             status = frame_replay(replay, &frame, unlisted);
         if (status == VARVE_CORRUPT)
             return error_set_at(ret_error, status, reader->path, frame.offset,
@@ -136,11 +140,12 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
                         "a frame cannot be read: %s", status_reason(status));
 }
 
-/* Examines what follows the last valid frame of an unsealed segment. Damage returns VARVE_CORRUPT.
- * A clean end, or a torn tail as any crash may leave it, is described in *ret_end. `continues` is
- * false if frames are missing before this segment; all of it is then a torn tail. */
+/* Examines what follows the last valid frame of an unsealed segment (one whose length the manifest
+ * does not record). Damage returns VARVE_CORRUPT. A clean end, or a torn tail as any crash may
+ * leave it, is described in *ret_end. `follows_previous` is false if frames are missing before this
+ * segment; all of it is then a torn tail. */
 static enum varve_status end_classify(const struct log_replay *replay, struct wal_reader *reader,
-                                      bool continues, struct log_end *ret_end,
+                                      bool follows_previous, struct log_end *ret_end,
                                       struct varve_error *ret_error)
 {
     struct wal_tail tail = {0};
@@ -176,8 +181,9 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     if (is_repair(replay) && tail.frames_dropped > 0)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset, "a frame is torn");
 
-    /* On a full disk, tables may have dropped entries that only the WAL hides. The WAL must reach
-     * that far; see "A log that the tables need" in recovery/README.md. */
+    /* On a full disk, tables may have dropped entries that later writes in the WAL replace or
+     * delete. The manifest then records the newest such write (needed_sequence), and the WAL must
+     * reach it. See "A log that the tables need" in recovery/README.md. */
     if (reader->segment_id == replay->state->last_segment &&
         log_replay_last_sequence(replay) < replay->state->needed_sequence)
         return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
@@ -190,7 +196,7 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
                                 .frames_dropped = tail.frames_dropped};
     if (tail.kind == WAL_TAIL_TORN)
         ret_end->torn = "the WAL ends in an unfinished frame";
-    if (!continues) {
+    if (!follows_previous) {
         ret_end->torn =
             "the end of the previous segment is missing, so the WAL has a gap before this segment";
         ret_end->offset = WAL_HEADER_BLOCK_BYTES;
@@ -202,13 +208,13 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
 /* Replays the segment from the reader's offset on, and examines its end. VARVE_CORRUPT at the first
  * damage. */
 static enum varve_status segment_read(struct log_replay *replay, struct wal_reader *reader,
-                                      bool *continues, struct log_end *ret_end,
+                                      bool *follows_previous, struct log_end *ret_end,
                                       struct varve_error *ret_error)
 {
-    enum varve_status status = frames_replay(replay, reader, continues, ret_error);
+    enum varve_status status = frames_replay(replay, reader, follows_previous, ret_error);
     *ret_end = (struct log_end){.offset = reader->offset, .end_offset = reader->offset};
     if (status == VARVE_OK && !reader->sealed)
-        status = end_classify(replay, reader, *continues, ret_end, ret_error);
+        status = end_classify(replay, reader, *follows_previous, ret_end, ret_error);
     return status;
 }
 
@@ -228,9 +234,10 @@ static enum varve_status damage_skip(struct log_replay *replay, struct wal_reade
     if (replay->damaged == NULL)
         return VARVE_CORRUPT;
 
-    /* Find where the damage ends: at the next valid frame, if there is one. If not, a damaged
-     * header or a file that could not be opened spoils the whole file, and a damaged frame the rest
-     * of the segment's known length. */
+    /* The damage ends at the next valid frame. If none follows, it reaches to the end of the file
+     * when the header is damaged or the file could not be opened. When a frame is damaged, it
+     * reaches to the segment's recorded length, or to where the reader has stopped if there is
+     * none. */
     if (reader->file != NULL) {
         if (damage.offset >= WAL_HEADER_BLOCK_BYTES)
             damage.end_offset = reader->sealed ? reader->limit : reader->offset;
@@ -263,7 +270,7 @@ enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
 {
     struct wal_reader reader = {0};
     struct varve_error what = {0};
-    bool continues = true; /* no frames are missing between the previous segment and this one */
+    bool follows_previous = true; /* no frames are missing before this segment */
 
     *ret_end = (struct log_end){0};
     replay->segments++;
@@ -273,14 +280,15 @@ enum varve_status log_replay_segment(struct log_replay *replay, uint64_t id,
     /* Each round reads up to the next damage, and skips it. The header may be damaged too. */
     for (bool has_more = true; has_more;) {
         if (status == VARVE_OK)
-            status = segment_read(replay, &reader, &continues, ret_end, &what);
+            status = segment_read(replay, &reader, &follows_previous, ret_end, &what);
         if (status != VARVE_CORRUPT)
             break;
         status = damage_skip(replay, &reader, id, &what, &has_more);
     }
     wal_reader_close(&reader);
 
-    /* `what` may describe earlier damage, and not the failure of a callback. */
+    /* Pass on the description in `what` only if it is about this failure. It may be left from
+     * earlier damage, while `status` comes from a callback. */
     if (ret_error != NULL && status != VARVE_OK && what.status == status)
         *ret_error = what;
     return status;

@@ -63,7 +63,7 @@ static uint64_t reserve_wanted_bytes(const struct reserve *reserve, const struct
     bytes = min_u64(bytes, space->total_bytes / RESERVE_DISK_FRACTION);
     bytes = min_u64(bytes, RESERVE_BYTES_MAX);
 
-    /* On a crowded disk a compaction of the whole store no longer fits. Space is then freed by
+    /* A disk is crowded if a compaction of the whole store no longer fits. Space is then freed by
      * rewriting one table at a time (a sweep), so the reserve must hold a few tables. */
     if (space->is_crowded) {
         const uint64_t table_bytes =
@@ -234,13 +234,15 @@ void reserve_check(struct reserve *reserve)
                       "the disk space reserved for deletes and compactions is used up");
 }
 
-/* Writes the reserve file at its full size. VARVE_NO_SPACE if that does not fit. */
+/* Writes the reserve (the file that holds disk space back for deletes and flushes) at its full size
+ * again, after a full disk has released it. VARVE_NO_SPACE if that does not fit. */
 static enum varve_status reserve_restore_locked(struct reserve *reserve)
 {
     const struct core_space space = core_space(reserve->core);
     const uint64_t had = atomic_load(&reserve->bytes);
     const uint64_t bytes = max_u64(reserve_wanted_bytes(reserve, &space), had);
-    /* A running job may need the released space, so leave it as much again as the reserve takes. */
+    /* A running job may need the released space, so require twice the size then, and leave half to
+     * the job. */
     const uint64_t needed = atomic_load(&reserve->jobs) > 0 ? 2 * bytes : bytes;
     if (space.free_bytes + had < needed)
         return VARVE_NO_SPACE;
@@ -311,9 +313,10 @@ void reserve_open(struct reserve *reserve)
     if (status == VARVE_OK)
         atomic_store(&reserve->bytes, min_u64(info.size_bytes, info.allocated_bytes));
 
-    /* A new store has no reserve, and after a crash it may be missing or short. If there is none,
-     * or the disk is too crowded to wait for it to grow, mark it as released. reserve_check then
-     * writes it before the first put; until that succeeds, deletes use the remaining free space. */
+    /* A new store has no reserve, and after a crash it may be missing or short. If it is missing,
+     * or short on a disk that is crowded (nearly full), treat it like one that a full disk has
+     * released. reserve_check then writes it before the first put. Until that succeeds, deletes and
+     * background jobs share the remaining free space. */
     const struct core_space space = core_space(reserve->core);
     const uint64_t wanted = reserve_wanted_bytes(reserve, &space);
     if (reserve_is_short(reserve, wanted) &&

@@ -340,7 +340,7 @@ enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer)
     return sync_record_result(core, wal_writer_sync(writer), began_us);
 }
 
-enum varve_status wal_sync_unlocking(struct wal_set *wal)
+enum varve_status wal_sync_active_locked(struct wal_set *wal)
 {
     struct core *core = wal->core;
     struct wal_writer *writer = &wal->writer;
@@ -355,7 +355,7 @@ enum varve_status wal_sync_unlocking(struct wal_set *wal)
     if (status == VARVE_OK)
         status = env_open(core->env, path, ENV_OPEN_WRITE, &file);
     if (status == VARVE_NO_FILES || status == VARVE_NO_MEMORY)
-        return status; /* these may pass; any other failure counts as a failed sync */
+        return status; /* these are temporary; any other failure counts as a failed sync */
 
     mutex_unlock(&wal->lock);
     if (status == VARVE_OK) {
@@ -453,9 +453,10 @@ enum varve_status wal_seal_locked(struct wal_set *wal)
     RETURN_UNLESS_OK(wal_seal(wal));
     wal->must_seal = false;
 
-    /* A recovery on a full disk postpones its skip of revisions until a seal has recorded it. If
-     * this seal has, readers may see the skip now. The active segment is still empty, because no
-     * frame is written while `must_seal` is set. */
+    /* After a crash, recovery skips some revisions, so that those of lost commits are not used
+     * again. On a full disk it leaves that to a seal, which records the skip in the manifest. If
+     * this seal has done so, readers may see the skip now. No frame has been written to the active
+     * segment yet. */
     if (wal->full.last_sequence > wal->last_sequence) {
         wal->last_sequence = wal->full.last_sequence;
         wal_segments_skip(&wal->segments, wal->last_sequence, &wal->versions->read_state.visible);
@@ -646,8 +647,9 @@ static void next_put_back(struct wal_set *wal, const struct wal_writer *writer)
     mutex_unlock(&wal->next.lock);
 }
 
-/* Makes `memtable` the active one for readers, and moves the active segment to `full`, where it
- * awaits its seal. Both happen under full.lock, so a flush that finds the previous memtable also
+/* Does the first half of a WAL rotation: makes `memtable` the active one for readers, and moves the
+ * active segment to `wal->full`, where it waits to be sealed (synced, and its length recorded in
+ * the manifest). Both happen under full.lock, so a flush that finds the previous memtable also
  * finds that its segment has to be sealed. */
 static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable *memtable)
 {
@@ -657,6 +659,9 @@ static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable 
     enum varve_status status = version_set_activate(wal->versions, memtable);
     if (status == VARVE_OK) {
         wal->full.writer = wal->writer;
+
+        /* The seal also records the revisions that a recovery had to skip after a crash, if the
+         * disk was too full to record them then. */
         wal->full.last_sequence = wal->last_sequence + wal->pending_skip;
         wal->pending_skip = 0;
         wal->full.position = core_position(wal->core);
@@ -787,9 +792,10 @@ void wal_keep(struct wal_set *wal, uint64_t id)
     if (wal->core->figures.feed_in_use &&
         (filename_path(path, wal->core->dir, FILE_WAL, id) != VARVE_OK ||
          env_info(wal->core->env, path, &info) != VARVE_OK))
-        info.size_bytes = 0; /* its frames count instead */
-    /* If the list for subscribers has the segment, its size limit decides what is retired. That
-     * limit is 0 if the feed is not in use. */
+        info.size_bytes = 0; /* unknown, so the length of its frames counts instead */
+    /* If subscribers of the change feed can read the segment, add it to the kept ones, and retire
+     * (recycle or remove) the oldest of those down to their size limit. That limit is 0 if the feed
+     * is not in use. Any other segment is retired at once. */
     if (wal_segments_keep(&wal->segments, id, info.size_bytes, core_store_time_ms(wal->core)))
         (void)wal_drop_kept(wal, &(struct wal_drop_rules){.max_bytes = wal_kept_bytes_max(wal)});
     else
@@ -809,8 +815,9 @@ void wal_unpin(struct wal_set *wal, struct wal_pin *pin)
     struct wal_pins *pins = &wal->pins;
     mutex_lock(&pins->mu.lock);
 
-    /* Segments below `retired_end` have become obsolete while they were pinned. Take them out of
-     * the pin one by one, and retire each without the lock unless another pin has it. */
+    /* A pin keeps a range of segments from being recycled while they are copied. Those below
+     * `retired_end` have become obsolete meanwhile. Take them out of the pin one by one, and retire
+     * (recycle or remove) each without the lock, unless another pin has it. */
     while (pin->first <= pin->last && pin->first < pins->mu.retired_end) {
         const uint64_t id = pin->first++;
         const bool has_other_pin = is_pinned_locked(pins, id);

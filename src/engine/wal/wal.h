@@ -165,11 +165,11 @@ MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
  * `writer`. A failure makes the store read-only. */
 MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer);
 
-/* Syncs the active segment as far as it is written now. Releases wal.lock during the sync, so that
- * writes continue. The previous segment must be sealed. After VARVE_NO_FILES or VARVE_NO_MEMORY the
- * call can be repeated. Any other failure makes the store read-only, and returns
- * VARVE_READ_ONLY. */
-MUST_CHECK enum varve_status wal_sync_unlocking(struct wal_set *wal);
+/* Syncs the active segment as far as it is written now. The caller holds wal.lock, and has it again
+ * on return, but it is released during the sync so that writes continue. The previous segment must
+ * be sealed. After VARVE_NO_FILES or VARVE_NO_MEMORY the call can be repeated. Any other failure
+ * makes the store read-only, and returns VARVE_READ_ONLY. */
+MUST_CHECK enum varve_status wal_sync_active_locked(struct wal_set *wal);
 
 /* Makes all visible entries survive a power failure: seals, and then syncs the active segment. Do
  * not hold wal.lock. Fails like wal_seal, or with the sync's error, which makes the store

@@ -136,8 +136,9 @@ static enum varve_status ranges_prepare(struct commit_write *write,
         if (pending_of(r)->decision == COMMIT_ACCEPTED)
             status = batch_ranges_encode(pending_of(r)->sealed.bytes, ++sequence, &added);
 
-    /* Drop the tombstones that a newer one covers. Only visible ones may cover others, and those of
-     * the previous group with range deletions (after `ranges_since`) have become visible. */
+    /* Add the new tombstones to the list, and drop those that a newer one covers. A tombstone may
+     * replace others only once readers see it. So the group's own do not count yet, but those of
+     * the previous group with range deletions, whose sequences are above `ranges_since`, do. */
     const struct snapshots_keep keep = version_set_keep(write->wal->versions);
     if (status == VARVE_OK)
         status = range_list_add_pruned(memtable_ranges(write->wal->memtable), buf_slice(&added),

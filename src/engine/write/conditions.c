@@ -334,18 +334,19 @@ enum varve_status conditions_observe(const struct lookup_env *env, struct varve_
 
 bool conditions_adopt_reads(struct varve_batch *batch)
 {
-    uint64_t sequence = UINT64_MAX;
+    uint64_t oldest_read = UINT64_MAX;
     for (size_t i = 0; i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
         condition->observed = (struct key_state){
             .revision = fixed64_decode(batch->conditions.bytes.data + condition->offset)};
-        sequence = min_u64(sequence, condition->read_since);
+        oldest_read = min_u64(oldest_read, condition->read_since);
     }
 
-    /* Some keys may have been read later than that. This is harmless: validation looks up all
-     * writes after `sequence` in the memtables, and prefers them. */
-    batch->conditions.sequence = sequence;
-    return sequence != 0; /* `read_since` is 0 for a key that was not read */
+    /* The batch has one sequence for all its reads, so take the oldest. That is safe for keys that
+     * were read later, because validation looks up all later writes in the memtables, and prefers
+     * those to the observed state. */
+    batch->conditions.sequence = oldest_read;
+    return oldest_read != 0; /* `read_since` is 0 for a key that was not read */
 }
 
 bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)

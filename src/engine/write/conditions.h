@@ -74,15 +74,21 @@ MUST_CHECK enum varve_status conditions_decode(struct varve_batch *batch, struct
 MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
                                                 struct varve_batch *batch, bool must_not_wait);
 
-/* Takes the keys' states from the conditions themselves, in place of conditions_observe. That is
- * possible if the caller has just read each key with the condition's first revision, and says so by
- * `read_since`. Returns false if it has not. */
+/* Saves the lookups of conditions_observe if the batch's author has just read all condition keys
+ * itself. It says so by setting each condition's `read_since`, which asserts that the key had the
+ * condition's first revision, and no expiry, at that store revision or later. This function records
+ * those revisions as the keys' observed states.
+ *
+ * Returns false if a condition has no `read_since`. What was recorded is meaningless then, and the
+ * caller must replace it by calling conditions_observe. */
 bool conditions_adopt_reads(struct varve_batch *batch);
 
 /* Validates the conditions at time `now_ms`, using only the states that conditions_observe read. */
 bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms);
 
-/* True if the memtables of `read_state` contain every write since the batch's keys were read. */
+/* True if the memtables of `read_state` contain every write since the batch's condition keys were
+ * read, so that the conditions can be validated without reading a table. False if a flush has taken
+ * some of those writes away. `last_sequence` is the store's newest sequence. */
 bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence);
 

@@ -84,7 +84,8 @@ wait_while_reserve_is_low_locked(struct write_space *space,
 enum varve_status write_space_admit_deletes_locked(struct write_space *space,
                                                    const struct write_size *size)
 {
-    /* Admit the deletes if they need no new disk blocks, or if enough of the reserve is left. */
+    /* Admit the deletes if they need no new disk blocks, or if enough of the reserve is left. The
+     * first frame of a segment always counts as needing blocks. */
     const struct wal_writer *writer = &space->wal->writer;
     const bool takes_space = writer->offset == WAL_HEADER_BLOCK_BYTES ||
                              writer->offset + frame_bytes(size) > writer->written_until;
@@ -99,13 +100,15 @@ enum varve_status write_space_admit_deletes_locked(struct write_space *space,
     if (!reserve_is_low(space->reserve))
         return VARVE_OK;
 
-    /* A snapshot may keep the sweep from freeing space. More deletes would only use up the rest. */
+    /* The sweep cannot drop entries that an older snapshot still reads. More deletes would then
+     * only use up the rest of the reserve. */
     const struct snapshots_keep keep = version_set_keep(space->wal->versions);
-    if (keep.sequence < keep.visible)
+    const bool has_older_snapshot = keep.sequence < keep.visible;
+    if (has_older_snapshot)
         return status_raise(VARVE_NO_SPACE);
 
-    /* There is nothing to free yet, so only further deletes can help. Give them half of what is
-     * left. */
+    /* There is nothing to free yet, so only further deletes can help. Let them use half of the
+     * remaining space before they have to wait again. */
     reserve_lower_floor(space->reserve);
     return VARVE_OK;
 }
@@ -233,7 +236,7 @@ void write_space_rotate_if_full_locked(struct write_space *space)
         return;
     if (atomic_load(&core->figures.waiting_memtables) >= READ_STATE_WAITING_MAX / 2)
         return; /* stay well below the hard limit on waiting memtables */
-    if (!reserve_make_room(space->reserve, ROTATION_BYTES))
+    if (!reserve_make_room(space->reserve, ROTATION_BYTES)) /* the new segment would not fit */
         return;
 
     enum varve_status status = wal_rotate_locked(space->wal);

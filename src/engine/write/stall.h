@@ -45,8 +45,9 @@ void stall_init(struct stall *stall, struct core *core, struct background *backg
 void stall_deinit(struct stall *stall);
 
 /* Sets how far compactions are behind (the debt), by which writes are slowed down, and logs the
- * beginning of a slowdown. Call it for each new version. This function and the following may be
- * called on any thread, with any locks held except leaf locks. */
+ * beginning of a slowdown. The debt is the larger of two percentages: that of level 0, and that of
+ * the tiers above the last level. Call it for each new version. This function and the following may
+ * be called on any thread, with any locks held except leaf locks. */
 void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 
 /* Returns why a write must wait before it is appended to the WAL, or VARVE_STALL_BY_NOTHING. Used
@@ -59,8 +60,9 @@ enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_ro
  * the write fails with it instead of waiting. */
 enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause cause);
 
-/* Records the result of a commit group for stall_writes_failure, and logs a refusal that nothing
- * else reports. */
+/* Saves the result of a commit group, so that stall_writes_failure can report why writes are
+ * refused, and logs a refusal. A failure that the store's state or a write stall explains is saved
+ * as VARVE_OK and not logged, because those are reported on their own. */
 void stall_account_group(struct stall *stall, enum varve_status status);
 
 /* Returns why writes are refused now, or VARVE_OK. */
@@ -69,9 +71,10 @@ enum varve_status stall_writes_failure(struct stall *stall);
  * longer. */
 uint64_t stall_writes_wait_ms(struct stall *stall);
 
-/* Waits once until a background job ends, for at most 100 ms. The caller holds wal.lock, which is
- * released meanwhile. VARVE_CANCELLED: the store is about to close, see varve_interrupt.
- * VARVE_BUSY: a stepped store has no job to run. */
+/* Stalls the caller until a background job ends, for at most 100 ms, and counts that as a write
+ * stall for `cause`. The caller holds wal.lock, which is released meanwhile. VARVE_CANCELLED: the
+ * store is about to close, see varve_interrupt. VARVE_BUSY: the store has no threads, and no job
+ * that this call could run. */
 MUST_CHECK enum varve_status stall_wait_for_progress_locked(struct stall *stall,
                                                             enum varve_stall_cause cause);
 /* The same, for the flush or compaction that `cause` needs. If that job has failed, returns

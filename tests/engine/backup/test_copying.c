@@ -133,19 +133,19 @@ TEST(test_removes_interrupted_copies)
      */
     for (size_t i = 0; i < sizeof foreign / sizeof foreign[0]; i++)
         must_ok(env_make_dir(f.env, foreign[i]));
-    make_file(f.env, "/letters.partial/" STAGED_DIR_MARK);
+    make_file(f.env, "/letters.partial/" STAGED_DIR_MARKER);
     make_file(f.env, "/letters.partial/letter");
     make_file(f.env, "/store.partial/CURRENT");
     make_file(f.env, "/store.partial/LOCK");
-    make_file(f.env, "/friday/" STAGED_DIR_MARK);
+    make_file(f.env, "/friday/" STAGED_DIR_MARKER);
 
     ck_assert_int_eq(varve_checkpoint(f.db, "/wednesday/", NULL), VARVE_OK);
     ck_assert(!copy_exists(f.env, "/monday.partial"));
     ck_assert(copy_exists(f.env, "/tuesday.partial/000007.sst"));
     ck_assert(copy_exists(f.env, "/letters.partial/letter"));
     ck_assert(copy_exists(f.env, "/store.partial/CURRENT"));
-    ck_assert(copy_exists(f.env, "/friday/" STAGED_DIR_MARK));
-    ck_assert(!copy_exists(f.env, "/wednesday/" STAGED_DIR_MARK));
+    ck_assert(copy_exists(f.env, "/friday/" STAGED_DIR_MARKER));
+    ck_assert(!copy_exists(f.env, "/wednesday/" STAGED_DIR_MARKER));
     staged_dir_end(&other);
     ck_assert(!copy_exists(f.env, "/tuesday.partial"));
     fixture_deinit(&f);

@@ -34,7 +34,7 @@ static void log_make(struct fixture *f, struct prng *prng)
     must_ok(env_open(f->env, LOG, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
     must_ok(env_file_write(file, 0, buf_slice(&f->log)));
     must_ok(env_file_close(file));
-    ck_assert_int_eq(replay_buffer_log(&f->buffer, f->env, LOG), VARVE_OK);
+    ck_assert_int_eq(replay_buffer_open_segment(&f->buffer, f->env, LOG), VARVE_OK);
 }
 
 static void add(struct fixture *f, struct varve_slice key, enum entry_kind kind, size_t offset,
@@ -142,13 +142,13 @@ TEST(entries_in_order)
     ck_assert_uint_eq(f.buffer.bytes + f.buffer.count, 0);
     entries_forget(&f);
     add(&f, varve_slice_str("b"), ENTRY_PUT, 5, 700);
-    ck_assert_int_eq(replay_buffer_log(&f.buffer, f.env, LOG), VARVE_OK);
+    ck_assert_int_eq(replay_buffer_open_segment(&f.buffer, f.env, LOG), VARVE_OK);
     add(&f, varve_slice_str("a"), ENTRY_PUT, 9, 900);
     assert_pass(&f);
     ck_assert_uint_eq(crash_env_handles(f.crash), 2);
     replay_buffer_clear(&f.buffer);
     ck_assert_uint_eq(crash_env_handles(f.crash), 1);
-    ck_assert_int_eq(replay_buffer_log(&f.buffer, f.env, "/none"), VARVE_NOT_FOUND);
+    ck_assert_int_eq(replay_buffer_open_segment(&f.buffer, f.env, "/none"), VARVE_NOT_FOUND);
     tear_down(&f);
 }
 
