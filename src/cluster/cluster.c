@@ -174,7 +174,8 @@ static void *timer_main(void *context)
         mutex_unlock(&cluster->mu.lock);
         requests_deliver(&finished);
 
-        /* A joining member of etcd may have to wait for its vote until its node is fit. */
+        /* Report whether the node is ready and has disk space. While this machine joins, its member
+         * of etcd may have to wait for that before it gets a vote. */
         members_set_fit(cluster->options.members,
                         cluster_state(cluster) == CLUSTER_READY &&
                             atomic_load(&cluster->refusal) != NODE_DISK_IS_FULL);
@@ -290,9 +291,10 @@ static enum varve_status make_first_replica(struct cluster *cluster,
     return VARVE_OK;
 }
 
-/* Prepares a data directory that has no replica, for creating the cluster or for joining it. On
- * entry, `*db` is the directory's plain store, or NULL. On success it is a replica if the node
- * creates the cluster, and NULL if the node has to download a peer's store. */
+/* Prepares a data directory whose store, if any, is no replica of a cluster yet, for creating the
+ * cluster or for joining it. On entry, `*db` is the directory's plain store, or NULL. On success it
+ * is a replica if the node creates the cluster, and NULL if the node has to download a peer's
+ * store. */
 static enum varve_status prepare_store(struct cluster *cluster, const struct varve_options *options,
                                        struct varve_db **db, struct varve_error *ret_error)
 {
@@ -380,6 +382,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
     struct varve_db *db = NULL;
     start_thread(cluster, NODE_RESOLVER);
     enum varve_status status = open_store(cluster, options, /* may_create */ false, &db, ret_error);
+    /* The supervisor of etcd waits for this report before it creates or joins a cluster. */
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         report_store_kind(cluster->options.members, db);
 
@@ -400,6 +403,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
         return reason != VARVE_OK ? reason : status;
     }
 
+    /* Remove the copies of the store that an earlier process has made for its peers. */
     status = checkpoints_clear(cluster->options.data_dir);
     if (status != VARVE_OK)
         node_warn(cluster, "cannot remove the old checkpoints in %s: %s", cluster->options.data_dir,

@@ -27,12 +27,10 @@ MUST_CHECK enum varve_status cluster_new(const struct cluster_options *options,
                                          struct cluster **ret_cluster,
                                          struct varve_error *ret_error);
 
-/*
- * Opens the node's store and starts its threads. A replica opens at once, also without etcd. A node
- * without a store waits for the cluster, and fetches a peer's store. Call it once. Fails like
- * varve_open, like cluster_end_reason, and with VARVE_CANCELLED after cluster_stop. The caller
- * closes `*ret_db` after cluster_join.
- */
+/* Opens the node's store and starts its threads. A store that is a replica of the cluster already
+ * opens at once, also without etcd. Any other node waits for etcd, and then creates the cluster or
+ * downloads a peer's store. Call it once. Fails like varve_open, like cluster_end_reason, and with
+ * VARVE_CANCELLED after cluster_stop. The caller closes `*ret_db` after cluster_join. */
 MUST_CHECK enum varve_status cluster_open(struct cluster *cluster,
                                           const struct varve_options *options,
                                           struct varve_db **ret_db, struct varve_error *ret_error);
@@ -74,8 +72,9 @@ MUST_CHECK enum varve_status cluster_end_reason(struct cluster *cluster,
  * which etcd, this node or most nodes lack the headroom. VARVE_CANCELLED, and the failures of
  * varve_batch_encode.
  *
- * `token_generation` is that of the oldest list of tokens by which a request was admitted.
- * VARVE_MOVED, also for a barrier: the list has changed; nothing is written.
+ * `token_generation` is the version of the oldest list of access tokens that has authorized one of
+ * the requests. VARVE_MOVED, also for a barrier: that list has changed since, so nothing is
+ * written, and the request has to be authorized again.
  */
 void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
                     uint64_t token_generation);

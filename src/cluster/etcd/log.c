@@ -411,8 +411,8 @@ static enum varve_status add_to_digest(struct grpc_channel *channel, Etcd__Range
 enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms,
                                  struct log_state *state)
 {
-    /* The keys before the nodes' records include the log, whose newest entry may be large. So leave
-     * out their values. */
+    /* Hash the keys in three ranges. The first includes the log, whose newest entry may be large,
+     * so leave out its values. */
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     request.keys_only = true;
     state->digest = 0;
@@ -426,8 +426,9 @@ enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms
     return add_to_digest(channel, &request, TOKENS_KEY, KEYS_END, until_ms, state);
 }
 
-/* Adds the writes of a proposal to a transaction: the entry, the channel's record, and the changes
- * to the parts of large batches. */
+/* Adds the writes of a proposal to a transaction: the log entry, the record of the proposal channel
+ * that sends it, and the parts of large batches that it stores or deletes. Such parts hold a batch
+ * that exceeds one entry. */
 static void add_proposal(struct writes *writes, const struct log_proposal *proposal)
 {
     char key[KEY_BYTES];
@@ -435,8 +436,9 @@ static void add_proposal(struct writes *writes, const struct log_proposal *propo
     add_put(writes, LOG_KEY, proposal->entry);
     add_put(writes, channel_key(key, node, proposal->channel_index), proposal->record);
 
-    /* A claim of the node's name fences off all channels of the previous process, and deletes its
-     * unfinished large batches. */
+    /* A claim is the first entry of a new process with this node's name. It rewrites the records of
+     * all channels, so that no late proposal of the previous process can succeed, and deletes that
+     * process's unfinished large batches. */
     if (proposal->is_claim) {
         for (size_t channel_index = 1; channel_index < LOG_PROPOSAL_CHANNELS; channel_index++)
             add_put(writes, channel_key(key, node, channel_index), proposal->record);
@@ -450,8 +452,9 @@ static void add_proposal(struct writes *writes, const struct log_proposal *propo
         add_delete_parts(writes, node, proposal->dropped_id);
 }
 
-/* Finds out from the response to a proposal who has written the proposal channel's record last.
- * Leaves `fence` as it is if there is no record. Returns false if it cannot be decoded. */
+/* Finds out from the response to a proposal who has written the proposal channel's record last:
+ * this proposal (`is_new`), or the process and the entry that the record names. Leaves `fence` as
+ * it is if there is no record. Returns false if the record cannot be decoded. */
 static bool decode_fence(const Etcd__TxnResponse *response, struct log_fence *fence)
 {
     if (response->succeeded)
@@ -485,8 +488,8 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
     if (!is_decoded)
         return grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", key);
 
-    /* If nothing was written although the record is at the fence, the other comparison has
-     * failed. */
+    /* The transaction has two conditions. If nothing was written although the channel's record has
+     * the expected revision, the one on the list of tokens has failed. */
     if (!ret_fence->is_new && ret_fence->revision == proposal->fence)
         return grpc_fail(channel, VARVE_MOVED, "the list of tokens has changed");
     return VARVE_OK;

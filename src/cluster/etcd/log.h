@@ -25,8 +25,9 @@ MUST_CHECK enum varve_status log_origin(struct grpc_channel *channel,
                                         uint64_t until_ms, Record__Origin **ret_origin,
                                         uint64_t *ret_revision);
 
-/* Checks that the member holds the cluster with this `history`. VARVE_NOT_FOUND: it holds none, or
- * another. */
+/* Checks that the connected member of etcd holds the cluster with this `history` (the id of its
+ * first store), by the origin, the record that creates a cluster. VARVE_NOT_FOUND: it holds none,
+ * or another. */
 MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
                                               uint64_t until_ms);
 
@@ -70,11 +71,12 @@ struct log_fence {
     uint64_t boot, number; /* the process and the entry that have */
 };
 
-/* Appends the entry to the log and replaces the proposal channel's record, both only if that record
- * is still at the revision `proposal->fence`. So a proposal takes effect at most once, however
- * often it is sent. On VARVE_OK, `ret_fence` says whether this call has written, or who has.
- * VARVE_MOVED: the proposal has not taken effect and never will, because the list of tokens has
- * changed; the channel stays usable. */
+/* Appends an entry to the replicated log, by a compare-and-set on the record of the sender's
+ * proposal channel: that key must still be at the revision `proposal->fence`, and is rewritten with
+ * the entry. So a proposal takes effect at most once, however often it is sent. On VARVE_OK,
+ * `ret_fence` says whether this call has written, or who has. VARVE_MOVED: the proposal has not
+ * taken effect and never will, because the list of access tokens has changed; the connection stays
+ * usable. */
 MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
                                          const struct log_proposal *proposal, uint64_t until_ms,
                                          struct log_fence *ret_fence);
@@ -105,8 +107,9 @@ MUST_CHECK enum varve_status log_version(struct grpc_channel *channel, uint64_t 
 MUST_CHECK enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
                                       uint64_t wait_ms, log_entry_fn each, void *context);
 
-/* Reads the `parts` of a large batch of `node`, as of `revision`, so that `out` holds exactly
- * those. Parts that are in `out` already are not read again. The size of a part must not be 0. */
+/* Reads the `parts` of a large batch of `node` from etcd, as of `revision`, and leaves them
+ * concatenated in `out`. A batch that exceeds an entry is stored in such parts, one key each. Parts
+ * that are in `out` already are not read again. The size of a part must not be 0. */
 MUST_CHECK enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
                                             const Record__Parts *parts, uint64_t revision,
                                             uint64_t wait_ms, struct buf *out);

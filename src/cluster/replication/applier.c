@@ -95,8 +95,9 @@ static void free_arrivals(struct applier *applier, uint64_t before_ms)
     }
 }
 
-/* Returns the cached parts of the large batch `id` of the process `boot`, and marks them as used.
- * If there are none, evicts the least recently used arrival, and returns it empty. */
+/* Returns the cache slot (an "arrival") with the parts that have been read so far of the large
+ * batch `id` of the process `boot`, and marks it as used. If there is none, evicts the least
+ * recently used slot, and returns that empty. */
 static struct arrival *find_or_add_arrival(struct applier *applier, uint64_t boot, uint64_t id)
 {
     struct arrival *found = NULL, *oldest = applier->arrivals;
@@ -130,8 +131,9 @@ static enum varve_status read_parts(struct applier *applier, const struct log_en
     return status;
 }
 
-/* Reads the parts of a large batch that the entry announces into the cache, so that little is left
- * to read when the batch's last entry comes. */
+/* Prefetches the parts of a large batch that the entry announces from etcd, into a cache. Such a
+ * batch exceeds an entry, so it is uploaded in parts before a last entry commits it. Prefetching
+ * leaves little to read when that entry comes. */
 static enum varve_status prefetch_parts(struct applier *applier, const struct log_entry *entry,
                                         const Record__Entry *record)
 {
@@ -148,8 +150,8 @@ static enum varve_status prefetch_parts(struct applier *applier, const struct lo
     return read_parts(applier, entry, record->node, &earlier, entry->revision - 1, bytes);
 }
 
-/* Puts a whole large batch together in `out`: its parts, which must match their hash, and then the
- * rest, which is in the entry. */
+/* Puts a batch that exceeds an entry together in `out`: the parts that were uploaded to etcd
+ * before, which must match their hash, and then the rest, which is in the entry. */
 static enum varve_status assemble_batch(struct applier *applier, const struct log_entry *entry,
                                         const char *node, const Record__Batch *batch,
                                         struct buf *out)
@@ -256,8 +258,9 @@ static void publish_failure(struct cluster *cluster, enum varve_status status)
         atomic_store(&cluster->out_of_space_ms, monotonic_ms());
 }
 
-/* Handles an applied entry of this process. The node becomes ready if it knows the time, and this
- * is its newest entry, and that has come back within half the timeout. */
+/* Handles an applied entry that this process has sent, and makes the node ready if that shows it to
+ * keep up with the log. For that it must be the node's newest entry, it must have come back within
+ * half the timeout, and the node must know the cluster's time. */
 static void update_readiness_locked(struct applier *applier, const Record__Entry *record)
 {
     struct cluster *cluster = applier->cluster;
@@ -287,13 +290,14 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
     struct cluster *cluster = applier->cluster;
 
     /* The maintenance thread compares these hashes with those of the other nodes. */
-    if (cluster->mu.first_hashed == 0)
-        cluster->mu.first_hashed = entry->version;
-    cluster->mu.last_hashed = entry->version;
+    if (cluster->mu.first_applied == 0)
+        cluster->mu.first_applied = entry->version;
+    cluster->mu.last_applied = entry->version;
     cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
 
-    /* These two times pace the heartbeats. The cluster is not idle while it has writes, or a node
-     * that is starting, whose entries have no time. */
+    /* These two times pace the heartbeats. The first is that of the last entry that has advanced
+     * the cluster's time unconditionally. The second keeps the cluster from counting as idle while
+     * it has writes, or a node that is starting, whose entries have no time. */
     if (record->time_ms != 0 && record->resumes_from_ms == 0)
         cluster->mu.time_applied_ms = applier->progress_ms;
     if (record->n_batches > 0 || record->time_ms == 0)
@@ -305,7 +309,8 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
     applier->part_bytes = 0;
 }
 
-/* Tells the other threads and the waiting requests that an entry has been applied. */
+/* Tells the other threads and the waiting requests that an entry has been applied. `time_before_ms`
+ * is the cluster's time before that entry. */
 static void publish_applied(struct applier *applier, const struct log_entry *entry,
                             const Record__Entry *record, uint64_t time_before_ms)
 {
@@ -337,16 +342,20 @@ static void publish_applied(struct applier *applier, const struct log_entry *ent
     headroom_note_applied(&cluster->mu.headroom, entry->version, written_bytes);
     node_update_quota_locked(cluster);
 
-    /* Wake a proposer: its entry may be done, or a contended write may have won. Channel 0 also
-     * sends without requests, so it is told of its own entries and of the time. */
+    /* Wake a thread that sends entries, because its channel may be free now, or writes that were
+     * held back may go. That of channel 0 also sends heartbeats, whose timing depends on the node's
+     * own entries and on whether it knows the time. */
     node_wake_channel_locked(cluster);
     if (is_own || !knew_time)
         cond_signal(&cluster->mu.channels[0].wake);
 
+    /* Read barriers may be waiting for this entry to be applied. */
     if (cluster->mu.queue.taken_reads.first != NULL)
         cond_signal(&cluster->mu.reader_wake);
 
     record_progress_locked(applier, entry, record);
+    /* The maintenance thread may have seen a newer revision, which shows how far behind the applier
+     * is. */
     applier->head = max_u64(applier->head, cluster->mu.nodes.revision);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
@@ -381,7 +390,9 @@ static enum varve_status apply_entry(struct applier *applier, const struct log_e
         }
 
         /* VARVE_CORRUPT is a damaged table. That is retried too, until the resync thread has the
-         * store replaced by a peer's. */
+         * store replaced by a peer's. Other lasting failures stop the node. All but
+         * VARVE_UNSUPPORTED become VARVE_CORRUPT, because its data may now differ from its
+         * peers'. */
         if (!is_transient(status) && status != VARVE_CORRUPT)
             return node_end(applier->cluster, status == VARVE_UNSUPPORTED ? status : VARVE_CORRUPT,
                             "cannot apply entry %" PRIu64 " of the log: %s", entry->version,
@@ -559,7 +570,8 @@ void *applier_main(void *context)
         if (status != VARVE_END) /* that only asks to begin again */
             link_fail_over(&applier.link, status);
 
-        /* The parts that a damaged member has sent may be wrong too. */
+        /* If a member of etcd has shown bad data, drop the cached parts of large batches, which may
+         * have come from it. */
         if (applier.link.objectors != 0)
             free_arrivals(&applier, UINT64_MAX);
     }
@@ -596,8 +608,8 @@ void *syncer_main(void *context)
                          status_reason(status));
         }
 
-        /* The maintenance thread asks for this when disk space is short. It may wait for the disk,
-         * so it runs here. */
+        /* Remove garbage from the store if the maintenance thread has found disk space to be short.
+         * That may wait for the disk, so it runs here. */
         if (atomic_load(&cluster->reclaim_requested)) {
             const enum varve_status status = varve_replica_reclaim(db);
             if (status != VARVE_OK && !node_stop_requested(cluster))

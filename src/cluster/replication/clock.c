@@ -31,8 +31,8 @@ void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms)
 void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
                         uint64_t log_time_ms, uint64_t now_ms)
 {
-    /* The node's first entry is the claim of its name. Ignore the entries before it: their times
-     * may be of any age. */
+    /* Ignore all entries until the node's own first one (the claim of its name) has come back.
+     * Earlier ones may be of any age, and so may their times. */
     if (clock->claim_applied_ms == 0) {
         if (is_own)
             clock->claim_applied_ms = now_ms;
@@ -42,8 +42,9 @@ void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bo
     if (clock_time_of_entry(entry, log_time_ms) != 0)
         clock->knows_time = true;
 
-    /* The probe is an entry that was sent so long after the claim that any node which knows the
-     * time has sent one in between. If none has, this node may propose to resume the time. */
+    /* The entry `probe_number` was sent so long after the claim that any node which knows the time
+     * has sent one in between. If the time is still unknown by then, no node knows it, and this one
+     * may propose to resume it from the log's last time. */
     if (is_own && clock->probe_number != 0 && entry->number >= clock->probe_number)
         clock->resumes_from_ms = log_time_ms;
 
@@ -71,6 +72,7 @@ uint64_t clock_resume_ms(const struct node_clock *clock, struct varve_time_estim
          * if no time had passed during the outage. */
         return now_ms >= clock->claim_applied_ms + CLOCK_ALONE_MS ? own.by_uptime_ms : 0;
     }
+    /* A wall clock that is behind must not set the time back. */
     return max_u64(estimate_ms, own.by_uptime_ms);
 }
 

@@ -33,13 +33,17 @@ bool clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64
 
 /* Notes that the node sends its entry `number` for the first time. */
 void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms);
-/* Learns from an applied entry what a starting node needs to know about the cluster's time.
- * `is_own`: this process has sent the entry. `log_time_ms` is the log's time before it. */
+/* Learns from an applied entry what a starting node needs to know about the cluster's time, by
+ * which keys expire. Either another node still knows that time, or all have been down, and it has
+ * to be resumed by their wall clocks. `is_own`: this process has sent the entry. `log_time_ms` is
+ * the cluster's time before it. */
 void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
                         uint64_t log_time_ms, uint64_t now_ms);
 
-/* Returns the time at which a starting node proposes to resume the cluster's time, after an outage
- * of all nodes; 0: it proposes none yet. `is_alone`: the cluster has no other node. */
+/* Returns the value from which a starting node proposes to resume the cluster's time (by which keys
+ * expire) after an outage of all nodes; 0: it proposes none yet. `own` has this node's two
+ * estimates: by its wall clock, and as if no time had passed. `is_alone`: the cluster has no other
+ * node. */
 uint64_t clock_resume_ms(const struct node_clock *clock, struct varve_time_estimates own,
                          bool is_alone, uint64_t now_ms);
 

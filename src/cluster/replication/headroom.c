@@ -42,7 +42,9 @@ void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes
         if (node->headroom_version == 0) /* it has no store */
             continue;
 
-        /* A silent node applies nothing, so nothing is subtracted from its figure. */
+        /* A node has measured its free space at the entry `headroom_version`, and what has been
+         * written since is subtracted. But a node that is down (silent) applies nothing, so its
+         * figure counts as current. */
         const uint64_t version = node->is_silent ? headroom->last_version : node->headroom_version;
         const uint64_t limit = limit_of(headroom, version, node->headroom_bytes);
 

@@ -23,8 +23,9 @@ struct headroom {
 void headroom_note_applied(struct headroom *headroom, uint64_t version, uint64_t batch_bytes);
 /* Records that this node had `bytes` of headroom when it had applied the entry `version`. */
 void headroom_set_own(struct headroom *headroom, uint64_t version, uint64_t bytes);
-/* Sets `majority_limit` from the free disk space in the nodes' records: the value of
- * `written_bytes` up to which a majority of the nodes has room. */
+/* Computes how much may be written until a majority of the nodes no longer has disk space, from the
+ * free space that their records report. Stores that in `majority_limit`, as a value that the
+ * counter `written_bytes` may reach. */
 void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes);
 
 /* The write quota as far as this node's disk is concerned, and as far as all disks are. Each is 0

@@ -18,7 +18,8 @@
 #define IDLE_TRIM_EVERY_MS 60000u
 #define RETURN_EVERY_MS 10000u
 #define LOG_FULL_FACTOR 4u
-#define LOG_SPARED_FACTOR 3u /* less, so that a slow fetch is given up before puts are refused */
+/* Less than that, so that a slow fetch is given up before puts are refused. */
+#define LOG_CATCH_UP_FACTOR 3u
 #define MARGIN_DIVISOR 20u
 #define MARGIN_BYTES_MAX ((uint64_t)1 << 30)
 #define REFUSAL_SHOWN_MS 10000u /* long enough for all nodes to see it in this one's record */
@@ -29,7 +30,7 @@ struct maintenance {
     struct cluster *cluster;
     struct log_nodes nodes;
     uint64_t log_bytes;
-    uint64_t trimmed_ms, trimmed_revision, majority;
+    uint64_t trimmed_ms, trimmed_revision, synced_by_two;
     uint64_t returned_ms;
     uint64_t refused_ms, reclaims_until_ms;
 };
@@ -45,8 +46,8 @@ static void compare_hashes(struct cluster *cluster)
     mutex_lock(&cluster->mu.lock);
 
     /* This node remembers the hashes of the entries from `first` to `last`. */
-    uint64_t last = cluster->mu.last_hashed;
-    uint64_t first = max_u64(cluster->mu.first_hashed, left_of(last + 1, NODE_HASHES));
+    uint64_t last = cluster->mu.last_applied;
+    uint64_t first = max_u64(cluster->mu.first_applied, left_of(last + 1, NODE_HASHES));
     for (size_t i = 0; last > 0 && i < cluster->mu.nodes.count; i++) {
         const struct log_node *node = &cluster->mu.nodes.at[i];
         uint64_t version = node->listed.version;
@@ -77,12 +78,12 @@ static uint64_t log_bytes_limit(const struct cluster *cluster)
     return LOG_FULL_FACTOR * cluster->options.keep_bytes;
 }
 
-uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                     uint64_t log_bytes, uint64_t keep_bytes)
+uint64_t maintenance_catch_up_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                       uint64_t log_bytes, uint64_t keep_bytes)
 {
     uint64_t revision = UINT64_MAX;
     /* Give such nodes up before the log grows so large that puts are refused. */
-    if (log_bytes > LOG_SPARED_FACTOR * keep_bytes)
+    if (log_bytes > LOG_CATCH_UP_FACTOR * keep_bytes)
         return revision;
 
     /* Skip a node whose position has already been trimmed: keeping the log cannot help it. */
@@ -93,11 +94,11 @@ uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t tri
     return revision;
 }
 
-static uint64_t spared_revision(const struct maintenance *maintenance)
+static uint64_t catch_up_revision(const struct maintenance *maintenance)
 {
-    return maintenance_spared_revision(&maintenance->nodes, maintenance->trimmed_revision,
-                                       maintenance->log_bytes,
-                                       maintenance->cluster->options.keep_bytes);
+    return maintenance_catch_up_revision(&maintenance->nodes, maintenance->trimmed_revision,
+                                         maintenance->log_bytes,
+                                         maintenance->cluster->options.keep_bytes);
 }
 
 /* Shows the other threads the nodes' records and the size of etcd's log, as this round has read
@@ -127,12 +128,12 @@ static void publish_nodes(struct maintenance *maintenance)
 
     /* Slow the writes down while an oversized log is kept for a node that fetches or catches up. */
     cluster->mu.queue.is_slowed = maintenance->log_bytes > cluster->options.keep_bytes &&
-                                  spared_revision(maintenance) != UINT64_MAX;
+                                  catch_up_revision(maintenance) != UINT64_MAX;
     mutex_unlock(&cluster->mu.lock);
 }
 
 uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
-                                   uint64_t *majority)
+                                   uint64_t *synced_by_two)
 {
     /* Find the lowest revision that any node needs, and the two highest that nodes have synced. */
     uint64_t lowest = UINT64_MAX, highest = 0, second = 0;
@@ -145,13 +146,14 @@ uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_la
     }
 
     /* What is trimmed must be on two disks, unless only one node has a store. */
-    const uint64_t previous_majority = *majority;
-    *majority = second != 0 ? second : highest;
+    const uint64_t previously_synced = *synced_by_two;
+    *synced_by_two = second != 0 ? second : highest;
 
-    /* Normally keep what the slowest node needs. If the log is too large, leave out the nodes that
-     * are more than one call behind, but not one that merely syncs a moment after the others. */
-    const uint64_t revision = is_too_large ? max_u64(lowest, previous_majority) : lowest;
-    return min_u64(*majority, revision);
+    /* Normally keep what the slowest node needs. If the log is too large, trim up to what two nodes
+     * had synced at the previous call. That gives up the nodes that lag, but not one that merely
+     * syncs a moment after the others. */
+    const uint64_t revision = is_too_large ? max_u64(lowest, previously_synced) : lowest;
+    return min_u64(*synced_by_two, revision);
 }
 
 /* Trims the entries that the nodes no longer need from etcd's log, if it is time for that. A large
@@ -173,8 +175,8 @@ static enum varve_status trim_if_due(struct maintenance *maintenance)
     maintenance->trimmed_ms = now_ms;
 
     uint64_t revision = maintenance_trim_revision(
-        &maintenance->nodes, maintenance->log_bytes > keep_bytes, &maintenance->majority);
-    revision = min_u64(revision, spared_revision(maintenance)); /* for nodes that catch up */
+        &maintenance->nodes, maintenance->log_bytes > keep_bytes, &maintenance->synced_by_two);
+    revision = min_u64(revision, catch_up_revision(maintenance)); /* for nodes that catch up */
     if (revision <= maintenance->trimmed_revision)
         return VARVE_OK;
 
@@ -228,8 +230,9 @@ static size_t agreed_entry_bytes(const struct log_nodes *nodes)
     return max_u64(bytes, CLUSTER_ENTRY_BYTES_MIN);
 }
 
-/* Fails the waiting puts that no longer fit the disks, and shows the largest refused put in this
- * node's record for a while, so that the other nodes make room for it. */
+/* Fails the waiting puts that no longer fit the disks. Also publishes the size of the largest
+ * refused put in this node's record in etcd for REFUSAL_SHOWN_MS, so that the other nodes remove
+ * garbage to make room for it. */
 static void refuse_puts_locked(struct maintenance *maintenance, uint64_t now_ms,
                                struct requests *finished)
 {
@@ -243,8 +246,9 @@ static void refuse_puts_locked(struct maintenance *maintenance, uint64_t now_ms,
     queue->refused_bytes = 0;
 }
 
-/* Measures the disk space for puts, and adapts the queue to it and to the peers' size of entries.
- * If space is short, asks the syncer to have garbage removed. */
+/* Measures the disk space for puts, fails the waiting ones that no longer fit, and adopts the size
+ * of entries that all nodes allow. If space is short, asks the syncer thread to remove garbage from
+ * the store. */
 static void check_headroom(struct maintenance *maintenance)
 {
     struct cluster *cluster = maintenance->cluster;
@@ -270,7 +274,8 @@ static void check_headroom(struct maintenance *maintenance)
             is_short = true;
     }
 
-    /* Continue for a while after a shortage, so that it does not return with the next put. */
+    /* After a shortage, continue to remove garbage for up to RECLAIM_MS while there is little room,
+     * so that the shortage does not return with the next put. */
     if (is_short)
         maintenance->reclaims_until_ms = now_ms + RECLAIM_MS;
     atomic_store(&cluster->reclaim_requested,
@@ -305,8 +310,8 @@ static void return_to_nearest_if_due(struct maintenance *maintenance)
 }
 
 /* Deletes the records of nodes that have failed to join, which would otherwise count as nodes that
- * are down. Such a node is silent, has never reported a store, and is no longer a member of
- * etcd. */
+ * are down. Such a node has not renewed its record for long, has never reported a store, and is no
+ * longer a member of etcd. This applies only if the nodes run etcd themselves. */
 static enum varve_status forget_failed_joins(struct maintenance *maintenance)
 {
     const struct cluster_options *options = &maintenance->cluster->options;

@@ -197,7 +197,7 @@ static void update_members(struct cluster *cluster)
     char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
     struct node_member fresh[CLUSTER_MEMBERS_MAX] = {0};
     const size_t count = members_endpoints(cluster->options.members, urls);
-    if (count == 0) /* the own member has not been admitted yet */
+    if (count == 0) /* this machine has not joined etcd yet */
         return;
 
     mutex_lock(&cluster->mu.lock);
@@ -221,9 +221,10 @@ static void update_members(struct cluster *cluster)
         memcpy(cluster->mu.members, fresh, sizeof fresh);
         cluster->member_count = count;
 
-        /* The member in use is `member_index` modulo their number, which may now select another
-         * one. Unless the node was at the first member and still is, advance the index to the
-         * first. The change of the index makes all links connect again. */
+        /* The member in use is `member_index` modulo their number, so the new list may select
+         * another one. Advance the index to the next multiple of that number, which selects the
+         * first member, and makes all threads connect again. That is not needed if the node has
+         * used the first member, and the index still selects the same one. */
         const uint64_t index = atomic_load(&cluster->member_index);
         if (has_new_first || index % count != 0 || (old_count > 0 && index % old_count != 0))
             atomic_store(&cluster->member_index, index - index % count + count);
@@ -307,6 +308,7 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
     mutex_unlock(&cluster->mu.lock);
     link->address = target.address;
     memcpy(link->url, target.url, CLUSTER_URL_BYTES);
+    /* Use only a member whose data is known to agree with that of the others. */
     RETURN_UNLESS_OK(link_check_verified(link));
 
     /* Use the cached addresses. Look the name up only if there are none yet. */
@@ -321,9 +323,10 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
     if (history == 0) /* the node does not know its log yet, so there is nothing to compare */
         return VARVE_OK;
 
-    /* VARVE_NOT_FOUND: the member lacks the store's log. For a running node that is damage, which
-     * stops it if most members have it. A starting node tries the other members too, but once most
-     * lack the log it connects anyway, so that its proposer can report the cause. */
+    /* VARVE_NOT_FOUND: the member lacks the store's log. For a running node that is damage
+     * (VARVE_CORRUPT). A starting node may just have the wrong store or etcd. It tries the other
+     * members (VARVE_IO), and once a majority lacks the log it connects anyway, so that its
+     * proposer thread can report the exact cause. */
     enum varve_status status = check_member(link, history, wait_ms);
     if (status == VARVE_NOT_FOUND && !is_starting)
         status = VARVE_CORRUPT;
@@ -399,8 +402,9 @@ void link_fail_over(struct link *link, enum varve_status status)
         node_sleep(cluster, min_u64((uint64_t)link->failures++ * PAUSE_MS, PAUSE_MS_MAX));
 }
 
-/* Checks that the origin in etcd is that of this node's cluster, and adopts its format. Fails like
- * link_end_if_confirmed if it belongs to another cluster, or to a newer release. */
+/* Checks that the origin, the record in etcd that creates a cluster, is that of this node's
+ * cluster, and adopts its format. Fails like link_end_if_confirmed if it belongs to another
+ * cluster, or to a newer release. */
 static enum varve_status accept_origin(struct link *link, const Record__Origin *origin)
 {
     const char *name = link->cluster->options.name;

@@ -83,7 +83,7 @@ struct cluster {
         uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
         uint64_t origin_revision; /* 0 until the origin has been checked */
 
-        uint64_t timed_out_index; /* the `member_index` of the last timeout, plus 1 */
+        uint64_t counted_timeout; /* the `member_index` of the last timeout, plus 1; 0: none */
 
         uint64_t claim_revision; /* the first fence of all proposal channels */
         /* This process's latest entry that is known to be in the log. */
@@ -111,7 +111,7 @@ struct cluster {
         bool transfer_lacks_space;  /* the last attempt to fetch has failed for a full disk */
 
         uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
-        uint64_t first_hashed, last_hashed;
+        uint64_t first_applied, last_applied; /* versions that this process has applied; or 0 */
 
         struct log_nodes nodes;
         uint64_t seen_at_ms[CLUSTER_NODES_MAX]; /* when each record was first seen as it is */
@@ -188,15 +188,16 @@ void link_init(struct link *link, struct cluster *cluster);
 /* Connects, unless the link is connected to the member in use, and makes sure that the member has
  * the log that the store follows. Each step gets `wait_ms`. */
 MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
-/* Opens a new connection to the member of etcd at `index`, modulo their number, and checks it like
- * link_connect. VARVE_IO: that member cannot be used. VARVE_CORRUPT: it lacks the log that the
- * store follows. Also fails like grpc_connect. */
+/* Opens a new connection to the member of etcd at `index`, modulo their number, and checks that it
+ * has the log that the store follows. VARVE_IO: that member cannot be used. VARVE_CORRUPT: it lacks
+ * that log. Also fails like grpc_connect. */
 MUST_CHECK enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms);
 /* Checks that the connected member is known to have the same data as the others. If not, closes the
  * connection: VARVE_IO. */
 MUST_CHECK enum varve_status link_check_verified(struct link *link);
-/* Handles a failed call: closes the connection, warns, and moves the whole node to the next member
- * of etcd. VARVE_CORRUPT counts as an objection (see below), and may stop the node. */
+/* Handles a failed call to etcd: closes the connection, warns, and moves the whole node to the next
+ * member of etcd. After VARVE_CORRUPT, stops the node instead if a majority of the members has
+ * failed in that way. */
 void link_fail_over(struct link *link, enum varve_status status);
 /* Forgets earlier failures and objections, after a member has done the link's work. */
 void link_succeeded(struct link *link);
@@ -243,19 +244,22 @@ link_read_nodes_and_tokens(struct link *link, struct log_nodes *ret_nodes, uint6
 bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
 bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms);
 
-/* Measures this node's headroom, the disk space that further puts may take, and updates which puts
- * it admits. The store must be open. */
+/* Measures this node's headroom, the disk space that further puts may take. Publishes it for the
+ * node's record in etcd, and updates how many bytes of puts the node admits. The store must be
+ * open. */
 void maintenance_measure_headroom(struct cluster *cluster);
 
-/* Returns the revision up to which etcd's log may be trimmed, or 0 to trim nothing. `is_too_large`:
- * the log exceeds etcd_keep_bytes. `*majority` is the revision that two nodes had synced at the
- * previous call, and is updated. See "Trimming" in README.md. */
+/* Returns the revision up to which etcd's log may be trimmed, or 0 to trim nothing. A node needs
+ * the log from the position that it has synced to its disk. `is_too_large`: the log exceeds
+ * etcd_keep_bytes, so nodes that lag lose their part. `*synced_by_two` is the revision that two
+ * nodes had synced at the previous call, and is updated. */
 uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
-                                   uint64_t *majority);
-/* Returns the oldest revision of the log that is kept for nodes which fetch a store or catch up.
- * UINT64_MAX: nothing is kept for them. */
-uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                     uint64_t log_bytes, uint64_t keep_bytes);
+                                   uint64_t *synced_by_two);
+/* Returns the oldest revision of etcd's log that must not be trimmed, because a node that downloads
+ * a store or catches up needs it, and is making progress. UINT64_MAX: nothing is kept for such
+ * nodes. */
+uint64_t maintenance_catch_up_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                       uint64_t log_bytes, uint64_t keep_bytes);
 
 /* True if two nodes other than `own_name` have synced the log up to `revision`. */
 bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision);

@@ -46,9 +46,10 @@ struct proposer {
 
 /* Joining */
 
-/* Waits until etcd has an origin, the record that creates a cluster, and returns its history and
- * revision. A node that may create the cluster puts its store's `own_history` there. `has_applied`:
- * the store has applied entries of a log. VARVE_CANCELLED: the node stops. */
+/* Waits until etcd has an origin, the record that creates a cluster, and returns its history (the
+ * id of the cluster's first store) and its revision. A node that may create the cluster writes that
+ * record, with its store's `own_history`. `has_applied`: the store has applied entries of a log.
+ * VARVE_CANCELLED: the node stops. */
 static enum varve_status await_origin(struct proposer *proposer, uint64_t own_history,
                                       bool has_applied, uint64_t *ret_history,
                                       uint64_t *ret_revision)
@@ -99,8 +100,9 @@ static enum varve_status check_origin(struct proposer *proposer)
     uint64_t history = 0, revision = 0;
     RETURN_UNLESS_OK(await_origin(proposer, stats.history, has_applied, &history, &revision));
     if (db != NULL && history != stats.history) {
-        /* An empty store has only lost the race to create the cluster. VARVE_HISTORY_GONE makes the
-         * server replace it by a peer's. Any other store needs the operator. */
+        /* A store that has followed another log counts as corrupt, and one with data of its own as
+         * a mistake in the setup; both need the operator. An empty store has only lost the race to
+         * create the cluster, so VARVE_HISTORY_GONE makes the server replace it by a peer's. */
         const enum varve_status status = stats.revision > 0 ? VARVE_INVALID : VARVE_HISTORY_GONE;
         return node_end(cluster, has_applied ? VARVE_CORRUPT : status,
                         "the cluster in etcd was created from another store (history %016" PRIx64
@@ -108,8 +110,9 @@ static enum varve_status check_origin(struct proposer *proposer)
                         history, stats.history);
     }
 
-    /* The store of the node that created the cluster was reported as a plain one at the start.
-     * Correct that, since a plain store would keep its member of etcd from joining again. */
+    /* If this node has just created the cluster, its store was reported as a standalone one at the
+     * start. Report it as a replica now, since a machine with a standalone store may not join etcd
+     * again. */
     if (db != NULL)
         members_set_store(cluster->options.members, STORE_REPLICA, history);
 
@@ -120,9 +123,10 @@ static enum varve_status check_origin(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* Sets the fence for claiming the node's name: the revision of its present record in etcd, which
- * stays 0 for a new node. Tries one member after the other. Stops the node if it is new and the
- * cluster is full. VARVE_CANCELLED: the node stops. */
+/* Reads the revision of this node's record in etcd into `proposer->fence`; that stays 0 for a new
+ * node. The node's first entry, which claims its name, is a compare-and-set on that revision. Tries
+ * one member after the other. Stops the node if it is new and the cluster is full. VARVE_CANCELLED:
+ * the node stops. */
 static enum varve_status find_fence(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -152,16 +156,17 @@ static enum varve_status find_fence(struct proposer *proposer)
 
 /* Sending */
 
-/* Fills in the entry's time, by which keys expire on all nodes. A node that has just started does
- * not know that time yet, and sends an estimate by its wall clock instead. See "Time" in
- * README.md. */
+/* Fills in the entry's time, which advances the cluster's time, by which keys expire on all nodes.
+ * A node that has just started does not know that time yet, and sends an estimate by its wall clock
+ * instead. After an outage of all nodes, two such estimates decide where the time resumes.
+ * `applied` is the store's position in the log. */
 static void set_entry_time(struct cluster *cluster, const struct varve_position *applied,
                            Record__Entry *entry)
 {
     struct varve_db *db = atomic_load(&cluster->db);
 
-    /* An estimate normally needs a second node's. The only voter of etcd does not wait for one,
-     * even if a failed join has left the record of another node. */
+    /* A node that is alone resumes the time without a second estimate. The only voter of etcd
+     * counts as alone, even if a failed join has left the record of another node. */
     const bool is_only_voter = cluster->options.runs_etcd && cluster->member_count == 1 &&
                                members_has_vote(cluster->options.members);
     mutex_lock(&cluster->mu.lock);
@@ -177,8 +182,9 @@ static void set_entry_time(struct cluster *cluster, const struct varve_position 
     if (clock.knows_time) {
         entry->time_ms = varve_replica_clock_ms(db, &entry->clock_offset_ms);
 
-        /* While this node was away, the others may have resumed at an earlier time. So its time
-         * counts only if the log's time is still the one that it has applied. */
+        /* While this node was cut off, the others may have restarted, and resumed at an earlier
+         * time. `resumes_from_ms` makes this entry's time count only if the cluster's time is still
+         * the last one that this node has seen. */
         if (may_be_outdated)
             entry->resumes_from_ms = applied->time_ms;
     } else if (db != NULL) {
@@ -206,8 +212,9 @@ static bool track_progress(struct proposer *proposer, uint64_t version)
            monotonic_ms() < proposer->progress_ms + PROGRESS_MS;
 }
 
-/* Encodes into `proposer->record` the value of the channel's key in etcd, which is put together
- * with each entry. It tells which process and entry wrote last. */
+/* Encodes the record of a proposal channel into `proposer->record`. That is a key in etcd which is
+ * written together with each entry of the channel, and tells which process and entry wrote last.
+ * `applied` and `synced` are the store's present and durable positions in the log. */
 static enum varve_status encode_record(struct proposer *proposer,
                                        const struct varve_position *applied,
                                        const struct varve_position *synced)
@@ -257,9 +264,9 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.n_file_tokens = settings.file_token_count;
     record.cache = (ProtobufCBinaryData){strlen(settings.cache), (uint8_t *)settings.cache};
 
-    /* Until its member of etcd first votes, a joining node reports that it has no store. If the
-     * join failed, its last figures would otherwise keep the others from trimming the log, and from
-     * admitting puts. */
+    /* Until its member of etcd first votes, a joining node reports that it has no store (both
+     * versions are 0), and is not ready. If the join failed, its last figures would otherwise keep
+     * the others from trimming the log, and from admitting puts. */
     if (members_is_newcomer(cluster->options.members)) {
         record.synced_version = record.headroom_version = 0;
         record.state = (uint32_t)min_u64(record.state, CLUSTER_CATCHING_UP);
@@ -316,8 +323,9 @@ static enum varve_status encode_proposal(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* Handles an attempt to reach etcd that has failed with `status`: records that for the node's
- * health and pace, and moves to the next member. `wait_ms` was the attempt's timeout. */
+/* Handles an attempt to reach etcd that has failed with `status`: records that for /health, allows
+ * only one entry in flight from now on, and moves to the next member. `wait_ms` was the attempt's
+ * timeout. */
 static void handle_failed_attempt(struct proposer *proposer, enum varve_status status,
                                   uint64_t wait_ms)
 {
@@ -328,11 +336,12 @@ static void handle_failed_attempt(struct proposer *proposer, enum varve_status s
     if (status != VARVE_CANCELLED) /* an interrupted call says nothing about etcd */
         cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
 
-    /* VARVE_BUSY is a timeout, after which the next attempts may get more time. Channels that time
-     * out at the same member count once. */
-    const bool is_first = proposer->link.member_index + 1 != cluster->mu.timed_out_index;
+    /* VARVE_BUSY is a timeout, after which the next attempts may get more time. If several threads
+     * time out at the same member, only the first counts. The index is stored plus 1, so that 0
+     * means none. */
+    const bool is_first = proposer->link.member_index + 1 != cluster->mu.counted_timeout;
     if (status == VARVE_BUSY && is_first) {
-        cluster->mu.timed_out_index = proposer->link.member_index + 1;
+        cluster->mu.counted_timeout = proposer->link.member_index + 1;
         atomic_store(&cluster->wait_ms, queue_wait_after_timeout(&cluster->mu.queue, wait_ms));
     }
     mutex_unlock(&cluster->mu.lock);
@@ -353,7 +362,7 @@ static void adapt_to_response(struct proposer *proposer, uint64_t took_ms, uint6
 /* Finds out whether a failed attempt has taken effect after all, which it has if this node has
  * applied the entry. If so, returns true with the entry's revision in `ret_fence`. Otherwise counts
  * a resend. */
-static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
+static bool resolve_failed_attempt(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
@@ -425,8 +434,9 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
         if (status == VARVE_OK)
             return true;
 
-        /* VARVE_MOVED: the list of tokens has changed. The entry is sent again without its
-         * requests, since it may also be a heartbeat or a claim. */
+        /* VARVE_MOVED: the list of access tokens has changed, so the entry's requests are rejected,
+         * and have to be authorized again. The entry is sent again without them, since it may also
+         * be a heartbeat, or the claim of the node's name. */
         if (status == VARVE_MOVED) {
             status = reject_for_new_tokens(proposer);
             if (status == VARVE_OK)
@@ -434,15 +444,16 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
         }
 
         handle_failed_attempt(proposer, status, wait_ms);
-        if (find_applied(proposer, ret_fence)) /* only the response was lost */
+        if (resolve_failed_attempt(proposer, ret_fence)) /* only the response was lost */
             return true;
     }
     return false;
 }
 
-/* Returns when this node sends its next heartbeat in an idle cluster. That needs one entry a second
- * to advance its time, but not one from each node. The node that has been silent for longest gets a
- * head start, so that they take turns. */
+/* Returns when this node sends its next heartbeat in an idle cluster. The cluster needs one entry a
+ * second to advance its time, but not one from each node. So a heartbeat is due a second after any
+ * node's last one, less a head start that grows with the time since this node's own. The nodes
+ * thereby take turns. */
 static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
 {
     const struct cluster *cluster = proposer->cluster;
@@ -458,7 +469,8 @@ static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
     return min_u64(last_ms + HEARTBEAT_MS - head_start_ms, proposer->sent_ms + silence_ms_max);
 }
 
-/* Returns when channel 0 sends a heartbeat: an entry that is due even without requests. */
+/* Returns when the next heartbeat is due: an entry that the first proposal channel sends even
+ * without requests, to advance the cluster's time and to renew the node's record. */
 static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
 {
     struct cluster *cluster = proposer->cluster;
@@ -519,8 +531,9 @@ static bool wait_until_due(struct proposer *proposer)
     return !node_stop_requested(cluster);
 }
 
-/* Moves the waiting requests into a new entry of the channel, if one is still due. VARVE_END: it is
- * not, because another channel has taken the requests meanwhile. VARVE_NO_MEMORY. */
+/* Moves the waiting requests into a new entry of this thread's proposal channel, if one is still
+ * due. VARVE_END: it is not, because another channel has taken the requests meanwhile.
+ * VARVE_NO_MEMORY. */
 static enum varve_status take_requests_if_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -535,8 +548,8 @@ static enum varve_status take_requests_if_due(struct proposer *proposer)
         proposer->sent_ms = now_ms;
         proposer->tokens_revision = cluster->mu.tokens.revision;
 
-        /* The claim of the node's name has put the records of all channels, so it is their first
-         * fence. */
+        /* The entry is a compare-and-set on the channel's record, at the revision `fence`. For a
+         * channel's first entry, that record was last written when the node claimed its name. */
         proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
         clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
         node_wake_channel_locked(cluster); /* it is now another channel's turn */
@@ -583,8 +596,9 @@ static bool has_taken_effect(const struct proposer *proposer, const struct log_f
                              fence->number == proposer->number);
 }
 
-/* Records the outcome of the channel's entry, so that the channel can take another. `revision` is
- * the entry's revision in etcd, or 0 if it can never get into the log. */
+/* Records the outcome of the entry that this thread's proposal channel has in flight, so that the
+ * channel can send another. `revision` is the entry's revision in etcd, or 0 if it can never get
+ * into the log. */
 static void release_channel(struct proposer *proposer, uint64_t revision)
 {
     struct cluster *cluster = proposer->cluster;
@@ -606,10 +620,12 @@ static void release_channel(struct proposer *proposer, uint64_t revision)
     mutex_unlock(&cluster->mu.lock);
 }
 
-/* Waits until etcd lists this machine's member. Returns false if the node stops. This keeps a
- * replaced machine from taking its name back: its successor claims the name only after it has
- * removed that member. So a fence that was read before this call is older than any successor's
- * claim, and etcd refuses it. */
+/* Waits until etcd lists this machine's member. Returns false if the node stops.
+ *
+ * This keeps a machine that has been replaced from taking its name back. Its successor first
+ * removes that member, and then claims the name by rewriting the node's record. So if the member is
+ * still listed, the revision of the record that the caller has read before is older than any
+ * successor's claim, and a compare-and-set on it cannot undo that claim. */
 static bool await_membership(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -677,9 +693,10 @@ static bool may_join_anew(struct cluster *cluster)
            (atomic_load(&cluster->db) == NULL || atomic_load(&cluster->transferred_bytes) > 0);
 }
 
-/* Handles a member that has refused the entry, by the record that it has shown as `fence`. Stops
- * the node with the likely cause if most members say so, and otherwise moves to the next member.
- * Returns the failure of link_end_if_confirmed. */
+/* Handles a member of etcd that has refused the entry, because the proposal channel's record is not
+ * as this process has left it. `fence` describes the record that the member has, from which the
+ * likely cause follows. Stops the node with that cause if most members have refused, and otherwise
+ * moves to the next member. Returns the failure of link_end_if_confirmed. */
 static enum varve_status handle_refusal(struct proposer *proposer, const struct log_fence *fence)
 {
     struct cluster *cluster = proposer->cluster;
@@ -710,14 +727,16 @@ static bool commit_entry(struct proposer *proposer)
 {
     struct log_fence fence;
     while (send_entry(proposer, &fence)) {
-        /* A revision that has not grown would mean that the member has lost entries. */
+        /* The entry must be in the log, at a later revision than the channel's previous one
+         * (`proposer->fence`). Otherwise the member has lost entries, or has refused this one. */
         if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence) {
             proposer->fence = fence.revision;
             release_channel(proposer, fence.revision);
             return true;
         }
 
-        /* If only this member has refused it, the next one shows that the entry is in the log. */
+        /* That stops the node only if most members agree. Otherwise try the next member, since this
+         * one may be damaged. */
         const enum varve_status status = handle_refusal(proposer, &fence);
         handle_failed_attempt(proposer, status, atomic_load(&proposer->cluster->wait_ms));
     }

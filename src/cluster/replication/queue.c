@@ -1,7 +1,8 @@
 /*
  * An entry takes all waiting barriers, a part or the end of a large batch, and the writes that fit,
  * in their order. A write lets others pass if it does not fit the entry or the write quota, or
- * gives way to a contender. Waiting writes are concurrent, so any order of them is linearizable.
+ * gives way to a starved batch. Waiting writes are concurrent, so any order of them is
+ * linearizable.
  */
 #include "cluster/replication/queue.h"
 
@@ -209,7 +210,7 @@ static void merge_by_deadline(struct requests *to, struct requests *from)
     }
 }
 
-void queue_lose_reader(struct queue *queue)
+void queue_stop_using_reader(struct queue *queue)
 {
     queue->has_reader = false;
     merge_by_deadline(&queue->barriers, &queue->reads);
@@ -228,16 +229,17 @@ static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_con
     return strcmp(node, other_node) < 0;
 }
 
-/* Returns whether a write is held back for the contender, a batch that keeps losing conflicts. That
- * applies to sums, and to transactions of a lower rank. */
+/* Returns whether a write is held back so that the starved batch, one that keeps losing conflicts,
+ * can win. That applies to sums (increments without a condition), and to transactions that have
+ * lost fewer conflicts. */
 static bool gives_way(const struct queue *queue, struct varve_write_request *request,
                       uint64_t now_ms)
 {
-    if (now_ms >= queue->contender.until_ms)
+    if (now_ms >= queue->starved.until_ms)
         return false;
     if (waiting_of(request)->proposal.is_sum) /* it never loses */
         return true;
-    return request->tries > 0 && ranks_above(queue->contender.conflicts, queue->contender.node,
+    return request->tries > 0 && ranks_above(queue->starved.conflicts, queue->starved.node,
                                              request->tries - 1, queue->node);
 }
 
@@ -246,7 +248,7 @@ static uint64_t spare_quota_bytes(const struct queue *queue)
 {
     uint64_t in_flight_bytes = 0;
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
-        in_flight_bytes += queue->channels[i].put_bytes;
+        in_flight_bytes += queue->channels[i].unapplied_put_bytes;
     return left_of(queue->write_quota_bytes, in_flight_bytes);
 }
 
@@ -271,8 +273,9 @@ static size_t stored_parts(const struct queue *queue, const struct upload *uploa
     return count;
 }
 
-/* Chooses the large batch that the next entry works on. Returns its index in `uploads`, or
- * QUEUE_UPLOADS_MAX for none. The first choice is an upload that can be completed, the second one
+/* Chooses the large batch that the next entry works on. Such a batch exceeds an entry, so it is
+ * uploaded to etcd in parts, and then committed by a last entry. Returns its index in `uploads`, or
+ * QUEUE_UPLOADS_MAX for none. The first choice is an upload that can be committed, the second one
  * that has parts left to send, and the third a free slot for the next waiting large batch. */
 static size_t next_upload(const struct queue *queue)
 {
@@ -284,7 +287,7 @@ static size_t next_upload(const struct queue *queue)
         if (upload->request == NULL) /* free or abandoned */
             continue;
 
-        /* It can be completed once etcd has all its parts, and its puts fit the write quota. */
+        /* It can be committed once etcd has all its parts, and its puts fit the write quota. */
         if (upload->taken_parts < upload->part_count)
             unfinished = i;
         else if (stored_parts(queue, upload) == upload->part_count &&
@@ -316,7 +319,7 @@ static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
     uint64_t due_ms = UINT64_MAX;
     for (struct varve_write_request *r = queue->writes.first; r != NULL; r = r->next) {
         if (gives_way(queue, r, now_ms))
-            due_ms = queue->contender.until_ms;
+            due_ms = queue->starved.until_ms;
         else if (put_bytes_of(r) <= spare)
             return writes_due_ms(queue, now_ms);
     }
@@ -332,12 +335,12 @@ uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 
     uint64_t due_ms = queue->barriers.first != NULL ? now_ms : small_writes_due_ms(queue, now_ms);
 
-    /* While another entry is in flight, one that would not be full waits a moment for more
-     * requests. */
+    /* Channel 0 is used first, so any other means that an entry is in flight. A further one that
+     * would not be full then waits a moment for more requests. */
     if (channel > 0 && queue->writes_bytes < queue->entry_bytes)
         due_ms = max_u64(due_ms, queue->taken_ms + QUEUE_GATHER_MS);
 
-    /* A part of a large batch fills an entry, so it need not wait for that. */
+    /* A part of a large batch fills an entry by itself, so it need not wait for more requests. */
     if (next_upload(queue) < QUEUE_UPLOADS_MAX)
         due_ms = min_u64(due_ms, writes_due_ms(queue, now_ms));
     return due_ms;
@@ -389,7 +392,7 @@ static Record__Batch *add_batch(struct filling *entry, struct varve_write_reques
     size_t count = 0;
     writes_of(channel, &count)[channel->write_count++] = request;
     channel->writes.size += sizeof request;
-    channel->put_bytes += put_bytes_of(request);
+    channel->unapplied_put_bytes += put_bytes_of(request);
 
     entry->unpacked_bytes += proposal->unpacked_bytes;
     entry->is_closed = proposal->ends_entry || channel->write_count == BATCHES_MAX;
@@ -549,7 +552,7 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
     if (!is_in_doubt(queue)) {
         channel->barriers = queue->barriers;
         queue->barriers = (struct requests){0};
-        /* A slowed queue takes no writes during its pauses. */
+        /* Take no writes during a pause of the backpressure that lets another node catch up. */
         if (writes_due_ms(queue, now_ms) == now_ms)
             take_batches(&(struct filling){queue, channel, payload}, now_ms);
     }
@@ -620,36 +623,35 @@ void queue_mark_resolved(struct queue *queue, size_t channel)
     queue->channels[channel].is_unresolved = queue->channels[channel].is_in_doubt = false;
 }
 
-/* Updates the contender by the result of an applied batch of any node. The contender is a batch
- * that keeps losing conflicts, and to which other batches give way for a while. `tries` counts this
- * batch's attempts, and a `status` other than VARVE_OK means that it has lost again. */
-static void update_contender(struct queue *queue, const char *node, uint32_t tries,
-                             enum varve_status status, uint64_t now_ms)
+/* Keeps track of the starved batch, by the result of an applied batch of any node. That is a batch
+ * which keeps losing conflicts, so that other batches give way to it for a while. `tries` counts
+ * this batch's attempts, and a `status` other than VARVE_OK means that it has lost again. */
+static void track_starved_batch(struct queue *queue, const char *node, uint32_t tries,
+                                enum varve_status status, uint64_t now_ms)
 {
     if (status == VARVE_OK) {
-        /* A later attempt from the contender's node has won, so nobody needs to give way any
+        /* A later attempt from the starved batch's node has won, so nobody needs to give way any
          * more. */
-        if (tries > queue->contender.conflicts && strcmp(node, queue->contender.node) == 0)
-            queue->contender.until_ms = 0;
+        if (tries > queue->starved.conflicts && strcmp(node, queue->starved.node) == 0)
+            queue->starved.until_ms = 0;
         return;
     }
 
-    /* A batch that has lost often enough becomes the contender, unless the present one outranks
+    /* A batch that has lost often enough gets the priority, unless the present starved one outranks
      * it. */
-    const bool has_contender = now_ms < queue->contender.until_ms;
+    const bool has_starved = now_ms < queue->starved.until_ms;
     if (tries >= QUEUE_CONFLICTS_MAX &&
-        (!has_contender ||
-         ranks_above(tries, node, queue->contender.conflicts, queue->contender.node))) {
-        snprintf(queue->contender.node, sizeof queue->contender.node, "%s", node);
-        queue->contender.conflicts = tries;
+        (!has_starved || ranks_above(tries, node, queue->starved.conflicts, queue->starved.node))) {
+        snprintf(queue->starved.node, sizeof queue->starved.node, "%s", node);
+        queue->starved.conflicts = tries;
 
         /* Its next attempt needs a barrier and a commit, perhaps from twice as far away. */
-        queue->contender.until_ms = now_ms + QUEUE_GIVE_WAY_MS + 4 * queue->fastest_ms;
+        queue->starved.until_ms = now_ms + QUEUE_GIVE_WAY_MS + 4 * queue->fastest_ms;
     }
 }
 
-/* Finishes the writes and barriers of a channel whose entry has been applied, with the `results` of
- * its batches. */
+/* Finishes the writes and read barriers that a proposal channel has sent in its entry, now that the
+ * entry has been applied. `results` has the outcomes of its `batch_count` batches. */
 static void finish_channel(struct proposal_channel *channel, size_t batch_count,
                            const struct varve_applied *results, struct requests *finished)
 {
@@ -657,7 +659,7 @@ static void finish_channel(struct proposal_channel *channel, size_t batch_count,
     struct varve_write_request **writes = writes_of(channel, &count);
 
     /* Results match writes by position, so they count only if the entry has all the channel's
-     * batches. */
+     * batches. It may have been sent again without them, once nobody waited any more. */
     for (size_t i = 0; count == batch_count && i < count; i++) {
         if (writes[i] == NULL) /* it has timed out */
             continue;
@@ -677,17 +679,22 @@ static void finish_channel(struct proposal_channel *channel, size_t batch_count,
 void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
                    const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
 {
+    /* Watch the results of all nodes for a batch that keeps losing conflicts, so that this node
+     * holds its own writes back for it. */
     for (size_t i = 0; i < entry->n_batches; i++)
-        update_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
+        track_starved_batch(queue, entry->node, entry->batches[i]->tries, results[i].status,
+                            now_ms);
 
-    /* If the entry is one of this process, find the channel that has sent it. */
+    /* If this process has sent the entry, find the proposal channel that has, by the entry's
+     * number. Free that channel, stop counting its puts against the write quota, and finish its
+     * requests. */
     for (struct proposal_channel *channel = queue->channels;
          channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
         if (own_revision == 0 || entry->number != channel->number)
             continue;
         channel->applied_revision = own_revision;
         channel->is_unapplied = false;
-        channel->put_bytes = 0;
+        channel->unapplied_put_bytes = 0;
         finish_channel(channel, entry->n_batches, results, finished);
     }
 }
@@ -697,8 +704,8 @@ static bool first_is_overdue(const struct requests *list, uint64_t now_ms)
     return list->first != NULL && waiting_of(list->first)->until_ms <= now_ms;
 }
 
-/* Moves the overdue requests of a channel's entry to `expired`. Barriers get `status`. Writes get
- * VARVE_OUTCOME_UNKNOWN, because they have been sent. */
+/* Moves the overdue requests of a proposal channel's entry to `expired`. Read barriers get
+ * `status`. Writes get VARVE_OUTCOME_UNKNOWN, because they have been sent. */
 static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
                            enum varve_status status, struct requests *expired)
 {
@@ -718,7 +725,8 @@ static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
         writes[i] = NULL;
         channel->write_count--;
 
-        /* If the entry may still get into the log, later requests must not overtake it. */
+        /* If the entry may still get into the log, hold back later requests until that is known, so
+         * that they cannot overtake this write. */
         channel->is_in_doubt = channel->is_unresolved;
     }
 }

@@ -57,8 +57,8 @@ struct proposal_channel {
     struct buf writes;  /* a request for each batch of the entry; NULL once it has ended */
     size_t write_count; /* of those that still wait */
     struct requests barriers;
-    uint64_t put_bytes; /* until it is applied */
-    uint64_t part_id;   /* 0: it has no part */
+    uint64_t unapplied_put_bytes; /* count against the write quota */
+    uint64_t part_id;             /* 0: it has no part */
     size_t part_index;
 };
 
@@ -100,7 +100,7 @@ struct queue {
         char node[CLUSTER_NAME_BYTES];
         uint32_t conflicts;
         uint64_t until_ms;
-    } contender; /* a batch of any node that keeps losing */
+    } starved; /* a batch of any node that keeps losing conflicts, and so has priority */
 };
 void queue_deinit(struct queue *queue); /* it must hold no requests */
 
@@ -110,21 +110,22 @@ void queue_prepare(struct varve_write_request *request, const struct varve_propo
  * write quota. */
 void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
                struct requests *finished);
-/* Finishes the waiting writes whose puts exceed the write quota with VARVE_NO_SPACE. Call it after
- * the quota has shrunk, and right after a change of `entry_bytes`, which decides what is a large
- * batch. */
+/* Fails the waiting writes whose puts exceed the write quota (this node's share of the free disk
+ * space) with VARVE_NO_SPACE. Call it after the quota has shrunk, and right after a change of
+ * `entry_bytes`, which decides what is a large batch. */
 void queue_refuse_puts(struct queue *queue, struct requests *finished);
 
 /* For the reader (reader.c). It takes the reads that wait, or returns false if there are none. Then
  * it either finishes them, which returns their number, or leaves all reads to the next entry. */
 bool queue_take_reads(struct queue *queue);
 size_t queue_finish_reads(struct queue *queue, struct requests *finished);
-void queue_lose_reader(struct queue *queue);
+void queue_stop_using_reader(struct queue *queue);
 
 /* Returns the first open channel that is free to take requests; LOG_PROPOSAL_CHANNELS: none. */
 size_t queue_next_channel(const struct queue *queue);
-/* Returns when the next free channel should send an entry with requests: `now_ms`, a later time, or
- * UINT64_MAX if nothing can go. */
+/* Returns when the next log entry with requests should be sent: `now_ms`, a later time, or
+ * UINT64_MAX if nothing can go. It needs a free proposal channel, since each has one entry in
+ * flight at a time. */
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms);
 
 static inline bool channel_is_awaited(const struct proposal_channel *channel)
@@ -132,14 +133,16 @@ static inline bool channel_is_awaited(const struct proposal_channel *channel)
     return channel->write_count > 0 || channel->barriers.first != NULL;
 }
 
-/* Starts the channel's next entry, and moves the requests into it that may go now. They count as
- * sent from now on. The channel's previous entry must be resolved, and nobody may await it.
+/* Builds the next log entry of a proposal channel in `payload`, out of the waiting requests that
+ * may go now. They count as sent from now on. A channel has one entry in flight at a time, so the
+ * outcome of its previous one must be known, and no request may still wait for that.
  * VARVE_NO_MEMORY changes nothing. */
 MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t channel, uint64_t now_ms,
                                         struct payload *payload);
 
-/* Adapts the number of open channels, and so of entries in flight, to a response of etcd. That has
- * taken `took_ms`, with a timeout of `wait_ms`. */
+/* Adapts the number of open proposal channels, each of which may have one entry in flight, to the
+ * latency of etcd. It has responded to the entry of `channel` in `took_ms`, with a timeout of
+ * `wait_ms`. */
 void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms);
 /* Closes all channels but the first, after an attempt to send has failed. */
 void queue_failed(struct queue *queue);
@@ -154,8 +157,10 @@ uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms);
 /* Notes that the channel's entry is in the log, or can never get there. */
 void queue_mark_resolved(struct queue *queue, size_t channel);
 
-/* Notes that an entry has been applied with these results. `own_revision` is its revision if it is
- * this process's, and otherwise 0. Finishes its requests if they still wait. */
+/* Updates the queue after the node has applied a log entry, which any node may have sent. `results`
+ * has the outcome of each of its batches. `own_revision` is the entry's revision in etcd if this
+ * process has sent it, and otherwise 0. The requests that still wait for the entry move to
+ * `finished`. */
 void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
                    const struct varve_applied *results, uint64_t now_ms, struct requests *finished);
 

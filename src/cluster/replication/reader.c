@@ -21,7 +21,7 @@ struct reader {
     struct cluster *cluster;
     /* At least so many of Raft's entries had not raised etcd's revision when the member was found
      * to be a follower. Each election and each change of the members adds such an entry. */
-    int64_t other_entries;
+    int64_t non_write_entries;
 };
 
 static uint64_t call_deadline_ms(const struct reader *reader)
@@ -30,7 +30,8 @@ static uint64_t call_deadline_ms(const struct reader *reader)
 }
 
 /* True if the member and its leader are two of at most three voters, and nobody is joining. */
-static bool forms_majority(const struct member_status *member, const struct member_list *list)
+static bool is_majority_with_leader(const struct member_status *member,
+                                    const struct member_list *list)
 {
     for (size_t i = 0; i < list->count; i++) {
         if (list->at[i].is_learner)
@@ -41,9 +42,10 @@ static bool forms_majority(const struct member_status *member, const struct memb
            member_list_find(list, member->leader_id) != NULL;
 }
 
-/* Returns whether a read through `member` is faster than an entry. That holds for this machine's
- * own member. Another one is used only if the own member is the leader, and the round trips of a
- * read take no longer than an entry. */
+/* Returns whether a read barrier is faster by asking this `member` of etcd than by sending an entry
+ * through the log. That holds for this machine's own member. Another one is used only if the own
+ * member is the leader, which cannot serve such reads, and if the round trips of a read take no
+ * longer than an entry. */
 static bool is_near(struct cluster *cluster, const struct member_status *member,
                     uint64_t round_trip_us)
 {
@@ -67,9 +69,10 @@ static bool is_upgraded(struct cluster *cluster)
     return !has_old_node;
 }
 
-/* Returns whether reads may go through the connected member of etcd: it is near, and is a follower
- * that forms a majority with its leader. Also sets `other_entries`, by which read_version notices a
- * later election or change of members. */
+/* Returns whether read barriers may use the connected member of etcd. It must be near, and be a
+ * follower that forms a majority with its leader, because a deposed leader could give a stale
+ * response. Also records `non_write_entries`. Each election and each change of members raises that
+ * count, so read_version can notice that this check is out of date. */
 static bool qualify_member(struct reader *reader)
 {
     struct grpc_channel *channel = &reader->link.channel;
@@ -77,9 +80,10 @@ static bool qualify_member(struct reader *reader)
     struct member_status first, second;
     struct member_list list;
 
-    /* Raft's index minus etcd's revision counts the entries that are not writes. The index is read
-     * by an earlier call than the revision, so that the count cannot be too high. Both come before
-     * the member's role and list, for which they vouch. */
+    /* Raft's index minus etcd's revision counts Raft's entries that are not writes. The index is
+     * read by an earlier call than the revision, so that the count cannot be too high. Both are
+     * read before the member's role and list, so that any later change of those raises the
+     * count. */
     if (admin_status(channel, until_ms, &first) != VARVE_OK)
         return false;
 
@@ -90,14 +94,15 @@ static bool qualify_member(struct reader *reader)
         return false;
 
     /* Writes between the two calls make the difference too low. The true count never falls. */
-    const int64_t other_entries = (int64_t)(first.applied_index - second.revision);
-    if (other_entries > reader->other_entries)
-        reader->other_entries = other_entries;
-    return admin_list(channel, until_ms, &list) == VARVE_OK && forms_majority(&second, &list);
+    const int64_t non_write_entries = (int64_t)(first.applied_index - second.revision);
+    if (non_write_entries > reader->non_write_entries)
+        reader->non_write_entries = non_write_entries;
+    return admin_list(channel, until_ms, &list) == VARVE_OK &&
+           is_majority_with_leader(&second, &list);
 }
 
-/* Connects to a member of etcd through which reads may go, and returns whether there is one. The
- * node's own member is tried first. */
+/* Connects to a follower of etcd that can tell the newest log entry for read barriers, and returns
+ * whether there is one. The node's own member is tried first. */
 static bool find_follower(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
@@ -109,10 +114,11 @@ static bool find_follower(struct reader *reader)
         !is_upgraded(cluster))
         return false;
 
-    /* The link's calls are interrupted unless it has the node's present index. */
+    /* A link's calls are interrupted if its index differs from that of the member which the node
+     * uses. So copy that index, although this link may connect to another member. */
     reader->link.member_index = atomic_load(&cluster->member_index);
     for (size_t i = 0; i < count; i++) {
-        reader->other_entries = INT64_MIN;
+        reader->non_write_entries = INT64_MIN;
         if (link_connect_to(&reader->link, i, atomic_load(&cluster->wait_ms)) == VARVE_OK &&
             qualify_member(reader))
             return true;
@@ -120,9 +126,9 @@ static bool find_follower(struct reader *reader)
     return false;
 }
 
-/* Reads from the follower the version of the log's newest entry, which includes all acknowledged
- * writes. VARVE_CONFLICT: there may have been an election or a change of members since
- * qualify_member, so the version proves nothing. */
+/* Asks the connected follower of etcd for the version (the number) of the log's newest entry, which
+ * includes all acknowledged writes. VARVE_CONFLICT: there may have been an election or a change of
+ * members since qualify_member, so the version may be stale. */
 static enum varve_status read_version(struct reader *reader, uint64_t *ret_version)
 {
     struct grpc_channel *channel = &reader->link.channel;
@@ -130,7 +136,7 @@ static enum varve_status read_version(struct reader *reader, uint64_t *ret_versi
     struct member_status after;
     RETURN_UNLESS_OK(link_check_verified(&reader->link));
     mutex_lock(&reader->cluster->mu.lock);
-    const uint64_t applied = reader->cluster->mu.last_hashed;
+    const uint64_t applied = reader->cluster->mu.last_applied;
     mutex_unlock(&reader->cluster->mu.lock);
 
     /* A member that has less than the node has applied already is damaged. */
@@ -140,8 +146,8 @@ static enum varve_status read_version(struct reader *reader, uint64_t *ret_versi
 
     /* A write raises both Raft's index and etcd's revision. Anything else raises only the index. */
     RETURN_UNLESS_OK(admin_status(channel, until_ms, &after));
-    const int64_t other_entries = (int64_t)(after.committed_index - after.revision);
-    return other_entries <= reader->other_entries ? VARVE_OK : VARVE_CONFLICT;
+    const int64_t non_write_entries = (int64_t)(after.committed_index - after.revision);
+    return non_write_entries <= reader->non_write_entries ? VARVE_OK : VARVE_CONFLICT;
 }
 
 /* Waits until the node has applied the entry `version`. Returns false if that takes too long or the
@@ -151,7 +157,7 @@ static bool await_applier_locked(struct reader *reader, uint64_t version)
 {
     struct cluster *cluster = reader->cluster;
     const uint64_t until_ms = call_deadline_ms(reader);
-    while (cluster->mu.last_hashed < version) {
+    while (cluster->mu.last_applied < version) {
         const uint64_t left_ms = left_of(until_ms, monotonic_ms());
         if (left_ms == 0 || node_stop_requested(cluster))
             return false;
@@ -171,9 +177,10 @@ static bool take_reads(struct cluster *cluster)
     return !node_stop_requested(cluster);
 }
 
-/* Completes the read barriers that the reader has taken: asks the follower for the newest entry,
- * and waits until the node has applied it. If that fails, hands them to the proposer, whose next
- * entry serves them. Returns false if the member is of no further use. */
+/* Completes the read barriers that this thread has taken from the queue: asks a follower of etcd
+ * for the newest entry, and waits until the node has applied it. If that fails, puts them back, and
+ * the node's next log entry completes them instead. Returns false if the follower is of no further
+ * use. */
 static bool serve_reads(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
@@ -195,11 +202,12 @@ static bool serve_reads(struct reader *reader)
     if (status == VARVE_OK && await_applier_locked(reader, version)) {
         cluster->mu.stats.follower_reads += queue_finish_reads(&cluster->mu.queue, &finished);
     } else {
-        queue_lose_reader(&cluster->mu.queue);
+        queue_stop_using_reader(&cluster->mu.queue);
         node_wake_channel_locked(cluster);
     }
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
+    /* After a second conflict keep the follower, which has just passed its check. */
     return status == VARVE_OK || status == VARVE_CONFLICT;
 }
 

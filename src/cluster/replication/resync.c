@@ -12,7 +12,7 @@
 #define ROUND_MS 250u
 #define NO_SPACE_MS 10000u        /* sweeps and compactions often end a shortage sooner */
 #define TOO_LARGE_PAUSE_MS 60000u /* each checkpoint makes a peer read its whole store */
-#define KEY_PAUSE_MS 2000u        /* another node may hold the key for hours */
+#define LOCK_PAUSE_MS 2000u       /* another node may hold the key for hours */
 #define WITNESS_MS 15000u         /* an entry, its sync and the news of that, in an idle cluster */
 #define RELEASE_EVERY_MS 10000u
 #define SPARE_DIVISOR 16u /* a store needs this part of its size again, for its reserve */
@@ -83,10 +83,10 @@ bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, u
     return revision != 0 && witnesses >= 2;
 }
 
-/* Waits until two other nodes, the witnesses, are known to have all of this node's data: they have
- * synced an entry that it sends from now on. An older entry would prove too little, because a node
- * with a damaged table may have applied much since. Returns NULL then, or else why the node has to
- * keep its store. */
+/* Waits until two other nodes, the witnesses, are known to have all of this node's data, so that it
+ * may discard its store. The proof is that they have synced an entry that it sends from now on. An
+ * older entry would prove too little, because a node with a damaged table may have applied much
+ * since. Returns NULL then, or else why the node has to keep its store. */
 static const char *await_witnesses(struct resync *resync)
 {
     struct cluster *cluster = resync->cluster;
@@ -117,7 +117,7 @@ static const char *await_witnesses(struct resync *resync)
 
 /* Acquires the key `healing` in etcd, a lock that lets only one node at a time discard its store.
  * Returns NULL, or why that has failed. */
-static const char *acquire_healing_key(struct resync *resync)
+static const char *acquire_resync_lock(struct resync *resync)
 {
     struct grpc_channel *channel = &resync->link.channel;
     enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
@@ -143,15 +143,18 @@ static const char *check_replacement(struct resync *resync, const struct varve_s
 
     const uint64_t own_bytes = stats->table_bytes + stats->wal_live_bytes + stats->wal_spare_bytes +
                                stats->changes_kept_bytes + stats->reserve_bytes;
+    /* The new store also needs a fraction of its size as a reserve. */
     if (left_of(free_bytes + own_bytes, bytes / SPARE_DIVISOR) >= bytes)
         return NULL;
+    /* Do not ask again soon, since each checkpoint makes the peer read its whole store. */
     resync->attempt_ms = monotonic_ms() + TOO_LARGE_PAUSE_MS;
     return "a peer's store would not fit on its disk";
 }
 
-/* Deletes the key `healing` if this node holds it. That is repeated from time to time, because an
- * attempt to acquire it that has timed out may still take effect. */
-static void release_healing_key(struct resync *resync)
+/* Releases the lock that lets one node at a time discard its store, if this node holds it. That is
+ * repeated from time to time, because an attempt to acquire it that has timed out may still take
+ * effect. */
+static void release_resync_lock(struct resync *resync)
 {
     struct grpc_channel *channel = &resync->link.channel;
     enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
@@ -169,21 +172,21 @@ static void try_to_resync(struct resync *resync, enum fault fault, struct varve_
     struct cluster *cluster = resync->cluster;
 
     /* A node that is behind the trimmed log has nothing that others lack. Any other may have one of
-     * the last copies, so it needs two witnesses that have its data, and a lock in etcd (the key)
-     * against nodes that would discard their stores at the same time. */
-    const bool needs_key = fault != FAULT_TRIMMED;
+     * the last copies. So it needs two other nodes (witnesses) that have all its data, and a lock
+     * in etcd against nodes that would discard their stores at the same time. */
+    const bool needs_lock = fault != FAULT_TRIMMED;
     const char *obstacle = NULL;
-    if (needs_key)
+    if (needs_lock)
         obstacle = await_witnesses(resync);
-    const bool asks_for_key = needs_key && obstacle == NULL;
-    if (asks_for_key)
-        obstacle = acquire_healing_key(resync);
+    const bool asks_for_lock = needs_lock && obstacle == NULL;
+    if (asks_for_lock)
+        obstacle = acquire_resync_lock(resync);
     if (obstacle == NULL)
         obstacle = check_replacement(resync, stats);
 
     /* That check made a peer write a checkpoint, which may have taken long. A witness may be gone
      * or behind by now, and the fault may have passed. */
-    if (obstacle == NULL && needs_key)
+    if (obstacle == NULL && needs_lock)
         obstacle = await_witnesses(resync);
     if (obstacle == NULL && find_fault(resync, stats) != fault)
         obstacle = "the fault has changed";
@@ -195,9 +198,9 @@ static void try_to_resync(struct resync *resync, enum fault fault, struct varve_
     if (!node_stop_requested(cluster))
         node_warn(cluster, "%s; it cannot heal itself yet, because %s", fault_text(fault),
                   obstacle);
-    if (asks_for_key) { /* even a failed attempt may have acquired it */
-        release_healing_key(resync);
-        resync->attempt_ms = max_u64(resync->attempt_ms, monotonic_ms() + KEY_PAUSE_MS);
+    if (asks_for_lock) { /* even a failed attempt may have acquired it */
+        release_resync_lock(resync);
+        resync->attempt_ms = max_u64(resync->attempt_ms, monotonic_ms() + LOCK_PAUSE_MS);
     }
 }
 
@@ -213,13 +216,13 @@ void *resync_main(void *context)
         const enum fault fault = find_fault(&resync, &stats);
         publish_fault(cluster, fault);
 
-        /* A resync takes a lock in etcd, the healing key, and restarts the node. So a node that is
-         * ready makes sure from time to time that it no longer holds that lock. */
+        /* A resync takes a lock in etcd, and restarts the node. So a node that is ready makes sure
+         * from time to time that it no longer holds that lock. */
         const uint64_t now_ms = monotonic_ms();
         if (fault != FAULT_NONE && now_ms >= resync.attempt_ms)
             try_to_resync(&resync, fault, &stats);
         else if (cluster_state(cluster) == CLUSTER_READY && now_ms >= resync.release_ms)
-            release_healing_key(&resync);
+            release_resync_lock(&resync);
     }
     return NULL;
 }

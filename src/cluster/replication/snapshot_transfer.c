@@ -140,7 +140,8 @@ static enum varve_status await_checkpoint(struct job *job)
         if (status == VARVE_OK)
             return status;
 
-        /* After a timeout the peer may be at work, or hang. The next request tells which. */
+        /* The peer responds with "busy" while it makes a checkpoint. After one timeout it may be
+         * doing that, or hang, and the next request tells which. Give up after two in a row. */
         const bool is_busy = strcmp(varve_client_failure(job->download.client)->code, "busy") == 0;
         const bool may_be_at_work = is_busy || (timed_out && !last_timed_out);
         if (!may_be_at_work || atomic_load(transfer->stop_requested) || monotonic_ms() > until_ms)

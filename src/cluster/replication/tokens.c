@@ -11,12 +11,14 @@
 
 /* Taking */
 
-/* Makes the server use `list`, unless it has that one or a newer one. Moves the waiting requests to
- * `finished`, since the old list has authorized them. The caller holds `tokens_lock`. */
+/* Makes the server use `list`, the access tokens as read from etcd, unless it has that list or a
+ * newer one. Rejects the waiting requests into `finished`, since the old list has authorized them.
+ * The caller holds `tokens_lock`. */
 static enum varve_status adopt_list(struct cluster *cluster, const struct log_tokens *list,
                                     struct requests *finished)
 {
-    /* Another thread may have read the same list, or a newer one. */
+    /* Another thread may have read the same list, or a newer one. The generation is the revision of
+     * etcd as of which the present list was read; 0: there is none yet. */
     const uint64_t generation = cluster->mu.tokens.generation;
     if (generation != 0 &&
         (list->revision == cluster->mu.tokens.revision || list->read_revision <= generation))
@@ -96,6 +98,7 @@ static enum varve_status edit_list(struct change *change, cluster_edit_fn *edit,
     const uint64_t until_ms = monotonic_ms() + cluster->options.timeout_ms;
     bool may_be_done = false;
     do {
+        /* This also makes the server use the newest list, from which `edit` starts. */
         if (link_read_nodes_and_tokens(&change->link, &change->nodes, &change->revision) !=
             VARVE_OK)
             continue;

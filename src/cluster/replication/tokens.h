@@ -17,14 +17,16 @@ struct cluster;
 typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done,
                                           const char *node_of_0_2_0, struct buf *text);
 
-/*
- * Changes the list of tokens by compare-and-set, and waits until the nodes use the new list. Fills
- * `unconfirmed` with the names of those that do not say so in time, each with a NUL. The node must
- * have been ready.
+/* Changes the cluster's list of access tokens in etcd, and waits some seconds for all nodes to use
+ * the new list. `edit` computes that list from the present one, and is called again if the
+ * compare-and-set has to be repeated. The node must have been ready at some time.
  *
- * Returns the status of `edit`, or else sets `ret_error`. VARVE_CONFLICT: a node runs 0.1.0.
- * VARVE_NO_QUORUM, VARVE_NO_MEMORY: nothing has changed. VARVE_OUTCOME_UNKNOWN.
- */
+ * VARVE_OK: the list has changed. `unconfirmed` then has the names of the nodes that may still use
+ * the old one, each with a NUL. A failure of `edit` is returned as it is. The other failures set
+ * `ret_error`. VARVE_CONFLICT: refused, because a node runs release 0.1.0, which ignores the list.
+ * VARVE_NO_QUORUM: etcd has not responded, or the list kept changing, and nothing was written.
+ * VARVE_OUTCOME_UNKNOWN: the new list was sent, but etcd has not confirmed it. VARVE_NO_MEMORY:
+ * nothing was written. */
 MUST_CHECK enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn *edit,
                                                    void *context, struct buf *unconfirmed,
                                                    struct varve_error *ret_error);

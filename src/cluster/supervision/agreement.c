@@ -107,7 +107,7 @@ static enum agreement agreement_of(const struct voter *voter, size_t count, size
     if (voter->agreeing == 0) /* it does not respond */
         return AGREEMENT_UNKNOWN;
     if (2 * largest > count) /* a majority agrees */
-        return voter->agreeing == largest ? AGREEMENT_FOUND : AGREEMENT_OUTVOTED;
+        return voter->agreeing == largest ? AGREEMENT_FOUND : AGREEMENT_DIVERGED;
     if (voter->agreeing < responding) /* some differ from it, and there is no majority */
         return AGREEMENT_DISPUTED;
 
@@ -119,7 +119,8 @@ static enum agreement agreement_of(const struct voter *voter, size_t count, size
  * majority decides. It does if all the others have been away since they last agreed, because damage
  * mostly happens while a machine is off. One damaged machine then does not stop the other. If two
  * members differ that have run side by side, neither node trusts its own. */
-static bool own_is_trusted(const struct members *members, const struct voter *voters, size_t count)
+static bool is_own_trusted_in_dispute(const struct members *members, const struct voter *voters,
+                                      size_t count)
 {
     for (const struct voter *voter = voters; voter < voters + count; voter++) {
         if (voter->listed->id != members->membership.own_id && voter->agreeing > 0 &&
@@ -146,13 +147,14 @@ void agreement_check(struct members *members, const struct member_list *list)
         const bool is_own = voter->listed->id == members->membership.own_id;
         if (is_own)
             own = agreement;
-        if (agreement == AGREEMENT_FOUND)
+        if (agreement == AGREEMENT_FOUND) /* only a later absence makes it suspect again */
             voter->contact->is_reconnected = false;
 
-        /* Without a result, a voter stays verified if it was. In a dispute only the own one may. */
+        /* A voter that could not be compared stays verified if it was. If the voters differ and no
+         * majority decides, only this machine's own member may stay so. */
         const bool stays =
-            agreement == AGREEMENT_UNKNOWN ||
-            (agreement == AGREEMENT_DISPUTED && is_own && own_is_trusted(members, voters, count));
+            agreement == AGREEMENT_UNKNOWN || (agreement == AGREEMENT_DISPUTED && is_own &&
+                                               is_own_trusted_in_dispute(members, voters, count));
         const char *url = voter->contact->url;
         if (agreement == AGREEMENT_FOUND || (stays && agreement_is_verified(members, url)))
             snprintf(verified.urls[verified.count++], CLUSTER_URL_BYTES, "%s", url);

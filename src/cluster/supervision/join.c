@@ -147,9 +147,9 @@ static bool save_membership(struct members *members)
     return !members->is_unsaved;
 }
 
-/* Starts etcd, with the members of the saved list as its peers. If that fails, reports why and
- * delays the next start. Only with `is_new` can etcd begin a cluster, so one whose data is lost
- * never does. */
+/* Starts etcd as a child process, with the members of the saved list as its peers. If that fails,
+ * reports why and delays the next start. Only with `is_new` can etcd begin a cluster, so one whose
+ * data is lost never does. */
 static void start_child(struct members *members, bool is_new)
 {
     const struct membership *membership = &members->membership;
@@ -173,8 +173,9 @@ static void start_child(struct members *members, bool is_new)
                                           .initial_cluster = (const char *)initial.data,
                                           .is_new = is_new};
     members->started_ms = monotonic_ms();
-    agreement_forget_own(members); /* its data may have changed on the disk */
-    members->outvoted = 0;
+    /* Its data may have changed on the disk, so it has to be compared with the others' again. */
+    agreement_forget_own(members);
+    members->diverged_rounds = 0;
     if (status == VARVE_OK)
         status = child_start(&members->child, &options, &error);
     else
@@ -186,7 +187,8 @@ static void start_child(struct members *members, bool is_new)
     }
 }
 
-/* Cleans up after a child that has exited by itself, reports why, and schedules the next start. */
+/* Cleans up after this machine's etcd has exited by itself, reports why, and schedules the next
+ * start. Several exits in a row with damaged data lead to a replacement of the member. */
 static void reap_child(struct members *members)
 {
     child_stop(&members->child);
@@ -222,14 +224,16 @@ static void publish_membership(struct members *members, bool is_member)
     mutex_unlock(&members->mu.lock);
 }
 
-/* Clears etcd's data and the own id, to make way for a new member. The saved list stays, since it
- * says where the others are. If the data cannot be cleared, reports why and returns false. */
+/* Clears the data of this machine's etcd and its member id, so that the machine can join as a new
+ * member. The saved list of members stays, since it says where the others are. If the data cannot
+ * be cleared, reports why and returns false. */
 static bool forget_member(struct members *members)
 {
     struct membership *membership = &members->membership;
     struct varve_error error = {0};
 
-    /* A voter's data is kept for the operator. No write has ever depended on a learner's. */
+    /* A voter's data is kept for the operator. A learner has never voted, so no write has depended
+     * on its data. */
     enum varve_status status = VARVE_OK;
     if (join_was_voter(members))
         status = folder_put_data_aside(&members->folder, &error);
@@ -286,9 +290,10 @@ static bool hosts_know_no_cluster(struct members *members, const struct hosts *h
     return is_new;
 }
 
-/* Asks the etcd of each known host for its members. Returns the first that has a quorum, with its
- * list in `ret_list`. If none has, reports the likeliest cause and returns NULL. Also returns NULL,
- * and stops the node, if the hosts are in two clusters. */
+/* Finds the cluster that this machine should join, by asking the etcd of each known host for its
+ * members. Returns the connection to the first that has a quorum, with its list in `ret_list`. If
+ * none has, reports the likeliest cause and returns NULL. Also returns NULL, and stops the node, if
+ * the hosts are in two clusters. */
 static struct contact *find_cluster(struct members *members, struct member_list *ret_list)
 {
     struct hosts hosts;
@@ -370,8 +375,10 @@ static void stop_for_namesake(struct members *members, const struct cluster_memb
         namesake->name, host.name, host.port);
 }
 
-/* Watches a member that has this machine's name or address, for several rounds. Stops this node if
- * the other one turns out to be running, and otherwise removes that member from the cluster. */
+/* Resolves a conflict with `namesake`, a member of etcd that has this machine's name or address,
+ * and may be left from a lost machine. It is watched for several rounds. If it turns out to be
+ * running, this node stops. Otherwise it is removed from the cluster through `source`, so that this
+ * machine can join. */
 static void replace_namesake(struct members *members, struct contact *source,
                              const struct cluster_member *namesake)
 {
@@ -379,7 +386,8 @@ static void replace_namesake(struct members *members, struct contact *source,
     if (suspect->id != namesake->id)
         *suspect = (struct suspect){namesake->id, monotonic_ms()};
 
-    /* A dead node's last entry may still arrive, so one change of its record proves nothing. */
+    /* It is running if its server responds, or if it keeps renewing its record in etcd. A dead
+     * node's last write may still arrive, so one change of the record proves nothing. */
     const bool is_watched = watch_record(source, namesake->name, suspect);
     if (probe_is_alive(members, namesake) || suspect->record_changes >= 2) {
         stop_for_namesake(members, namesake);
@@ -399,7 +407,8 @@ static void replace_namesake(struct members *members, struct contact *source,
         report_contact_failure(members, waits_for_change, source);
 }
 
-/* Adds this machine to the cluster as a learner, saves its new id, and starts the child. */
+/* Asks `source` to add this machine to etcd's cluster as a learner (a member without a vote). Then
+ * saves its new id, and starts its etcd. */
 static void add_self(struct members *members, struct contact *source)
 {
     char url[CLUSTER_URL_BYTES];
@@ -434,9 +443,10 @@ static void create_cluster(struct members *members)
     publish_membership(members, members->child.pid != 0);
 }
 
-/* Returns true if the cluster at `source` is the one that the store, with this `history`, comes
- * from. Stops the node if it is another, and reports it if etcd does not say. The node would find
- * a mismatch too, but only when its member already has a vote. */
+/* Returns true if this machine's store, whose id is `history`, is a replica of the cluster at
+ * `source`. Stops the node if that is another cluster, and reports it if etcd does not respond.
+ * Replication would find a mismatch too, but only after this machine has got a vote in the wrong
+ * cluster. */
 static bool check_history(struct members *members, struct contact *source, uint64_t history)
 {
     Record__Origin *origin = NULL;
@@ -457,9 +467,10 @@ static bool check_history(struct members *members, struct contact *source, uint6
     return is_same;
 }
 
-/* Drops the earlier member, whose id is worth nothing without its data. Returns the next state:
- * JOIN_CREATING or JOIN_SEARCHING, or JOIN_IDLE after a failure. */
-static enum join_state start_over(struct members *members, struct findings *found)
+/* Forgets this machine's earlier member of etcd, which must not run without its data, and decides
+ * how to get a new one. Returns the next state: JOIN_CREATING or JOIN_SEARCHING, or JOIN_IDLE after
+ * a failure. */
+static enum join_state reset_membership(struct members *members, struct findings *found)
 {
     if (!forget_member(members))
         return JOIN_IDLE;
@@ -483,7 +494,9 @@ static enum join_state search_cluster(struct members *members, struct findings *
     if (store != STORE_UNKNOWN) /* otherwise the node is still opening it */
         source = find_cluster(members, &found->list);
     if (source == NULL) {
-        members->namesake.id = 0; /* a record cannot change without a quorum, so watch anew */
+        /* Restart the watch on any member with this machine's name. Without a quorum it cannot
+         * renew its record, so it would look dead. */
+        members->namesake.id = 0;
         return JOIN_IDLE;
     }
 
@@ -504,7 +517,7 @@ static enum join_state search_cluster(struct members *members, struct findings *
 
 /* A machine with etcd's data */
 
-static void stop_as_copy(struct members *members, const struct cluster_member *own)
+static void stop_as_clone(struct members *members, const struct cluster_member *own)
 {
     stop_node(
         members, VARVE_INVALID,
@@ -515,20 +528,20 @@ static void stop_as_copy(struct members *members, const struct cluster_member *o
 
 /* Starts the child with the data that it has. If this machine is a clone of a running one, stops
  * the node instead: it would take the messages that are meant for the original, and its name. */
-static void start_child_unless_copy(struct members *members)
+static void start_etcd_unless_clone(struct members *members)
 {
     const struct membership *membership = &members->membership;
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
 
     /* Before this process has started a child, an etcd that has its id must be the original. */
     if (members->started_ms == 0 && own != NULL && probe_runs_member(members, own))
-        stop_as_copy(members, own);
+        stop_as_clone(members, own);
     else
         start_child(members, /* is_new */ false);
 }
 
 /* Treats data that has vanished as damaged, so that the member is removed and then replaced. */
-static void mark_data_lost(struct members *members)
+static void treat_data_as_damaged(struct members *members)
 {
     members->damaged_exits = JOIN_DAMAGED_EXITS_MIN;
     report_waiting(members, waits_for_replacement, "%s has vanished", members->folder.data_path);
@@ -542,8 +555,10 @@ static void stop_as_removed(struct members *members)
         "join --again`, and to use its store alone, `varve-tool cluster leave`");
 }
 
-/* Asks another member to remove the own one, whose child is down. The others can commit that only
- * with a quorum of their own. The data stays in place until a list shows that they have. */
+/* Asks `source`, another member of etcd, to remove this machine's member, whose data is damaged and
+ * whose process is down. The machine then joins as a new member. The others can commit the removal
+ * only with a quorum of their own, so the data stays in place until a list of members shows that
+ * they have. */
 static void remove_damaged_member(struct members *members, struct contact *source)
 {
     /* Do not leave without being able to return: that needs a known store, and disk space. */
@@ -571,15 +586,15 @@ static void remove_damaged_member(struct members *members, struct contact *sourc
 
 /* Gives the own member this machine's address in etcd's list. If a node still runs that member at
  * the listed address, this machine is a clone of it, and stops instead. */
-static void move_member(struct members *members, struct contact *source,
-                        const struct member_list *list)
+static void update_member_address(struct members *members, struct contact *source,
+                                  const struct member_list *list)
 {
     const struct cluster_member *own = member_list_find(list, members->membership.own_id);
     char peer_url[CLUSTER_URL_BYTES];
     host_url(&members->own, HOST_ETCD_PEER, peer_url);
 
     if (probe_is_alive(members, own))
-        stop_as_copy(members, own);
+        stop_as_clone(members, own);
     else if (contact_call_ok(source, admin_move(&source->channel, own->id, peer_url,
                                                 monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_INFO, "moved this member from %s to %s",
@@ -606,9 +621,11 @@ static bool is_reached_by_voter(struct members *members, const struct member_lis
     return is_reached;
 }
 
-/* Gives the node the addresses of the voters, and thereby lets it claim its name. `is_voter`: the
- * own member is one of them, and then comes first. */
-static void admit_node(struct members *members, const struct member_list *list, bool is_voter)
+/* Publishes the URLs of etcd's voters to the node's replication, which waits for them before it
+ * connects to etcd. `is_voter`: this machine's member is one of them, and then comes first. Also
+ * records in `admission` whether that member has been a voter since the start. */
+static void give_node_endpoints(struct members *members, const struct member_list *list,
+                                bool is_voter)
 {
     if (is_voter)
         atomic_store(&members->admission, ADMITTED_AS_VOTER);
@@ -625,7 +642,7 @@ static void admit_node(struct members *members, const struct member_list *list, 
             host_url(&host, HOST_ETCD_CLIENT, members->mu.endpoints[count++]);
     }
     members->mu.endpoint_count = count;
-    members->mu.view.own_id = members->membership.own_id; /* a founder has only just learnt it */
+    members->mu.view.own_id = members->membership.own_id; /* the creator has only just learnt it */
     mutex_unlock(&members->mu.lock);
 }
 
@@ -648,14 +665,15 @@ static void remove_failed_learner(struct members *members, struct contact *sourc
                                          monotonic_ms() + ROUND_CALL_MS));
 }
 
-/* Lets the node of a learner fetch the store, once the others have reached that learner. */
-static void let_node_fetch(struct members *members, const struct member_list *list)
+/* Lets the node connect to etcd and download a peer's store while its member is still a learner.
+ * Waits with that until a voter's machine has reached the learner. */
+static void allow_store_download(struct members *members, const struct member_list *list)
 {
     if (atomic_load(&members->admission) == NOT_ADMITTED && !is_reached_by_voter(members, list)) {
         report_unreached(members, list);
         return;
     }
-    admit_node(members, list, /* is_voter */ false);
+    give_node_endpoints(members, list, /* is_voter */ false);
     report_not_waiting(members); /* from here on, the node itself says what it waits for */
 }
 
@@ -674,11 +692,12 @@ static void seek_promotion(struct members *members, struct contact *source,
         report_contact_failure(members, waits_to_catch_up, source);
 }
 
-/* Counts a round in which the child has not given the list, although the cluster has a quorum. If
- * that lasts, the node stops being ready. */
-static void count_missed_list(struct members *members, const struct member_list *list)
+/* Counts a round in which this machine's etcd has not given the list of members, although the
+ * cluster has a quorum. If that lasts, the node stops being ready. */
+static void note_unresponsive_etcd(struct members *members, const struct member_list *list)
 {
-    admit_node(members, list, /* is_voter */ true); /* it can serve through the other members */
+    give_node_endpoints(members, list,
+                        /* is_voter */ true); /* it can serve through the other members */
     members->missed_lists++;
     if (members->missed_lists >= MISSED_LISTS_MIN)
         atomic_store(&members->has_vote, false);
@@ -688,12 +707,14 @@ static void count_missed_list(struct members *members, const struct member_list 
         report_waiting(members, waits_for_vote, "%s", members->nearest[0]);
 }
 
-/* Lets the node become ready. Its child has given the list, which shows it to be in a quorum. */
-static void confirm_vote(struct members *members, const struct member_list *list)
+/* Lets the node become ready, because this machine's etcd is a healthy voter: it has given the list
+ * of members, which needs a quorum, and its data agrees with the others'. */
+static void allow_readiness(struct members *members, const struct member_list *list)
 {
-    admit_node(members, list, /* is_voter */ true);
+    give_node_endpoints(members, list, /* is_voter */ true);
 
-    /* The damage has passed before the others could remove this member. */
+    /* This member had asked for its own removal because of damage, but works again, and is still
+     * listed. Withdraw the plan to replace it. */
     if (members->membership.is_replacing) {
         members->membership.is_replacing = false;
         (void)save_membership(members); /* the next round tries again */
@@ -705,9 +726,9 @@ static void confirm_vote(struct members *members, const struct member_list *list
         report_not_waiting(members);
 }
 
-/* Stops the child, whose data a majority contradicts. It counts as damaged and stays down for a
- * while, so that the next round replaces the member. */
-static void stop_outvoted_child(struct members *members)
+/* Stops this machine's etcd, because a majority of the voters has other data. It counts as damaged
+ * and stays down for a while, so that the next round replaces the member. */
+static void stop_diverged_etcd(struct members *members)
 {
     log_write(&members->options.log, VARVE_LOG_WARNING,
               "this node's etcd has other data than a majority of the members; stopping it");
@@ -718,12 +739,14 @@ static void stop_outvoted_child(struct members *members)
     report_waiting(members, waits_for_replacement, "%s", members->folder.path);
 }
 
-/* Keeps the node from being ready while its child runs, but is not known to have the same data as
- * the other members. In a dispute, which no majority decides, a leader is also restarted once. */
+/* Keeps the node from being ready while this machine's etcd runs, but is not known to have the same
+ * data as the other members. If they differ and no majority shows which is damaged (a dispute), it
+ * is also restarted once if it is the leader. */
 static void withhold_readiness(struct members *members, const struct member_list *list)
 {
     const bool is_disputed = members->agreement == AGREEMENT_DISPUTED;
-    admit_node(members, list, /* is_voter */ true); /* it can serve through the other members */
+    give_node_endpoints(members, list,
+                        /* is_voter */ true); /* it can serve through the other members */
     members->missed_lists = 0;
     atomic_store(&members->has_vote, false);
     report_waiting(members, is_disputed ? waits_for_third_opinion : waits_for_vote, "%s",
@@ -737,7 +760,9 @@ static void withhold_readiness(struct members *members, const struct member_list
     }
 }
 
-/* Reports the most likely cause why no member has given a list. */
+/* Reports the most likely cause why no member of etcd has given its list of members in this round:
+ * the other hosts have formed a new cluster, a certificate was refused, the disk is full, or there
+ * is no quorum. */
 static void explain_missing_list(struct members *members)
 {
     const struct members_view *view = &members->view;
@@ -760,8 +785,10 @@ static void explain_missing_list(struct members *members)
 
 /* The state machine */
 
-/* Does what `state` calls for. Returns the state that follows at once, which is mostly JOIN_IDLE:
- * the next round then finds the new state. */
+/* Runs one step of the state machine that keeps this machine's etcd, a child process, a healthy
+ * member of its cluster. Returns the state that follows at once. That is mostly JOIN_IDLE, which
+ * ends the steps; the next round then finds the new state. `found` has etcd's list of members, and
+ * the member that has given it. */
 static enum join_state take_step(struct members *members, enum join_state state,
                                  struct findings *found)
 {
@@ -771,70 +798,70 @@ static enum join_state take_step(struct members *members, enum join_state state,
     switch (state) {
     case JOIN_IDLE:
         break;
-    case JOIN_STARTING:
-        start_child_unless_copy(members);
+    case JOIN_STARTING: /* etcd does not run, and has its data */
+        start_etcd_unless_clone(members);
         break;
-    case JOIN_DATA_LOST:
-        mark_data_lost(members);
+    case JOIN_DATA_LOST: /* a voter's data has vanished while the node runs */
+        treat_data_as_damaged(members);
         break;
-    case JOIN_WITHOUT_DATA:
-        return start_over(members, found);
+    case JOIN_WITHOUT_DATA: /* so the machine has to create or join a cluster */
+        return reset_membership(members, found);
     case JOIN_CREATING:
         create_cluster(members);
         break;
     case JOIN_SEARCHING:
         return search_cluster(members, found);
-    case JOIN_NAMESAKE_FOUND:
+    case JOIN_NAMESAKE_FOUND: /* a member has this machine's name or address already */
         replace_namesake(members, source, join_find_namesake(members, list));
         break;
-    case JOIN_QUEUED:
+    case JOIN_OTHER_IS_JOINING: /* etcd allows only one learner (a member without a vote) */
         report_waiting(members, waits_for_learner, "%s", join_find_learner(list)->peer_url);
         break;
     case JOIN_ADDING_SELF:
         add_self(members, source);
         break;
-    case JOIN_WITHOUT_LIST:
+    case JOIN_WITHOUT_LIST: /* no member with a quorum responds */
         explain_missing_list(members);
         break;
-    case JOIN_UNLISTED:
+    case JOIN_UNLISTED: /* the list lacks this member, but may be outdated */
         report_waiting(members, is_not_listed, "%s", source->url);
         break;
     case JOIN_REMOVED:
         stop_as_removed(members);
         break;
-    case JOIN_REJOINING:
+    case JOIN_REJOINING: /* it was removed as a learner, or at its own request */
         child_stop(&members->child);
         (void)forget_member(members); /* the next round tries again */
         break;
-    case JOIN_MOVING:
-        move_member(members, source, list);
+    case JOIN_ADDRESS_CHANGED:
+        update_member_address(members, source, list);
         break;
-    case JOIN_NAME_TAKEN:
+    case JOIN_NAME_TAKEN: /* a machine with the same name or address has joined meanwhile */
         stop_for_namesake(members, join_find_namesake(members, list));
         break;
-    case JOIN_LEARNER_FAILED:
+    case JOIN_LEARNER_FAILED: /* etcd has exited before it got its vote */
         remove_failed_learner(members, source);
         break;
-    case JOIN_FETCHING:
-        let_node_fetch(members, list);
+    case JOIN_NEEDS_STORE: /* the learner gets its vote only when the node has caught up */
+        allow_store_download(members, list);
         break;
     case JOIN_PROMOTING:
         seek_promotion(members, source, list);
         break;
-    case JOIN_DAMAGED:
+    case JOIN_DAMAGED: /* etcd is down, and its data is damaged */
         remove_damaged_member(members, source);
         break;
-    case JOIN_OUTVOTED:
-        stop_outvoted_child(members);
+    case JOIN_DIVERGED: /* a majority of the voters has other data */
+        stop_diverged_etcd(members);
         break;
-    case JOIN_SILENT:
-        count_missed_list(members, list);
+    case JOIN_UNRESPONSIVE: /* other members respond, but this machine's does not */
+        note_unresponsive_etcd(members, list);
         break;
-    case JOIN_UNVERIFIED:
+    case JOIN_UNVERIFIED: /* its data is not known to agree with that of the others */
         withhold_readiness(members, list);
         break;
-    case JOIN_VOTING:
-        confirm_vote(members, list);
+    case JOIN_VOTING: /* all is well */
+        allow_readiness(members, list);
         break;
     }
     return JOIN_IDLE;
@@ -855,8 +882,9 @@ static enum join_source classify_source(struct members *members, const struct co
     return JOIN_FROM_UNVERIFIED_CHILD;
 }
 
-/* Returns the state of the own member by a fresh list. If the list has that member, this first
- * saves the list, and compares the data of its voters. */
+/* Returns the state of this machine's member of etcd, by the list of members that this round has
+ * read. If the list has that member, this first saves the list, and compares the data of its voters
+ * to find a damaged one. */
 static enum join_state accept_list(struct members *members, const struct findings *found)
 {
     struct membership *membership = &members->membership;
@@ -877,7 +905,10 @@ static enum join_state accept_list(struct members *members, const struct finding
     }
 
     agreement_check(members, list);
-    members->outvoted = members->agreement == AGREEMENT_OUTVOTED ? members->outvoted + 1 : 0;
+    /* Count the rounds in a row in which a majority has other data than this member. Once they
+     * agree, a later dispute may again restart it as the leader. */
+    members->diverged_rounds =
+        members->agreement == AGREEMENT_DIVERGED ? members->diverged_rounds + 1 : 0;
     if (members->agreement == AGREEMENT_FOUND)
         members->has_yielded_lead = false;
     return join_state_of_listed(members, list, classify_source(members, found->source));

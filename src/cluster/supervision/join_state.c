@@ -6,7 +6,8 @@
 #include "base/minmax.h"
 
 #define START_PAUSE_MS_MIN 250u
-#define OUTVOTED_MIN 2u   /* comparisons in a row; one may have met a deposed leader's stale read */
+/* Comparisons in a row, because a single one may have met a deposed leader's stale read. */
+#define DIVERGED_ROUNDS_MIN 2u
 #define WATCH_TIMEOUTS 2u /* times cluster_timeout, so 10 s by default */
 
 /* Reading a list */
@@ -83,7 +84,7 @@ enum join_state join_state_of_candidate(const struct members *members,
 {
     if (join_find_namesake(members, list) != NULL)
         return JOIN_NAMESAKE_FOUND;
-    return join_find_learner(list) != NULL ? JOIN_QUEUED : JOIN_ADDING_SELF;
+    return join_find_learner(list) != NULL ? JOIN_OTHER_IS_JOINING : JOIN_ADDING_SELF;
 }
 
 enum join_state join_state_of_unlisted(const struct members *members,
@@ -97,7 +98,8 @@ enum join_state join_state_of_unlisted(const struct members *members,
     if (!may_rejoin && members->child.pid != 0)
         return JOIN_UNLISTED;
 
-    /* A namesake is this machine's successor, even if it is down at the moment. */
+    /* Another member with this machine's name or address is its successor, even if it is down at
+     * the moment. */
     if (!may_rejoin || join_find_namesake(members, list) != NULL)
         return JOIN_REMOVED;
     return JOIN_REJOINING;
@@ -116,10 +118,10 @@ static enum join_state state_of_learner(const struct members *members,
     if (members->has_exited)
         return JOIN_LEARNER_FAILED;
 
-    /* A vote that raises the quorum makes the others depend on this machine. So its node first
-     * fetches the store. */
+    /* A vote that raises the quorum makes the others depend on this machine. So its node must first
+     * have downloaded the store, have caught up, and have disk space. */
     if (raises_quorum(list) && !atomic_load(&members->is_node_fit))
-        return JOIN_FETCHING;
+        return JOIN_NEEDS_STORE;
     return JOIN_PROMOTING;
 }
 
@@ -131,17 +133,22 @@ enum join_state join_state_of_listed(const struct members *members, const struct
 
     char peer_url[CLUSTER_URL_BYTES];
     if (strcmp(own->peer_url, host_url(&members->own, HOST_ETCD_PEER, peer_url)) != 0)
-        return JOIN_MOVING;
+        return JOIN_ADDRESS_CHANGED;
     if (own->is_learner)
         return state_of_learner(members, list);
 
-    /* Only while the child is down is its removal sure to be committed by a quorum without it. */
+    /* A member whose etcd keeps exiting with damaged data is removed, but only while that process
+     * is down. Only then is the removal sure to be committed by a quorum without it. */
     if (members->damaged_exits >= JOIN_DAMAGED_EXITS_MIN && members->child.pid == 0)
         return JOIN_DAMAGED;
-    if (members->outvoted >= OUTVOTED_MIN)
-        return JOIN_OUTVOTED;
+    /* A majority of the voters has repeatedly had other data than this member. */
+    if (members->diverged_rounds >= DIVERGED_ROUNDS_MIN)
+        return JOIN_DIVERGED;
+    /* This machine's etcd is asked first, so a list from another member means that it has not
+     * responded. Otherwise the state depends on whether its data is known to agree with the
+     * others'. */
     if (source == JOIN_FROM_OTHER)
-        return JOIN_SILENT;
+        return JOIN_UNRESPONSIVE;
     return source == JOIN_FROM_VERIFIED_CHILD ? JOIN_VOTING : JOIN_UNVERIFIED;
 }
 

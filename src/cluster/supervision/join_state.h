@@ -23,9 +23,9 @@ enum join_state {
     JOIN_WITHOUT_DATA, /* the machine needs a new member; one of the next two follows */
     JOIN_CREATING,     /* the operator has asked for a new cluster */
     JOIN_SEARCHING,    /* it looks for its cluster; one of the next three follows if it may join */
-    JOIN_NAMESAKE_FOUND, /* a namesake, with this machine's name or address, is a member */
-    JOIN_QUEUED,         /* another machine is a learner, and etcd allows only one */
-    JOIN_ADDING_SELF,    /* nothing is in the way */
+    JOIN_NAMESAKE_FOUND,   /* a namesake, with this machine's name or address, is a member */
+    JOIN_OTHER_IS_JOINING, /* another machine is a learner, and etcd allows only one */
+    JOIN_ADDING_SELF,      /* nothing is in the way */
 
     /* The machine has a member, but no list of members shows it. */
     JOIN_WITHOUT_LIST, /* no member with a quorum responds */
@@ -34,20 +34,20 @@ enum join_state {
     JOIN_REJOINING,    /* it was removed as a learner, or at its own request */
 
     /* The list shows the member. */
-    JOIN_MOVING, /* with another address than this machine's */
+    JOIN_ADDRESS_CHANGED, /* with another address than this machine's */
 
     /* It is a learner. */
     JOIN_NAME_TAKEN,     /* a namesake has joined at the same time */
     JOIN_LEARNER_FAILED, /* its child has exited */
-    JOIN_FETCHING,       /* its vote would raise the quorum, and its node has not caught up */
+    JOIN_NEEDS_STORE,    /* its vote would raise the quorum, and its node has not caught up */
     JOIN_PROMOTING,      /* it may become a voter */
 
     /* It is a voter. */
-    JOIN_DAMAGED,    /* its data is damaged, and its child is down */
-    JOIN_OUTVOTED,   /* a majority has had other data twice in a row */
-    JOIN_SILENT,     /* its child has not given the list, but another member has */
-    JOIN_UNVERIFIED, /* its child serves, but is not known to have the same data as the others */
-    JOIN_VOTING,     /* all is well */
+    JOIN_DAMAGED,      /* its data is damaged, and its child is down */
+    JOIN_DIVERGED,     /* a majority has had other data twice in a row */
+    JOIN_UNRESPONSIVE, /* its child has not given the list, but another member has */
+    JOIN_UNVERIFIED,   /* its child serves, but is not known to have the same data as the others */
+    JOIN_VOTING,       /* all is well */
 };
 
 /* Which member has given the list. The child is always asked first. */
@@ -60,14 +60,16 @@ enum join_state join_state_without_child(const struct members *members, bool has
 /* JOIN_CREATING or JOIN_SEARCHING. `bootstrap`: members_bootstrap is waiting for a new cluster. */
 enum join_state join_state_without_member(const struct members *members, enum members_store store,
                                           bool bootstrap);
-/* JOIN_NAMESAKE_FOUND, JOIN_QUEUED or JOIN_ADDING_SELF, for a machine that may join this
+/* JOIN_NAMESAKE_FOUND, JOIN_OTHER_IS_JOINING or JOIN_ADDING_SELF, for a machine that may join this
  * cluster. */
 enum join_state join_state_of_candidate(const struct members *members,
                                         const struct member_list *list);
-/* JOIN_UNLISTED, JOIN_REMOVED or JOIN_REJOINING, for a list that lacks the own member. */
+/* Returns the state of this machine's member of etcd, for a list of members that lacks it:
+ * JOIN_UNLISTED (wait), JOIN_REMOVED (stop the node) or JOIN_REJOINING (join as a new member). */
 enum join_state join_state_of_unlisted(const struct members *members,
                                        const struct member_list *list);
-/* JOIN_MOVING or any later state, for a list that has the own member. */
+/* Returns the state of this machine's member of etcd, for a list of members that has it:
+ * JOIN_ADDRESS_CHANGED or any later one. `source` says which etcd has given the list. */
 enum join_state join_state_of_listed(const struct members *members, const struct member_list *list,
                                      enum join_source source);
 

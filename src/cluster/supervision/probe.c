@@ -88,8 +88,8 @@ static bool is_interrupted(void *context)
     return atomic_load(&members->stop_requested);
 }
 
-/* Returns the contact for `url`. If there is none yet, takes a free slot, or else one that this
- * round has not used. There are enough for all URLs of a round. */
+/* Returns the contact (a cached connection to etcd) for `url`. If there is none yet, takes a free
+ * slot, or else one that this round has not used. There are enough for all URLs of a round. */
 static struct contact *find_contact(struct members *members, const char *url)
 {
     struct contact *spare = members->contacts;
@@ -270,8 +270,9 @@ struct contact *contact_open_member(struct members *members, const struct cluste
     return contact_open(members, member->client_url[0] != '\0' ? member->client_url : "none");
 }
 
-/* Asks a member of etcd for its status, and updates `seen`, its entry in the view. That keeps its
- * last state after a single failure. */
+/* Asks a member of etcd for its status, and updates `seen`, its entry in the published view of the
+ * members. Also collects its alarms and the expiry of its certificates. A single failure leaves the
+ * member's state as it was. */
 static void probe_member(struct members *members, struct member_view *seen)
 {
     struct members_view *view = &members->view;
@@ -296,6 +297,7 @@ static void probe_member(struct members *members, struct member_view *seen)
 
     contact->failures++;
     if (contact->failures >= FAILURES_UNTIL_DOWN) {
+        /* A member that refuses only because it has no leader is running. */
         const bool answers =
             !has_status && contact_is_open(contact) && admin_lacks_leader(&contact->channel);
         seen->state = answers ? MEMBER_NO_LEADER : MEMBER_DOWN;

@@ -47,7 +47,7 @@ enum agreement {
     AGREEMENT_UNKNOWN,  /* the member does not respond, or no other does */
     AGREEMENT_FOUND,    /* a majority has its data, or else all that respond do */
     AGREEMENT_DISPUTED, /* the members that respond differ, and no majority agrees */
-    AGREEMENT_OUTVOTED, /* a majority of all voters agrees on other data */
+    AGREEMENT_DIVERGED, /* a majority of all voters agrees on other data */
 };
 
 /* Whether the node has been given etcd's addresses. It only ever moves down this list. */
@@ -94,12 +94,12 @@ struct members {
     struct child child;
     uint64_t started_ms;                   /* when the last child was started; 0: none has been */
     uint64_t start_due_ms, start_pause_ms; /* of the next start; the pause after its failure */
-    bool has_exited;        /* a child has exited since this machine last added itself */
-    bool is_unsaved;        /* the last write of `membership` to its file has failed */
-    unsigned damaged_exits; /* in a row */
-    unsigned missed_lists;  /* rounds in a row in which only another member gave the list */
-    unsigned outvoted;     /* comparisons in a row in which a majority has contradicted the child */
-    bool has_yielded_lead; /* the child has been restarted in the present dispute */
+    bool has_exited;          /* a child has exited since this machine last added itself */
+    bool is_unsaved;          /* the last write of `membership` to its file has failed */
+    unsigned damaged_exits;   /* in a row */
+    unsigned missed_lists;    /* rounds in a row in which only another member gave the list */
+    unsigned diverged_rounds; /* comparisons in a row in which a majority has had other data */
+    bool has_yielded_lead;    /* the child has been restarted in the present dispute */
     struct suspect namesake;
     const char *logged_reason;
     uint64_t logged_ms;
@@ -150,8 +150,8 @@ void contacts_end_round(struct members *members);
 
 /* Collects the hosts of the last list of members and of the settings, without this machine. */
 void probe_other_hosts(const struct members *members, struct hosts *ret_hosts);
-/* Reads the list from the first member of the own cluster that has a quorum. Returns the contact of
- * that member, or NULL. */
+/* Reads etcd's list of members from the first member of this machine's cluster that has a quorum.
+ * Returns the connection to that member, or NULL. */
 struct contact *probe_list(struct members *members, struct member_list *ret_list);
 /* Asks each member of the last list how it is, and fills the view. */
 void probe_members(struct members *members);
@@ -181,8 +181,9 @@ MUST_CHECK enum varve_status space_check(struct members *members, struct contact
 
 /* agreement.c: which members have the same data. */
 
-/* Compares the data of the voters in `list`, to find a damaged member of etcd. Updates which of
- * them are verified, so that the node may use them, and sets `agreement` for the own member. */
+/* Compares the data of etcd's voters in `list`, to find a damaged one. Publishes those that agree
+ * as "verified", since the node uses no others, and sets `members->agreement` to the result for
+ * this machine's member. */
 void agreement_check(struct members *members, const struct member_list *list);
 /* Does the work of members_is_verified. Thread safe. */
 bool agreement_is_verified(struct members *members, const char *url);
@@ -191,8 +192,9 @@ void agreement_forget_own(struct members *members);
 
 /* join.c: the states of the own member. */
 
-/* Starts the child if that is due, and takes the next step of joining or of replacing the member.
- * Returns the `source` of this round: the member that has given a fresh list, or NULL. */
+/* Runs one round of supervising this machine's etcd (the child process): starts it if that is due,
+ * and takes the next step of joining the cluster or of replacing a damaged member. Returns the
+ * `source` of this round: the member of etcd that has given a fresh list of members, or NULL. */
 struct contact *join_run_round(struct members *members);
 
 /* etcd_maintenance.c: what an operator of etcd would do. `source` is as above. */

@@ -43,7 +43,8 @@ bool watchdog_record_check(struct watchdog *watchdog, bool has_failed, uint64_t 
     if (!has_failed) {
         watchdog->failing_ms = 0;
 
-        /* The limit shrinks back only for a child that has worked for long. */
+        /* Restarts double the time for which a child may fail. Undo that only for one that has
+         * worked for long. */
         if (now_ms > watchdog->started_ms + ROUND_STEADY_MS)
             watchdog->doublings = 0;
         return false;
@@ -77,15 +78,17 @@ static const char *find_fault(struct members *members)
     return NULL;
 }
 
-/* Returns whether the child may be restarted now: the other voters must be a quorum without it, and
- * it must be this member's turn. `has_list` is as for watchdog_check. */
-static bool can_spare_vote(struct members *members, bool has_list)
+/* Returns whether this machine's faulty etcd may be restarted now: the other voters must be a
+ * quorum without it, and it must be this member's turn. The fault may be that it is "deaf": it
+ * still votes, but accepts no new connection from peers. `has_list`: a member with a quorum has
+ * responded in this round. */
+static bool may_restart_child(struct members *members, bool has_list)
 {
     const struct members_view *view = &members->view;
     const bool is_working = probe_own_state(members) >= MEMBER_FOLLOWER;
 
-    /* Without a quorum there is none to lose. Nobody could ever join an only voter that is deaf,
-     * and its node holds requests back during the restart. */
+    /* If the cluster has no quorum, a restart cannot cost it. A single voter is restarted too:
+     * nobody could ever join it while it is deaf, and its node holds requests back meanwhile. */
     if ((!has_list && view->healthy_voters == 0) || view->voters == 1)
         return true;
 
@@ -97,9 +100,9 @@ static bool can_spare_vote(struct members *members, bool has_list)
             !host_of_member(&one->listed, &host))
             continue;
 
-        /* Of several deaf voters, that with the lowest id is restarted first. The other's port is
-         * tested before its status, so that one which is just being stopped fails one of the
-         * two. */
+        /* If this member and others are deaf but still vote, the one with the lowest id is
+         * restarted first. Test the other's peer port before its status. One that is just being
+         * stopped then fails one of the two tests, and does not count for the quorum. */
         const bool goes_first =
             is_working && one->listed.id < view->own_id && probe_is_deaf(members, &host);
         if (!probe_runs_member(members, &one->listed))
@@ -123,8 +126,9 @@ void watchdog_check(struct members *members, bool has_list)
     if (!needs_restart)
         return;
 
-    /* A deaf member still votes over the connections that it has. */
-    if (!can_spare_vote(members, has_list)) {
+    /* A member that accepts no new connection still votes over those that it has, so a restart may
+     * cost the quorum. */
+    if (!may_restart_child(members, has_list)) {
         log_write(&members->options.log, VARVE_LOG_WARNING,
                   "etcd %s, but is not restarted yet, because the quorum needs its vote", fault);
         watchdog->due_ms = monotonic_ms() + BLOCKED_PAUSE_MS;

@@ -8,8 +8,9 @@
 
 #include "cluster/supervision/round.h"
 
-/* Checks the child if that is due, and stops it if it has failed for too long; the next round then
- * starts it again. `has_list`: a member with a quorum has responded in this round. */
+/* Checks this machine's etcd (the child process) if that is due, and stops it if it has hung or
+ * accepted no peers for too long; the next round then starts it again. `has_list`: a member with a
+ * quorum has responded in this round. */
 void watchdog_check(struct members *members, bool has_list);
 
 /* The decisions of watchdog_check. They use no network and no clock. */
@@ -22,7 +23,8 @@ bool watchdog_begin_check(struct watchdog *watchdog, uint64_t started_ms, bool c
 bool watchdog_sees_hang(const struct watchdog *watchdog, bool is_down, unsigned missed_lists);
 /* Returns for how long a child may fail its checks. `timeout_ms` is cluster_timeout. */
 uint64_t watchdog_limit_ms(const struct watchdog *watchdog, uint64_t timeout_ms);
-/* Records the result of a check. Returns true if all checks have failed for the limit. */
+/* Records the result of a health check of the child. Returns true if it needs a restart, because
+ * all checks have failed for the time of watchdog_limit_ms. */
 bool watchdog_record_check(struct watchdog *watchdog, bool has_failed, uint64_t timeout_ms,
                            uint64_t now_ms);
 /* Doubles the limit after a restart, so that an etcd which is only slow gets its time in the

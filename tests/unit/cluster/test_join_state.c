@@ -114,7 +114,7 @@ TEST(a_candidate_deals_with_a_namesake_first_and_then_waits_for_a_learner)
     begin_outside(2);
     ck_assert_int_eq(join_state_of_candidate(&members, &list), JOIN_ADDING_SELF);
     add(5, "next", "next.example", true);
-    ck_assert_int_eq(join_state_of_candidate(&members, &list), JOIN_QUEUED);
+    ck_assert_int_eq(join_state_of_candidate(&members, &list), JOIN_OTHER_IS_JOINING);
 
     add(6, "own", "elsewhere.example", false);
     ck_assert_int_eq(join_state_of_candidate(&members, &list), JOIN_NAMESAKE_FOUND);
@@ -166,13 +166,13 @@ TEST_LOOP(a_new_address_comes_before_all_else, 0, 2)
     members.child.pid = 0;
     members.has_exited = true;
     members.damaged_exits = JOIN_DAMAGED_EXITS_MIN;
-    ck_assert_int_eq(listed_state(), JOIN_MOVING);
+    ck_assert_int_eq(listed_state(), JOIN_ADDRESS_CHANGED);
 }
 
 TEST_LOOP(the_second_and_the_fourth_vote_wait_for_the_store, 1, 5)
 {
     begin_learner((unsigned)_i);
-    ck_assert_int_eq(listed_state(), _i == 1 || _i == 3 ? JOIN_FETCHING : JOIN_PROMOTING);
+    ck_assert_int_eq(listed_state(), _i == 1 || _i == 3 ? JOIN_NEEDS_STORE : JOIN_PROMOTING);
     members.is_node_fit = true;
     ck_assert_int_eq(listed_state(), JOIN_PROMOTING);
 }
@@ -190,7 +190,7 @@ TEST(a_learner_with_an_exit_or_a_namesake_gets_no_vote)
 TEST(a_voter_votes_only_if_its_verified_child_gives_the_list)
 {
     begin_voter();
-    ck_assert_int_eq(join_state_of_listed(&members, &list, JOIN_FROM_OTHER), JOIN_SILENT);
+    ck_assert_int_eq(join_state_of_listed(&members, &list, JOIN_FROM_OTHER), JOIN_UNRESPONSIVE);
     ck_assert_int_eq(join_state_of_listed(&members, &list, JOIN_FROM_UNVERIFIED_CHILD),
                      JOIN_UNVERIFIED);
     ck_assert_int_eq(join_state_of_listed(&members, &list, JOIN_FROM_VERIFIED_CHILD), JOIN_VOTING);
@@ -199,10 +199,10 @@ TEST(a_voter_votes_only_if_its_verified_child_gives_the_list)
 TEST(a_voter_is_stopped_when_it_is_outvoted_twice_and_then_replaced)
 {
     begin_voter();
-    members.outvoted = 1;
-    ck_assert_int_eq(listed_state(), JOIN_SILENT);
-    members.outvoted = 2;
-    ck_assert_int_eq(listed_state(), JOIN_OUTVOTED);
+    members.diverged_rounds = 1;
+    ck_assert_int_eq(listed_state(), JOIN_UNRESPONSIVE);
+    members.diverged_rounds = 2;
+    ck_assert_int_eq(listed_state(), JOIN_DIVERGED);
     members.child.pid = 0;
     members.damaged_exits = JOIN_DAMAGED_EXITS_MIN;
     ck_assert_int_eq(listed_state(), JOIN_DAMAGED);
@@ -213,12 +213,12 @@ TEST(a_voter_is_replaced_after_three_damaged_exits_and_only_while_its_child_is_d
     begin_voter();
     members.child.pid = 0;
     for (int i = 0; i < 3; i++) {
-        ck_assert_int_eq(listed_state(), JOIN_SILENT);
+        ck_assert_int_eq(listed_state(), JOIN_UNRESPONSIVE);
         join_count_exit(&members, CHILD_DAMAGED, STARTED_MS + 1);
     }
     ck_assert_int_eq(listed_state(), JOIN_DAMAGED);
     members.child.pid = CHILD_PID;
-    ck_assert_int_eq(listed_state(), JOIN_SILENT);
+    ck_assert_int_eq(listed_state(), JOIN_UNRESPONSIVE);
 }
 
 /* Exits and restarts */

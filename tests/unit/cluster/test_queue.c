@@ -138,7 +138,7 @@ TEST(reads_that_lose_the_reader_keep_their_deadlines)
     struct varve_write_request *second = add(0, 0, false);
     pass(1);
     struct varve_write_request *third = add_read();
-    queue_lose_reader(&queue);
+    queue_stop_using_reader(&queue);
 
     pass(TIMEOUT_MS - 2);
     ck_assert_int_eq(status_of(first), VARVE_NO_QUORUM);

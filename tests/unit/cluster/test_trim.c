@@ -64,9 +64,9 @@ TEST(the_log_is_kept_for_a_fetch_until_puts_would_be_refused)
     static struct log_nodes nodes = {
         .at = {{.needed_revision = 5}, {.needed_revision = 20, .makes_progress = true}},
         .count = 2};
-    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 20, 3000, 1000), 20);
-    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 20, 3001, 1000), UINT64_MAX);
-    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 21, 2000, 1000), UINT64_MAX);
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 20, 3000, 1000), 20);
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 20, 3001, 1000), UINT64_MAX);
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 21, 2000, 1000), UINT64_MAX);
     nodes.at[1].is_silent = true;
-    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 20, 2000, 1000), UINT64_MAX);
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 20, 2000, 1000), UINT64_MAX);
 }
