@@ -99,6 +99,7 @@ enum varve_status base_clear(struct varve_client *client, const struct bucket *b
     char path[PATH_BYTES];
     enum varve_status result = VARVE_OK;
     (void)backup_path_write(bucket, path);
+    /* Each request goes to the next node in turn. */
     for (size_t i = 0; i < client->named.count; i++) {
         enum varve_status status = target_begin(client, path);
         if (status == VARVE_OK)
@@ -256,8 +257,9 @@ static enum varve_status backup_upload(struct upload *upload, const char *path, 
                          nodes_url(&request->client->named));
     RETURN_UNLESS_OK(lists_fetch(upload, path));
 
-    /* No base may be ahead of the changes in the bucket, because only changes can later be compared
-     * with a server, to detect a rollback. */
+    /* Wait until the other thread has uploaded the changes up to this backup. A rollback of the
+     * server is detected by comparing the bucket's last changes with its own, so no base may be
+     * ahead of them. */
     if (!job_wait_sent(request->job, request->connection, upload->base.list.revision))
         return error_set(upload->error, VARVE_UNREACHABLE,
                          "the changes up to the new base have not been sent");
@@ -282,8 +284,10 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
     enum varve_status status =
         server_fail(client, varve_client_backup(client, name, /* flags */ 0, &made), ret_error);
 
-    /* A backup that fails on damage or on a full disk has also cost the server its work. */
-    request->is_made = status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NO_SPACE;
+    /* The caller limits how often the server has to read its whole store. A backup that fails on
+     * damage or on a full disk has also cost it that work. */
+    request->has_cost_server =
+        status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NO_SPACE;
     if (status != VARVE_OK)
         return status;
 

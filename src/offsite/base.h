@@ -17,19 +17,20 @@ struct base_request {
     struct span_id span;         /* whose history the server must still have */
     const struct log *log;
     struct job *job;
-    uint64_t connection; /* the subscriber's; it is open before the base is made */
-    bool is_made;        /* result: the server has done the work of a backup, whatever came of it */
-    struct object sent;  /* result: the new base */
+    uint64_t connection;  /* the subscriber's; it is open before the base is made */
+    bool has_cost_server; /* result: the server has worked on a backup, whatever came of it */
+    struct object sent;   /* result: the new base */
 };
 
 /* Has the server make a backup, and copies that to the bucket as a base (a full backup). Fails like
  * varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another store.
- * VARVE_UNREACHABLE also if the subscriber's connection ends before it has sent the changes up to
- * the base. */
+ * VARVE_UNREACHABLE also if the thread that uploads the change feed loses its connection before it
+ * has sent the changes up to the base. */
 MUST_CHECK enum varve_status base_send(struct base_request *request, struct varve_error *ret_error);
 
-/* Removes from each node the backup that an earlier base for this bucket has left. Fails only if a
- * node refuses for a reason that will not pass: a wrong token, or no folder for backups. */
+/* Removes from each node the temporary backup that an earlier upload of a base (a full backup) to
+ * this bucket has left there. Fails only if a node refuses for a reason that will not pass: a wrong
+ * token, or no folder for backups. */
 MUST_CHECK enum varve_status base_clear(struct varve_client *client, const struct bucket *bucket,
                                         struct varve_error *ret_error);
 

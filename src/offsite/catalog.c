@@ -35,9 +35,10 @@ static int name_compare(const void *a, const void *b)
     return strcmp(a, b);
 }
 
-/* Counts an object in the last element of the array `histories`, after appending one if the object
- * is of another history. Objects must come sorted by name: those of a history are then adjacent,
- * with the bases first and the changes next. */
+/* Adds an object to its history, the objects of one store. That is the last element of the array
+ * `histories`, or else a new one. A history only points into the catalog's array, so objects must
+ * come sorted by name: those of a history are then adjacent, with the bases first and the changes
+ * next. */
 static enum varve_status history_add(struct buf *histories, const struct object *object)
 {
     const size_t count = histories->size / sizeof(struct history);
@@ -144,7 +145,8 @@ enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
         status = histories_find(catalog, ret_error);
     }
 
-    /* The name of the mark normally shows whether the encryption key is right. */
+    /* The bucket's mark, an empty object, normally shows by its name whether the encryption key is
+     * right. If that is missing, try the key on other objects. */
     if (status == VARVE_OK && catalog->history_count > 0 &&
         catalog_find(catalog, bucket->mark) == NULL)
         status = key_probe(catalog, ret_error);

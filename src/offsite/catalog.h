@@ -85,13 +85,15 @@ struct chain {
     uint64_t revision, time_ms; /* of the state that it has reached */
 };
 struct chain chain_begin(const struct history *history, const struct object *base);
-/* Returns the object of changes that leads furthest from chain->revision, and moves the chain to
- * its end. It may begin before that revision. NULL: no object continues the chain. */
+/* Advances the chain, a walk over the changes that continue a base without a gap, by one object.
+ * Returns the object that leads furthest from chain->revision, and moves the chain to its end. It
+ * may begin before that revision. NULL: no object continues the chain. */
 const struct object *chain_next(struct chain *chain);
 /* Returns the chain of `base` at its end, or before the first archived changes. */
 struct chain chain_end(const struct history *history, const struct object *base);
-/* Moves a chain that has ended to the revision at which the history continues after a gap. Returns
- * false if there is no gap, because the history ends here too. */
+/* Moves a chain (a walk over consecutive changes) that has ended to the revision at which the
+ * history continues after a gap. Returns false if there is no gap, because the history ends here
+ * too. */
 bool chain_skip_gap(struct chain *chain);
 
 #endif

@@ -34,14 +34,14 @@ void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms)
     job->mu.state.sent_connection = job->mu.state.connection;
     job->mu.state.sent_revision = revision;
     job->mu.state.sent_ms = sent_ms;
-    job->mu.state.is_refused = false;
+    job->mu.state.is_upload_failing = false;
     mutex_unlock(&job->mu.lock);
 }
 
-void job_set_refused(struct job *job)
+void job_set_upload_failing(struct job *job)
 {
     mutex_lock(&job->mu.lock);
-    job->mu.state.is_refused = true;
+    job->mu.state.is_upload_failing = true;
     mutex_unlock(&job->mu.lock);
 }
 
@@ -69,7 +69,7 @@ bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision)
             return false;
         if (state.sent_connection == connection && state.sent_revision >= revision)
             return true;
-        if (state.is_refused)
+        if (state.is_upload_failing)
             return false;
     } while (job_wait(job, JOB_TICK_MS));
     return false;

@@ -40,7 +40,7 @@ struct job_state {
     /* From the subscriber: the number of its open connection to the feed, or 0. The revision of the
      * state that it has sent counts only if it was sent on that connection. */
     uint64_t connection, sent_connection, sent_revision;
-    bool is_refused; /* from the subscriber: the bucket has not taken its last changes */
+    bool is_upload_failing; /* from the subscriber: the bucket has not taken its last changes */
 };
 
 struct job {
@@ -57,7 +57,7 @@ struct job_state job_read(struct job *job);
 void job_set_span(struct job *job, struct span_id span);
 void job_set_connection(struct job *job, uint64_t connection);
 void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);
-void job_set_refused(struct job *job); /* until the next job_set_sent */
+void job_set_upload_failing(struct job *job); /* until the next job_set_sent */
 /* For the maintainer. Does nothing if the subscriber has left `span` meanwhile. */
 void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
 

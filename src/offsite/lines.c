@@ -105,20 +105,22 @@ static void line_end_log(const struct log *log, const struct object *end)
               end->history, end->last, utc_format(end->time_ms, time));
 }
 
-/* Looks for a sign that `next` and `furthest` were written by different servers. `furthest` reaches
- * the highest revision of all changes that begin before `next`, and `shorter` is the one of the two
- * that ends first. VARVE_CONFLICT: there is such a sign. */
+/* Looks for a sign that two objects of changes were written by different servers, such as a machine
+ * and its clone. `furthest` reaches the highest revision of all that begin before `next`, and
+ * `shorter` is the one of the two that ends first. VARVE_CONFLICT: there is such a sign. */
 static enum varve_status fork_check(const struct catalog *catalog, const struct history *history,
                                     const struct object *furthest, const struct object *next,
                                     const struct object *shorter, struct varve_error *ret_error)
 {
-    /* After a gap, a sender first writes an empty object that is not older than the changes before
-     * the gap. If those are newer, somebody else has continued them. */
+    /* After a gap, the backup command first writes an empty object, with a time that is not before
+     * that of the changes below the gap. If those are newer, another server has continued them
+     * since. */
     const bool begins_after_gap = next->since > furthest->last && next->since == next->last;
     if (begins_after_gap && next->time_ms < furthest->time_ms)
         return VARVE_CONFLICT;
 
-    /* Compare commits only where a line may end, so that a single sender causes no download. */
+    /* Comparing commits needs a download. So do it only where one server's commits may end: if both
+     * objects end at the same revision, or nothing continues the shorter one. */
     if (next->last != furthest->last && is_continued(history, shorter))
         return VARVE_OK;
     return changes_compare(catalog, furthest, next, ret_error);
@@ -221,7 +223,8 @@ enum varve_status lines_select(const struct catalog *catalog, const struct histo
         RETURN_UNLESS_OK(line_compare(catalog, ret_line, &history->changes[i],
                                       history->changes[i].last, /* at_end */ true, ret_error));
 
-    /* Take only the bases that are certainly of this line. */
+    /* Add the bases (full backups) within these changes, unless the other server has had the same
+     * revision, and so may have made them. */
     for (size_t i = history->base_count; i-- > 0;) {
         const struct object *base = &history->bases[i];
         if (base->last < begin || base->last > end)

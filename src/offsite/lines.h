@@ -27,10 +27,10 @@ uint64_t lines_next_id(uint64_t newest, uint64_t store);
  * A clone that had all commits at its start writes into the same folder as the original.
  */
 
-/* Checks that the history has one line: that no two servers, such as a machine and its clone, have
- * written different commits into its folder. VARVE_CONFLICT: it has several lines; the end of each
- * is logged. Downloads changes only where they overlap. Fails like bucket_get, but not on
- * damage. */
+/* Checks that only one server has written to a store's folder in the bucket, and not also a clone
+ * of it with other commits. The commits of each server are called a line. VARVE_CONFLICT: the
+ * folder has several lines; the end of each is logged. Downloads changes only where they overlap.
+ * Fails like bucket_get, but not on damage. */
 MUST_CHECK enum varve_status lines_check(const struct catalog *catalog,
                                          const struct history *history, const struct log *log,
                                          struct varve_error *ret_error);

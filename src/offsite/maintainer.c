@@ -36,10 +36,10 @@ struct maintainer {
     uint64_t failure_pause_ms;             /* see round_pause_ms */
 };
 
-/* Checks that the bucket can be restored: its newest base is complete, and changes lead from it
- * without a gap to the end of the history, and to `sent_revision`. Reads that base into
- * maintainer->newest. VARVE_CORRUPT: a new base is needed. After other failures that is not
- * known. */
+/* Checks that the bucket can be restored: its newest base (full backup) is complete, and changes
+ * lead from it without a gap to the newest revision in the bucket, and to `sent_revision`, the last
+ * one uploaded. Reads that base into maintainer->newest, and schedules the next if that has not
+ * been done. VARVE_CORRUPT: a new base is needed. After other failures that is not known. */
 static enum varve_status newest_base_check(struct maintainer *maintainer, uint64_t sent_revision,
                                            struct varve_error *ret_error)
 {
@@ -56,8 +56,8 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
     RETURN_UNLESS_OK(
         catalog_get_complete_base(&maintainer->catalog, base, &maintainer->newest, ret_error));
 
-    /* span.begin is where the subscriber began after a gap, so an older base does not lead
-     * there. */
+    /* If the upload of changes had to begin anew after a gap, at span.begin, an older base cannot
+     * lead to the present state either. */
     const struct chain chain = chain_end(history, base);
     if (chain.revision < max_u64(history->highest, sent_revision) ||
         base->last < maintainer->span.begin)
@@ -90,9 +90,10 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
     if (history->highest <= server.revision)
         return VARVE_OK;
 
-    /* Record the fork, or a restore would take the clone's commits for this server's. A server that
-     * was rolled back is behind the bucket too. But then the subscriber does not send its revision
-     * on this connection, and nothing is recorded. */
+    /* Record the fork, or a restore would take the clone's commits for this server's. But a server
+     * that was rolled back is behind the bucket too, and is no fork. So first wait until the thread
+     * that uploads changes confirms the server's revision on its present connection, which it does
+     * not do after a rollback. */
     job_set_restorable(maintainer->job, maintainer->span, false);
     if (job_wait_sent(maintainer->job, maintainer->connection, server.revision)) {
         struct object fork = {.kind = OBJECT_FORK,
@@ -108,8 +109,9 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
                        history->highest);
 }
 
-/* Lists the bucket, checks whether it can be restored, and tells the job. Also succeeds if it
- * cannot, as long as a new base would fix that; maintainer->flaw then has the reason. */
+/* Lists the bucket, checks whether it can be restored, and publishes that to the other threads.
+ * Also succeeds if it cannot, as long as a new base (full backup) would fix that; maintainer->flaw
+ * then has the reason. */
 static enum varve_status bucket_inspect(struct maintainer *maintainer,
                                         struct varve_error *ret_error)
 {
@@ -147,9 +149,10 @@ static uint64_t due_in_ms(const struct maintainer *maintainer)
     return maintainer->is_restorable ? left_of(maintainer->due_ms, monotonic_ms()) : 0;
 }
 
-/* Sets the least pause before the next base, after one has ended. For each base the server reads
- * its whole store. So the first bases in a row follow each other at once, but the pause grows
- * fourfold, until a cause that lasts gets only one base an hour. */
+/* Sets the minimum pause before the next base (full backup), after one has ended. For each base the
+ * server reads its whole store. So the pause begins at a second, and grows fourfold with each base
+ * that follows soon after another. A lasting fault then causes only one base an hour, or one per
+ * planned interval if that is shorter. */
 static void base_pause_update(struct maintainer *maintainer)
 {
     const uint64_t now_ms = monotonic_ms();
@@ -161,7 +164,8 @@ static void base_pause_update(struct maintainer *maintainer)
     maintainer->base_ended_ms = now_ms;
 }
 
-/* Logs why a new base is made, sends it, schedules the next one, and inspects the bucket again. */
+/* Makes a new base (full backup): logs why, uploads it, schedules the next one, and inspects the
+ * bucket again. */
 static enum varve_status base_renew(struct maintainer *maintainer, struct varve_error *ret_error)
 {
     const struct log *log = &maintainer->job->options->log;
@@ -181,7 +185,7 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
 
     const uint64_t begun_ms = monotonic_ms();
     const enum varve_status status = base_send(&request, ret_error);
-    if (request.is_made) /* the server has done the work, even if the upload has failed */
+    if (request.has_cost_server) /* the server has done the work, even if the upload has failed */
         base_pause_update(maintainer);
     if (status != VARVE_OK)
         return status;
@@ -215,7 +219,7 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
  * tables from being deleted. */
 static bool base_may_begin(struct maintainer *maintainer)
 {
-    return due_in_ms(maintainer) == 0 && !job_read(maintainer->job).is_refused &&
+    return due_in_ms(maintainer) == 0 && !job_read(maintainer->job).is_upload_failing &&
            monotonic_ms() >= maintainer->base_ended_ms + maintainer->base_pause_ms;
 }
 
@@ -236,12 +240,13 @@ static enum varve_status round_run(struct maintainer *maintainer, struct varve_e
     return prune_and_inspect(maintainer, ret_error);
 }
 
-/* Returns the time until the next round, after one that has ended with `status`. Each round costs a
- * listing, so failures in a row wait four times as long each. */
+/* Returns the time until the next round of inspecting the bucket, after one that has ended with
+ * `status`. Each round costs a listing, so the pause grows fourfold with each failure in a row. A
+ * round also counts as failed while changes cannot be uploaded. */
 static uint64_t round_pause_ms(struct maintainer *maintainer, enum varve_status status)
 {
     /* After a success, wait until the next base may begin, but inspect the bucket once an hour. */
-    if (status == VARVE_OK && !job_read(maintainer->job).is_refused) {
+    if (status == VARVE_OK && !job_read(maintainer->job).is_upload_failing) {
         const uint64_t paced_ms =
             left_of(maintainer->base_ended_ms + maintainer->base_pause_ms, monotonic_ms());
         maintainer->failure_pause_ms = 0;
@@ -264,17 +269,19 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
 {
     struct maintainer maintainer = {.job = job, .client = client, .bucket = bucket};
     uint64_t next_round_ms = 0;
-    bool was_refused = false;
+    bool was_upload_failing = false;
     while (job_wait(job, JOB_TICK_MS)) {
-        /* Run a round at once if the subscriber has a new connection, or the bucket accepts changes
-         * again after failed rounds. Either may have ended the cause of the failures. */
+        /* Run a round at once if the thread that uploads changes has a new connection to the
+         * server, or if its uploads work again after failed rounds. Either may have ended the cause
+         * of the failures. */
         const struct job_state state = job_read(job);
         if (state.connection != maintainer.connection ||
-            (was_refused && !state.is_refused && maintainer.failure_pause_ms > 0))
+            (was_upload_failing && !state.is_upload_failing && maintainer.failure_pause_ms > 0))
             next_round_ms = maintainer.failure_pause_ms = 0;
-        was_refused = state.is_refused;
+        was_upload_failing = state.is_upload_failing;
 
-        /* A base needs the changes from before it, so wait until the subscriber is connected. */
+        /* A base needs the changes from before it, so wait while that thread has no connection
+         * (0). */
         if (state.connection == 0 || monotonic_ms() < next_round_ms)
             continue;
         maintainer.span = state.span;

@@ -49,12 +49,14 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
     enum varve_status status = VARVE_OK;
     *ret_overlap = (struct overlap){.end = end};
 
-    /* An object has no commit if the store's revision has only jumped. Go back over such objects
-     * until one has a commit, but not over a gap. */
+    /* An object has no commit if the store's revision has only jumped. Go back over such objects,
+     * but not over a gap, until the callback finds a commit, and sets OVERLAP_COMPARING. */
     const struct object *changes = latest_find(history, end, end);
     while (changes != NULL) {
         status = catalog_get_changes(catalog, changes, last_commit_hash, ret_overlap, ret_error);
-        if (changes->since == 0) /* all stores are alike before their first commit */
+        /* At the store's beginning, even finding no commit is a result that can be compared: the
+         * server must have none up to `end` either. */
+        if (changes->since == 0)
             ret_overlap->state = OVERLAP_COMPARING;
         if (status != VARVE_OK || ret_overlap->state == OVERLAP_COMPARING)
             break;

@@ -20,10 +20,10 @@ struct overlap {
     uint64_t expected, seen; /* hashes of those commits, in the bucket and in the feed */
 };
 
-/* Prepares the check that a server continues the bucket: hashes the last commit of the changes that
- * end at the revision `end`, so that it can be compared with the server's. The state is then
- * OVERLAP_COMPARING, or OVERLAP_NONE if there is no such commit, or it is damaged. Fails like
- * bucket_get. */
+/* Prepares the check that the server has not been rolled back since the bucket's last commit. Finds
+ * the last commit of the changes that end at the revision `end`, and hashes it, so that it can be
+ * compared with the server's commit of that revision. The state is then OVERLAP_COMPARING, or
+ * OVERLAP_NONE if there is no such commit, or it is damaged. Fails like bucket_get. */
 MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
                                           const struct history *history, uint64_t end,
                                           struct overlap *ret_overlap,
@@ -40,9 +40,11 @@ enum overlap_match {
     MATCH_POSITION, /* it has the changes after the line's end, but no commit to compare */
     MATCH_COMMIT,   /* it has the line's last commit */
 };
-/* Finds out how certain it is that the server continues `line`, a folder of the bucket. It follows
- * the server's changes on a connection of its own, which may take a second. Fails like bucket_get
- * and varve_client_follow. */
+/* Finds out whether the server's commits continue those in `line`, a folder of the bucket.
+ * MATCH_COMMIT: it has the same last commit. MATCH_POSITION: no commit could be compared, but it
+ * has the changes from the folder's end on. MATCH_NONE otherwise. Follows the server's change feed
+ * on a connection of its own, which may take a second. Fails like bucket_get and
+ * varve_client_follow. */
 MUST_CHECK enum varve_status overlap_probe(const struct catalog *catalog,
                                            const struct history *line, struct varve_client *client,
                                            const struct server_position *server,

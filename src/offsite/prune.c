@@ -13,8 +13,9 @@ struct pruner {
     uint64_t now_ms;
     uint64_t bucket_now_ms; /* for the times at which objects were modified */
     bool *is_named;         /* for each object of the catalog: a base that stays names this file */
-    /* Files from before this time stay, because a base that cannot be read may name them. */
-    uint64_t protected_until_ms;
+    /* Files that were uploaded before this time stay, because a base that cannot be read may name
+     * them. 0: all bases could be read. */
+    uint64_t keep_files_before_ms;
     /* The base from which the oldest moment to keep is restored; NULL: all bases stay. */
     const struct object *anchor;
     size_t removed;
@@ -80,8 +81,9 @@ static enum varve_status bases_keep(struct pruner *pruner, size_t old_count)
     return VARVE_OK;
 }
 
-/* Marks the files of all bases of another history as needed. It is never pruned, because it may be
- * the only copy of a lost store. */
+/* Marks the files of all bases (full backups) of another history, that is of another store in the
+ * same bucket, as needed. That history is never pruned, because it may be the only copy of a lost
+ * store. */
 static enum varve_status other_history_keep(struct pruner *pruner, const struct history *history)
 {
     for (size_t i = 0; i < history->base_count; i++) {
@@ -90,11 +92,12 @@ static enum varve_status other_history_keep(struct pruner *pruner, const struct 
         const enum varve_status status = base_keep(pruner, base, &is_complete);
 
         /* VARVE_CORRUPT: the base is archived or damaged, so its files are not known. It can name
-         * only files that were sent before it, so keep all of those. Allow some more time, because
-         * a store that was restored from it has sent them again soon afterwards. */
+         * only files that were uploaded before it, so keep all of those. Add a grace period,
+         * because a store that was restored from it uploads the same files again soon afterwards,
+         * which renews their times. */
         if (status == VARVE_CORRUPT)
-            pruner->protected_until_ms =
-                max_u64(pruner->protected_until_ms, base->modified_ms + PRUNE_GRACE_MS);
+            pruner->keep_files_before_ms =
+                max_u64(pruner->keep_files_before_ms, base->modified_ms + PRUNE_GRACE_MS);
         else if (status != VARVE_OK)
             return status;
     }
@@ -124,9 +127,9 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     case OBJECT_IDLE:
         return is_prunable && object->last < pruner->anchor->last;
     case OBJECT_FILE:
-        /* A base that cannot be read may name any file from before protected_until_ms. */
+        /* A base that cannot be read may name any file from before keep_files_before_ms. */
         return is_old && !pruner->is_named[object - pruner->catalog->objects] &&
-               object->modified_ms >= pruner->protected_until_ms;
+               object->modified_ms >= pruner->keep_files_before_ms;
     case OBJECT_TEMPORARY:
         return is_old;
     case OBJECT_FORK:
@@ -150,8 +153,11 @@ static enum varve_status kind_remove(struct pruner *pruner, enum object_kind kin
     return VARVE_OK;
 }
 
-/* Decides which bases and files stay, and records that in the pruner. Removes nothing. */
-static enum varve_status needed_find(struct pruner *pruner, uint64_t keep_ms, uint64_t every_ms)
+/* Decides which bases (full backups) and files stay in the bucket, and records that in the pruner.
+ * Removes nothing. `keep_ms` is the retention period, and `every_ms` the planned time between two
+ * bases. */
+static enum varve_status needed_objects_find(struct pruner *pruner, uint64_t keep_ms,
+                                             uint64_t every_ms)
 {
     /* Measure the age of objects by the bucket's own clock, as its newest object shows it. If this
      * machine's clock were ahead, running uploads would look old. */
@@ -160,15 +166,18 @@ static enum varve_status needed_find(struct pruner *pruner, uint64_t keep_ms, ui
         pruner->bucket_now_ms = max_u64(pruner->bucket_now_ms, catalog->objects[i].modified_ms);
     pruner->bucket_now_ms = min_u64(pruner->bucket_now_ms, pruner->now_ms);
 
+    /* Keep the bases that the retention period needs, and all bases of other stores (histories). */
     RETURN_UNLESS_OK(bases_keep(pruner, old_bases_count(pruner, keep_ms, every_ms)));
     for (size_t i = 0; i < catalog->history_count; i++)
         if (&catalog->histories[i] != pruner->history)
             RETURN_UNLESS_OK(other_history_keep(pruner, &catalog->histories[i]));
 
-    /* The files of a base that cannot be read are protected by their time. But archived files are
-     * sent again, and then have a newer time, so in that case all files stay. */
-    if (pruner->protected_until_ms != 0 && has_archived_file(catalog))
-        pruner->protected_until_ms = UINT64_MAX;
+    /* If a base of another history cannot be read, its files are not known, so all that were
+     * uploaded until shortly after it stay. But if a lifecycle rule archives files, those in use
+     * are uploaded again, and get a newer time. Then no time is safe, and all files stay. */
+    const bool has_unreadable_base = pruner->keep_files_before_ms != 0;
+    if (has_unreadable_base && has_archived_file(catalog))
+        pruner->keep_files_before_ms = UINT64_MAX;
     return VARVE_OK;
 }
 
@@ -188,7 +197,7 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
     if (pruner.is_named == NULL)
         return error_no_memory(ret_error);
 
-    enum varve_status status = needed_find(&pruner, keep_ms, every_ms);
+    enum varve_status status = needed_objects_find(&pruner, keep_ms, every_ms);
     for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(order); i++)
         status = kind_remove(&pruner, order[i]);
 

@@ -134,8 +134,9 @@ static enum varve_status chain_end_check(const struct restore_request *request,
     return append_restorable_end(chain->revision, chain->time_ms, ret_error);
 }
 
-/* Checks, by the names of the objects alone, that changes lead from the base to the restore's
- * limit. So a gap is found before a large base is downloaded. Also adds up total_bytes. */
+/* Checks, by the names of the objects alone, that changes lead without a gap from the base (the
+ * full backup) to the revision or time at which the restore stops. So a gap is found before a large
+ * base is downloaded. Also adds up total_bytes, for the progress. */
 static enum varve_status chain_precheck(struct restore *restore, struct varve_error *ret_error)
 {
     const struct restore_request *request = restore->request;
@@ -164,8 +165,8 @@ static void progress_add(struct restore *restore, uint64_t bytes)
         request->progress(request->context, restore->done_bytes, restore->total_bytes);
 }
 
-/* Downloads the base's file with this index into restore->memory, and checks it against the SHA-256
- * in its object's name. VARVE_CORRUPT: it is missing or damaged. */
+/* Downloads the file with this index of the base (the full backup) into restore->memory, and checks
+ * it against the SHA-256 in its object's name. VARVE_CORRUPT: it is missing or damaged. */
 static enum varve_status file_get(struct restore *restore, size_t index,
                                   struct varve_error *ret_error)
 {
@@ -184,7 +185,8 @@ static enum varve_status file_get(struct restore *restore, size_t index,
         status = bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
                              "is damaged: its SHA-256 differs from its name");
 
-    /* Mark the file in the catalog, so that older bases that share it fail without a download. */
+    /* Give the file an impossible size in the catalog, so that older bases that share it fail their
+     * check without a download. A salvage, which accepts damaged files, makes no such check. */
     if (status == VARVE_CORRUPT && !restore->salvage) {
         struct object *listed = catalog_find(catalog, name);
         assert(listed != NULL); /* catalog_check_base has passed */
@@ -226,8 +228,9 @@ static int entry_remove(const char *path, const struct stat *info, int kind, str
     return remove(path);
 }
 
-/* Repairs the downloaded files of a base in `path` for a salvage. Logs what is lost, and records
- * that in the result. */
+/* Repairs the downloaded files of a base in `path`, for a salvage (a restore that accepts loss).
+ * Logs what is lost, and records that in the result. The store's revisions continue above
+ * `above`. */
 static enum varve_status base_repair(struct restore *restore, const char *path, uint64_t above,
                                      struct varve_error *ret_error)
 {
@@ -250,8 +253,8 @@ static enum varve_status base_repair(struct restore *restore, const char *path, 
     return status;
 }
 
-/* Downloads all files of the base into `dir`. A salvage continues after a damaged or missing
- * one. */
+/* Downloads all files of the base (the full backup) into `dir`. A salvage, which is a restore that
+ * accepts loss, continues after a damaged or missing one. */
 static enum varve_status files_fetch(struct restore *restore, const char *dir,
                                      struct varve_error *ret_error)
 {
@@ -332,8 +335,9 @@ static enum varve_status change_apply(void *context, const struct varve_client_c
 }
 
 /* Downloads one object of changes, and applies its commits to the new store. VARVE_END: the
- * restore's limit is reached. VARVE_CORRUPT: the object cannot be used; a salvage reports its
- * commits as lost instead. After a failed write (`write_status`), the caller sets the error. */
+ * revision or time at which the restore stops is reached. VARVE_CORRUPT: the object cannot be used;
+ * a salvage (a restore that accepts loss) reports its commits as lost instead. After a failed write
+ * to the store (`write_status`), the caller sets the error. */
 static enum varve_status changes_apply(struct restore *restore, const struct object *object,
                                        struct varve_error *ret_error)
 {
@@ -355,6 +359,7 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
             status = VARVE_HISTORY_CHANGED;
         if (status == VARVE_NO_MEMORY)
             return error_no_memory(ret_error);
+        /* Any other failure is the object's fault, unless a write to the store has failed. */
         if (status_failed(status) && restore->write_status == VARVE_OK)
             status = bucket_fail(catalog->bucket, object->name, VARVE_CORRUPT, ret_error, "%s",
                                  status == VARVE_HISTORY_CHANGED
@@ -426,9 +431,9 @@ static enum varve_status slots_delete(struct restore *restore, const struct slot
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* Deletes the keys of slots that the group did not own, if the base was made during a move of
- * slots: keys that it had given away, or copies that it was importing. The changes in the bucket
- * leave those slots out, so the keys would stay as they were in the base. */
+/* Deletes the keys that did not belong to this group of a sharded store, if the base was made while
+ * slots were moving between groups: keys that it had given away, or copies that it was importing.
+ * The changes in the bucket leave those slots out, so the keys would stay outdated. */
 static enum varve_status foreign_keys_delete(struct restore *restore, const char *path,
                                              struct varve_error *ret_error)
 {

@@ -79,7 +79,7 @@ static enum varve_status changes_flush(struct subscriber *subscriber, struct var
             break;
         if (status == VARVE_CONFLICT)
             return status;
-        job_set_refused(subscriber->job);
+        job_set_upload_failing(subscriber->job);
         job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
         pause_ms = job_next_pause_ms(pause_ms, JOB_PAUSE_MS_MAX);
         if (!job_wait(subscriber->job, pause_ms))
@@ -89,8 +89,9 @@ static enum varve_status changes_flush(struct subscriber *subscriber, struct var
     return VARVE_OK;
 }
 
-/* Extends subscriber->next, the object that is being filled, to the revision of `change`. That is
- * the last change of a commit, or a heartbeat. Also updates `current_ms`, the latest time at which
+/* Extends subscriber->next, the object of changes that is being filled for upload, to the revision
+ * of `change`. That is the last change of a commit, or a heartbeat of the server's feed. Also
+ * updates `current_ms`, from which the backup's age is reported: the latest monotonic time at which
  * the store is known to have been at that revision. */
 static void next_object_extend(struct subscriber *subscriber,
                                const struct varve_client_change *change)
@@ -124,21 +125,23 @@ static enum varve_status idle_confirm(struct subscriber *subscriber, struct varv
     const enum varve_status status = bucket_check_disk(&subscriber->bucket, ret_error);
     if (status == VARVE_OK) {
         job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
-    } else if (!job_read(subscriber->job).is_refused) {
-        job_set_refused(subscriber->job);
+    } else if (!job_read(subscriber->job).is_upload_failing) {
+        job_set_upload_failing(subscriber->job);
         job_warn(subscriber->job, "the backup is not current", ret_error);
     }
     return status == VARVE_CONFLICT ? status : VARVE_OK;
 }
 
-/* Appends a change of a commit to the buffer of the next object. VARVE_HISTORY_GONE: the commit may
- * not be sent, because nothing has shown that the server continues the bucket. */
+/* Appends a change of a commit to the buffer for the next upload. VARVE_HISTORY_GONE: the commit
+ * may not be sent, because this connection had no earlier commit to compare with the bucket's, so
+ * the server may have been rolled back. */
 static enum varve_status change_buffer(struct subscriber *subscriber,
                                        const struct varve_client_change *change,
                                        struct varve_error *ret_error)
 {
     if (subscriber->overlap.state == OVERLAP_NONE) {
-        subscriber->idle_until_ms = left_of(change->time_ms, 1); /* for idle_record */
+        /* This commit shows that the store was idle until just before it; see idle_record. */
+        subscriber->idle_until_ms = left_of(change->time_ms, 1);
         return VARVE_HISTORY_GONE;
     }
 
@@ -205,13 +208,15 @@ static bool server_lacks_commits(const struct subscriber *subscriber, const stru
     if (server->revision < line->highest)
         return true;
 
-    /* Otherwise there is proof only if the last connection could not continue this line. */
+    /* Otherwise there is proof only if the last connection to the feed could not continue from this
+     * folder's end. `refusal` records at which revision, and why. */
     const struct refusal *refusal = &subscriber->refusal;
     if (refusal->line != line->id)
         return false;
 
-    /* The server has repeated the bucket's last commit with other content. Or it has refused a
-     * revision that it is not past even now, so discarded changes cannot be the reason. */
+    /* It is proof if the server has sent the bucket's last commit with other content. It is also
+     * proof if the server has nothing newer than the refused revision, because then it cannot have
+     * refused merely for having discarded old changes. */
     if (refusal->has_other_commits || server->revision <= refusal->revision)
         return true;
 
@@ -321,8 +326,9 @@ static enum varve_status line_find(struct subscriber *subscriber, const struct c
 }
 
 /* Chooses the folder (a "line") of the bucket to write to, and the revision from which the next
- * connection follows the server. That is the folder's end if possible, and otherwise the server's
- * present revision. */
+ * connection follows the server's change feed. That is the folder's end if possible. It is the
+ * server's present revision for a store that is new to the bucket, after a rollback (which begins a
+ * new folder), and after changes were missed. */
 static enum varve_status position_choose(struct subscriber *subscriber,
                                          const struct catalog *catalog,
                                          struct varve_error *ret_error)
@@ -347,8 +353,9 @@ static enum varve_status position_choose(struct subscriber *subscriber,
     return line_continue(subscriber, catalog, line, ret_error);
 }
 
-/* Lists the bucket into `catalog`, and asks the server for its position. With `is_first`, at the
- * command's start, it also writes the mark that identifies the bucket, if that is missing. */
+/* Lists the bucket into `catalog`, and asks the server for its present revision. With `is_first`,
+ * at the command's start, it also writes the bucket's mark if that is missing: an empty object that
+ * identifies the bucket. */
 static enum varve_status bucket_and_server_read(struct subscriber *subscriber, bool is_first,
                                                 struct catalog *catalog,
                                                 struct varve_error *ret_error)
@@ -361,13 +368,14 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
     RETURN_UNLESS_OK(catalog_read(catalog, bucket, ret_error));
     subscriber->has_listed_s3 = bucket->s3 != NULL;
 
-    /* A folder's disk is identified by its mark. If another command has written that during the
-     * listing, `disk` is still 0, and bucket_mark sets it. */
+    /* If the bucket is a local folder, the mark's inode identifies its disk, to detect a swap. If
+     * another command has written the mark during the listing, `disk` is still 0, and bucket_mark
+     * sets it. */
     const bool was_marked =
         catalog_find(catalog, bucket->mark) != NULL && (bucket->s3 != NULL || bucket->disk != 0);
 
-    /* Mark it only at the start: a folder that loses its mark later is no longer the same
-     * folder. */
+    /* Write the mark only at the start. If it vanishes later, the disk may have been unmounted, and
+     * nothing must be written in its place. */
     if (is_first && !was_marked)
         RETURN_UNLESS_OK(bucket_mark(bucket, ret_error));
     RETURN_UNLESS_OK(bucket_check_disk(bucket, ret_error));
@@ -406,8 +414,9 @@ static bool is_gap(enum varve_status status)
     return status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED;
 }
 
-/* Follows the server's changes after those in the bucket, and returns the status with which the
- * connection has ended. */
+/* Follows the server's change feed from the end of the bucket, and returns the status with which
+ * the connection has ended. If the bucket has a last commit to compare (OVERLAP_COMPARING), it
+ * first checks that the server has not been rolled back. */
 static enum varve_status span_resume(struct subscriber *subscriber)
 {
     struct overlap *overlap = &subscriber->overlap;
@@ -420,7 +429,8 @@ static enum varve_status span_resume(struct subscriber *subscriber)
         return status;
 
     /* The server no longer keeps that commit, so follow without the check. The backup then stays
-     * current while the store is idle, and its next commit ends the connection as a gap. */
+     * current while the store is idle. Its next commit cannot be trusted to continue the bucket, so
+     * that ends the connection, and leads to a new full backup. */
     overlap->state = OVERLAP_NONE;
     return connection_follow(subscriber, subscriber->next.since);
 }
@@ -442,13 +452,14 @@ static enum varve_status idle_record(struct subscriber *subscriber, struct varve
     return bucket_put(&subscriber->bucket, idle.name, varve_slice_str(""), ret_error);
 }
 
-/* Ends the span (the unbroken run of changes in the bucket), because the server cannot continue it,
- * as the feed's `status` says. Warns, and records the refusal for the next connection. The next
- * span needs a new base. */
+/* Ends the span (the unbroken run of changes in the bucket), because the server's feed cannot
+ * continue it, as `status` says. Warns, and records the position that was refused, so that the next
+ * connection begins after the gap. That needs a new full backup. */
 static void span_end_at_gap(struct subscriber *subscriber, enum varve_status status,
                             struct varve_error *ret_error)
 {
-    /* After a failure, the next connection meets the same commit, and tries again. */
+    /* First record until when the store was idle, so that a restore can reach that time. If this
+     * fails, the next connection meets the same gap, and tries again. */
     if (idle_record(subscriber, ret_error) != VARVE_OK) {
         job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
         return;
@@ -490,7 +501,8 @@ static enum varve_status span_follow(struct subscriber *subscriber, struct varve
     if (status != VARVE_CONFLICT)
         return status;
 
-    /* The next connection continues what the other disk has, and gets these commits again. */
+    /* VARVE_CONFLICT: the bucket's folder is on another disk now. The buffered commits are not
+     * lost: the next connection continues what that disk has, and gets them again. */
     job_warn(subscriber->job, "the backup is not current", ret_error);
     return VARVE_OK;
 }
@@ -532,6 +544,7 @@ static bool age_report(struct varve_client *client, const struct job_state *stat
 {
     bool is_accepted = true;
     for (size_t i = 0; i < client->named.count; i++) {
+        /* Each request goes to the next node in turn. */
         char target[96];
         const char *url = nodes_url(&client->named);
         snprintf(target, sizeof target, "/offsite?history=" HISTORY_FORMAT "&age_ms=%" PRIu64,
@@ -625,8 +638,10 @@ static void helper_join(struct helper *helper)
     bucket_close(&helper->bucket);
 }
 
-/* Opens the buckets and clients of the three threads, and starts the maintainer and the reporter.
- * The caller releases all of that, also after a failure. */
+/* Opens the buckets and clients of the backup's three threads, and starts two of them. The calling
+ * thread (the subscriber) uploads changes, the maintainer sends full backups and prunes, and the
+ * reporter tells the server the backup's age. The caller releases all of that, also after a
+ * failure. */
 static enum varve_status sender_start(struct varve_client *client, struct subscriber *subscriber,
                                       struct helper *maintainer, struct helper *reporter,
                                       struct varve_error *ret_error)

@@ -33,9 +33,9 @@ static enum varve_status on_change(void *context, const struct varve_client_chan
     return VARVE_OK;
 }
 
-/* Goes through the history's changes after corrected_revision, to find the first commit that is
- * later than the time limit. An object's name has the latest time of its commits, so only a few
- * objects are downloaded. */
+/* Finds the first commit whose time is past the restore's limit (the "late" commit), and records it
+ * in `until`. Ignores the commits up to `corrected_revision`, whose clock was ahead. An object's
+ * name has the latest time of its commits, so only a few objects are downloaded. */
 static enum varve_status changes_scan(const struct catalog *catalog, const struct history *history,
                                       struct until *until, struct varve_error *ret_error)
 {
@@ -91,13 +91,15 @@ size_t until_count_bases(const struct until *until, const struct history *histor
         if (base->last >= until->late_revision || base->last > revision)
             break;
 
-        /* If count < i, bases[count] is later than the limit. That rules out the bases after it
-         * too, unless this one shows that its clock was ahead. */
+        /* If count < i, an earlier base, bases[count], was left out because its time is past the
+         * limit. That rules out the bases after it too, unless this one's time shows that the
+         * earlier one came from a clock that was ahead. */
         bool is_within = base->time_ms <= until->time_ms;
         if (count < i)
             is_within = was_clock_ahead(until, history->bases[count].time_ms, base->time_ms);
 
-        /* Up to the correction of a clock that was ahead, times do not count. */
+        /* Up to the revision at which a clock that was ahead was corrected, times are not trusted,
+         * so any base counts. */
         if (is_within ||
             (until->corrected_revision != 0 && base->last <= until->corrected_revision))
             count = i + 1;

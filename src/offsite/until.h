@@ -22,15 +22,16 @@ struct until {
     uint64_t late_revision, late_ms;
 };
 
-/* Finds the first commit that is later than until->time_ms, and sets the other members. It passes
- * over times from a clock that was ahead and then corrected. Fails like bucket_get, but not on
- * damage. */
+/* Finds where a restore to the time until->time_ms stops: at the first commit that is later, the
+ * "late" commit. Sets the other members. A commit that only seems later, because its clock was
+ * ahead and was then corrected, is passed over. Fails like bucket_get, but not on damage. */
 MUST_CHECK enum varve_status until_find(const struct catalog *catalog,
                                         const struct history *history, struct until *until,
                                         struct varve_error *ret_error);
 
-/* Returns how many of the history's bases, from the oldest on, a restore may begin with: those that
- * are past neither the time limit nor `revision`. */
+/* Returns how many of the history's bases (full backups), from the oldest on, a restore may begin
+ * with: those that are past neither `revision` nor the time limit. `until` is the result of
+ * until_find. */
 size_t until_count_bases(const struct until *until, const struct history *history,
                          uint64_t revision);
 

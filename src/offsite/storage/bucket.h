@@ -45,8 +45,9 @@ void bucket_close(struct bucket *bucket);
  * is unmounted later leads to errors, and not to a second copy on the wrong disk. */
 MUST_CHECK enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error);
 
-/* Writes the mark, an empty object whose name has the layout's version and the key's id. It must
- * come before all other objects. */
+/* Writes the bucket's mark, an empty object whose name has the layout's version and the id of the
+ * encryption key. It must come before all other objects. In a local folder, also records which disk
+ * that is on. */
 MUST_CHECK enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_error);
 
 /* Checks that a folder is still the one that was last listed; bucket_put and bucket_remove do that
