@@ -26,12 +26,12 @@ enum varve_status sleep_read_wait(struct exchange *exchange)
     return status;
 }
 
-bool sleep_is_over(const struct exchange *exchange)
+bool sleep_time_is_up(const struct exchange *exchange)
 {
     return exchange->loop->now_ms >= exchange->sleeper.until_ms;
 }
 
-bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code)
+bool sleep_is_interrupted(struct exchange *exchange, enum problem_code *ret_code)
 {
     if (cancel_get(&exchange->work.cancel) == CANCEL_REVOKED)
         *ret_code = PROBLEM_INVALID_TOKEN;
@@ -116,7 +116,7 @@ void sleep_on_delivered(struct exchange *exchange)
 enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice start,
                               const struct varve_slice *end)
 {
-    if (sleep_is_over(exchange))
+    if (sleep_time_is_up(exchange))
         return VARVE_OK;
     const struct varve_interest interest = {.start = start,
                                             .end = end != NULL ? *end : (struct varve_slice){0},
@@ -134,7 +134,7 @@ enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice star
 static enum exchange_outcome read_again(struct exchange *exchange, enum varve_status status)
 {
     enum problem_code code;
-    if (sleep_is_ended(exchange, &code) && code != PROBLEM_DRAINING)
+    if (sleep_is_interrupted(exchange, &code) && code != PROBLEM_DRAINING)
         return sleep_refuse(exchange, code);
     if (work_is_cancelled(&exchange->work))
         return EXCHANGE_DROPS;
@@ -147,9 +147,9 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
                                      ? exchange->response.status == HTTP_NOT_MODIFIED
                                      : is_empty;
     enum problem_code code;
-    if (!has_nothing_new || sleep_is_over(exchange))
+    if (!has_nothing_new || sleep_time_is_up(exchange))
         return EXCHANGE_DONE;
-    if (sleep_is_ended(exchange, &code)) {
+    if (sleep_is_interrupted(exchange, &code)) {
         if (code == PROBLEM_DRAINING) /* at a shutdown, respond as if the time were over */
             return EXCHANGE_DONE;
         return sleep_refuse(exchange, code);
@@ -157,12 +157,16 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
     if (sleep_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
 
-    /* No commit announces that a key expires, so wake up for that by the clock. */
+    /* Sleep until the client's deadline, or until a key that the request has read expires, since no
+     * commit announces that. */
     uint64_t until_ms = exchange->sleeper.until_ms;
     const uint64_t expires_at_ms = exchange->sleeper.expires_at_ms;
     if (expires_at_ms != 0) {
         const uint64_t left_ms =
             left_of(expires_at_ms, barrier_time_ms(exchange->db, &exchange->work));
+        /* The inner minimum only keeps the sum from overflowing for a distant expiry; a duration as
+         * large as `until_ms` ends after the deadline anyway. One more millisecond makes sure that
+         * the key has expired by then. */
         until_ms = min_u64(until_ms, monotonic_ms() + min_u64(left_ms, until_ms) + 1);
     }
 

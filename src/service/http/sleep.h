@@ -16,11 +16,11 @@
 /* Reads the query parameter `wait`, which begins to run now. On failure the problem is set. */
 MUST_CHECK enum varve_status sleep_read_wait(struct exchange *exchange);
 /* Returns whether the time of `wait` has passed, or there is none. */
-bool sleep_is_over(const struct exchange *exchange);
+bool sleep_time_is_up(const struct exchange *exchange);
 
 /* Returns whether the request must not continue to wait, and why: its token has been revoked, the
  * server drains, or http_end_waits has been called. */
-bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code);
+bool sleep_is_interrupted(struct exchange *exchange, enum problem_code *ret_code);
 /* Sends the problem with that code. */
 enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code code);
 

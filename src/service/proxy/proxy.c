@@ -47,7 +47,7 @@ static bool is_cancelled(struct exchange *exchange)
 {
     enum problem_code code;
     return work_is_cancelled(&exchange->work) ||
-           (exchange->forward->sleeps && sleep_is_ended(exchange, &code));
+           (exchange->forward->sleeps && sleep_is_interrupted(exchange, &code));
 }
 
 /* Ends a cancelled request: with the problem that has ended its wait, or else by closing the
@@ -56,7 +56,8 @@ static enum exchange_outcome end_cancelled(struct exchange *exchange)
 {
     /* A write may have been applied, so no refusal would be true. A stream has sent its status. */
     enum problem_code code;
-    if (exchange->forward->writes || exchange->response.streams || !sleep_is_ended(exchange, &code))
+    if (exchange->forward->writes || exchange->response.streams ||
+        !sleep_is_interrupted(exchange, &code))
         return EXCHANGE_DROPS;
     return sleep_refuse(exchange, code);
 }

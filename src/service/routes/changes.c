@@ -149,7 +149,7 @@ static enum exchange_outcome produce_chunk(struct exchange *exchange, enum varve
 
     /* A drain or a revoked token ends the stream with a last line, which has this code. */
     enum problem_code end_code;
-    const bool must_end = sleep_is_ended(exchange, &end_code);
+    const bool must_end = sleep_is_interrupted(exchange, &end_code);
     if (!must_end && work_is_cancelled(&exchange->work))
         return EXCHANGE_DROPS;
 
@@ -250,7 +250,7 @@ static enum exchange_outcome continue_poll(struct exchange *exchange, enum varve
     /* A drain only shortens the wait: the poll responds with what it has. Any other reason to stop
      * waiting, such as a revoked token, is an error. */
     enum problem_code end_code;
-    const bool must_end = sleep_is_ended(exchange, &end_code);
+    const bool must_end = sleep_is_interrupted(exchange, &end_code);
     if (must_end && end_code != PROBLEM_DRAINING)
         return sleep_refuse(exchange, end_code);
     if (work_is_cancelled(&exchange->work))
@@ -277,7 +277,7 @@ static enum exchange_outcome continue_poll(struct exchange *exchange, enum varve
         return exchange_enqueue(exchange, /* until_ms */ 0, continue_poll);
 
     /* There are no changes yet. Respond with none if the time is up, or sleep until a commit. */
-    if (must_end || sleep_is_over(exchange))
+    if (must_end || sleep_time_is_up(exchange))
         return respond_poll(exchange);
     if (sleep_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
