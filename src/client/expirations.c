@@ -280,12 +280,15 @@ static enum varve_status probe(struct expirations *tracker)
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK)
         status = probe_next_keys(tracker);
-    while (tracker->count < count) /* put back the keys that were taken out for probing */
+
+    /* The probed keys were taken out of the heap, but are still in its array. Put them back. */
+    while (tracker->count < count)
         heap_extend(tracker);
     if (!has_absent_keys(tracker))
         return status == VARVE_END ? VARVE_OK : status;
 
-    /* A failed check does not tell the store's revision, so read any small range for it. */
+    /* Keys that were found absent need a revision, even if a later probe has failed. The responses
+     * to probes do not have the store's revision, so read any small range for it. */
     const struct varve_client_range range = {.prefix = tracker->heap[0]->key,
                                              .group = tracker->follow->group,
                                              .limit = 1,

@@ -82,7 +82,8 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
     if (history->highest <= job_read(maintainer->job).sent_revision)
         return VARVE_OK;
 
-    /* A second command may have sent the later commits from the same server, so ask that. */
+    /* The later commits may still be this server's, uploaded by a second backup command. So ask
+     * the server for its revision. */
     struct server_position server = {0};
     RETURN_UNLESS_OK(server_ask(maintainer->client, &server, ret_error));
     if (server.history != maintainer->span.history) /* its revision says nothing about this store */

@@ -88,8 +88,8 @@ struct routing {
     enum refusal refusal;
 
     /* For shards_hold. They last over the attempts of a request. */
-    uint64_t until_ms; /* 0: it has not waited yet */
-    bool has_asked;    /* the source of the move has not given the slot yet */
+    uint64_t until_ms;      /* 0: it has not waited yet */
+    bool has_polled_source; /* the source of the move has not given the slot yet */
     bool is_overdue;
 };
 
@@ -154,7 +154,7 @@ static inline bool routing_is_incoming(const struct routing *routing)
 static inline void routing_forget_waits(struct routing *routing)
 {
     routing->until_ms = 0;
-    routing->has_asked = routing->is_overdue = false;
+    routing->has_polled_source = routing->is_overdue = false;
 }
 
 #endif

@@ -595,10 +595,12 @@ void shards_hold(struct shards *shards, struct routing *routing,
     mutex_lock(&shards->mu.lock);
     const bool stop_requested = atomic_load(&shards->stop_requested);
     routing->is_overdue = stop_requested;
-    *hold_of(request) = (struct hold){.routing = routing, .poll = UINT64_MAX};
+    const uint64_t awaits_no_poll = UINT64_MAX;
+    *hold_of(request) = (struct hold){.routing = routing, .poll = awaits_no_poll};
 
-    /* The slot is on its way to this group, and the source may have given it away already. Only a
-     * poll of the source that begins after this request can rule that out, so ask for one. */
+    /* The slot is being moved to this group. If its old owner, the source, has given it up already,
+     * a redirect there would only come back. So wait for the next poll of the source's slot map
+     * that begins after this request, and ask for one. Polls are numbered. */
     if (routing->refusal == REFUSAL_WRONG_GROUP) {
         shards->mu.poll_wanted = shards->mu.poll_begun + 1;
         hold_of(request)->poll = shards->mu.poll_wanted;
@@ -630,10 +632,10 @@ static struct varve_write_request *unlink_released_locked(struct shards *shards)
     for (struct varve_write_request **link = &shards->mu.held; *link != NULL;) {
         struct varve_write_request *request = *link;
         struct routing *routing = hold_of(request)->routing;
-        routing->has_asked = shards->mu.poll_done >= hold_of(request)->poll;
+        routing->has_polled_source = shards->mu.poll_done >= hold_of(request)->poll;
         routing->is_overdue = now_ms >= routing->until_ms || atomic_load(&shards->stop_requested);
         const bool has_map_changed = placement_revision(routing->placement) != revision;
-        if (!routing->has_asked && !routing->is_overdue && !has_map_changed) {
+        if (!routing->has_polled_source && !routing->is_overdue && !has_map_changed) {
             link = &request->next;
             continue;
         }

@@ -32,8 +32,8 @@ struct placements *shards_placements(struct shards *shards);
 
 /* Makes a request wait that `routing` has refused because its slot is frozen, or is being moved
  * into this group. The request is delivered with VARVE_OK, to be tried again, when the map has
- * changed, or `has_asked` or `is_overdue` has been set in `routing`. Until then both arguments
- * belong to this module. */
+ * changed, or `has_polled_source` or `is_overdue` has been set in `routing`. Until then both
+ * arguments belong to this module. */
 void shards_hold(struct shards *shards, struct routing *routing,
                  struct varve_write_request *request);
 

@@ -295,11 +295,13 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
     cluster->mu.last_applied = entry->version;
     cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
 
-    /* These two times pace the heartbeats. The first is that of the last entry that has advanced
-     * the cluster's time unconditionally. The second keeps the cluster from counting as idle while
-     * it has writes, or a node that is starting, whose entries have no time. */
+    /* Heartbeats are entries that advance the cluster's time, by which keys expire. Any entry with
+     * a time delays the next one, unless it only proposes to resume the time after an outage. */
     if (record->time_ms != 0 && record->resumes_from_ms == 0)
         cluster->mu.time_applied_ms = applier->progress_ms;
+
+    /* An idle cluster needs fewer heartbeats. It is not idle while it has writes, or while a node
+     * is starting, which shows in entries without a time. */
     if (record->n_batches > 0 || record->time_ms == 0)
         cluster->mu.active_ms = applier->progress_ms;
 

@@ -61,7 +61,7 @@ static bool is_near(struct cluster *cluster, const struct member_status *member,
 
 /* Returns whether no node runs 0.1.0 any more. Until then all nodes read through entries, so that
  * they behave alike during a rolling upgrade; correctness does not depend on that. */
-static bool is_upgraded(struct cluster *cluster)
+static bool all_nodes_are_upgraded(struct cluster *cluster)
 {
     mutex_lock(&cluster->mu.lock);
     const bool has_old_node = log_nodes_find_0_1_0(&cluster->mu.nodes) != NULL;
@@ -111,7 +111,7 @@ static bool find_follower(struct reader *reader)
     /* A follower exists only among two or more voters, and forms a majority with its leader only
      * among at most three. */
     if (cluster_state(cluster) != CLUSTER_READY || count < 2 || count > VOTERS_MAX ||
-        !is_upgraded(cluster))
+        !all_nodes_are_upgraded(cluster))
         return false;
 
     /* A link's calls are interrupted if its index differs from that of the member which the node
@@ -185,12 +185,15 @@ static bool serve_reads(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
     uint64_t version = 0;
-    enum varve_status status = VARVE_END; /* reads must not go through this member */
-    if (is_upgraded(cluster))
+
+    /* `version` is the number of the newest entry. VARVE_END: the follower must not be asked. */
+    enum varve_status status = VARVE_END;
+    if (all_nodes_are_upgraded(cluster))
         status = read_version(reader, &version);
 
-    /* VARVE_CONFLICT: the member may no longer be a follower. But the usual cause is harmless, a
-     * trimming of the log, so check the member and try once more. */
+    /* VARVE_CONFLICT: etcd has done something besides writes. After an election the member may no
+     * longer be a follower, but usually etcd has only trimmed its log. So check the member, and
+     * try once more. */
     if (status == VARVE_CONFLICT) {
         status = VARVE_END;
         if (qualify_member(reader))

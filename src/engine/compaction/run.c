@@ -134,10 +134,12 @@ static int boundary_compare(const void *a, const void *b)
 }
 
 /* Returns the keys at which output tables must end, sorted: the largest key of each table of
- * `source`. If `source` is NULL, uses each source of which some entries must stay in their old run,
- * below a quarantined (damaged) table. Those entries get one table for each input table. An output
- * that overlapped several of these would force a later compaction to take them all at once. The
- * caller frees the array. */
+ * `source`. The caller frees the array.
+ *
+ * If `source` is NULL, the keys come from each source that a quarantined (damaged) table splits.
+ * Entries of such a source that the damaged table may hide must stay below it, in tables with the
+ * same bounds as before. An output that overlapped several of those tables would force a later
+ * compaction to take them all at once. */
 static enum varve_status boundaries_gather(const struct compaction *compaction,
                                            const struct compaction_source *source,
                                            struct varve_slice **ret_boundaries, size_t *ret_count)

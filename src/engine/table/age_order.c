@@ -68,10 +68,9 @@ static bool is_divided_by_filter(const struct order_check *check, const struct t
            (is_above(added, table) || is_remainder(check));
 }
 
-/* Checks that an edit keeps newer entries above older ones, for the entries that check->added has
- * taken from `input`, a table of the version before the edit. Each table that overlaps them must be
- * on the same side of them, above or below, as before. Sets check->misordered to one that is
- * not. */
+/* Checks that an edit keeps newer entries above older ones. The edit has moved entries from the
+ * table `input` to the table check->added. Any other table that overlaps both must be above
+ * check->added exactly if it was above `input`. Sets check->misordered to one that is not. */
 static void input_check(struct order_check *check, const struct table *input)
 {
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
@@ -84,8 +83,8 @@ static void input_check(struct order_check *check, const struct table *input)
                 if (before == NULL) /* this edit adds it too, so it has no earlier place */
                     continue;
 
-                /* Changing sides is allowed only with a quarantined (damaged) table, whose Bloom
-                 * filter has decided which entries may pass it. */
+                /* Entries may move past a quarantined (damaged) table, if its Bloom filter has
+                 * shown that it does not have their keys. */
                 const bool changes_sides = is_above(input, before) != is_above(check->added, table);
                 if (changes_sides && !is_divided_by_filter(check, table, input)) {
                     check->misordered = table;

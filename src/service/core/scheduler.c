@@ -97,7 +97,7 @@ static enum scheduler_action confirm_refusal(struct scheduler *scheduler, enum v
     /* The source of a move may have given the slot away already, and would send the client back
      * here. So the request waits until the source has been asked. */
     if (routing->refusal == REFUSAL_WRONG_GROUP && routing_is_incoming(routing) &&
-        !routing->has_asked)
+        !routing->has_polled_source)
         return wait_for_slot(scheduler);
     return SCHEDULER_FINISH;
 }

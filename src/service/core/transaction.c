@@ -580,7 +580,9 @@ static enum varve_status read_committed(struct transaction *transaction, struct 
         return status;
 
     /* The revision 0 stands for an absent key. `read_since` can spare the store a lookup at the
-     * commit. It must be 0 for a key with an expiry, which can vanish without any write. */
+     * commit. It must be 0 for a key with an expiry, which can vanish without any write. A read
+     * from the snapshot also evaluates the condition there: the revision `found` in the snapshot is
+     * the one that is required. */
     const uint64_t revision = status == VARVE_OK ? ret_value->revision : 0;
     const bool may_expire = revision != 0 && ret_value->attributes.expires_at_ms != 0;
     struct transaction_condition condition = {.check = {.key = key,

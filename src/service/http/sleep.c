@@ -16,7 +16,7 @@
 
 enum { AWAKE, ASLEEP, WOKEN };
 
-enum varve_status sleep_read_wait(struct exchange *exchange)
+enum varve_status sleep_parse_wait_param(struct exchange *exchange)
 {
     uint64_t wait_s = 0;
     enum varve_status status = query_get_uint(&exchange->target.query, "wait", 0, LIMIT_WAIT_S,

@@ -14,7 +14,7 @@
 #include "service/http/exchange.h"
 
 /* Reads the query parameter `wait`, which begins to run now. On failure the problem is set. */
-MUST_CHECK enum varve_status sleep_read_wait(struct exchange *exchange);
+MUST_CHECK enum varve_status sleep_parse_wait_param(struct exchange *exchange);
 /* Returns whether the time of `wait` has passed, or there is none. */
 bool sleep_time_is_up(const struct exchange *exchange);
 

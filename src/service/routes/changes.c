@@ -318,7 +318,7 @@ static enum varve_status prepare_changes(struct exchange *exchange)
     struct feed_query *feed = &following->subscriber.query;
     enum feed_form form;
     RETURN_UNLESS_OK(choose_form(exchange, &form));
-    RETURN_UNLESS_OK(sleep_read_wait(exchange));
+    RETURN_UNLESS_OK(sleep_parse_wait_param(exchange));
     RETURN_UNLESS_OK(feed_query_parse(feed, &exchange->target.query, &exchange->fields, form,
                                       &exchange->problem));
     return exchange_admit(exchange, feed->range.start, feed->one_key ? NULL : &feed->range.end);

@@ -69,7 +69,8 @@ static enum varve_status new_lock_state(struct exchange *exchange)
         return problem_set_limit(&exchange->problem, PROBLEM_INVALID_KEY, key_bytes_max, key.size,
                                  "the key is too long to have a lock");
 
-    /* Leave the search for the lock's name to the group that has the key. */
+    /* Finding a suffix that gives the lock the key's slot is costly, so first check that this group
+     * has the key. The key itself is not written. */
     enum varve_status status = routing_check_key(routing, key, /* writes */ false);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);

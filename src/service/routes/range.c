@@ -26,9 +26,10 @@ static enum varve_status prepare_range(struct exchange *exchange)
     bool is_count = false;
     RETURN_UNLESS_OK(
         query_get_bool(&exchange->target.query, "count_only", &is_count, &exchange->problem));
-    RETURN_UNLESS_OK(sleep_read_wait(exchange));
+    RETURN_UNLESS_OK(sleep_parse_wait_param(exchange));
 
-    /* A group to which slots are being moved always gets pages, in a binary format. */
+    /* In a sharded store, another group copies the keys that move to it with such requests. It
+     * always gets pages, in a binary format. */
     if (routing_is_of_move(&exchange->work.routing)) {
         exchange->range_form = RANGE_PAGE;
         return VARVE_OK;
