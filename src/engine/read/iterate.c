@@ -437,10 +437,12 @@ static enum varve_status source_new(struct iterators *iterators,
     /* Register the snapshot before source_renew acquires a read state. From then on, no compaction
      * drops an entry that the iterator can see. */
     source->owns_snapshot = options->snapshot == NULL;
-    if (source->owns_snapshot)
+    if (source->owns_snapshot) {
         snapshot_add(iterators->versions, &source->snapshot);
-    source->sequence =
-        source->owns_snapshot ? source->snapshot.sequence : options->snapshot->sequence;
+        source->sequence = source->snapshot.sequence;
+    } else {
+        source->sequence = options->snapshot->sequence;
+    }
 
     source->counters = &iterators->versions->core->counters.reads[processor_stripe()];
     COUNT(source->counters->iterators, 1);
