@@ -118,14 +118,14 @@ proctype asked_member() {
 
 /* src/cluster/replication/reader.c. Where a condition is false, the read waits for an entry instead. */
 proctype reader() {
-    short other_entries;
+    short non_write_entries;
     byte first_term, leader, voters, acknowledged, from, index, version, revision;
 
     /* qualify_member */
-    other_entries = published_index;
-    other_entries = other_entries - log[applied].revision;
+    non_write_entries = published_index;
+    non_write_entries = non_write_entries - log[applied].revision;
 #ifdef COMPARES_TERM
-    atomic { first_term = published_term; other_entries = 0 }
+    atomic { first_term = published_term; non_write_entries = 0 }
 #endif
     leader = leaders[term].member;
     atomic {
@@ -160,7 +160,7 @@ proctype reader() {
     published_term == first_term;
 #else
     revision = log[applied].revision;
-    committed - revision <= other_entries;
+    committed - revision <= non_write_entries;
 #endif
 
     assert(version >= acknowledged);
