@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs the scripts that are too slow for tests/run.sh, or need more than it installs: all of
-# long, scale, system and clients, one after the other. That takes hours, and some need root.
+# long, scale, system, clients and soak, one after the other. That takes hours, and some need root.
 #
 #   tests/slow/run.sh [--list] [FOLDER|FOLDER/NAME...]     for example: scale long/moves
 #
@@ -17,7 +17,7 @@ if [ "${1-}" = --list ]; then
     lists=yes
     shift
 fi
-[ $# -gt 0 ] || set -- scale clients long system
+[ $# -gt 0 ] || set -- scale clients long system soak
 
 # Each script has a title for tests/support/script.sh. The other files are read by scripts.
 scripts=

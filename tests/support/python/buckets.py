@@ -292,12 +292,12 @@ class ServerCase(BucketCase):
 
 
 class FolderAsS3(http.server.ThreadingHTTPServer):
-    """Serves `root` as the bucket "bucket", in pages of three objects. It checks the digest of a
-    body, but no signature. `hook(method, key)` may return a status to respond with."""
+    """Serves `root` as the bucket "bucket", in pages of `page_size` objects. It checks the digest
+    of a body, but no signature. `hook(method, key)` may return a status to respond with."""
 
     def __init__(self, root):
         super().__init__(("127.0.0.1", 0), S3Handler)
-        self.root = root
+        self.root, self.page_size = root, 3
         self.hook = lambda method, key: None
         self.change_page = lambda text: text
 
@@ -309,10 +309,11 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
                       if path.is_file())
         keys = [key for key in keys if key.startswith(query["prefix"])
                 and key > query.get("continuation-token", "")]
-        text = "<ListBucketResult><IsTruncated>%s</IsTruncated>" % str(len(keys) > 3).lower()
-        if len(keys) > 3:
-            text += "<NextContinuationToken>%s</NextContinuationToken>" % keys[2]
-        for key in keys[:3]:
+        is_truncated, keys = len(keys) > self.page_size, keys[:self.page_size]
+        text = "<ListBucketResult><IsTruncated>%s</IsTruncated>" % str(is_truncated).lower()
+        if is_truncated:
+            text += "<NextContinuationToken>%s</NextContinuationToken>" % keys[-1]
+        for key in keys:
             info = (self.root / key).stat()
             text += ("<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size>"
                      "</Contents>" % (key, utc(int(info.st_mtime * 1000)), info.st_size))

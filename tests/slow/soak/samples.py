@@ -1,0 +1,119 @@
+"""Measures the programs of the soak, and checks the series of these samples.
+
+A sample is a dict with `minute`, `cycle` (from 1), `phase`, `seconds_left` in that phase, `alerts`,
+and `figures`, which is {name of the figure: {whose it is: its value}}. Sizes are in bytes.
+"""
+
+import collections
+import contextlib
+import itertools
+import os
+import pathlib
+import re
+
+MIB = 1 << 20
+MEMTABLE_BYTES = 64 * MIB
+# The bounds of src/engine/DESIGN.md. That on writes also allows for freed bytes; this check is
+# stricter, and leaves them out.
+SPACE_BUSY, SPACE_AT_REST, WRITE_FACTOR = 2.5, 1.3, 42
+
+# What must level off, with the noise that is allowed for: a factor, and an amount on top of it.
+LEVELS = {"memory": (1.15, 16 * MIB), "descriptors": (1.15, 8), "threads": (1, 3),
+          "disk": (1.25, 0), "bucket": (1.25, 0)}
+# What must stand still in the last minute of an idle phase.
+STILL = ("tables written", "log lines", "bucket requests")
+
+
+def measure_process(pid):
+    """The figures of a process, as Linux reports them."""
+    text = "".join(pathlib.Path(f"/proc/{pid}/{name}").read_text() for name in ("status", "io"))
+    fields = {name: int(value) for name, value in re.findall(r"(?m)^(\w+):\s+(\d+)", text)}
+    times = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
+    return {"memory": fields["VmRSS"] * 1024, "threads": fields["Threads"],
+            "descriptors": len(os.listdir(f"/proc/{pid}/fd")), "written": fields["write_bytes"],
+            "processor": sum(map(int, times)) / os.sysconf("SC_CLK_TCK")}
+
+
+def disk_bytes(folder):
+    """The space that the files take, like `du`. Hard links count once."""
+    sizes = {}
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):  # it has just been removed
+                info = os.stat(os.path.join(parent, name))
+                sizes[info.st_ino] = info.st_blocks * 512
+    return sum(sizes.values())
+
+
+def measure_node(node):
+    """The figures of a varved: those of its process, its files and its engine."""
+    metrics = collections.Counter()
+    text = node.request("GET", "/metrics").body.decode()
+    for name, value in re.findall(r"(?m)^varve_(\w+)(?:\{.*\})? (\S+)$", text):
+        metrics[name] += float(value)
+    return measure_process(node.process.pid) | {
+        "disk": disk_bytes(node.data_dir),
+        "log lines": node.log().count("\n"),
+        "tables": metrics["table_bytes"],
+        "tables written": metrics["flush_bytes_total"] + metrics["compaction_written_bytes_total"],
+        "clients wrote": metrics["user_write_bytes_total"],
+        "block cache": metrics["cache_bytes"]}
+
+
+def is_idle_end(sample):
+    return sample["phase"] == "idle" and sample["seconds_left"] <= 60
+
+
+def find_alerts(samples):
+    """An alert that is still pending after an idle phase would fire if that lasted longer."""
+    for sample in samples:
+        for name, state in sample["alerts"]:
+            if state == "firing" or is_idle_end(sample):
+                yield f"{name} is {state} in cycle {sample['cycle']}"
+
+
+def find_broken_bounds(samples):
+    for sample in samples:
+        figures = sample["figures"]
+        live = figures["live"]["follower"]
+        is_at_rest = sample["phase"] != "busy" and sample["seconds_left"] <= 60
+        limit = SPACE_AT_REST * live if is_at_rest else SPACE_BUSY * live + 4 * MEMTABLE_BYTES
+        for node, tables in figures["tables"].items():
+            where = f"{node}, {sample['phase']} phase of cycle {sample['cycle']}"
+            if tables > limit:
+                yield f"{where}: the tables are too large"
+            if figures["tables written"][node] > WRITE_FACTOR * figures["clients wrote"][node]:
+                yield f"{where}: too many tables were written"
+
+
+def find_growth(samples):
+    """Compares the last cycle with those before it: their peaks, and their ends, where a leak is
+    easier to see. The cycles are alike, so an hour's growth is also that of a month."""
+    last_cycle = samples[-1]["cycle"]
+    for when, chosen in ("at most", samples), ("when idle", list(filter(is_idle_end, samples))):
+        for name, (factor, amount) in LEVELS.items():
+            for owner in samples[-1]["figures"][name]:
+                values = collections.defaultdict(list)
+                for sample in chosen:
+                    values[sample["cycle"]].append(sample["figures"][name][owner])
+
+                # With the middle cycle, since small steps would hide in the noise.
+                before = max(max(values[cycle]) for cycle in range(1, last_cycle // 2 + 2))
+                now = max(values[last_cycle])
+                if now > before * factor + amount:
+                    yield f"{name} of {owner} grows: {when} from {before:,} to {now:,}"
+
+
+def find_work_without_cause(samples):
+    for cycle, minute in itertools.groupby(filter(is_idle_end, samples), lambda s: s["cycle"]):
+        first, *_, last = (sample["figures"] for sample in minute)
+        for name in STILL:
+            for owner, value in last[name].items():
+                if more := value - first[name][owner]:
+                    yield f"{name} of {owner}: {more:,.0f} more while idle in cycle {cycle}"
+
+
+def find_problems(samples):
+    """Returns a sentence for each promise that the samples break."""
+    checks = find_alerts, find_broken_bounds, find_growth, find_work_without_cause
+    return sorted({problem for check in checks for problem in check(samples)})
