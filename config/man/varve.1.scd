@@ -330,8 +330,8 @@ The guide is _backup.md_.
 *backup ls* _BUCKET_
 	List the periods that can be restored: the store's history id, the first and last time, the size,
 	and the revisions. It needs no server. It finds missing objects, but only *varve-tool drill* finds
-	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete or a
-	history has several lines.
+	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete, or a
+	clone of the store has written to its folder.
 
 *backup undo* _BUCKET_ _PREFIX_ *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
 	Bring keys back into the server as they were at _WHEN_: a time ago such as 1h, a time with its
@@ -346,7 +346,7 @@ The guide is _backup.md_.
 
 *backup undo* _NAME_ _PREFIX_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
 	The same, from a single backup. _NAME_ is its directory, or else its name on the server, for
-	which the token also needs the scope *backup* or *admin*.
+	which the token also needs the scope *admin*.
 
 *backup versions* _BUCKET_ _KEY_ [*--since* _WHEN_] [*--history* _ID_]
 	List the key's value at _WHEN_, and each later change, with its time and revision: *put*, *delete*
@@ -422,9 +422,10 @@ is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group.
 	The keys for a bucket in S3. They are read once, so temporary ones are not renewed.
 
 *AWS_PROFILE*, *AWS_SHARED_CREDENTIALS_FILE*, *AWS_CONFIG_FILE*
-	The profile to use if those keys are not set, and its files. The default is *default* in
-	_~/.aws/credentials_ and _~/.aws/config_. The profile has keys or a *credential_process*, and may
-	have a *region*. It is read again before its keys expire, and when they are refused.
+	The profile, and its files. The default is *default* in _~/.aws/credentials_ and
+	_~/.aws/config_. A profile that you name must exist. Its *region* and *endpoint_url* always apply,
+	and its keys or its *credential_process* if the keys above are not set. It is read again before
+	its keys expire, and when they are refused.
 
 *AWS_REGION*, *AWS_ENDPOINT_URL*, *AWS_CA_BUNDLE*
 	The bucket's region (by default us-east-1), the URL of a server other than Amazon's, and the

@@ -12,6 +12,7 @@ describes the interface, and /ui is a console for browsers.
 
 Each setting of *varved.conf*(5) is also an option and an environment variable: log_level
 is --log-level and VARVE_LOG_LEVEL, too. Options override the environment, which overrides the file.
+Only the VARVE_LISTEN that *varve-tool*(1) sets gives way to a listen in the file.
 
 # OPTIONS
 
