@@ -221,8 +221,10 @@ class Restarts(MembersCase):
         node = machine.node
         node.stop()
 
-        # This stand-in for etcd warns, and then hangs.
-        lines = [{"level": "warn", "msg": "a long one", "error": "why", "request": '"\\' * 9000},
+        # This stand-in for etcd warns, and then hangs. A healthy cluster causes the first warning.
+        lines = [{"level": "warn", "msg": "failed to apply request",
+                  "error": "mvcc: required revision has been compacted"},
+                 {"level": "warn", "msg": "a long one", "error": "why", "request": '"\\' * 9000},
                  {"level": "warn", "msg": "a large id", "id": 2 ** 64 - 1, "key": "\0"}]
         program = pathlib.Path(node.dir, "etcd")
         program.write_text("#!/bin/sh\ncat <<'END'\n%s\nEND\nexec sleep 999\n"
@@ -232,6 +234,7 @@ class Restarts(MembersCase):
         machine.start()
         self.assertTrue(node.log_lines("a long one")[0].endswith("etcd: a long one: why"))
         self.assertTrue(node.log_lines("a large id")[0].endswith("etcd: a large id"))
+        self.assertNotIn("compacted", node.log())
 
         node.until(lambda: node.log().count("restarting it") >= 2)
         self.assertEqual(re.findall(r"restarting it after (\d+) s", node.log()), ["10", "20"])

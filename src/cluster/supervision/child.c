@@ -121,12 +121,16 @@ static void split_variables(struct buf *text, char *ret_variables[VARIABLES_MAX]
 
 /* Output */
 
-/* Returns whether `message` is one of the harmless warnings that etcd writes at each start. */
+/* Returns whether `message` is one of the harmless warnings that a healthy etcd writes. */
 static bool is_noise(const char *message)
 {
     static const char *const beginnings[] = {
-        "unrecognized environment variable", "simple token is not",   "Running http and grpc",
-        "running etcd on unsupported",       "check file permission", "failed to detect default"};
+        /* At each start. */
+        "unrecognized environment variable", "simple token is not", "Running http and grpc",
+        "running etcd on unsupported", "check file permission", "failed to detect default",
+        "established TCP streaming connection",
+        /* Each node trims the log, so one often asks for what another has just done. */
+        "failed to apply request: mvcc: required revision has been compacted"};
     for (size_t i = 0; i < ARRAY_COUNT(beginnings); i++) {
         if (strncmp(message, beginnings[i], strlen(beginnings[i])) == 0)
             return true;
