@@ -75,13 +75,15 @@ class Soak(BucketCase):
         self.follower = Follower(self.clients.dbs[-1])
         self.following = in_background(self.follower.follow_until, LAST_KEY)
         self.clients.load_records()
-        self.start_backup()
         self.start_prometheus()
+        self.start_backup()
 
-        self.began = time.monotonic()
+        # The phases keep to the clock, so that each base of the backup falls into a busy one.
+        self.began = end = time.monotonic()
         for cycle in range(1, CYCLES + 1):
             for phase, seconds in PHASE_SECONDS.items():
-                self.run_phase(cycle, phase, seconds)
+                end += seconds
+                self.run_phase(cycle, phase, end)
 
         self.print_logs()
         self.check_that_nothing_is_lost()
@@ -91,7 +93,7 @@ class Soak(BucketCase):
         return varve(self.nodes, "token", "create", name, "--scopes=" + scopes).strip()
 
     def start_backup(self):
-        """Returns when the first base is complete. The later ones fall into busy phases."""
+        """It makes a base now, and one in each later cycle."""
         bucket = self.serve(FolderAsS3(self.dir))
         bucket.page_size = 1000
         bucket.hook = lambda method, key: self.bucket_requests.append(method)
@@ -103,7 +105,6 @@ class Soak(BucketCase):
         urls = ",".join(node.address_url for node in self.nodes)
         self.sender = Sender(urls, self.bucket, options, env).start()
         self.addCleanup(self.sender.remove)
-        self.sender.until(lambda: "is complete" in self.sender.log())
 
     def start_prometheus(self):
         """With the shipped alerts. Returns when it has scraped every node."""
@@ -139,8 +140,8 @@ class Soak(BucketCase):
         with urllib.request.urlopen(url, timeout=harness.ANSWER_TIMEOUT_S) as answer:
             return [series["metric"] for series in json.load(answer)["data"]["result"]]
 
-    def run_phase(self, cycle, phase, seconds):
-        end = time.monotonic() + seconds
+    def run_phase(self, cycle, phase, end):
+        seconds = end - time.monotonic()
         if phase == "idle":
             working = in_background(time.sleep, seconds)
         else:
