@@ -12,7 +12,7 @@ PLOTS = [
     ("Bytes written, MB", MB, ["written", "tables written", "clients wrote"]),
     ("Resident memory, MB", MB, ["memory"]),
     ("Processor time, seconds", 1, ["processor"]),
-    ("Descriptors", 1, ["descriptors"]),
+    ("Descriptors", 1, ["descriptors", "open tables"]),
     ("Threads", 1, ["threads"]),
     ("Log lines", 1, ["log lines"]),
     ("Requests to the bucket", 1, ["bucket requests"]),

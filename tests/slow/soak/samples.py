@@ -10,6 +10,7 @@ import itertools
 import os
 import pathlib
 import re
+import statistics
 
 MIB = 1 << 20
 MEMTABLE_BYTES = 64 * MIB
@@ -20,6 +21,7 @@ SPACE_BUSY, SPACE_AT_REST, WRITE_FACTOR = 2.5, 1.3, 42
 # What must level off, with the noise that is allowed for: a factor, and an amount on top of it.
 LEVELS = {"memory": (1.15, 16 * MIB), "descriptors": (1.15, 8), "threads": (1, 3),
           "disk": (1.25, 0), "bucket": (1.25, 0)}
+IDLE_BACKUP_MEMORY_MAX = 32 * MIB
 # What must stand still in the last minute of an idle phase.
 STILL = ("tables written", "log lines", "bucket requests")
 
@@ -57,7 +59,7 @@ def measure_node(node):
         "tables": metrics["table_bytes"],
         "tables written": metrics["flush_bytes_total"] + metrics["compaction_written_bytes_total"],
         "clients wrote": metrics["user_write_bytes_total"],
-        "block cache": metrics["cache_bytes"]}
+        "open tables": metrics["tables_open"]}
 
 
 def is_idle_end(sample):
@@ -87,21 +89,26 @@ def find_broken_bounds(samples):
 
 
 def find_growth(samples):
-    """Compares the last cycle with those before it: their peaks, and their ends, where a leak is
-    easier to see. The cycles are alike, so an hour's growth is also that of a month."""
+    """Compares the last cycle with those of the first half, when busy and when idle. The cycles
+    are alike, so what grows in an hour continues for months."""
     last_cycle = samples[-1]["cycle"]
-    for when, chosen in ("at most", samples), ("when idle", list(filter(is_idle_end, samples))):
-        for name, (factor, amount) in LEVELS.items():
-            for owner in samples[-1]["figures"][name]:
-                values = collections.defaultdict(list)
-                for sample in chosen:
-                    values[sample["cycle"]].append(sample["figures"][name][owner])
+    moments = {"busy": [sample for sample in samples if sample["phase"] == "busy"],
+               "idle": [sample for sample in samples if is_idle_end(sample)]}
+    for (when, chosen), (name, (factor, amount)) in itertools.product(moments.items(),
+                                                                      LEVELS.items()):
+        for owner in samples[-1]["figures"][name]:
+            # Means, because it is chance whether a sample meets a short peak.
+            means = [statistics.mean(sample["figures"][name][owner] for sample in cycle)
+                     for _, cycle in itertools.groupby(chosen, lambda sample: sample["cycle"])]
+            before, now = max(means[:last_cycle // 2 + 1]), means[-1]
+            if now > before * factor + amount:
+                yield f"{name} of {owner} grows: when {when}, from {before:,.0f} to {now:,.0f}"
 
-                # With the middle cycle, since small steps would hide in the noise.
-                before = max(max(values[cycle]) for cycle in range(1, last_cycle // 2 + 2))
-                now = max(values[last_cycle])
-                if now > before * factor + amount:
-                    yield f"{name} of {owner} grows: {when} from {before:,} to {now:,}"
+
+def find_kept_buffers(samples):
+    for sample in filter(is_idle_end, samples):
+        if sample["figures"]["memory"]["backup"] > IDLE_BACKUP_MEMORY_MAX:
+            yield f"the backup keeps its buffers while idle in cycle {sample['cycle']}"
 
 
 def find_work_without_cause(samples):
@@ -115,5 +122,6 @@ def find_work_without_cause(samples):
 
 def find_problems(samples):
     """Returns a sentence for each promise that the samples break."""
-    checks = find_alerts, find_broken_bounds, find_growth, find_work_without_cause
+    checks = (find_alerts, find_broken_bounds, find_growth, find_kept_buffers,
+              find_work_without_cause)
     return sorted({problem for check in checks for problem in check(samples)})

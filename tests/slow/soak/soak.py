@@ -50,7 +50,7 @@ def checksums(place):
 class Soak(BucketCase):
     def setUp(self):
         super().setUp()
-        assert CYCLES >= 3, "growth does not show in fewer cycles"
+        assert CYCLES >= 5, "the bucket alone takes three cycles to level off"
         harness.DEFAULTS.clear()  # the settings of other tests; users have varved's own
         self.site = open_site(self)
         self.samples, self.bucket_requests = [], []

@@ -4,6 +4,7 @@
 #include "offsite/lines.h"
 #include "offsite/sender.h"
 #include "offsite/spans.h"
+#include "os/heap.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
@@ -51,6 +52,9 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
     struct varve_error error = {0};
     if (cli->store->client == NULL || cli->in_shell)
         return cli_fail(CLI_USAGE, "varve backup to needs a server, and does not run in the shell");
+
+    /* The command runs for months, so give the buffers of large uploads back to the system. */
+    heap_set_up(/* arenas */ 1, /* keep_large_buffers */ false);
 
     /* After the first signal, the last commits are still sent. A second one ends the process. */
     const struct sigaction action = {.sa_handler = on_signal,
