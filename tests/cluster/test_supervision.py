@@ -206,7 +206,12 @@ class Restarts(MembersCase):
         machines = self.make_group(3, cluster_timeout="3s").start().machines
         self.await_can_lose(machines[0].node, 1)
         machines = sorted(machines, key=lambda machine: int(member_id(machine.node), 16))
-        for machine in reversed(machines):
+
+        # The last in turn gets a head start of two of the watchdog's checks. Otherwise nodes that
+        # ignore the turns might keep them by chance.
+        machines[-1].member.deafen()
+        time.sleep(4)
+        for machine in machines[:-1]:
             machine.member.deafen()
 
         # Each line begins with its time.
