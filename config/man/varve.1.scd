@@ -423,9 +423,9 @@ is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group.
 
 *AWS_PROFILE*, *AWS_SHARED_CREDENTIALS_FILE*, *AWS_CONFIG_FILE*
 	The profile, and its files. The default is *default* in _~/.aws/credentials_ and
-	_~/.aws/config_. A profile that you name must exist. Its *region* and *endpoint_url* always apply,
-	and its keys or its *credential_process* if the keys above are not set. It is read again before
-	its keys expire, and when they are refused.
+	_~/.aws/config_. A profile that you name must exist. Its *region* and *endpoint_url* always apply.
+	Its keys or its *credential_process* are used if the keys above are not set. It is read again
+	before its keys expire, and when they are refused.
 
 *AWS_REGION*, *AWS_ENDPOINT_URL*, *AWS_CA_BUNDLE*
 	The bucket's region (by default us-east-1), the URL of a server other than Amazon's, and the
