@@ -444,6 +444,11 @@ static enum varve_status send_change(struct token_change *change, struct broadca
     json_decref(response);
     if (status == VARVE_NO_MEMORY)
         return error_no_memory(ret_error);
+
+    /* A node of 0.2.0 blames the syntax of a line that the administrator has never written. */
+    if (status == VARVE_CONFLICT && strstr(ret_error->text, "list of different scopes") != NULL)
+        return error_set(ret_error, status,
+                         "a node runs 0.2.0, which does not know the scope metrics; upgrade it");
     return status;
 }
 

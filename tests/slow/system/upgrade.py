@@ -201,8 +201,9 @@ class ScopeMetrics(unittest.TestCase):
                     return status != 503 and status
                 self.assertEqual(node.until(put), 200)
 
-    def check(self, nodes):
-        """The last node goes back to 0.2.0, and forth again."""
+    def check_refusal(self, nodes):
+        """The last node goes back to 0.2.0, and forth again. Then the token prometheus is created.
+        Returns another token."""
         new, old = nodes[0], nodes[-1]
         token = self.create(new, "app", "read,write")
         old.stop()
@@ -223,8 +224,11 @@ class ScopeMetrics(unittest.TestCase):
         start_with(NEW, old)
         self.assert_works(token, nodes)
         self.create(new, "prometheus", "metrics")
+        return token
 
-        # Whoever goes back too early can repair that.
+    def check_repair(self, nodes, token):
+        """The last node goes back too early. Another node of its group can repair that."""
+        new, old = nodes[-2:]
         old.stop()
         start_with(OLD, old)
         self.assert_works(new.token, nodes)
@@ -232,13 +236,22 @@ class ScopeMetrics(unittest.TestCase):
         self.assert_works(token, nodes)
 
     def test_a_cluster_with_one_old_node(self):
-        self.check(open_site(self).group("shop").start().nodes)
+        nodes = open_site(self).group("shop").start().nodes
+        self.check_repair(nodes, self.check_refusal(nodes))
+
+    def start_two_groups(self, nodes_of_second):
+        site = open_site(self)
+        start_groups([site.group("east", 1), site.group("west", nodes_of_second)])
+        varve(site.nodes[0], "cluster", "shard", site.nodes[0].url, site.nodes[1].url)
+        return site.nodes
 
     def test_an_old_node_in_another_group(self):
-        site = open_site(self)
-        start_groups([site.group("east", 1), site.group("west", 2)])
-        varve(site.nodes[0], "cluster", "shard", site.nodes[0].url, site.nodes[1].url)
-        self.check(site.nodes)
+        """Either node of that group may be asked, and refuse."""
+        nodes = self.start_two_groups(2)
+        self.check_repair(nodes, self.check_refusal(nodes))
+
+    def test_another_group_with_only_an_old_node(self):
+        self.check_refusal(self.start_two_groups(1))
 
 
 class NewFeatures(BucketCase):
