@@ -16,6 +16,32 @@
 
 /* The list in use */
 
+/* Refuses a single server's list that cannot be used, because serving without it would lock every
+ * application out. */
+static enum varve_status check_saved_list(struct varve_slice text, const char *path,
+                                          struct varve_error *ret_error)
+{
+    if (managed_list_version(text) == 0)
+        return error_set_path(ret_error, VARVE_INVALID, path,
+                              "the list of tokens is damaged, or was edited; move the file away, "
+                              "start varved, and give the right lines to `varve token import`");
+
+    struct token_list *list = NULL;
+    struct varve_error error = {0};
+    const enum varve_status status = token_list_parse(text, &list, &error);
+    token_list_free(list);
+    if (status == VARVE_NO_MEMORY)
+        return error_no_memory(ret_error);
+
+    /* The checksum is right, so a varved has written what this one does not understand. */
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, path,
+                              "a later release has written the list of tokens; run that release, "
+                              "and revoke the token in %s",
+                              error.text);
+    return VARVE_OK;
+}
+
 enum varve_status managed_tokens_open(struct service *service, struct varve_error *ret_error)
 {
     const struct service_config *config = service->config;
@@ -35,11 +61,9 @@ enum varve_status managed_tokens_open(struct service *service, struct varve_erro
     RETURN_UNLESS_OK(managed_file_read(&file, text, ret_error));
 
     /* A node starts with a damaged file, because etcd has the list. */
-    if (config_is_node(config) || text->size == 0 || managed_list_version(buf_slice(text)) != 0)
+    if (config_is_node(config) || text->size == 0)
         return VARVE_OK;
-    return error_set_path(ret_error, VARVE_INVALID, file.path,
-                          "the list of tokens is damaged, or was edited; move the file away, start "
-                          "varved, and give the right lines to `varve token import`");
+    return check_saved_list(buf_slice(text), file.path, ret_error);
 }
 
 void managed_tokens_reserve(struct service *service)

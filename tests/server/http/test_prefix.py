@@ -11,7 +11,7 @@ import struct
 
 import pytest
 
-from harness import Daemon, free_port, percent, url64
+from harness import Daemon, crc32c, free_port, percent, url64
 from resp import CommandCase
 from tokens import digest, write_private
 
@@ -26,15 +26,6 @@ RANGES = ["prefix=", "prefix=app", "prefix=app0", "start=app/", "end=app0", "sta
           "start=app/&end=app0%00", "start=y&end=zz", "after=app.&end=app0"]
 KNOW_NO_KEYS = {"/health", "/health/live", "/health/ready", "/version", "/openapi.json",
                 "/token", "/ui", "/ui/{file}"}
-
-
-def crc32c(data):
-    crc = 0xffffffff
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
-    return crc ^ 0xffffffff
 
 
 def forge(cursor, last_key, ahead):

@@ -11,8 +11,8 @@ import pytest
 
 from cluster import cluster_tool, new_secret, write_secret
 from disks import SmallDisk
-from harness import (Daemon, client_context, free_port, make_certificate, make_request, percent,
-                     require, require_namespaces, run_varved, varved_path)
+from harness import (Daemon, client_context, crc32c, free_port, make_certificate, make_request,
+                     percent, require, require_namespaces, run_varved, varved_path)
 from programs import run_varve, tool, varve_path
 from resp import Resp
 from tokens import digest, showing, write_private
@@ -239,6 +239,15 @@ class Commands(Secured):
             self.assertEqual(self.daemon.start(wait=False).wait_end(), 2)
             self.assertEqual(self.list.read_text(), damaged)
         self.assertEqual(self.daemon.log().count("list of tokens is damaged"), 3)
+
+    def test_a_list_of_a_later_release_stops_the_start(self):
+        self.create("shop", "write")
+        self.daemon.stop()
+        rest = self.list.read_bytes().partition(b", version")[2].replace(b"write", b"teleport")
+        rest = b", version" + rest
+        self.list.write_bytes(b"# varve tokens, checksum %08x%s" % (crc32c(rest), rest))
+        self.assertEqual(self.daemon.start(wait=False).wait_end(), 2)
+        self.assertRegex(self.daemon.log(), "a later release .* line 2")
 
     def test_a_change_that_cannot_be_saved_fails(self):
         token = self.create("app")

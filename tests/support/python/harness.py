@@ -694,6 +694,15 @@ def b64(data):
     return base64.b64encode(data).decode()
 
 
+def crc32c(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+    return crc ^ 0xffffffff
+
+
 def url64(data):
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
