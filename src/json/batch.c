@@ -132,7 +132,8 @@ static enum varve_status find_ops(struct validator *validator, struct op_list *l
     struct scanner scanner = scanner_of(validator->body);
     RETURN_UNLESS_OK(validator_check_shape(validator, validator->body));
     if (!scanner_is_next(&scanner, '{'))
-        return validator_stop(validator, BODY_FAULT_SYNTAX, "the body is not an object");
+        return validator_stop(validator, BODY_FAULT_SYNTAX,
+                              "the body is not an object like {\"ops\":[...]}");
 
     /* jansson parses the body without the array. If the scanner cannot split the array into its
      * elements, jansson gets the whole body and says what is wrong. */

@@ -402,6 +402,8 @@ static const char *hint_for_unknown(struct varve_slice name)
         "prefix",  "prefix64",  "start", "end",  "after",     "limit",     "keys_only", NULL};
     if (is_among(name, of_listing))
         return "; " PROBLEM_LIST_HINT;
+    if (slice_is(name, "encoding")) /* a GET under /kv/ takes it, so people try it on a PUT */
+        return "; a PUT under /kv/ has it in the body: {\"value\":\"text\",\"encoding\":\"utf8\"}";
     return slice_is(name, "raw") ? "; /raw/KEY takes and returns a plain value" : "";
 }
 

@@ -50,6 +50,14 @@ class Listing(Case):
         self.refused("POST", "/kv/range", 405, {"key": "YQ=="}, names="GET /kv/range")
 
 
+class Shapes(Case):
+    def test_the_error_shows_where_the_encoding_belongs(self):
+        self.refused("PUT", "/kv/k?encoding=utf8", 400, {"value": "Ada"}, names="in the body")
+
+    def test_the_error_shows_where_the_operations_belong(self):
+        self.refused("POST", "/kv/batch", 400, b'[{"op":"delete","key":"k"}]', JSON, names="ops")
+
+
 class Nulls(Case):
     """Serializers of typed languages write null for each member that is not set."""
 
