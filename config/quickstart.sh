@@ -20,6 +20,8 @@ export PATH CC
 . "$top/config/packaging/dependencies.sh"
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages
+# Only the examples need curl.
+command -v curl >/dev/null || install_packages curl || echo "Continuing without curl."
 
 [ -f build/build.ninja ] || meson setup build "$top" -Dbuildtype=release -Dtests=false
 ninja -C build
