@@ -235,6 +235,23 @@ class ScopeMetrics(unittest.TestCase):
         varve(new, "token", "revoke", "prometheus")
         self.assert_works(token, nodes)
 
+    def test_a_single_server_that_goes_back_too_early(self):
+        """It refuses its managed tokens, but keeps them, so another upgrade can repair that."""
+        node, = open_site(self).group("shop", 1).nodes
+        node.settings = {"secret_file": node.machine.site.secret_file, "peer_url": node.url}
+        node.start()
+        token = self.create(node, "app", "write")
+        self.create(node, "prometheus", "metrics")
+
+        def put_with(release):
+            node.stop()
+            start_with(release, node)
+            return node.request("PUT", "/raw/k", b"v", showing(token)).status
+
+        self.assertEqual([put_with(OLD), put_with(NEW)], [401, 200])
+        varve(node, "token", "revoke", "prometheus")
+        self.assertEqual(put_with(OLD), 200)
+
     def test_a_cluster_with_one_old_node(self):
         nodes = open_site(self).group("shop").start().nodes
         self.check_repair(nodes, self.check_refusal(nodes))
