@@ -20,7 +20,9 @@ SPACE_BUSY, SPACE_AT_REST, WRITE_FACTOR = 2.5, 1.3, 42
 
 # What must level off, with the noise that is allowed for: a factor, and an amount on top of it.
 LEVELS = {"memory": (1.15, 16 * MIB), "descriptors": (1.15, 8), "threads": (1, 3),
-          "disk": (1.25, 0), "bucket": (1.25, 0)}
+          "disk": (1.25, 0)}
+# The newest base, one for the retention period, and one in case the clock has jumped.
+BASES_KEPT = 3
 IDLE_BACKUP_MEMORY_MAX = 32 * MIB
 # What must stand still in the last minute of an idle phase.
 STILL = ("tables written", "log lines", "bucket requests")
@@ -105,6 +107,19 @@ def find_growth(samples):
                 yield f"{name} of {owner} grows: when {when}, from {before:,.0f} to {now:,.0f}"
 
 
+def find_unpruned(samples):
+    """The bucket keeps its last bases, and the changes since the oldest of them. The files that
+    only pruned bases name stay for a week, so an hour says nothing about those."""
+    idle = [sample for sample in samples if is_idle_end(sample)]
+    if any(sample["figures"]["bases"]["backup"] > BASES_KEPT for sample in idle):
+        yield "the bucket keeps too many bases"
+
+    when_full = next(sample for sample in idle if sample["cycle"] == BASES_KEPT)
+    before, now = (sample["figures"]["changes"]["backup"] for sample in (when_full, idle[-1]))
+    if now > 1.25 * before:
+        yield f"the changes in the bucket grow from {before:,} to {now:,} bytes"
+
+
 def find_kept_buffers(samples):
     for sample in filter(is_idle_end, samples):
         if sample["figures"]["memory"]["backup"] > IDLE_BACKUP_MEMORY_MAX:
@@ -122,6 +137,6 @@ def find_work_without_cause(samples):
 
 def find_problems(samples):
     """Returns a sentence for each promise that the samples break."""
-    checks = (find_alerts, find_broken_bounds, find_growth, find_kept_buffers,
+    checks = (find_alerts, find_broken_bounds, find_growth, find_unpruned, find_kept_buffers,
               find_work_without_cause)
     return sorted({problem for check in checks for problem in check(samples)})

@@ -162,6 +162,8 @@ class Soak(BucketCase):
         owners["backup"] = measure_process(self.sender.process.pid) | {
             "log lines": self.sender.log().count("\n"),
             "bucket": disk_bytes(self.folder),
+            "bases": len(list(self.folder.glob("*/base/*"))),
+            "changes": sum(map(disk_bytes, self.folder.glob("*/changes"))),
             "bucket requests": len(self.bucket_requests)}
         owners["follower"] = {"live": sum(copy.size for copy in self.follower.live().values())}
 
