@@ -106,7 +106,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync its WAL'
-          description: Every durable write waits that long. Check the disk (iostat -x 1).
+          description: Durable writes wait for the disk. Check it (iostat -x 1).
           runbook: monitoring.md#varveslowsyncs
       - alert: VarveConnectionsNearLimit
         expr: varve_http_connections / varve_http_connections_limit > 0.9
