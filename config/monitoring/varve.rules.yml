@@ -100,8 +100,12 @@ groups:
           summary: '{{ $labels.instance }} is about to stall writes until compaction has caught up'
           description: Write less, and check that the disk has free space.
           runbook: monitoring.md#varvecompactionbehind
+      # A quiet server syncs so rarely that a single slow sync is over 1 %. So count them too.
       - alert: VarveSlowSyncs
-        expr: histogram_quantile(0.99, rate(varve_wal_sync_duration_seconds_bucket[5m])) > 0.1
+        expr: |
+          histogram_quantile(0.99, rate(varve_wal_sync_duration_seconds_bucket[5m])) > 0.1
+          and increase(varve_wal_sync_duration_seconds_count[5m])
+            - ignoring (le) increase(varve_wal_sync_duration_seconds_bucket{le="0.1"}[5m]) >= 10
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -84,6 +84,8 @@ tests:
       - {series: 'varve_stall_seconds_total{instance="a"}', values: '0+15x30'}
       - {series: 'varve_slowdown_seconds_total{instance="a"}', values: '0+15x30'}
       - {series: 'varve_debt_ratio{instance="a"}', values: '1x30'}
+      - {series: 'varve_wal_sync_duration_seconds_count{instance="a"}', values: '0+60x30'}
+      - {series: 'varve_wal_sync_duration_seconds_bucket{instance="a", le="0.1"}', values: '0x30'}
       - {series: 'varve_wal_sync_duration_seconds_bucket{instance="a", le="0.2"}', values: '0x30'}
       - {series: 'varve_wal_sync_duration_seconds_bucket{instance="a", le="0.5"}', values: '0+60x30'}
       - {series: 'varve_wal_sync_duration_seconds_bucket{instance="a", le="+Inf"}', values: '0+60x30'}
@@ -125,6 +127,16 @@ tests:
           - {labels: '{alertname="VarveTokensRefused"}', value: 1}
           - {labels: '{alertname="VarveWritesSlowed"}', value: 1}
           - {labels: '{alertname="VarveWritesStalled"}', value: 1}
+
+  - name: one slow sync a minute is no alert, also if there are only few others
+    interval: 1m
+    input_series:
+      - {series: 'varve_wal_sync_duration_seconds_count', values: '0+12x30'}
+      - {series: 'varve_wal_sync_duration_seconds_bucket{le="0.1"}', values: '0+11x30'}
+      - {series: 'varve_wal_sync_duration_seconds_bucket{le="0.2"}', values: '0+12x30'}
+      - {series: 'varve_wal_sync_duration_seconds_bucket{le="+Inf"}', values: '0+12x30'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: VarveSlowSyncs}
 
   - name: the first 500s count, but not old ones that a new Prometheus finds
     interval: 1m
