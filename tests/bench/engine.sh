@@ -1,6 +1,7 @@
 #!/bin/sh
-# Compares the engine with Debian's packages of LevelDB and RocksDB, with equal settings:
-# microseconds per operation in the workloads of db_bench, with one thread and several.
+# Compares the engine with Debian's packages of LevelDB and RocksDB, microseconds per operation
+# in the workloads of db_bench, with one thread and several. All have varve's default sizes of cache
+# and write buffer, and its compression, lz4. Only LevelDB lacks that, and does not compress.
 #
 #   sh tests/bench/engine.sh
 #
@@ -41,8 +42,9 @@ EOF
 run() {
     column=$1 suffix=$2 benchmarks=$3
     shift 3
+    [ "$column" = LevelDB ] || set -- "$@" --compression=lz4
     "$build/tests/bench/varve-bench" "$@" --num="$num" --benchmarks="$benchmarks" --json \
-        --db="$work/db" >"$work/run.json" || fail "$column: $benchmarks"
+        --cache-bytes=256M --db="$work/db" >"$work/run.json" || fail "$column: $benchmarks"
     rm -rf "$work/db"
     note "$column" "$suffix" "$work/run.json"
 }
