@@ -10,7 +10,7 @@ MB = 1e6
 PLOTS = [
     ("Disk use, MB", MB, ["disk", "tables", "live"]),
     ("Bytes written, MB", MB, ["written", "tables written", "clients wrote"]),
-    ("Resident memory, MB", MB, ["memory"]),
+    ("Resident memory, MB", MB, ["memory", "block cache"]),
     ("Processor time, seconds", 1, ["processor"]),
     ("Descriptors", 1, ["descriptors", "open tables"]),
     ("Threads", 1, ["threads"]),

@@ -61,6 +61,7 @@ def measure_node(node):
         "tables": metrics["table_bytes"],
         "tables written": metrics["flush_bytes_total"] + metrics["compaction_written_bytes_total"],
         "clients wrote": metrics["user_write_bytes_total"],
+        "block cache": metrics["cache_bytes"],
         "open tables": metrics["tables_open"]}
 
 
