@@ -1,5 +1,5 @@
 #!/bin/sh
-# Compares the engine with Debian's packages of LevelDB and RocksDB, microseconds per operation
+# Compares the engine with Debian's packages of LevelDB and RocksDB: microseconds per operation
 # in the workloads of db_bench, with one thread and several. All have varve's default sizes of cache
 # and write buffer, and its compression, lz4. Only LevelDB lacks that, and does not compress.
 #
