@@ -9,11 +9,6 @@
 
 #include "base/minmax.h"
 
-/* A shared boundary (see plan/tiered.c) always ends an output table, however small. To avoid
- * many small tables, a plan has on average at most one per SHARED_BOUNDARY_TABLES *
- * `boundary_bytes` of input. */
-#define SHARED_BOUNDARY_TABLES 4u
-
 /* A table is tiny if it has less than this fraction of a full table or memtable. */
 #define TINY_TABLE_FRACTION 16u
 
@@ -224,9 +219,9 @@ enum varve_status plan_set_boundaries(struct compaction_plan *plan, const struct
 
     /* A hash of the key selects one in `boundary_mask + 1` boundaries as shared. A shared boundary
      * ends an output table however small that is. To avoid many small tables, halve their number
-     * until the inputs have enough bytes for SHARED_BOUNDARY_TABLES tables between two of them. */
-    while (inside.count / (plan->boundary_mask + 1) * bytes * SHARED_BOUNDARY_TABLES >
-           plan_bytes(plan))
+     * until the inputs have `bytes` for each. Not further: a unit can reach from one to the next,
+     * the gaps vary by chance, and the compaction of a unit needs its size in temporary space. */
+    while (inside.count / (plan->boundary_mask + 1) * bytes > plan_bytes(plan))
         plan->boundary_mask = 2 * plan->boundary_mask + 1;
     return VARVE_OK;
 }

@@ -509,3 +509,29 @@ TEST(all_scripts)
     for (size_t i = 0; i < sizeof scripts / sizeof scripts[0]; i++)
         script_check(&scripts[i]);
 }
+
+/* A unit can reach from one shared boundary to the next, and its compaction needs that much
+ * temporary space. So they are as dense as the least size of a table, here 8 bytes, allows. */
+TEST(a_compaction_has_a_shared_boundary_for_each_table_that_it_can_fill)
+{
+    static const struct {
+        unsigned level0_bytes, boundaries_per_shared_one;
+    } cases[] = {{64, 1}, {62, 2}, {32, 2}, {16, 4}};
+    char words[] = "trigger=2", text[256];
+    const struct compaction_policy policy = plan_text_policy(words);
+
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
+        const unsigned run_bytes = cases[i].level0_bytes / 2;
+        snprintf(text, sizeof text,
+                 "L0 r3 a-p:%u | r2 a-p:%u | "
+                 "L6 r1 a-b:64 c-d:64 e-f:64 g-h:64 i-j:64 k-l:64 m-n:64 o-p:64",
+                 run_bytes, run_bytes);
+        struct version *version = plan_text_version(text);
+        struct compaction_plan plan = {0};
+        must_ok(compaction_plan_make(version, &policy, &plan));
+        ck_assert_uint_eq(plan.boundary_count, 8);
+        ck_assert_uint_eq(plan.boundary_mask + 1, cases[i].boundaries_per_shared_one);
+        compaction_plan_deinit(&plan);
+        version_unref(version);
+    }
+}
