@@ -1,5 +1,5 @@
 """Puts the output of a benchmark into RESULTS.md, between <!-- NAME --> and <!-- end -->. Then
-derives the table in README.md and the picture from the tables of RESULTS.md.
+derives the tables in README.md and the picture from the tables of RESULTS.md.
 
     results.py [NAME COMMAND FILE]
 """
@@ -14,7 +14,7 @@ import picture
 
 HERE = pathlib.Path(__file__).resolve().parent
 
-# The rows of the table in README.md: title, benchmark and row.
+# The rows of the table of speeds in README.md: title, benchmark and row.
 SHOWN = [
     ("HTTP: durable PUTs per second", "http", "put, 32"),
     ("HTTP: GETs per second", "http", "get json, 32"),
@@ -24,12 +24,19 @@ SHOWN = [
     ("library: seek to a random key", "engine", "seekrandom"),
 ]
 # For each benchmark, its columns in RESULTS.md and their labels in README.md. varve's comes first.
-# The library is shown with checksums in software, because Debian's LevelDB has no other kind.
 STORES = {
     "http": {"varved": "", "webdis": "Redis behind webdis ", "etcd": "etcd's JSON gateway "},
     "cluster": {"varved": "", "etcd": "three etcds by gRPC "},
-    "engine": {"varve, crc in software": "", "LevelDB": "LevelDB ", "RocksDB": "RocksDB "},
+    "engine": {"varve": "", "LevelDB": "LevelDB ", "RocksDB": "RocksDB "},
 }
+
+# The rows of the table of disk use and bytes written in README.md: title and scenario.
+WEAR_SHOWN = [
+    ("a log whose oldest entries are deleted", "retention"),
+    ("a cache of large objects", "cache"),
+    ("random overwrites of 1 KB", "overwrites"),
+]
+WEAR_TABLE = re.compile(r"\| bytes written for each byte put \|\n.*\n((?:\|.*\n)+)")
 
 
 def section(page, name):
@@ -40,9 +47,11 @@ def replace(page, match, text):
     return page[:match.start(1)] + text + page[match.end(1):]
 
 
-def figure(page, name, row, column):
-    """The median in a cell; None if there is no such cell."""
+def figure(page, name, row, column, table_title=""):
+    """The median in the first such cell of a benchmark's tables; None if there is none."""
     for table in re.findall(r"(?:^\|.*\n)+", section(page, name)[1], re.M):
+        if not table.startswith("| " + table_title):
+            continue
         heads, *lines = ([cell.strip() for cell in line[1:-1].split("|")]
                          for line in table.splitlines())
         for cells in lines:
@@ -51,13 +60,23 @@ def figure(page, name, row, column):
     return None
 
 
-def shown(page):
+def speed_rows(page):
     for title, name, row in SHOWN:
         own, *others = (
             label + (f"{value:.1f} us" if name == "engine" else f"{round(value, -2):,.0f}")
             for column, label in STORES[name].items()
             for value in [figure(page, name, row, column)])
         yield f"| {title} | {own} | {', '.join(others)} |\n"
+
+
+def wear_rows(page):
+    def cell(scenario, table_title):
+        own, other = (figure(page, "wear", scenario, column, table_title)
+                      for column in ("varve, tiered", "RocksDB"))
+        return f"{own:.2f} (RocksDB {other:.2f})"
+
+    for title, scenario in WEAR_SHOWN:
+        yield f"| {title} | {cell(scenario, 'space')} | {cell(scenario, 'write')} |\n"
 
 
 def measured(command, path):
@@ -73,7 +92,8 @@ def main(name=None, *run):
     if name:
         page = replace(page, section(page, name), measured(*run))
     results.write_text(page, encoding="utf-8")
-    front = replace(front, picture.TABLE.search(front), "".join(shown(page)))
+    front = replace(front, picture.TABLE.search(front), "".join(speed_rows(page)))
+    front = replace(front, WEAR_TABLE.search(front), "".join(wear_rows(page)))
     readme.write_text(front, encoding="utf-8")
     (HERE / "figures.svg").write_text(picture.draw(picture.read_rows(front)) + "\n",
                                       encoding="utf-8")

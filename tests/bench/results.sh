@@ -1,13 +1,13 @@
 #!/bin/sh
-# Runs benchmarks in their short forms, and puts their tables into RESULTS.md. The table in
+# Runs benchmarks in their short forms, and puts their tables into RESULTS.md. The tables in
 # README.md and the picture follow.
 #
 #   sh tests/bench/results.sh [NAME]...
 #
-# The names are engine, scenarios, lmdb, http, cost, ycsb, raw, resp, ingest, import, changes,
+# The names are engine, scenarios, wear, lmdb, http, cost, ycsb, raw, resp, ingest, import, changes,
 # cluster and shards.
 #
-# Without arguments it runs all, which takes an hour on two processors. ROUNDS overrides
+# Without arguments it runs all, which takes two hours on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
 title="results"
 . "$(dirname "$0")/../support/script.sh"
@@ -16,7 +16,7 @@ settings_of() {
     case $1 in
     engine) echo "ROUNDS=${ROUNDS:-3} THREADS=2" ;;
     cost) ;;
-    scenarios) echo "ROUNDS=${ROUNDS:-1}" ;;
+    scenarios | wear) echo "ROUNDS=${ROUNDS:-1}" ;;
     http) echo "ROUNDS=${ROUNDS:-3} CONNECTIONS='32 256'" ;;
     resp) echo "ROUNDS=${ROUNDS:-3} REQUESTS=50000" ;;
     ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;
@@ -27,7 +27,7 @@ settings_of() {
 }
 
 [ $# -gt 0 ] ||
-    set -- engine scenarios lmdb http cost ycsb raw resp ingest import changes cluster shards
+    set -- engine scenarios wear lmdb http cost ycsb raw resp ingest import changes cluster shards
 prepare
 export SHOW_BUILD="$build"
 failed=
