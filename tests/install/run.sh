@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs a build and uses the installed files like another project would: the library through its
 # pkg-config file, shared and static, with the program of api/guides/library.md. It sets no search
-# path.
+# path for libraries or headers.
 #
 #   tests/install/run.sh BUILD_DIRECTORY
 set -u
@@ -11,6 +11,9 @@ cd "$(dirname "$0")/../.." || exit 1
 work=$(mktemp -d) || exit 1
 trap 'rm -rf "$work"' EXIT
 passed=0 failed=0
+
+# The caller's PATH may lack the installed programs, or find another installation first.
+PATH=/usr/local/bin:$PATH
 
 ok() {
     name=$1
