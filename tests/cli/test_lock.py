@@ -89,7 +89,7 @@ class Command(LockCase):
 
     def test_variables(self):
         holder = self.start("echo $VARVE_LOCK_REVISION $VARVE_LOCK_ID; %s --check-config; read x"
-                            % harness.varved_path(), "--ttl=1h")
+                            % shlex.quote(harness.varved_path()), "--ttl=1h")
         revision, holder_id = holder.stdout.readline().split()
         self.assertEqual([(item["revision"], item["value"]) for item in self.items()],
                          [(int(revision), holder_id)])

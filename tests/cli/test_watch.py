@@ -3,6 +3,7 @@
 import json
 import os
 import queue
+import shlex
 import signal
 import socket
 import subprocess
@@ -205,7 +206,7 @@ class Expirations(Case):
         """The command of the first commit deletes the key, so the probe after it misses the key."""
         self.put(["victim"], ttl=9000)
         self.put(["first"])
-        delete = "%s --url %s del victim" % (varve_path(), self.url)
+        delete = shlex.join([varve_path(), "--url", self.url, "del", "victim"])
         _, line = self.watch("--expirations", "--initial", "--exec",
                              'cat; test -e "%s" || { touch "%s"; %s; }'
                              % (*[self.own.dir + "/done"] * 2, delete))

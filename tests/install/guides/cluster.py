@@ -275,7 +275,8 @@ class Shell:
 def install_stand_ins(work):
     programs = work / 'bin'
     programs.mkdir()
-    systemctl = f'#!/bin/sh\nexec {sys.executable} {TOP}/tests/install/guides/systemctl.py "$@"\n'
+    stand_in = shlex.join([sys.executable, f'{TOP}/tests/install/guides/systemctl.py'])
+    systemctl = f'#!/bin/sh\nexec {stand_in} "$@"\n'
     # The machines have no users of their own.
     idle = dict.fromkeys(('groupadd', 'chgrp'), '#!/bin/sh\n')
     for name, text in {'ssh': SSH, 'systemctl': systemctl, **idle}.items():
