@@ -87,8 +87,9 @@ class UndoCase(BucketCase):
         with unittest.mock.patch.multiple(self, bucket=backup, key_args=[]):
             return self.undo("user/", "--yes", *args, code=code)
 
-    def moment(self):
-        """A time after all writes so far, and before the next."""
+    def let_the_clock_advance(self):
+        """Gives the next write a later time than all so far. Returns a time between them, which
+        holds only for a single server: a cluster's clock can trail this machine's."""
         now_ms = int(time.time() * 1000) + 1
         harness.until(lambda: time.time() * 1000 > now_ms + 2)
         return utc(now_ms)
@@ -101,10 +102,13 @@ class UndoCase(BucketCase):
 
         # Writes to other keys do not matter.
         self.put(["other"], b"")
-        reached = self.moment()
+        self.let_the_clock_advance()
         self.put([price], b"2")
+
+        # The bucket suffices up to the millisecond before that put, by the store's own clock.
+        unsent_ms = self.ask("GET", "/kv/" + price).json()["modified_at_ms"]
+        reached, unsent = utc(unsent_ms - 1), utc(unsent_ms)
         self.ask("DELETE", "/kv/" + banned)
-        unsent = self.moment()
         self.ask("DELETE", "/kv/" + price)
         self.ask("DELETE", "/kv/other")
 
@@ -194,7 +198,7 @@ class OneNode(UndoCase):
         self.put(["user/a"], b"good")
         self.back_up()
         written = time.time()
-        moment = self.moment()
+        moment = self.let_the_clock_advance()
         self.put(["user/a"], b"imported", modified_at_ms=int(written * 1000))
         self.undo("user/", "--until", moment, "--overwrite", "--yes")
         self.assertEqual(self.content(), {"user/a": (b64(b"good"), None)})
