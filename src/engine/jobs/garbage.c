@@ -7,6 +7,7 @@
 
 #include <stdlib.h>
 
+#include "base/hash.h"
 #include "base/minmax.h"
 #include "engine/core/background.h"
 #include "engine/core/core.h"
@@ -26,6 +27,9 @@
 /* During a trickle it must also be this much, or a tiny store would flush for every few deletes. */
 #define TRICKLE_UNFLUSHED_BYTES_MIN 65536.0
 
+/* A sample gets one more point for this many tables. A large store takes many samples while it is
+ * cleaned, and one that errs low would end the work, so each must be more exact. */
+#define TABLES_PER_POINT 16u
 /* A table is marked on the evidence of at least this many points. */
 #define TABLE_POINTS 64u
 /* The job ends after this many marks, to leave the worker to compactions. The next sample follows
@@ -62,6 +66,12 @@ static struct garbage_survey last_survey(struct garbage *garbage)
     const struct garbage_survey last = garbage->mu.last;
     mutex_unlock(&garbage->mu.lock);
     return last;
+}
+
+bool garbage_is_within_limit(struct garbage *garbage)
+{
+    const struct garbage_survey last = last_survey(garbage);
+    return last.pause_until_us != 0 && !last.must_repeat; /* each sample sets a pause */
 }
 
 uint64_t garbage_live_bytes(struct garbage *garbage, uint64_t tables_bytes)
@@ -114,9 +124,9 @@ void garbage_check_after_pause(struct garbage *garbage)
     if (env_mono_us(core->env) < last.pause_until_us)
         return;
 
-    /* A sample always examines the same places in the tables, so without one of these events its
-     * result would be the same too. The GC horizon (keep.sequence) moves with each write, and when
-     * the oldest snapshot is released. */
+    /* The same tables give the same sample points, so without one of these events the result would
+     * be the same too. The GC horizon (keep.sequence) moves with each write, and when the oldest
+     * snapshot is released. */
     const struct snapshots_keep keep = version_set_keep(garbage->compactions->versions);
     if (last.must_repeat || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
         atomic_load(&core->figures.tables_bytes) != last.tables_bytes ||
@@ -131,14 +141,14 @@ void garbage_check_after_pause(struct garbage *garbage)
 /* A sample of all tables. */
 struct store_sample {
     struct garbage_sampler sampler;
-    uint64_t step_bytes;
+    struct garbage_points points;
     struct garbage_sample *tables; /* in the order of version->by_id */
     double bytes[FATE_COUNT];      /* how the size of all tables divides */
 };
 
 /* Estimates how many bytes of all tables are live, and how many are each kind of garbage (enum
  * entry_fate), in sample->bytes. For that it examines a few hundred sample points, which are byte
- * offsets in the files, one in every `step_bytes`. The caller frees sample->tables. */
+ * offsets in the files. The caller frees sample->tables. */
 static enum varve_status store_sample_take(const struct core *core, struct store_sample *sample)
 {
     const struct version *version = sample->sampler.read_state->version;
@@ -147,18 +157,24 @@ static enum varve_status store_sample_take(const struct core *core, struct store
     if (sample->tables == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
-    /* The step is a power of two, so that a small flush does not move the points of other tables.
-     * Otherwise chance would sooner or later push a store that is near a limit over it. */
-    sample->step_bytes = 1;
-    while (2 * sample->step_bytes * GARBAGE_STORE_POINTS <= tables_bytes)
-        sample->step_bytes *= 2;
+    /* The points move whenever the tables change. If they stayed, rewrites would clean exactly the
+     * places that samples examine, and all other garbage would never be seen. They move at no other
+     * time, so that neither a repetition nor a restart finds new work by chance. */
+    const uint64_t count = GARBAGE_STORE_POINTS + version->by_id.count / TABLES_PER_POINT;
+    sample->points.step_bytes = 1 + tables_bytes / count;
+    for (size_t t = 0; t < version->by_id.count; t++)
+        sample->points.seed =
+            hash_mix(sample->points.seed + version->by_id.tables[t]->meta.file_id);
 
     unsigned points = 0;
+    uint64_t start = 0; /* of the next table, if all are laid end to end */
     for (size_t t = 0; t < version->by_id.count; t++) {
+        struct table *table = version->by_id.tables[t];
         if (core_is_closing(core))
             return VARVE_CANCELLED;
-        RETURN_UNLESS_OK(garbage_sample_table(&sample->sampler, version->by_id.tables[t],
-                                              sample->step_bytes, &sample->tables[t]));
+        RETURN_UNLESS_OK(garbage_sample_table(&sample->sampler, table, start, sample->points,
+                                              &sample->tables[t]));
+        start += table->meta.file_bytes;
         points += sample->tables[t].points;
         for (size_t fate = 0; fate < FATE_COUNT; fate++)
             sample->bytes[fate] += sample->tables[t].fates[fate];
@@ -200,9 +216,11 @@ static enum varve_status tables_mark(const struct core *core, struct store_sampl
 
         /* In a large store, few of the sample points fall into any one table, which is too little
          * evidence. So sample this table again, more densely. */
+        const struct garbage_points dense = {
+            .step_bytes = 1 + table->meta.file_bytes / TABLE_POINTS, .seed = sample->points.seed};
         if (found->points < TABLE_POINTS)
-            RETURN_UNLESS_OK(garbage_sample_table(
-                &sample->sampler, table, 1 + table->meta.file_bytes / TABLE_POINTS, found));
+            RETURN_UNLESS_OK(
+                garbage_sample_table(&sample->sampler, table, /* start */ 0, dense, found));
         const double share = min_double(1, found->fates[FATE_DROPPABLE] / found->points);
         if (share >= share_min) {
             /* This is the mark; the planner of compactions looks for it. */

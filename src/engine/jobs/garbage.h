@@ -11,9 +11,9 @@
 struct background;
 struct wal_set;
 
-/* A sample of the store has from this many points to twice as many. The standard error of a share
- * is then at most 3.5 percentage points. */
-#define GARBAGE_STORE_POINTS 200u
+/* A sample of the store has this many points, and more in a large store. The standard error of a
+ * share is then at most 2.9 percentage points. */
+#define GARBAGE_STORE_POINTS 300u
 
 /* The less a store has to do, the less garbage it keeps. */
 enum garbage_activity {
@@ -61,6 +61,9 @@ void garbage_check_after_pause(struct garbage *garbage);
  * rewrite if that pays. This is a background job: it blocks on the disk, and one runs at a time. A
  * failure is logged, and the sample is repeated later. */
 void garbage_sample_and_act(struct garbage *garbage);
+
+/* True if a sample has been taken since the open, and the last one has found nothing to do. */
+bool garbage_is_within_limit(struct garbage *garbage);
 
 /* Estimates how many of the current `tables_bytes` a full compaction would leave. */
 uint64_t garbage_live_bytes(struct garbage *garbage, uint64_t tables_bytes);

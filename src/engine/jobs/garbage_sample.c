@@ -243,18 +243,26 @@ static enum varve_status block_find(struct index_cursor *index, uint64_t offset,
     return index_cursor_handle(index, low, ret_handle);
 }
 
-/* The offset of a table's point number `i`. It lies anywhere in its step, so that periodic data
- * cannot hide garbage. */
-static uint64_t point_offset(const struct table *table, uint64_t step_bytes, uint64_t i)
+/* The offset of point number `i` in the files laid end to end. It lies anywhere in its step, so
+ * that periodic data cannot hide garbage. */
+static uint64_t point_offset(struct garbage_points points, uint64_t i)
 {
-    return i * step_bytes + hash_mix(hash_mix(table->meta.file_id) + i) % step_bytes;
+    return i * points.step_bytes + hash_mix(points.seed + i) % points.step_bytes;
+}
+
+/* The number of points below `offset`, which is also the number of the next one. */
+static uint64_t points_before(struct garbage_points points, uint64_t offset)
+{
+    const uint64_t step = offset / points.step_bytes;
+    return point_offset(points, step) < offset ? step + 1 : step;
 }
 
 /* Reads the data block at each of the table's `sample->points` sample points, and adds its live and
- * garbage shares to `sample`. */
-static enum varve_status points_add(struct sampling *sampling, uint64_t step_bytes,
-                                    struct garbage_sample *sample)
+ * garbage shares to `sample`. The table begins at the offset `start`. */
+static enum varve_status points_add(struct sampling *sampling, uint64_t start,
+                                    struct garbage_points points, struct garbage_sample *sample)
 {
+    const uint64_t first = points_before(points, start);
     struct index_cursor *index = &sampling->index;
     struct block_handle handle = {0}, fetched = {0};
     struct block_ref block = {0};
@@ -267,7 +275,7 @@ static enum varve_status points_add(struct sampling *sampling, uint64_t step_byt
 
     for (unsigned i = 0; status == VARVE_OK && i < sample->points; i++) {
         const uint64_t offset =
-            (uint64_t)(scale * (double)point_offset(sampling->table, step_bytes, i));
+            (uint64_t)(scale * (double)(point_offset(points, first + i) - start));
         status = block_find(index, offset, &handle);
         if (status == VARVE_OK && handle.offset != fetched.offset) { /* else reuse the block */
             index->fetcher->release(index->fetcher, &block);
@@ -283,13 +291,12 @@ static enum varve_status points_add(struct sampling *sampling, uint64_t step_byt
 }
 
 enum varve_status garbage_sample_table(struct garbage_sampler *sampler, struct table *table,
-                                       uint64_t step_bytes, struct garbage_sample *ret_sample)
+                                       uint64_t start, struct garbage_points points,
+                                       struct garbage_sample *ret_sample)
 {
-    /* Each whole step has a point. That of the last step may lie beyond the end of the file. */
-    const uint64_t steps = table->meta.file_bytes / step_bytes;
-    *ret_sample = (struct garbage_sample){.points = (unsigned)steps};
-    if (point_offset(table, step_bytes, steps) < table->meta.file_bytes)
-        ret_sample->points++;
+    const uint64_t end = start + table->meta.file_bytes;
+    *ret_sample = (struct garbage_sample){
+        .points = (unsigned)(points_before(points, end) - points_before(points, start))};
     if (ret_sample->points == 0 || table_is_quarantined(table)) {
         ret_sample->fates[FATE_LIVE] = ret_sample->points;
         return VARVE_OK;
@@ -310,7 +317,7 @@ enum varve_status garbage_sample_table(struct garbage_sampler *sampler, struct t
     if (status == VARVE_OK) {
         index_cursor_init(&sampling.index, table_handle_reader(open), table_cache_fetcher(tables),
                           /* fill */ false);
-        status = points_add(&sampling, step_bytes, ret_sample);
+        status = points_add(&sampling, start, points, ret_sample);
     }
     if (status != VARVE_OK) /* have it checked for damage; in quarantine it is skipped */
         table_cache_suspect(tables, table, status);

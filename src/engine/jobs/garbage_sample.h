@@ -32,12 +32,20 @@ struct garbage_sampler {
     uint64_t next_expiry_ms;
 };
 
-/* Estimates the garbage in a table by examining one point (the block at a byte offset) in every
- * `step_bytes` of its file, so a smaller table may have none. The same table and step always give
- * the same points. A quarantined table counts as live. Blocks on the disk. VARVE_IO, VARVE_CORRUPT,
- * VARVE_NO_MEMORY, VARVE_NO_FILES. */
+/* Where a sample looks. Think of the table files as laid end to end, and cut into equal steps. Each
+ * step has one point, a byte offset that is chosen at random within it (stratified sampling). */
+struct garbage_points {
+    uint64_t step_bytes;
+    uint64_t seed; /* the same seed and step always give the same points */
+};
+
+/* Estimates the garbage in a table by examining the block at each point that falls into it. The
+ * table begins at the offset `start` of the files laid end to end; one that is smaller than a step
+ * may get no point. A quarantined table counts as live. Blocks on the disk. VARVE_IO,
+ * VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. */
 MUST_CHECK enum varve_status garbage_sample_table(struct garbage_sampler *sampler,
-                                                  struct table *table, uint64_t step_bytes,
+                                                  struct table *table, uint64_t start,
+                                                  struct garbage_points points,
                                                   struct garbage_sample *ret_sample);
 
 #endif
