@@ -23,7 +23,7 @@ struct compaction {
     struct compaction_plan plan;
     struct snapshots_keep keep;
     struct quarantine quarantine;
-    struct table_probes probes; /* open during the merge, if probes_other_runs */
+    struct table_probes probes; /* open during the merge, if it is in place */
     bool for_reads;             /* as in the task */
     bool must_verify_inputs;    /* an input table may be damaged */
     bool outputs_unreadable;    /* an output table could not be read back */
@@ -33,16 +33,10 @@ struct compaction {
     struct manifest_edit edit;
 };
 
-/* True if the compaction finds its garbage by looking up keys in the runs that it leaves out. */
-static bool probes_other_runs(const struct compaction_plan *plan)
-{
-    return plan->garbage_bytes > 0;
-}
-
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
     struct compaction *compaction = context;
-    if (probes_other_runs(&compaction->plan))
+    if (compaction->plan.in_place)
         return table_probes_older_may_hold(&compaction->probes, user_key);
     return compaction_older_readable_may_hold(compaction->version, &compaction->plan, user_key) ||
            quarantine_may_hold(&compaction->quarantine, user_key);
@@ -90,7 +84,7 @@ static enum varve_status input_open(struct compaction *compaction,
     return status;
 }
 
-/* Opens the input of a rewrite for garbage: tables of one run, without the entries that newer runs
+/* Opens the input of a rewrite in place: tables of one run, without the entries that newer runs
  * hide. The memtables hide nothing here, because a power failure may still undo their writes. */
 static enum varve_status unhidden_input_open(struct compaction *compaction,
                                              struct entry_iterator **ret_input)
@@ -222,7 +216,7 @@ static enum varve_status sources_write_back(struct compaction *compaction, struc
 /* Opens the plan's inputs and merges them into output tables. */
 static enum varve_status sources_merge(struct compaction *compaction, struct merge_job *job)
 {
-    if (probes_other_runs(&compaction->plan))
+    if (compaction->plan.in_place)
         RETURN_UNLESS_OK(unhidden_input_open(compaction, &job->input));
     else
         RETURN_UNLESS_OK(input_open(compaction, &job->input));
@@ -499,10 +493,10 @@ static void plan_register_locked(struct compaction *compaction, const struct com
     struct compactions *all = compaction->all;
     struct compaction_plan *plan = &compaction->plan;
 
-    /* Clear the garbage estimates that have caused a rewrite, so that it is tried only once. If it
+    /* Clear the garbage estimate that has caused a rewrite, so that it is tried only once. If it
      * fails, a later sample of the tables finds the garbage again. */
-    for (size_t t = 0; plan->garbage_bytes > 0 && t < plan->sources[0].run.table_count; t++)
-        atomic_store(&plan->sources[0].run.tables[t]->garbage_bytes, 0);
+    if (plan->garbage_bytes > 0)
+        atomic_store(&plan->sources[0].run.tables[0]->garbage_bytes, 0);
 
     compaction->for_reads = task->for_reads;
     if (task->for_reads) /* not COMPACTION_MANUAL: no caller has asked for it */

@@ -276,8 +276,13 @@ static enum varve_status planners_try(const struct version *version,
                                       const struct compaction_policy *policy,
                                       struct compaction_plan *plan)
 {
-    /* Tables that a range tombstone hides as a whole go first, because dropping them is free. */
+    const bool is_manual = policy->mode == COMPACTION_ON_REQUEST;
+
+    /* First what is free, because it only changes the manifest: dropping tables that a range
+     * tombstone hides as a whole, and moving tables so that there are fewer runs. */
     RETURN_UNLESS_OK(plan_range_drop(version, policy, plan));
+    if (plan_is_empty(plan) && !is_manual && policy->style == VARVE_COMPACTION_TIERED)
+        RETURN_UNLESS_OK(plan_move_to_older_run(version, policy, plan));
     if (!plan_is_empty(plan))
         return VARVE_OK;
 
@@ -287,11 +292,12 @@ static enum varve_status planners_try(const struct version *version,
     else
         RETURN_UNLESS_OK(compaction_plan_around(version, policy, plan));
 
-    /* Last the rewrites that only drop garbage. Those for range tombstones may free little, so they
-     * run only on request, or to keep the list of tombstones from filling up. */
-    const bool is_manual = policy->mode == COMPACTION_ON_REQUEST;
+    /* Last the rewrites in place. Those for range tombstones may free little, so they run only on
+     * request, or to keep the list of tombstones from filling up. */
     if (plan_is_empty(plan) && !is_manual)
         RETURN_UNLESS_OK(plan_garbage(version, policy, plan));
+    if (plan_is_empty(plan) && !is_manual)
+        RETURN_UNLESS_OK(plan_merge_tiny_tables(version, policy, plan));
     if (plan_is_empty(plan) && (is_manual || range_list_is_long(version->ranges)))
         return plan_range_rewrite(version, policy, plan);
     return VARVE_OK;

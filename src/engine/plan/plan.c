@@ -88,12 +88,17 @@ static bool plan_has(const struct compaction_plan *plan, const struct table *tab
     return false;
 }
 
-/* True if for every key all entries of `a` are newer than those of `b`, and remain above them. The
- * tables of a recheck may be in any level from its output level down. */
+/* True if for every key all entries of `a` are newer than those of `b`, and remain above them. */
 static bool plan_is_above(const struct compaction_plan *a, const struct compaction_plan *b)
 {
-    return !a->recheck && a->output_level <= b->sources[0].level &&
-           a->output_level < b->output_level;
+    if (a->recheck) /* its tables may be in any level from its output level down */
+        return false;
+
+    /* A merge in place also covers the gaps between its inputs. There, `b` may have tables of the
+     * same level that are newer. */
+    if (a->in_place && a->output_level == b->sources[0].level)
+        return false;
+    return a->output_level <= b->sources[0].level && a->output_level < b->output_level;
 }
 
 bool compaction_plans_agree(const struct compaction_plan *a, const struct compaction_plan *b)

@@ -110,14 +110,14 @@ struct compaction_plan {
     size_t boundary_count;
     uint64_t boundary_bytes;
     uint64_t boundary_mask;
-    bool move;     /* a trivial move: nothing overlaps, so the tables only change their level */
-    bool recheck;  /* only verifies quarantined tables again */
-    bool inspect;  /* only verifies a table in which a read found damage */
-    bool drop;     /* range tombstones hide all entries, so the tables are removed unread */
-    bool in_place; /* rewrites tables of one run, and leaves the outputs in that run */
-    /* With `in_place`: the bytes that the rewrite is estimated to free. Unless this is 0, the
-     * rewrite looks up its keys in the other runs, and so drops what newer runs hide. */
-    uint64_t garbage_bytes;
+    bool move;    /* a trivial move: nothing overlaps, so the tables only change their level */
+    bool recheck; /* only verifies quarantined tables again */
+    bool inspect; /* only verifies a table in which a read found damage */
+    bool drop;    /* range tombstones hide all entries, so the tables are removed unread */
+    /* Rewrites tables of one run, and leaves the output in that run. The rewrite looks up its keys
+     * in the other runs, and so drops what newer runs hide. */
+    bool in_place;
+    uint64_t garbage_bytes; /* with `in_place`: what a sample expects the rewrite to free */
     enum compaction_reason reason;
 };
 

@@ -64,6 +64,22 @@ MUST_CHECK enum varve_status plan_range_rewrite(const struct version *version,
                                                 struct compaction_plan *plan);
 
 /*
+ * Plans that bound the numbers of runs and of files. Pure.
+ */
+
+/* Plans a trivial move of those tables of a run that overlap nothing in the next older run of their
+ * tier. They join that run. The plan stays empty if there are none that can be moved now. */
+MUST_CHECK enum varve_status plan_move_to_older_run(const struct version *version,
+                                                    const struct compaction_policy *policy,
+                                                    struct compaction_plan *plan);
+
+/* Plans to merge neighbors in a run that are tiny even together. The plan stays empty if there are
+ * none that can be merged now. */
+MUST_CHECK enum varve_status plan_merge_tiny_tables(const struct version *version,
+                                                    const struct compaction_policy *policy,
+                                                    struct compaction_plan *plan);
+
+/*
  * Plans compactions for versions without damaged tables, in the configured style. Pure.
  */
 

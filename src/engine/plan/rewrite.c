@@ -5,13 +5,8 @@
  */
 #include "engine/plan/planners.h"
 
-#include <assert.h>
-
 #include "base/minmax.h"
 #include "engine/plan/units.h"
-
-/* A table is small if it has less than this fraction of `table_bytes`. */
-#define SMALL_TABLE_FRACTION 8u
 
 /* The deepest level that has tables; 0 if there are none. */
 static size_t deepest_level(const struct version *version)
@@ -20,23 +15,6 @@ static size_t deepest_level(const struct version *version)
     while (deepest > 0 && version->levels[deepest].run_count == 0)
         deepest--;
     return deepest;
-}
-
-/* Plans a job on `tables`, which are consecutive in one run, that leaves its outputs in that run.
- * `plan` must be empty, and stays so if a running compaction is in the way. */
-static enum varve_status plan_in_run(const struct compaction_policy *policy,
-                                     struct table_list tables, struct compaction_plan *plan)
-{
-    assert(plan_is_empty(plan));
-    *plan = (struct compaction_plan){
-        .output_level = tables.tables[0]->meta.level,
-        .output_run_id = tables.tables[0]->meta.run_id,
-        .output_bytes = UINT64_MAX, /* one output table, of any size */
-        .reason = COMPACTION_GARBAGE,
-    };
-    RETURN_UNLESS_OK(plan_add_tables(plan, tables));
-    plan_finish_or_clear(policy, plan);
-    return VARVE_OK;
 }
 
 /*
@@ -107,27 +85,11 @@ enum varve_status plan_manual_rewrite(const struct version *version,
  * Tables in which a sample has found enough garbage; see "Garbage" in engine/jobs/README.md.
  */
 
-/* Returns the table at `index` of the run, and the one before it if that is small. Otherwise a log
- * of which few entries survive would leave ever more tiny tables. */
-static struct table_list with_small_predecessor(const struct compaction_policy *policy,
-                                                const struct run *run, size_t index,
-                                                uint64_t garbage_bytes)
-{
-    /* The rewrite must still pay, so the other table may take a quarter of what is freed. */
-    const uint64_t bytes_max =
-        min_u64(policy->table_bytes / SMALL_TABLE_FRACTION, garbage_bytes / 4);
-    if (index == 0 || run->tables[index - 1]->meta.file_bytes > bytes_max ||
-        table_is_quarantined(run->tables[index - 1]))
-        return (struct table_list){&run->tables[index], 1};
-    return (struct table_list){&run->tables[index - 1], 2};
-}
-
 enum varve_status plan_garbage(const struct version *version,
                                const struct compaction_policy *policy, struct compaction_plan *plan)
 {
-    const size_t deepest = deepest_level(version);
     double best_share = 0;
-    for (size_t l = 0; l <= deepest; l++)
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
             for (size_t t = 0; t < run->table_count; t++) {
@@ -137,20 +99,14 @@ enum varve_status plan_garbage(const struct version *version,
                 if (share <= best_share)
                     continue;
 
-                /* Merge a small neighbor into it, so that tiny tables do not pile up. The tiered
-                 * style does so only in the deepest level: above it, a wider table would make
-                 * later compactions larger. */
-                struct table_list tables = {&run->tables[t], 1};
-                if (l == deepest || policy->style == VARVE_COMPACTION_LEVELED)
-                    tables = with_small_predecessor(policy, run, t, garbage_bytes);
                 struct compaction_plan better = {0};
-                RETURN_UNLESS_OK(plan_in_run(policy, tables, &better));
+                RETURN_UNLESS_OK(
+                    plan_in_place(policy, (struct table_list){&run->tables[t], 1}, &better));
                 if (plan_is_empty(&better))
                     continue; /* a running compaction is in the way */
 
                 compaction_plan_deinit(plan);
                 *plan = better;
-                plan->in_place = true;
                 plan->garbage_bytes = garbage_bytes;
                 best_share = share;
             }
@@ -198,7 +154,7 @@ static enum varve_status plan_under_tombstones(const struct version *version,
                     if (chosen.count == 0)
                         continue;
 
-                    RETURN_UNLESS_OK(plan_in_run(policy, chosen, plan));
+                    RETURN_UNLESS_OK(plan_in_place(policy, chosen, plan));
                     if (!plan_is_empty(plan))
                         return VARVE_OK;
                     /* A running compaction blocks them, so continue after them. */
@@ -235,7 +191,5 @@ enum varve_status plan_range_rewrite(const struct version *version,
                                      const struct compaction_policy *policy,
                                      struct compaction_plan *plan)
 {
-    enum varve_status status = plan_under_tombstones(version, policy, choose_needing, 1, plan);
-    plan->in_place = !plan_is_empty(plan);
-    return status;
+    return plan_under_tombstones(version, policy, choose_needing, 1, plan);
 }

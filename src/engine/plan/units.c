@@ -4,6 +4,7 @@
  */
 #include "engine/plan/units.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -244,8 +245,7 @@ uint64_t plan_bytes(const struct compaction_plan *plan)
     return bytes;
 }
 
-/* True if a table of this size would be tiny beside those that a store under load writes. */
-static bool is_tiny(const struct compaction_policy *policy, uint64_t bytes)
+bool size_is_tiny(const struct compaction_policy *policy, uint64_t bytes)
 {
     return bytes < min_u64(policy->table_bytes, policy->memtable_bytes) / TINY_TABLE_FRACTION;
 }
@@ -253,7 +253,7 @@ static bool is_tiny(const struct compaction_policy *policy, uint64_t bytes)
 bool plan_can_move(const struct compaction_policy *policy, const struct compaction_plan *plan)
 {
     /* A merge joins tiny runs. After a move, they might remain separate files forever. */
-    if (plan->source_count > 1 && is_tiny(policy, plan_bytes(plan) / plan->source_count))
+    if (plan->source_count > 1 && size_is_tiny(policy, plan_bytes(plan) / plan->source_count))
         return false;
 
     const bool enters_last_level = plan->output_level + 1 == policy->max_levels;
@@ -307,7 +307,8 @@ void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
 
     /* Keep the plan if the runs justify rewriting the tables below them. Tiny runs never do, even
      * if they overlap nothing there, because they would become a tiny table. */
-    if (merge_pays(newer_bytes, plan_bytes(plan) - newer_bytes) && !is_tiny(policy, newer_bytes))
+    if (merge_pays(newer_bytes, plan_bytes(plan) - newer_bytes) &&
+        !size_is_tiny(policy, newer_bytes))
         return;
 
     /* Merge the two newest runs. Add the next older one only when the merged size has reached the
@@ -397,6 +398,22 @@ void plan_finish_or_clear(const struct compaction_policy *policy, struct compact
         compaction_plan_deinit(plan);
         return;
     }
+}
+
+enum varve_status plan_in_place(const struct compaction_policy *policy, struct table_list tables,
+                                struct compaction_plan *plan)
+{
+    assert(plan_is_empty(plan));
+    *plan = (struct compaction_plan){
+        .output_level = tables.tables[0]->meta.level,
+        .output_run_id = tables.tables[0]->meta.run_id,
+        .output_bytes = UINT64_MAX, /* one output table, of any size */
+        .in_place = true,
+        .reason = COMPACTION_GARBAGE,
+    };
+    RETURN_UNLESS_OK(plan_add_tables(plan, tables));
+    plan_finish_or_clear(policy, plan);
+    return VARVE_OK;
 }
 
 uint64_t level_newest_run(const struct version *version, const struct compaction_policy *policy,

@@ -58,6 +58,9 @@ MUST_CHECK enum varve_status plan_set_boundaries(struct compaction_plan *plan,
 struct key_range plan_range(const struct compaction_plan *plan);
 uint64_t plan_bytes(const struct compaction_plan *plan);
 
+/* True if a table of this size would be tiny beside those that a store under load writes. */
+bool size_is_tiny(const struct compaction_policy *policy, uint64_t bytes);
+
 /* True if the plan can be a trivial move, which changes the level of its tables without rewriting
  * them. */
 bool plan_can_move(const struct compaction_policy *policy, const struct compaction_plan *plan);
@@ -77,6 +80,11 @@ void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
  * if it has no inputs, would move newer entries below a quarantined table (which becomes
  * `in_the_way`), or conflicts with a running compaction (which sets *policy->blocked). */
 void plan_finish_or_clear(const struct compaction_policy *policy, struct compaction_plan *plan);
+
+/* Plans a job on `tables`, which are consecutive in one run, that leaves its output in that run.
+ * `plan` must be empty, and stays so if a running compaction is in the way. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status plan_in_place(const struct compaction_policy *policy,
+                                           struct table_list tables, struct compaction_plan *plan);
 
 /* The newest run of a level, including one that a running compaction is about to create; 0 if there
  * is none. */

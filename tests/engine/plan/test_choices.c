@@ -146,7 +146,9 @@ static const struct {
      * there are left alone */
     {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 1/2/2:c-f 2/1/1:a-f 3/9/9:a-p*90",
      "1/4:4 1/3:3 1/2:2 -> 2/0 runs"},
-    {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 1/2/2:m-p 2/1/1:a-f 3/9/9:a-p*90", "nothing"},
+    {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 2/1/1:a-f 2/1/2:m-p 3/9/9:a-p*90", "nothing"},
+    /* a table that overlaps nothing in the next older run joins it */
+    {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 1/2/2:m-p 2/1/1:a-f 3/9/9:a-p*90", "1/3:3 -> 1/2 move runs"},
     /* the tiers are too large relative to the last level: one atomic compaction unit of the deepest
      * tier is compacted into the last level */
     {TIERED, DUE, "1/4/4:a-f*20 2/3/3:b-f*9 2/3/5:m-p*9 3/9/8:a-f*40 3/9/9:m-p*20",

@@ -74,6 +74,8 @@ static void sim_pick_policy(struct sim *sim)
     policy->level_multiplier = prng_between(&sim->prng, 2, 4);
     policy->memtable_bytes = SIM_ENTRY_BYTES * prng_between(&sim->prng, 1, 8);
     policy->table_bytes = SIM_ENTRY_BYTES * prng_between(&sim->prng, 1, 12);
+    if (prng_chance(&sim->prng, 25)) /* then neighbors with up to seven entries in all are tiny */
+        policy->memtable_bytes = policy->table_bytes = SIM_ENTRY_BYTES * 8 * 16;
     policy->mode = (enum compaction_mode)prng_below(&sim->prng, COMPACTION_ON_REQUEST + 1);
     policy->keep.sequence =
         prng_chance(&sim->prng, 70) ? UINT64_MAX : prng_below(&sim->prng, sim->sequence + 1);
@@ -296,6 +298,27 @@ TEST(plans_beside_a_running_compaction)
         beside_check(&beside[i]);
 }
 
+/* The merged table would cover the key c. That would put it below the newer table at first, and
+ * above that table's entries once they have gone to the last level. */
+TEST(merge_in_place_waits_for_a_compaction_from_the_gap_between_its_tables)
+{
+    char words[] = "";
+    struct compaction_policy policy = plan_text_policy(words);
+    struct version *version = plan_text_version("L1 r6 c-c:64 | r5 a-a:1 e-e:1");
+    const struct run *newer = &version->levels[1].runs[0];
+    struct compaction_plan down = {.output_level = 6}, merge = {0};
+    must_ok(plan_add_tables(&down, (struct table_list){newer->tables, newer->table_count}));
+    plan_finish_or_clear(&policy, &down);
+    policy.running = (const struct compaction_plan *[]){&down};
+    policy.running_count = 1;
+
+    must_ok(plan_merge_tiny_tables(version, &policy, &merge));
+
+    ck_assert(plan_is_empty(&merge));
+    compaction_plan_deinit(&down);
+    version_unref(version);
+}
+
 static const struct script scripts[] = {
     {"an empty store", "", "", "nothing"},
     {"below the trigger", "L0 r3 a-f:64 | r2 a-f:64 | r1 a-f:64", "", "nothing"},
@@ -314,7 +337,7 @@ static const struct script scripts[] = {
      "L0 r4 a-f:64 | r3 a-f:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
      "level0: L0 r4 a-f | L0 r3 a-f -> L1 new 256 boundaries cf 8"},
     {"the output joins the newest run of a tier if they do not overlap",
-     "L0 r9 a-b:64 | r8 a-b:64 | L1 r5 e-f:64 | r4 a-b:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "L0 r9 a-b:64 | r8 a-b:64 | L1 r5 e-f:64 | r4 a-e:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
      "level0: L0 r9 a-b | L0 r8 a-b -> L1 r5 256 boundaries c 8"},
     {"else it is a new run", "L0 r9 a-e:64 | r8 a-b:64 | L1 r5 e-f:64 | L6 r1 a-c:640 d-f:640",
      "trigger=2", "level0: L0 r9 a-e | L0 r8 a-b -> L1 new 256 boundaries cf 8"},
@@ -348,10 +371,20 @@ static const struct script scripts[] = {
      "L0 r9 a-f:64 | r8 a-f:64 | r7 a-f:64 | r5 a-f:64 | L1 r6 a-f:60 | L6 r1 a-f:100", "trigger=2",
      "level0: L0 r9 a-f | L0 r8 a-f | L0 r7 a-f | L0 r5 a-f -> L1 new 256 boundaries f 8"},
     {"a tier with many runs is compacted into the next one",
-     "L1 r8 a-c:10 | r7 a-b:10 | r6 e-f:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "L1 r8 a-c:10 | r7 a-b:10 e-f:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
      "runs: L1 r8 a-c | L1 r7 a-b -> L2 new 256 boundaries c 8"},
-    {"only if that many overlap", "L1 r8 a-b:10 | r7 c-d:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
-     "nothing"},
+    {"runs that do not overlap become one without a rewrite",
+     "L1 r8 a-b:10 | r7 c-d:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "runs move: L1 r8 a-b -> L1 r7 0"},
+    {"only the tables that overlap nothing move to the older run",
+     "L1 r8 a-a:10 b-c:10 e-f:10 | r7 c-d:10 | L6 r1 a-f:640", "",
+     "runs move: L1 r8 a-a e-f -> L1 r7 0"},
+    {"a table does not move to a run of a deeper tier",
+     "L1 r8 a-b:10 | L4 r7 c-d:10 | L6 r1 a-f:640", "", "nothing"},
+    {"a table does not skip a run that it overlaps",
+     "L1 r8 a-b:10 | r7 b-d:10 | r6 d-f:10 | L6 r1 a-f:640", "", "nothing"},
+    {"a table does not join the run of a damaged one that it overlaps",
+     "L1 r8 a-b:10 | r7 b-d:10(q) | L6 r1 a-f:640", "", "nothing"},
     {"idle: two runs are enough", "L1 r8 a-c:10 | r7 a-b:10 | L6 r1 a-c:640 d-f:640", "idle",
      "idle: L1 r8 a-c | L1 r7 a-b -> L2 new 256 boundaries c 8"},
     {"idle: two runs of level 0", "L0 r8 a-c:10 | r7 a-b:10 | L6 r1 a-f:640", "idle",
@@ -421,12 +454,17 @@ static const struct script scripts[] = {
      "garbage: L1 r2 a-b -> L1 r2"},
     {"garbage: after due compactions", "L0 r3 a-f:9 | r2 a-f:9 | L6 r1 a-f:640(g600)", "trigger=2",
      "level0: L0 r3 a-f | L0 r2 a-f -> L1 new 256 boundaries f 8"},
-    {"garbage: with a small table before it", "L6 r1 a-c:8 d-f:64(g60)", "",
-     "garbage: L6 r1 a-c d-f -> L6 r1"},
-    {"garbage: only if that still pays", "L6 r1 a-c:8 d-f:64(g30)", "",
-     "garbage: L6 r1 d-f -> L6 r1"},
-    {"garbage: not with a damaged one", "L6 r1 a-c:8(q) d-f:64(g60)", "",
-     "garbage: L6 r1 d-f -> L6 r1"},
+    /* Tables have 64 bytes here, so less than 4 is tiny. */
+    {"tiny neighbors are merged while the result is tiny", "L6 r1 a-a:64 b-b:1 c-c:1 d-d:1 e-e:1",
+     "", "garbage: L6 r1 b-b c-c d-d -> L6 r1"},
+    {"tiny neighbors: not if they are large enough together", "L6 r1 a-b:2 c-d:2", "", "nothing"},
+    {"tiny neighbors: not with a damaged one", "L6 r1 a-b:1(q) c-d:1", "", "nothing"},
+    {"tiny neighbors: also in a tier", "L1 r2 a-a:1 c-c:1 | L6 r1 a-c:64 d-f:64", "",
+     "garbage: L1 r2 a-a c-c -> L1 r2"},
+    {"tiny neighbors: not across the end of a table of the last level",
+     "L1 r2 a-a:1 d-d:1 | L6 r1 a-c:64 d-f:64", "", "nothing"},
+    {"tiny neighbors: leveled", "L1 r2 a-a:1 d-d:1 | L2 r1 a-c:64 d-f:64", "leveled",
+     "garbage: L1 r2 a-a d-d -> L1 r2"},
     {"manual: not tombstones that a snapshot needs", "L6 r1 d-f:64(t5,s70)", "keep=69 manual",
      "nothing"},
     {"manual: nothing has expired", "L6 r1 d-f:64(x5@10..20)", "now_ms=9 manual", "nothing"},

@@ -245,7 +245,10 @@ static void plan_check(const struct sim *sim, const struct compaction_plan *plan
         check_age(sim, plan, sim_key(k));
     check_output_run(sim, plan);
     for (size_t s = 0; plan->move && s < plan->source_count; s++)
-        SIM_EXPECT(sim, plan, plan->sources[s].level < plan->output_level);
+        SIM_EXPECT(sim, plan, /* a move goes to a deeper level, or to an older run */
+                   plan->sources[s].level < plan->output_level ||
+                       (plan->sources[s].level == plan->output_level && plan->output_run_id != 0 &&
+                        plan->output_run_id < plan->sources[s].run.id));
     for (size_t c = 1; c < plan->boundary_count; c++)
         SIM_EXPECT(sim, plan,
                    varve_slice_compare(plan->boundaries[c - 1], plan->boundaries[c]) < 0);
@@ -384,6 +387,17 @@ static void sim_check_manual(const struct sim *sim)
     SIM_EXPECT(sim, NULL, levels <= 1);
 }
 
+/* Checks that each tier has fewer runs than the trigger. Call it when nothing is left to do. */
+static void sim_check_runs(const struct sim *sim)
+{
+    const struct compaction_policy *policy = &sim->policy;
+    if (policy->style != VARVE_COMPACTION_TIERED || policy->mode == COMPACTION_ON_REQUEST ||
+        sim->version->quarantined_count > 0)
+        return;
+    for (size_t l = 1; l + 1 < policy->max_levels; l++)
+        SIM_EXPECT(sim, NULL, sim->version->levels[l].run_count < policy->level0_trigger);
+}
+
 bool sim_compaction_begin(struct sim *sim, struct sim_compaction *merge)
 {
     *merge = (struct sim_compaction){.version = sim->version};
@@ -393,6 +407,8 @@ bool sim_compaction_begin(struct sim *sim, struct sim_compaction *merge)
         SIM_EXPECT(sim, NULL,
                    sim->policy.running_count > 0 || sim->policy.mode == COMPACTION_ON_REQUEST ||
                        compaction_level0_runs(sim->version) < sim->policy.level0_trigger);
+        if (sim->policy.running_count == 0)
+            sim_check_runs(sim);
         return false;
     }
     version_ref(merge->version);
