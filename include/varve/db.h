@@ -50,7 +50,12 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_open(const char *path,
 
 /* Commits queued writes, flushes, and frees `db`, which may be NULL. Free all its iterators,
  * snapshots and values first. A failure means that writes without sync may be lost; synced writes
- * are safe. `db` is freed in any case. */
+ * are safe. `db` is freed in any case.
+ *
+ * Running compactions are usually cancelled. But if there have been writes, and compactions have
+ * not caught up even once since the open, the call waits for them. That keeps the store small for
+ * a program that only writes a little each time. After varve_interrupt it waits at most 2 seconds
+ * for this. */
 VARVE_API enum varve_status varve_close(struct varve_db *db);
 
 /* Deletes the files of a closed store, and its directory if that is empty then. VARVE_LOCKED: it is

@@ -79,6 +79,8 @@ static enum varve_status store_fail(const char *path, enum varve_status status,
 static enum varve_status store_close(const char *path, struct varve_db *db,
                                      enum varve_status status, struct varve_error *ret_error)
 {
+    if (db != NULL) /* somebody waits for the restore, so leave compactions to the next open */
+        varve_interrupt(db);
     const enum varve_status closed = varve_close(db);
     if (status == VARVE_OK && closed != VARVE_OK)
         return store_fail(path, closed, ret_error);

@@ -73,7 +73,10 @@ struct background {
         struct manual_compaction *manual; /* a queue, oldest first */
         bool manual_was_passed_over;      /* the last job preferred automatic work */
         unsigned waiters;                 /* threads in manual_compact */
-        bool idle_compactions;            /* automatic compactions include the idle ones */
+        /* Since the open: whether a compaction has begun, and whether at some time none was due and
+         * the last sample of garbage had found no work. */
+        bool has_compacted, has_caught_up;
+        bool idle_compactions; /* automatic compactions include the idle ones */
     } mu;
     struct thread_job flush_job, log_job, sweep_job, sample_job;
     size_t slot_count; /* number of slots in mu.compactions */

@@ -1,0 +1,147 @@
+/*
+ * A close waits for compactions only if the store has not caught up with them since it was opened.
+ * The stores here have no threads, so a job runs only while time passes or a call waits for it.
+ */
+#include "fixture.h"
+#include "must.h"
+#include "suite.h"
+
+#define KEYS 200u
+#define VALUE_BYTES 200u
+
+/* Opens an empty store whose level 0 is due for a compaction at three runs. */
+static void open_new_store(struct fixture *f)
+{
+    fixture_prepare(f, 1);
+    fixture_add_clock(f);
+    f->options.level0_trigger = 3;
+    f->options.compression_bottom = VARVE_COMPRESSION_NONE;
+    reopen(f);
+}
+
+/* Writes the same keys each time, so that all runs overlap. They fit into one memtable. */
+static void put_all_keys(struct fixture *f)
+{
+    static const uint8_t value[VALUE_BYTES];
+    for (unsigned i = 0; i < KEYS; i++)
+        must_ok(varve_put(f->db, rig_key_slice(i), varve_slice_of(value, sizeof value),
+                          VARVE_SYNC_OFF, NULL));
+}
+
+/* Reopens the store with three runs in level 0, and so with a compaction that is due. Each is
+ * flushed by the recovery after a kill, which runs no job. */
+static void kill_until_level0_is_due(struct fixture *f)
+{
+    for (unsigned run = 0; run < 3; run++) {
+        put_all_keys(f);
+        die(f);
+        reopen(f);
+    }
+    ck_assert_uint_eq(rig_stats(f->db).levels[0].runs, 3);
+}
+
+/* Closes the store, and returns the statistics of what that has left. */
+static struct varve_stats close_and_reopen(struct fixture *f)
+{
+    shut(f);
+    reopen(f);
+    return rig_stats(f->db);
+}
+
+TEST(close_finishes_the_compaction_that_was_due_at_the_open)
+{
+    struct fixture f;
+    open_new_store(&f);
+    kill_until_level0_is_due(&f);
+
+    rig_put(f.db, "new", "value", VARVE_SYNC_OFF);
+    const struct varve_stats left = close_and_reopen(&f);
+
+    ck_assert_uint_eq(left.levels[0].runs, 0);
+    fixture_finish(&f);
+}
+
+TEST(close_does_not_wait_in_a_program_that_has_only_read)
+{
+    struct fixture f;
+    open_new_store(&f);
+    kill_until_level0_is_due(&f);
+
+    const struct varve_stats left = close_and_reopen(&f);
+
+    ck_assert_uint_eq(left.levels[0].runs, 3);
+    fixture_finish(&f);
+}
+
+TEST(close_does_not_wait_once_the_store_has_caught_up)
+{
+    struct fixture f;
+    open_new_store(&f);
+    seconds_pass(&f, 1); /* it has nothing to do, and its first sample confirms that */
+    for (unsigned run = 0; run < 2; run++) {
+        put_all_keys(&f);
+        must_ok(varve_flush(f.db, /* wait */ true));
+    }
+
+    put_all_keys(&f); /* the close flushes the third run, which makes level 0 due */
+    const struct varve_stats left = close_and_reopen(&f);
+
+    ck_assert_uint_eq(left.levels[0].runs, 3);
+    fixture_finish(&f);
+}
+
+TEST(close_does_not_wait_for_a_manual_compaction)
+{
+    struct fixture f;
+    open_new_store(&f);
+    put_all_keys(&f);
+
+    must_ok(varve_compact(f.db, /* wait */ false));
+    const struct varve_stats left = close_and_reopen(&f);
+
+    ck_assert_uint_eq(left.levels[0].runs, 1);
+    fixture_finish(&f);
+}
+
+/* A monotonic clock on which everything is slow: each reading takes three seconds. */
+static uint64_t slow_clock_us(struct env *env)
+{
+    return clock_us += 3000000;
+}
+
+TEST(close_after_an_interrupt_stops_waiting_after_two_seconds)
+{
+    struct fixture f;
+    open_new_store(&f);
+    kill_until_level0_is_due(&f);
+    rig_put(f.db, "new", "value", VARVE_SYNC_OFF);
+    f.ops->mono_us = slow_clock_us;
+
+    varve_interrupt(f.db);
+    const struct varve_stats left = close_and_reopen(&f);
+
+    ck_assert_uint_eq(left.levels[0].runs, 4); /* the flush has added one */
+    fixture_finish(&f);
+}
+
+/* The tombstones are too small to make any merge with the deleted values due. */
+TEST(short_lived_programs_free_the_space_of_deleted_keys)
+{
+    struct fixture f;
+    open_new_store(&f);
+    put_all_keys(&f);
+    must_ok(varve_compact(f.db, /* wait */ true));
+    const uint64_t all_bytes = close_and_reopen(&f).table_bytes;
+
+    /* Three programs delete 30 % of the keys each. The third makes level 0 due. */
+    struct varve_stats left = {0};
+    for (unsigned program = 0; program < 3; program++) {
+        for (unsigned i = 0; i < KEYS * 3 / 10; i++)
+            must_ok(varve_delete(f.db, rig_key_slice(program * KEYS * 3 / 10 + i), VARVE_SYNC_OFF,
+                                 NULL));
+        left = close_and_reopen(&f);
+    }
+
+    ck_assert_uint_lt(left.table_bytes, all_bytes / 4); /* a tenth is live */
+    fixture_finish(&f);
+}
