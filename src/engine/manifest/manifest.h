@@ -75,7 +75,7 @@ struct manifest {
         struct mutex lock;
         struct manifest_writer writer;
         uint64_t begun_bytes;    /* size of the initial state in the file */
-        uint64_t max_file_bytes; /* what the file may take of the disk */
+        uint64_t max_file_bytes; /* less on a small disk, or with small memtables */
         bool broken;             /* the file's end is unknown: the next edit begins a new file */
         struct manifest_state state;
     } mu;

@@ -268,7 +268,8 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     struct varve_error refusal = {0};
 
     version_set_stamp(versions, edit);
-    const uint64_t max_file_bytes = core_space(versions->core).max_table_bytes;
+    const uint64_t max_file_bytes =
+        min_u64(core_space(versions->core).max_table_bytes, versions->core->options.memtable_bytes);
     const struct snapshots_keep keep = version_set_keep(versions);
     mutex_lock(&manifest->mu.lock);
     manifest->mu.max_file_bytes = max_file_bytes;
