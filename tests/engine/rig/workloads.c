@@ -31,6 +31,27 @@ static void commit(struct workload_client *client, struct varve_batch *batch, si
     client->bytes += bytes;
 }
 
+void workload_put(struct workload_client *client, struct varve_slice key, struct varve_slice value,
+                  uint64_t lifetime_ms)
+{
+    struct varve_attributes attributes = {0};
+    if (lifetime_ms != 0)
+        attributes.expires_at_ms = varve_expiry_after_ms(client->db, lifetime_ms);
+
+    struct varve_batch *batch = NULL;
+    must_ok(varve_batch_new(&batch));
+    must_ok(varve_batch_put_with(batch, key, value, &attributes));
+    commit(client, batch, key.size + value.size);
+}
+
+void workload_delete(struct workload_client *client, struct varve_slice key)
+{
+    struct varve_batch *batch = NULL;
+    must_ok(varve_batch_new(&batch));
+    must_ok(varve_batch_delete(batch, key));
+    commit(client, batch, key.size);
+}
+
 static void put(const struct workload *workload, struct workload_client *client, uint64_t number,
                 size_t value_bytes)
 {
@@ -38,26 +59,16 @@ static void put(const struct workload *workload, struct workload_client *client,
     for (size_t i = 0; i * sizeof *words < value_bytes; i++)
         words[i] = workload->is_compressible && i % 16 != 0 ? 0 : prng_next(&client->prng);
 
-    struct varve_attributes attributes = {0};
-    if (workload->kind == WORKLOAD_SESSIONS)
-        attributes.expires_at_ms = varve_expiry_after_ms(client->db, workload->lifetime_ms);
-
     const struct key key = key_of(workload, number);
-    struct varve_batch *batch = NULL;
-    must_ok(varve_batch_new(&batch));
-    must_ok(varve_batch_put_with(batch, varve_slice_str(key.text),
-                                 varve_slice_of(words, value_bytes), &attributes));
-    commit(client, batch, strlen(key.text) + value_bytes);
+    workload_put(client, varve_slice_str(key.text), varve_slice_of(words, value_bytes),
+                 workload->kind == WORKLOAD_SESSIONS ? workload->lifetime_ms : 0);
 }
 
 static void delete (const struct workload *workload, struct workload_client *client,
                     uint64_t number)
 {
     const struct key key = key_of(workload, number);
-    struct varve_batch *batch = NULL;
-    must_ok(varve_batch_new(&batch));
-    must_ok(varve_batch_delete(batch, varve_slice_str(key.text)));
-    commit(client, batch, strlen(key.text));
+    workload_delete(client, varve_slice_str(key.text));
 }
 
 /* Deletes all keys that are older than `end` with one range. */
@@ -121,6 +132,11 @@ void workload_step(struct workload *workload, struct workload_client *client)
         put(workload, client, workload->next++, workload->value_bytes);
         trim(workload, client);
     }
+}
+
+void workload_delete_oldest(struct workload *workload, struct workload_client *client)
+{
+    delete (workload, client, workload->oldest++);
 }
 
 void workload_load(struct workload *workload, struct workload_client *client)

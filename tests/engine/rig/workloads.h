@@ -39,8 +39,15 @@ struct workload_client {
     uint64_t operations, bytes; /* puts and deletes; their keys and values */
 };
 
+/* Single operations, which are counted in `client`. A `lifetime_ms` of 0 means no expiry. */
+void workload_put(struct workload_client *client, struct varve_slice key, struct varve_slice value,
+                  uint64_t lifetime_ms);
+void workload_delete(struct workload_client *client, struct varve_slice key);
+
 /* Makes one request of the application: a few operations. */
 void workload_step(struct workload *workload, struct workload_client *client);
+/* Deletes the oldest key of a log or a cache by name. */
+void workload_delete_oldest(struct workload *workload, struct workload_client *client);
 
 /* Puts all `capacity` records of WORKLOAD_UPDATES. */
 void workload_load(struct workload *workload, struct workload_client *client);
