@@ -3,12 +3,13 @@
  * block. One block is pinned at a time; a seek within the same block does not fetch it again.
  *
  * Tables are opened for random access, so the kernel does not read ahead on its own. The iterator
- * requests prefetching instead. Prefetching starts when the iterator moves from one block to the
- * next, and each request is twice as large as the last one, up to PREFETCH_BYTES_MAX. Blocks that
- * come from the block cache trigger no prefetching. Data blocks and value blocks are watched
- * separately, so a scan that reads no values does not prefetch them either.
+ * requests prefetching instead. It cannot know where the scan will stop, so each request is half as
+ * large as what the scan has already read in sequence, up to PREFETCH_BYTES_MAX. A short scan thus
+ * reads little that it does not use, and a long one soon makes large requests. Blocks that come
+ * from the block cache do not count, and trigger no prefetching. Data blocks and value blocks are
+ * watched separately, so a scan that reads no values does not prefetch them either.
  *
- * A sequential scan also reads half of the prefetched bytes at once into its own readahead buffer,
+ * A sequential scan also reads the prefetched blocks, many at once, into its own readahead buffer,
  * if the fetcher allows it. These blocks do not enter the block cache, where a long scan would
  * evict others. After each buffer the iterator fetches one block normally, to find out whether the
  * following blocks are cached.
@@ -24,15 +25,19 @@
 #include "format/index_cursor.h"
 #include "os/heap.h"
 
-#define PREFETCH_BYTES_MIN ((uint64_t)32 << 10)
+#define PREFETCH_BYTES_MIN ((uint64_t)4 << 10) /* the kernel reads whole pages anyway */
 #define PREFETCH_BYTES_MAX ((uint64_t)256 << 10)
+#define READAHEAD_BUFFER_BYTES_MAX ((uint64_t)128 << 10)
+/* A sequential scan may leave gaps, because data blocks and value blocks are interleaved. */
+#define GAP_BYTES_MAX ((uint64_t)32 << 10)
+#define NO_OFFSET UINT64_MAX /* every block lies before it, and so counts as a jump */
 /* Enough for most keys. Room for the longest one is too large for malloc's thread cache. */
 #define KEY_ROOM_BYTES 256u
 
 struct prefetch {
-    uint64_t read_end; /* end of the block that was read last */
-    uint64_t bytes;    /* size of the last request; 0: none yet */
-    uint64_t until;    /* end of the last request */
+    uint64_t read_end;         /* end of the last block; NO_OFFSET at first and after a jump */
+    uint64_t sequential_bytes; /* how much of the file the scan has read in sequence */
+    uint64_t until;            /* end of the last request; 0: none yet */
 };
 
 struct sstable_iterator {
@@ -86,32 +91,51 @@ static void invalidate(struct sstable_iterator *it, enum varve_status status)
 static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *reader,
                              struct block_handle handle, bool was_read)
 {
-    /* A scan may leave small gaps, because data blocks and value blocks are interleaved. */
-    const bool is_sequential = prefetch->read_end != 0 && handle.offset > prefetch->read_end &&
-                               handle.offset - prefetch->read_end <= PREFETCH_BYTES_MIN;
-    const uint64_t end = handle.offset + handle.size;
+    const uint64_t previous_end = prefetch->read_end, end = block_handle_end(handle);
+    const uint64_t read_bytes = was_read ? end - handle.offset : 0;
     prefetch->read_end = end;
-    if (!is_sequential) {
-        prefetch->bytes = prefetch->until = 0;
+
+    /* A jump begins a new scan, which may be a short one. */
+    if (handle.offset < previous_end) {
+        *prefetch = (struct prefetch){.read_end = end, .sequential_bytes = read_bytes};
         return;
     }
 
-    /* Nothing is needed for a cached block, or while over half of the last request is ahead. */
-    if (!was_read || end + prefetch->bytes / 2 < prefetch->until)
+    /* A large gap counts against the scan, because prefetching it is a waste. It does not end the
+     * scan, because a long one skips the values that newer runs have overwritten. */
+    const uint64_t gap = handle.offset - previous_end;
+    if (gap > GAP_BYTES_MAX) {
+        prefetch->sequential_bytes -= min_u64(gap, prefetch->sequential_bytes);
+        prefetch->sequential_bytes += read_bytes;
+        return;
+    }
+
+    /* The blocks that follow a cached block are probably cached too. */
+    if (!was_read)
+        return;
+    prefetch->sequential_bytes += gap + read_bytes;
+
+    /* A request for less than two blocks would save no read. */
+    const uint64_t half = prefetch->sequential_bytes / 2;
+    if (half < 2 * handle.size)
         return;
 
-    /* Each request is twice as large as the last one, within limits. */
+    /* Make the next request a little before the last one is used up, so that the disk works while
+     * the scan does. This lead is wasted too if the scan stops, so it also grows with the scan. */
+    const uint64_t lead = min_u64(prefetch->sequential_bytes / 8, PREFETCH_BYTES_MAX / 2);
+    if (end + lead < prefetch->until)
+        return;
     const uint64_t from = max_u64(prefetch->until, end);
-    prefetch->bytes = min_u64(max_u64(2 * prefetch->bytes, PREFETCH_BYTES_MIN), PREFETCH_BYTES_MAX);
-    sstable_reader_will_read(reader, from, prefetch->bytes);
-    prefetch->until = from + prefetch->bytes;
+    const uint64_t bytes = min_u64(max_u64(half, PREFETCH_BYTES_MIN), PREFETCH_BYTES_MAX);
+    sstable_reader_will_read(reader, from, bytes);
+    prefetch->until = from + bytes;
 }
 
 /* True when block `at` and the following ones should be read into the readahead buffer. */
-static bool may_read_ahead(const struct sstable_iterator *it, size_t at)
+static bool may_read_ahead(const struct sstable_iterator *it, size_t at, struct block_handle handle)
 {
     return it->index.fetcher->account != NULL && it->pin.pin != NULL && it->pin.was_read &&
-           at == it->next_at && it->data_prefetch.bytes != 0;
+           at == it->next_at && handle.offset < it->data_prefetch.until;
 }
 
 /* Fills the readahead buffer. Errors are ignored here: the iterator then fetches the block
@@ -119,9 +143,11 @@ static bool may_read_ahead(const struct sstable_iterator *it, size_t at)
 static void readahead_fill(struct sstable_iterator *it, size_t at, struct block_handle handle)
 {
     const size_t held = it->readahead.capacity;
+    /* Stop where the prefetched bytes end, so that the buffer adds no reads from the disk. */
+    const uint64_t bytes_max =
+        min_u64(it->data_prefetch.until - handle.offset, READAHEAD_BUFFER_BYTES_MAX);
     uint64_t bytes = 0;
-    uint64_t blocks =
-        index_cursor_extent(&it->index, at, handle, it->data_prefetch.bytes / 2, &bytes);
+    uint64_t blocks = index_cursor_extent(&it->index, at, handle, bytes_max, &bytes);
     if (block_readahead_read(&it->readahead, it->index.reader, handle.offset, (size_t)bytes) !=
         VARVE_OK)
         blocks = bytes = 0;
@@ -158,7 +184,7 @@ static enum varve_status block_replace(struct sstable_iterator *it, size_t at)
     /* A scan reads several blocks at once, into the readahead buffer. That decision depends on the
      * old block, so it comes before the release. */
     const bool reads_ahead =
-        may_read_ahead(it, at) && !block_readahead_holds(&it->readahead, handle);
+        may_read_ahead(it, at, handle) && !block_readahead_holds(&it->readahead, handle);
     block_release(it);
     if (reads_ahead)
         readahead_fill(it, at, handle);
@@ -166,8 +192,8 @@ static enum varve_status block_replace(struct sstable_iterator *it, size_t at)
     it->pinned_at = at;
 
     /* Let the kernel prefetch only while blocks are entered in order. */
-    if (at != it->next_at)
-        it->data_prefetch.read_end = 0; /* a jump, however short */
+    if (at != it->next_at) /* a jump, however short */
+        it->data_prefetch.read_end = it->value_prefetch.read_end = NO_OFFSET;
     it->next_at = at + 1;
     prefetch_advance(&it->data_prefetch, it->index.reader, handle, it->pin.was_read);
 
@@ -404,6 +430,7 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
     it->base.block = &it->data;       /* enables the fast path of entry_iterator_step */
     it->pinned_at = it->index.count;  /* no block is pinned */
     it->end.at = it->index.count - 1; /* no bound */
+    it->data_prefetch.read_end = it->value_prefetch.read_end = NO_OFFSET;
     *ret_iterator = &it->base;
     return VARVE_OK;
 }
@@ -411,6 +438,20 @@ enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct blo
 void sstable_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)
 {
     sstable_iterator_of(it)->skipped = skipped;
+}
+
+uint64_t sstable_iterator_sequential_bytes(struct entry_iterator *base)
+{
+    const struct sstable_iterator *it = sstable_iterator_of(base);
+    return max_u64(it->data_prefetch.sequential_bytes, it->value_prefetch.sequential_bytes);
+}
+
+void sstable_iterator_continue_scan(struct entry_iterator *base, uint64_t sequential_bytes)
+{
+    /* The scan has arrived at offset 0, so the first block is not a jump. */
+    struct sstable_iterator *it = sstable_iterator_of(base);
+    it->data_prefetch = it->value_prefetch =
+        (struct prefetch){.read_end = 0, .sequential_bytes = sequential_bytes};
 }
 
 void sstable_iterator_bound(struct entry_iterator *it, struct varve_slice start,

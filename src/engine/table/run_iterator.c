@@ -26,6 +26,8 @@ struct run_iterator {
     bool skips_quarantined;
     struct table_handle *handle;
     struct entry_iterator *child; /* NULL if no table is open, as after a skipped one */
+    /* `child` without its filter for deleted ranges. Valid only while there is a `child`. */
+    struct entry_iterator *unfiltered;
 };
 
 static void run_close_table(struct run_iterator *it)
@@ -79,6 +81,7 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
     status = sstable_iterator_new(table_handle_reader(it->handle), table_cache_fetcher(it->cache),
                                   it->fill, &it->child);
     if (status == VARVE_OK) {
+        it->unfiltered = it->child;
         if (it->crosses_bounds)
             sstable_iterator_bound(it->child, it->start, it->end);
         if (it->skipped != NULL)
@@ -147,10 +150,16 @@ static void run_skip_forward(struct run_iterator *it)
             run_end(it, VARVE_OK);
             return;
         }
+
+        /* Carry the length of the scan over, so that a long one continues with large reads. */
+        const uint64_t sequential_bytes =
+            it->child != NULL ? sstable_iterator_sequential_bytes(it->unfiltered) : 0;
         if (!run_open_or_end(it, it->at + 1))
             return;
-        if (it->child != NULL) /* NULL: the table is skipped */
+        if (it->child != NULL) { /* NULL: the table is skipped */
+            sstable_iterator_continue_scan(it->unfiltered, sequential_bytes);
             it->child->ops->seek_first(it->child);
+        }
     }
     run_set_current(it);
 }

@@ -158,7 +158,9 @@ TEST(failed_readahead_falls_back_to_fetch)
     setup(COMPRESSION_NONE);
     struct entry_iterator *it = iterator();
     it->ops->seek_first(it);
-    const struct fault_rule rule = {.operations = FAULT_READ, .at = 2, .status = VARVE_IO};
+    /* Prefetching starts after four blocks, and the seek has read one. So the fourth read from here
+     * is the first that fills the buffer. */
+    const struct fault_rule rule = {.operations = FAULT_READ, .at = 4, .status = VARVE_IO};
     fault_env_set_rule(f.fault, &rule);
     ck_goes_on(it, 0);
     ck_assert_uint_eq(fault_env_chosen(f.fault), 1);

@@ -671,10 +671,10 @@ TEST(read_ahead)
     f.fetcher.as_cached = false;
     for (it->ops->seek_first(it); it->valid; it->ops->next(it))
         ck_ok(it->status);
-    /* After the second block the scan prefetches 32, 64 and 128 KiB, then 256 KiB at a time. */
-    uint64_t bytes = sstable_index_offset(index, index->count) - sstable_index_offset(index, 2) +
-                     SSTABLE_BLOCK_TRAILER_BYTES;
-    ck_advised(&f, 3 + (bytes - (224 << 10) + (256 << 10) - 1) / (256 << 10), bytes);
+    /* Prefetching starts after four blocks, which are 16 KiB. Ten growing requests, from 8 KiB to
+     * 219 KiB, reach offset 711 KiB. Two of up to 256 KiB cover the rest of the table. */
+    uint64_t bytes = sstable_index_offset(index, index->count) - sstable_index_offset(index, 4);
+    ck_advised(&f, 10 + 2, bytes);
     entry_iterator_free(it);
     fixture_deinit(&f);
 }

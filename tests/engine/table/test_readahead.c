@@ -1,0 +1,140 @@
+/* Tests how much scans ask the kernel to prefetch: little if they are short, and large ranges if
+ * they are long. */
+#include "crash_env.h"
+#include "fault_env.h"
+#include "must.h"
+#include "store_rig.h"
+#include "suite.h"
+
+#define KIB(n) ((uint64_t)(n) << 10)
+#define MIB(n) ((uint64_t)(n) << 20)
+
+struct fixture {
+    struct crash_env *crash;
+    struct fault_env *fault;
+    struct varve_db *db;
+};
+
+struct prefetched {
+    uint64_t requests, bytes;
+};
+
+/* Opens an empty store with uncompressed blocks of 4 KiB, and a memtable that no test fills. */
+static void store_open(struct fixture *f, uint64_t table_bytes)
+{
+    struct varve_options options;
+    rig_options(&options);
+    options.block_bytes = KIB(4);
+    options.memtable_bytes = MIB(16);
+    options.table_bytes = table_bytes;
+    options.memory_budget_bytes = MIB(128);
+    options.compression = options.compression_bottom = VARVE_COMPRESSION_NONE;
+    f->crash = crash_env_new(1);
+    f->fault = fault_env_new(crash_env_env(f->crash));
+    f->db = rig_open(fault_env_env(f->fault), &options);
+}
+
+static void store_close(struct fixture *f)
+{
+    must_ok(varve_close(f->db));
+    fault_env_free(f->fault);
+    crash_env_free(f->crash);
+}
+
+/* Writes and flushes `count` keys, whose numbers are 0, `step`, 2 * `step` and so on. */
+static void flush_keys(struct fixture *f, unsigned count, unsigned step, size_t value_bytes)
+{
+    static const uint8_t zeros[40000];
+    ck_assert_uint_le(value_bytes, sizeof zeros);
+    const struct varve_slice value = varve_slice_of(zeros, value_bytes);
+    for (unsigned i = 0; i < count; i++)
+        must_ok(varve_put(f->db, rig_key_slice(i * step), value, VARVE_SYNC_OFF, NULL));
+    must_ok(varve_flush(f->db, true));
+}
+
+/* Reads the first `count` keys and their values, and returns what that has prefetched. The block
+ * cache stays empty, so every scan reads from the files. */
+static struct prefetched scan(struct fixture *f, unsigned count)
+{
+    const struct varve_iterator_options options = {.fill_cache = false};
+    struct prefetched before = {0}, after = {0};
+    struct varve_iterator *it = NULL;
+    fault_env_advices(f->fault, &before.requests, &before.bytes);
+    must_ok(varve_iterator_new(f->db, &options, &it));
+    must_ok(varve_iterator_seek_first(it));
+    for (unsigned i = 1; i < count; i++)
+        must_ok(varve_iterator_next(it));
+    varve_iterator_free(it);
+    fault_env_advices(f->fault, &after.requests, &after.bytes);
+    return (struct prefetched){after.requests - before.requests, after.bytes - before.bytes};
+}
+
+TEST(scan_of_a_few_blocks_prefetches_nothing)
+{
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(16));
+    flush_keys(&f, /* count */ 1000, /* step */ 1, /* value_bytes */ 400);
+
+    const struct prefetched prefetched = scan(&f, 25); /* 10 KB, which is three blocks */
+
+    ck_assert_uint_eq(prefetched.bytes, 0);
+    store_close(&f);
+}
+
+/* The values are in data blocks if `_i` is 0, and otherwise in value blocks. */
+TEST_LOOP(scan_prefetches_in_proportion_to_its_length, 0, 2)
+{
+    const size_t value_bytes = _i == 0 ? 400 : 20000;
+    const unsigned keys = (unsigned)(MIB(2) / value_bytes);
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(16));
+    flush_keys(&f, keys, /* step */ 1, value_bytes);
+
+    for (unsigned count = 1; count < keys; count += 1 + count / 10) {
+        const struct prefetched prefetched = scan(&f, count);
+
+        /* The requests cover the scan itself, and at most five eighths of its length beyond it.
+         * An entry has less than 30 bytes besides its value. The scan's last block may reach past
+         * its last entry, but the first four are not prefetched, which makes up for that. */
+        const uint64_t scanned_bytes = count * (value_bytes + 30);
+        ck_assert_uint_le(prefetched.bytes, scanned_bytes + scanned_bytes * 5 / 8);
+    }
+    store_close(&f);
+}
+
+TEST(long_scan_enters_the_next_table_with_large_requests)
+{
+    const unsigned keys = 8000; /* with values of 1000 bytes, they almost fill 8 MiB */
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(1));
+    flush_keys(&f, keys, /* step */ 1, /* value_bytes */ 1000);
+    must_ok(varve_compact(f.db, true));
+    ck_assert_uint_eq(rig_stats(f.db).tables, 8);
+
+    const struct prefetched prefetched = scan(&f, keys);
+
+    /* Ten requests are needed to grow to 256 KiB, and four of that size cover a table. If the scan
+     * started over in each table, it would make about 90. */
+    ck_assert_uint_le(prefetched.requests, 10 + 8 * 4);
+    ck_assert_uint_ge(prefetched.bytes, keys * 1000);
+    store_close(&f);
+}
+
+TEST(long_scan_keeps_large_requests_while_it_skips_overwritten_values)
+{
+    const unsigned keys = 200;
+    struct fixture f;
+    store_open(&f, /* table_bytes */ MIB(16));
+    flush_keys(&f, keys, /* step */ 1, /* value_bytes */ 40000);
+    /* Overwrite every fifth key, so that the scan leaves gaps of 40 KB in the older table. */
+    flush_keys(&f, keys / 5, /* step */ 5, /* value_bytes */ 1);
+
+    const struct prefetched prefetched = scan(&f, keys);
+
+    /* The table has 8 MB, which is 31 requests of 256 KiB. The first few requests are smaller. They
+     * cover all but the first values. A scan that started over at each gap would prefetch less than
+     * half of the table. */
+    ck_assert_uint_le(prefetched.requests, 40);
+    ck_assert_uint_ge(prefetched.bytes, 7000000);
+    store_close(&f);
+}
