@@ -108,6 +108,9 @@ struct env_ops {
     uint64_t (*mono_us)(struct env *env);                   /* monotonic */
     uint64_t (*uptime_us)(struct env *env);                 /* monotonic, includes suspend */
     enum varve_status (*random)(struct env *env, void *data, size_t size);
+    /* The bytes of memory that the process may use; UINT64_MAX: not known. May be NULL, as in a
+     * simulation, which must not depend on the machine that runs it. */
+    uint64_t (*memory_limit)(struct env *env);
     /* See env_hold_dir. May be NULL if a path always refers to the same file. */
     enum varve_status (*hold_dir)(struct env *env, const char *path, unsigned flags,
                                   struct env **ret_env);
@@ -222,6 +225,10 @@ static inline uint64_t env_mono_us(struct env *env)
 static inline uint64_t env_uptime_us(struct env *env)
 {
     return env->ops->uptime_us(env);
+}
+static inline uint64_t env_memory_limit(struct env *env)
+{
+    return env->ops->memory_limit != NULL ? env->ops->memory_limit(env) : UINT64_MAX;
 }
 ENV_CALL env_random(struct env *env, void *data, size_t size)
 {

@@ -27,6 +27,7 @@
 #include "os/libc_compat.h"
 #include "os/mmap_window.h"
 #include "os/process.h"
+#include "os/system.h"
 
 /* The process's umask applies to these modes. */
 #define FILE_MODE 0640
@@ -683,6 +684,11 @@ static enum varve_status posix_lock(struct env *env, const char *path, struct en
     return VARVE_OK;
 }
 
+static uint64_t posix_memory_limit(struct env *env)
+{
+    return memory_limit_of_process();
+}
+
 static const struct env_ops posix_ops = {
     .open = posix_open,
     .list = posix_list,
@@ -700,6 +706,7 @@ static const struct env_ops posix_ops = {
     .mono_us = posix_mono_us,
     .uptime_us = posix_uptime_us,
     .random = posix_random,
+    .memory_limit = posix_memory_limit,
     .hold_dir = posix_hold_dir,
     .release_dir = posix_release_dir,
 };

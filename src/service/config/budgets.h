@@ -12,6 +12,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "os/system.h"
+
 /* Connections over the limit that are accepted only to send them a 503. */
 #define FILE_BUDGET_REFUSED 64u
 
@@ -31,23 +33,12 @@ size_t file_budget_served(size_t files, size_t asked);
 /* Returns how many connections are accepted in addition to `served`, only to send them a 503. */
 size_t file_budget_refused(size_t files, size_t served);
 
-/* The next functions find how much memory the process may use, and divide it. The kernel kills a
- * process that exceeds the limit of its container. This file does not enforce the budgets. */
+/* The next functions divide the memory that the process may use, which os/system.h finds. This file
+ * does not enforce the budgets. */
 
-/* Returns the lowest memory limit of the process's cgroups in bytes, or UINT64_MAX if there is
- * none. `list` is the file that names the cgroups (/proc/self/cgroup), and `root` is their mount
- * point (/sys/fs/cgroup). Supports cgroup v1 and v2. */
-uint64_t memory_limit_read(const char *list, const char *root);
-/* The same for processor time, in cores, rounded up. */
-uint64_t core_limit_read(const char *list, const char *root);
-
-/* Returns the memory of the machine in bytes, or UINT64_MAX if it is unknown. */
-uint64_t memory_of_machine(void);
-
-/* Chooses the size of the block cache if that is 0 ("auto"). Then shrinks the store's default sizes
- * so that they fit into half of the memory `limit`, and returns true. Returns false and shrinks
- * nothing if they fit already, or if the operator has chosen: memory_budget is set, or a size
- * exceeds its default. */
+/* Chooses the size of the block cache if that is 0 ("auto"). Then fits the store into the memory
+ * `limit` with options_shrink_defaults, and returns its result. varve_open would do that too, but
+ * it does not know that a node shares its memory with etcd. */
 bool memory_budget_fit(uint64_t limit, struct varve_options *options);
 
 /* Returns the budget for request bodies in flight, or for responses. It is `asked`, reduced to fit

@@ -6,6 +6,7 @@
 
 #include "base/minmax.h"
 #include "cluster/cluster.h"
+#include "os/system.h"
 
 /* etcd keeps its last 6,000 entries in memory, in several copies. */
 #define ETCD_ENTRIES_IN_MEMORY 16384u
@@ -16,7 +17,7 @@ static size_t core_count(void)
     cpu_set_t set;
     const bool has_affinity = sched_getaffinity(0, sizeof set, &set) == 0;
     const long cores = has_affinity ? CPU_COUNT(&set) : sysconf(_SC_NPROCESSORS_ONLN);
-    const uint64_t cgroup_cores = core_limit_read("/proc/self/cgroup", "/sys/fs/cgroup");
+    const uint64_t cgroup_cores = core_limit_read(CGROUP_LIST, CGROUP_ROOT);
     return max_u64(min_u64(cores > 0 ? (uint64_t)cores : 1, cgroup_cores), 1);
 }
 
@@ -27,23 +28,18 @@ size_t machine_loop_count(const struct service_config *config)
     return min_u64((core_count() + 1) / 2, CONFIG_LOOPS_MAX);
 }
 
-/* Returns how much memory the process may use, according to the machine and its control groups. */
-static uint64_t usable_memory(void)
-{
-    return min_u64(memory_limit_read("/proc/self/cgroup", "/sys/fs/cgroup"), memory_of_machine());
-}
-
 size_t machine_entry_bytes(const struct service_config *config)
 {
     if (config->etcd_entry_bytes != 0)
         return config->etcd_entry_bytes;
-    const bool fits = usable_memory() / 2 / ETCD_ENTRIES_IN_MEMORY >= CLUSTER_ENTRY_BYTES_MAX;
+    const uint64_t limit = memory_limit_of_process();
+    const bool fits = limit / 2 / ETCD_ENTRIES_IN_MEMORY >= CLUSTER_ENTRY_BYTES_MAX;
     return config_runs_etcd(config) && fits ? CLUSTER_ENTRY_BYTES_MAX : CLUSTER_ENTRY_BYTES_MIN;
 }
 
 uint64_t machine_memory_limit(const struct service_config *config)
 {
-    const uint64_t limit = usable_memory();
+    const uint64_t limit = memory_limit_of_process();
     if (!config_runs_etcd(config) || limit == UINT64_MAX)
         return limit;
 

@@ -11,6 +11,7 @@
 
 #include "crash_env.h"
 #include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"
@@ -361,4 +362,67 @@ TEST(few_descriptors)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     must(setrlimit(RLIMIT_NOFILE, &before) == 0);
     tmpdir_remove(&dir);
+}
+
+/* Memory limits */
+
+#define MIB(n) ((size_t)(n) << 20)
+
+static uint64_t limit_of_256_mib(struct env *env)
+{
+    return MIB(256);
+}
+
+/* Sizes in MiB. In `set`, 0 leaves the default: memtables of 64, a cache of 256, and no budget. */
+static const struct fitting {
+    struct store_sizes {
+        size_t memtable, cache, budget;
+    } set, expected;
+} fittings[] = {
+    /* The store gets half of the limit; a memtable an eighth of that, and the cache a quarter. */
+    {{0, 0, 0}, {16, 32, 128}},
+    /* A size that is set stays, although it is above its part. The other one still shrinks. */
+    {{32, 0, 0}, {32, 32, 128}},
+    {{0, 64, 0}, {16, 64, 128}},
+    /* The budget grows to what such sizes need: the cache and two memtables. */
+    {{0, 120, 0}, {16, 120, 120 + 2 * 16}},
+    /* A budget, or a size above its default, leaves all sizes to the caller. */
+    {{0, 0, 500}, {64, 256, 500}},
+    {{128, 0, 0}, {128, 256, 0}},
+};
+
+TEST_LOOP(opening_shrinks_only_default_sizes_to_the_memory_limit, 0, ARRAY_COUNT(fittings))
+{
+    const struct store_sizes *set = &fittings[_i].set, *expected = &fittings[_i].expected;
+    struct fixture f;
+    fixture_prepare(&f, 1);
+    fixture_add_clock(&f);
+    f.ops->memory_limit = limit_of_256_mib;
+    varve_options_init(&f.options);
+    if (set->memtable != 0)
+        f.options.memtable_bytes = MIB(set->memtable);
+    if (set->cache != 0)
+        f.options.block_cache_bytes = MIB(set->cache);
+    f.options.memory_budget_bytes = MIB(set->budget);
+
+    reopen(&f);
+
+    const struct varve_options *used = &f.db->core.options;
+    ck_assert_uint_eq(used->memtable_bytes, MIB(expected->memtable));
+    ck_assert_uint_eq(used->block_cache_bytes, MIB(expected->cache));
+    ck_assert_uint_eq(used->memory_budget_bytes, MIB(expected->budget));
+    fixture_finish(&f);
+}
+
+/* A simulation has to run the same way on every machine. */
+TEST(only_the_real_environment_has_a_memory_limit)
+{
+    struct fixture f;
+    fixture_prepare(&f, 1);
+
+    const uint64_t simulated = env_memory_limit(f.env), real = env_memory_limit(env_posix());
+
+    ck_assert(simulated == UINT64_MAX);
+    ck_assert(real < UINT64_MAX); /* without a cgroup, it is the memory of the machine */
+    fixture_deinit(&f);
 }
