@@ -80,9 +80,11 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_prev(struct varve_it
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_iterator_resume(struct varve_iterator *it);
 
 /* Call this before you leave an iterator idle, for example while you wait for a slow receiver. The
- * store can then free the memory and files that the iterator uses. The iterator has no current key
- * until varve_iterator_resume restores its position or continues the paused move. Does nothing if
- * the iterator is neither on a key nor paused. */
+ * store can then free the memory and files that the iterator uses, and does so at once if memory is
+ * short. Only an iterator that has moved backward without `keys_only` keeps a copy of its value,
+ * outside the memory budget. The iterator has no current key until varve_iterator_resume restores
+ * its position or continues the paused move. Does nothing if the iterator is neither on a key nor
+ * paused. */
 VARVE_API void varve_iterator_pause(struct varve_iterator *it);
 
 /* The current entry, borrowed until the iterator moves, is paused or is freed. The iterator must be

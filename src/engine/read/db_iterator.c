@@ -8,7 +8,8 @@
  * positioned before all entries of the key. A change of direction seeks.
  *
  * A value that has a block of its own is read only when its key is about to be shown. Moving
- * backward, the merged iterator must return to the entry for that.
+ * backward, the merged iterator must return to the entry for that. With `keys_only`, a backward
+ * move treats every large value so, also one in a memtable, and copies only its beginning.
  *
  * A key may have any number of hidden entries. After HIDDEN_STEPS_MAX steps over them, a seek skips
  * the rest. So a move costs a few seeks at most for each key that it passes.
@@ -37,6 +38,9 @@
 #include "os/process.h"
 
 #define HIDDEN_STEPS_MAX 8u
+
+/* The most that a backward move with `keys_only` copies of a put. That includes its attributes. */
+#define KEYS_ONLY_COPY_BYTES (16u << 10)
 
 /* Skipping this many entries takes about 0.1 ms. */
 #define GARBAGE_MIN 1000u
@@ -68,12 +72,13 @@ struct varve_iterator {
     enum varve_status status; /* a failure remains until the next seek */
     struct varve_slice key, value;
     struct varve_slice stored; /* the put that `value` comes from, with its attributes */
-    size_t unread_bytes;       /* the size of the value while its block is not read; otherwise 0 */
+    size_t unread_bytes;       /* how much of the value is still to be read; usually 0 */
     uint64_t revision;
 
     struct buf current;     /* the user key whose entries are being read */
     struct buf candidate;   /* backward: the stored value of `current` */
-    struct buf large_value; /* backward: the value, if `candidate` only refers to it */
+    size_t candidate_bytes; /* its whole size; `candidate` may have only its beginning */
+    struct buf large_value; /* backward: the value, if `candidate` does not have all of it */
     struct buf target;      /* an internal key to seek */
 };
 
@@ -517,6 +522,17 @@ static enum varve_status seek_newest_visible(struct varve_iterator *it)
     return status_raise(VARVE_CORRUPT);
 }
 
+/* Copies the stored value of the merged iterator's entry to `candidate`. With `keys_only`, it
+ * leaves out the rest of a large value, which the caller may never ask for. */
+static enum varve_status candidate_copy(struct varve_iterator *it)
+{
+    struct varve_slice stored = it->merged->value;
+    it->candidate_bytes = stored.size;
+    if (it->keys_only && stored.size > KEYS_ONLY_COPY_BYTES)
+        stored.size = KEYS_ONLY_COPY_BYTES;
+    return buf_assign(&it->candidate, stored);
+}
+
 /* Moves backward over all entries of the key `current`, beginning at its oldest. Copies the value
  * of the newest visible entry to `candidate`, and its tag to *ret_tag. Returns VARVE_NOT_FOUND if
  * no entry is visible, or if a range tombstone hides the newest one. */
@@ -534,9 +550,9 @@ static enum varve_status copy_newest_backward(struct varve_iterator *it, uint64_
 
         if (has_candidate) { /* the previous candidate turns out to be overwritten */
             it->hidden++;
-            it->hidden_bytes += it->candidate.size;
+            it->hidden_bytes += it->candidate_bytes;
         }
-        RETURN_UNLESS_OK(buf_assign(&it->candidate, merged->value));
+        RETURN_UNLESS_OK(candidate_copy(it));
         *ret_tag = entry_key_tag(merged->key);
         has_candidate = true;
         if (jumps_to_newest)
@@ -566,7 +582,7 @@ static enum varve_status entry_revisit(struct varve_iterator *it, uint64_t tag, 
     return VARVE_NOT_FOUND;
 }
 
-/* Reads the value block of the entry of `current` with this tag, which a backward move has already
+/* Reads the large value of the entry of `current` with this tag, which a backward move has already
  * passed. Returns to the entry, copies the value, and moves before the key again. Returns
  * VARVE_NOT_FOUND if the value is damaged and the scan skips damage. */
 static enum varve_status value_read_backward(struct varve_iterator *it, uint64_t tag)
@@ -613,6 +629,8 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status == VARVE_OK)
             status =
                 entry_resolve(it, buf_slice(&it->current), tag, buf_slice(&it->candidate), &put);
+        if (status == VARVE_OK)
+            it->unread_bytes += it->candidate_bytes - it->candidate.size; /* what was not copied */
         if (status == VARVE_OK && needs_value_block(it, &put))
             status = value_read_backward(it, tag);
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
@@ -625,7 +643,7 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status == VARVE_NOT_FOUND)
             it->hidden++;
         if (status == VARVE_NOT_FOUND && has_visible_entry)
-            it->hidden_bytes += it->candidate.size;
+            it->hidden_bytes += it->candidate_bytes;
         garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden_before);
         if (status == VARVE_OK)
             return stop_on_key(it, buf_slice(&it->current), tag);
@@ -807,6 +825,17 @@ static void position_restore(struct varve_iterator *it)
         merged_step_before(it);
 }
 
+/* Frees the copy of a large value that a backward iterator with `keys_only` has read on request. If
+ * it is the current value, varve_iterator_read_value reads it again. */
+static void large_value_free(struct varve_iterator *it)
+{
+    if (it->value.data == it->large_value.data) {
+        it->unread_bytes += it->value.size;
+        it->value = (struct varve_slice){0};
+    }
+    buf_deinit(&it->large_value);
+}
+
 void varve_iterator_pause(struct varve_iterator *it)
 {
     /* The merged iterator is NULL after a failed resume. */
@@ -821,6 +850,8 @@ void varve_iterator_pause(struct varve_iterator *it)
     it->paused_on_copy = it->backward && (it->on_key || it->paused_on_copy);
     it->on_key = false;
     it->paused = true;
+    if (it->keys_only)
+        large_value_free(it);
 
     /* Save the position as a key, so that the store may free the merged iterator meanwhile. */
     if (position_save(it) != VARVE_OK)
@@ -894,7 +925,7 @@ enum varve_status varve_iterator_read_value(struct varve_iterator *it,
 {
     RETURN_UNLESS_OK(check_on_key(it));
 
-    /* With `keys_only`, the move has not read a value that has a block of its own. */
+    /* With `keys_only`, the move has not read a large value. */
     enum varve_status status = VARVE_OK;
     if (it->unread_bytes > 0 && it->backward) {
         status = value_read_backward(it, entry_tag(it->revision, ENTRY_PUT));

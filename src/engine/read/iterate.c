@@ -17,6 +17,9 @@
 /* New iterators are refused if the memory budget is exceeded and idle readers hold more than a
  * quarter of it in flushed memtables. */
 #define READERS_FRACTION 4u
+/* A paused iterator keeps its blocks only while all blocks that are in use and not cached take at
+ * most an eighth of the memory budget. */
+#define PAUSED_BLOCKS_FRACTION 8u
 
 struct state_source {
     struct entry_source base;
@@ -242,12 +245,26 @@ static uint64_t source_horizon(struct entry_source *base)
     return snapshots_horizon(&((struct state_source *)base)->iterators->versions->snapshots);
 }
 
-/* Puts the source on the paused list, where iterators_reclaim may release its read state. If that
- * state already keeps a flushed memtable in memory, releases it at once instead. */
+/* True if an iterator may keep its blocks and readahead buffers during a pause. They only save it a
+ * seek, and any number of iterators may be paused. */
+static bool has_room_for_paused_blocks(const struct memory_budget *memory)
+{
+    const size_t in_use = memory_budget_used_by(memory, MEMORY_READS);
+    return in_use <= memory->limit_bytes / PAUSED_BLOCKS_FRACTION &&
+           !memory_budget_is_over(memory, 0);
+}
+
+/* Puts the source on the paused list, where iterators_reclaim may release its read state. If memory
+ * is short, or that state already keeps a flushed memtable, releases it at once instead. */
 static void source_pause(struct entry_source *base)
 {
     struct state_source *source = (struct state_source *)base;
     struct iterators *iterators = source->iterators;
+    if (!has_room_for_paused_blocks(&iterators->versions->core->memory)) {
+        source_release_read_state(source);
+        return;
+    }
+
     mutex_lock(&iterators->mu.lock);
     /* Read `outdated` under the lock. Then either this thread sees it set, or iterators_reclaim
      * finds the source on the paused list. */

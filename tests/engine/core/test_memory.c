@@ -594,3 +594,88 @@ TEST(ten_times_the_cache_is_read_within_the_budget_and_returned)
     free(behind);
     tmpdir_remove(&dir);
 }
+
+/* Paused iterators */
+
+#define PAUSED_VALUE_BYTES MIB(1)
+
+/* Opens a store with a budget of 16 MiB. Its only key has a large value, in the memtable. */
+static struct varve_db *open_with_large_value(struct crash_env *crash, struct varve_slice value)
+{
+    struct varve_options options;
+    rig_options(&options);
+    options.memtable_bytes = MIB(4);
+    options.memory_budget_bytes = MIB(16);
+    struct varve_db *db = rig_open(crash_env_env(crash), &options);
+    must_ok(varve_put(db, varve_slice_str("large"), value, VARVE_SYNC_OFF, NULL));
+    return db;
+}
+
+/* Returns PAUSED_VALUE_BYTES random bytes, in static storage. */
+static struct varve_slice make_large_value(void)
+{
+    static uint8_t bytes[PAUSED_VALUE_BYTES];
+    struct prng prng = prng_make(1);
+    prng_bytes(&prng, bytes, sizeof bytes);
+    return varve_slice_of(bytes, sizeof bytes);
+}
+
+/* Each iterator reads its own copy of the value's block. All copies would take twice the budget. */
+TEST(paused_iterators_keep_at_most_an_eighth_of_the_budget)
+{
+    const struct varve_slice value = make_large_value();
+    struct crash_env *crash = crash_env_new(1);
+    struct varve_db *db = open_with_large_value(crash, value);
+    must_ok(varve_flush(db, true));
+
+    struct varve_iterator *iterators[32];
+    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
+        must_ok(varve_iterator_new(db, NULL, &iterators[i]));
+        must_ok(varve_iterator_seek_first(iterators[i]));
+        varve_iterator_pause(iterators[i]);
+    }
+
+    ck_assert_uint_le(rig_stats(db).memory_read_bytes, MIB(16) / 8);
+    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
+        must_ok(varve_iterator_resume(iterators[i]));
+        ck_assert_int_eq(varve_slice_compare(varve_iterator_value(iterators[i]), value), 0);
+        varve_iterator_free(iterators[i]);
+    }
+    must_ok(varve_close(db));
+    crash_env_free(crash);
+}
+
+/* A backward move copies what it shows, and no budget counts those copies. If `_i` is 1, each
+ * iterator has also read the value before its pause. */
+TEST_LOOP(paused_backward_scans_of_keys_keep_no_copy_of_a_large_value, 0, 2)
+{
+    const bool reads_value = _i == 1;
+    const struct varve_iterator_options options = {.keys_only = true};
+    const struct varve_slice value = make_large_value();
+    struct crash_env *crash = crash_env_new(1);
+    struct varve_db *db = open_with_large_value(crash, value);
+    const size_t before = resident_bytes();
+
+    struct varve_iterator *iterators[64];
+    struct varve_slice read = {0};
+    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
+        must_ok(varve_iterator_new(db, &options, &iterators[i]));
+        must_ok(varve_iterator_seek_last(iterators[i]));
+        if (reads_value)
+            must_ok(varve_iterator_read_value(iterators[i], &read));
+        varve_iterator_pause(iterators[i]);
+    }
+
+    /* The copies would take 64 MiB. A quarter of that leaves room for what malloc keeps. */
+    ck_assert_uint_le(resident_bytes(), before + MIB(16));
+    must_ok(varve_flush(db, true)); /* the value moves into a block of its own */
+    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
+        must_ok(varve_iterator_resume(iterators[i]));
+        ck_assert_uint_eq(varve_iterator_value_bytes(iterators[i]), PAUSED_VALUE_BYTES);
+        must_ok(varve_iterator_read_value(iterators[i], &read));
+        ck_assert_int_eq(varve_slice_compare(read, value), 0);
+        varve_iterator_free(iterators[i]);
+    }
+    must_ok(varve_close(db));
+    crash_env_free(crash);
+}
