@@ -112,7 +112,8 @@ info:
 
     A request waits in a queue if it needs more memory than its token may use at the moment, or if
     it would exceed `max_streams`. After `request_timeout` it gets a 503 (`busy`) that names the
-    limit. Bodies and responses of up to 64 KiB never wait.
+    limit. Bodies and responses of up to 64 KiB never wait. A stream that has begun may pause until
+    there is memory for its next large value.
 
     **Access.** A server without tokens allows everything. On a server with tokens, every request
     needs a bearer token (RFC 6750), even a malformed request or one for an unknown path. Only

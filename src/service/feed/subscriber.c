@@ -1,7 +1,7 @@
 /*
  * The three forms have the same JSON objects, and differ only in what stands around them
- * (line_begin, line_end). A large value is written in parts, straight from the store's memory. The
- * store pins it until the next change is asked for, and a scan until it moves on.
+ * (line_begin, line_end). A large value is written in parts. The store pins that of a change until
+ * the next change is asked for, and the scan keeps that of an initial key (scan_read_value).
  *
  * The long poll of a slot move is not JSON, but a page of shards/move_page.h.
  */
@@ -274,17 +274,20 @@ static enum varve_status write_initial_key(struct scan *scan, void *context)
         return VARVE_PAUSED;
 
     if (!subscriber->query.range.keys_only)
-        RETURN_UNLESS_OK(varve_iterator_read_value(iterator, &change.value));
+        RETURN_UNLESS_OK(scan_read_value(scan, &change.value));
     RETURN_UNLESS_OK(write_change(subscriber, &change, varve_iterator_value_bytes(iterator)));
     return subscriber->is_mid_line ? VARVE_PAUSED : VARVE_OK; /* a large value has more parts */
 }
 
-/* Writes the next of the initial keys, and after the last one the line "synced". */
+/* Writes the next of the initial keys, and after the last one the line "synced". VARVE_BUSY: the
+ * next value has to wait for memory. */
 static enum varve_status write_initial_keys(struct feed_subscriber *subscriber)
 {
     if (subscriber->reader.work->place == WORK_ON_LOOP) /* a scan may wait for the disk */
         return work_pause(subscriber->reader.work, RETRY_SCAN);
     const enum varve_status status = scan_visit(subscriber->scan, write_initial_key, subscriber);
+    if (subscriber->scan->lacks_memory)
+        return VARVE_BUSY;
     if (status != VARVE_END)
         return status;
 

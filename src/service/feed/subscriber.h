@@ -64,8 +64,8 @@ MUST_CHECK enum varve_status subscriber_begin(struct feed_subscriber *subscriber
  * work. A line may continue in the next call. Whatever the result, it may have written some lines.
  * VARVE_OK: call again. VARVE_PAUSED: call again on a scanner, with a new budget.
  * VARVE_END: there are no more changes, and `wake` is armed; or a long poll is full.
- * VARVE_BUSY: `may_hold` has refused. Other statuses are those of transaction_next_change and of
- * scans.
+ * VARVE_BUSY: `may_hold` has refused, or the value of an initial key lacks memory. Other statuses
+ * are those of transaction_next_change and of scans.
  */
 MUST_CHECK enum varve_status subscriber_fill(struct feed_subscriber *subscriber, struct buf *out);
 

@@ -102,6 +102,7 @@ struct stream {
     size_t sent;               /* bytes of that chunk that have been sent */
     bool has_next;             /* the other chunk is ready to be sent */
     bool ended;                /* the scan has finished or failed; it fills no more chunks */
+    bool lacks_memory;         /* once both chunks are sent, it has to wait for memory */
     uint64_t items;            /* items scanned so far, and already counted in the metrics */
     exchange_then_fn *produce; /* of stream_follow; NULL: `fill` is used */
 };

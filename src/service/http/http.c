@@ -354,7 +354,7 @@ static void on_delivered(struct event_loop *loop, struct varve_write_request *re
         request_body_continue(exchange);
     sleep_on_delivered(exchange);
     if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange_streams_scan(exchange))
-        stream_on_filled(exchange);
+        stream_on_delivered(exchange);
     release_if_unused(exchange, action);
 }
 
@@ -365,11 +365,14 @@ static void on_alarm(struct connection *peer)
     sleep_wake(http_connection_of(peer)->request);
 }
 
-/* Wakes a forwarded request, which checks by itself whether it has to end. */
+/* Does the regular checks of a connection's request that the event loop cannot do itself. */
 static void on_tick(struct event_loop *loop, struct connection *peer)
 {
     struct exchange *exchange = http_connection_of(peer)->request;
-    if (exchange != NULL && exchange->forward != NULL)
+    if (exchange == NULL)
+        return;
+    stream_yield_memory(exchange);
+    if (exchange->forward != NULL) /* it checks by itself whether it has to end */
         sleep_wake(exchange);
 }
 

@@ -4,6 +4,10 @@
  * the stream. So a stream needs the memory of two chunks and runs at the speed of the scanner or
  * the client, whichever is slower.
  *
+ * A large value needs memory of its own (scan_read_value). If that is in use, the stream sends what
+ * it has, frees its chunks, and waits in the queue like a download. See "Streams" in
+ * service/core/README.md.
+ *
  * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
  * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator
  * keeps deleted data on disk, so streams of clients that are too slow are cancelled
@@ -21,6 +25,7 @@
 
 /* Extra space per chunk, because a chunk's last line may end beyond LIMIT_SCAN_CHUNK_BYTES. */
 #define CHUNK_SLACK_BYTES (16u << 10)
+#define BOTH_CHUNKS_BYTES (2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES))
 
 static enum varve_status fill_next(struct exchange *exchange)
 {
@@ -38,11 +43,12 @@ static void note_filled_chunk(struct exchange *exchange, enum varve_status statu
     stream->has_next = !status_failed(status);
     if (exchange->scan == NULL)
         return;
+    stream->lacks_memory = exchange->scan->lacks_memory;
     meter_add(&meter->stream_items, exchange->scan->count - stream->items);
     stream->items = exchange->scan->count;
 }
 
-/* Swaps the two chunks and, unless the scan has ended, has a scanner refill the one that was sent.
+/* Swaps the two chunks and, if the scan can continue, has a scanner refill the one that was sent.
  * Returns false if no next chunk is ready. */
 static bool swap_chunks(struct exchange *exchange)
 {
@@ -53,7 +59,7 @@ static bool swap_chunks(struct exchange *exchange)
     stream->sending = !stream->sending;
     stream->sent = 0;
     stream->has_next = false;
-    if (!stream->ended)
+    if (!stream->ended && !stream->lacks_memory)
         exchange_submit_scan(exchange, fill_next);
     return true;
 }
@@ -92,6 +98,7 @@ static enum varve_status fill_from_scan(struct exchange *exchange, struct buf *c
 
 enum exchange_outcome stream_begin(struct exchange *exchange)
 {
+    exchange->scan->chunk_bytes = BOTH_CHUNKS_BYTES;
     return stream_begin_bytes(exchange, fill_from_scan);
 }
 
@@ -99,10 +106,9 @@ enum exchange_outcome stream_begin(struct exchange *exchange)
  * memory, it is called again with the `status` of that wait. */
 static enum exchange_outcome fill_first(struct exchange *exchange, enum varve_status status)
 {
-    const size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    if (exchange_reserve_response(exchange, size) != VARVE_OK)
+    if (exchange_reserve_response(exchange, BOTH_CHUNKS_BYTES) != VARVE_OK)
         return exchange_enqueue(exchange, /* until_ms */ 0, fill_first);
     return exchange_scan(exchange, fill_next, respond_after_first_chunk);
 }
@@ -167,6 +173,22 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
     return bytes;
 }
 
+/* Queues a stream that has sent both chunks for the memory that its scan was denied. It gives up
+ * the memory of its chunks first, so that no two streams wait for each other. */
+static void wait_for_memory(struct exchange *exchange)
+{
+    struct stream *stream = &exchange->stream;
+    for (size_t i = 0; i < ARRAY_COUNT(stream->chunks); i++)
+        buf_deinit(&stream->chunks[i]);
+    stream->sent = 0;
+    stream->lacks_memory = false;
+    work_release(&exchange->work, RESOURCE_RESPONSES);
+
+    request_wait_offload(exchange->loop, &exchange->wait);
+    scheduler_plan_enqueue(&exchange->scheduler, STREAM_WAITS_UNTIL_CANCELLED);
+    scheduler_hand_over(&exchange->scheduler);
+}
+
 ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
 {
     struct stream *stream = &exchange->stream;
@@ -174,10 +196,14 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
         return read_followed(exchange, buffer, size);
     if (cancel_get(&exchange->work.cancel) != CANCEL_NONE)
         return STREAM_CUT;
-    if (stream->sent < stream_chunk(exchange)->size || swap_chunks(exchange))
-        return copy_from_chunk(exchange, buffer, size);
+    do { /* the next chunk is empty if its first value has lacked memory */
+        if (stream->sent < stream_chunk(exchange)->size)
+            return copy_from_chunk(exchange, buffer, size);
+    } while (swap_chunks(exchange));
+    if (stream->lacks_memory)
+        wait_for_memory(exchange);
 
-    /* All chunks have been sent. Unless a scanner is filling another, that is the end. */
+    /* All chunks have been sent. Unless the stream waits for another, that is the end. */
     if (!exchange->wait.life.offloaded)
         return STREAM_END;
     exchange->peer->starved = true;
@@ -185,8 +211,24 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
     return 0;
 }
 
-void stream_on_filled(struct exchange *exchange)
+void stream_yield_memory(struct exchange *exchange)
 {
+    struct work *work = &exchange->work;
+    if (exchange->wait.life.offloaded) /* another thread may be using the scan */
+        return;
+    if (exchange->response.streams && exchange->scan != NULL &&
+        quota_is_awaited(work->quotas, RESOURCE_RESPONSES, &work->held[RESOURCE_RESPONSES]))
+        scan_release_value(exchange->scan);
+}
+
+void stream_on_delivered(struct exchange *exchange)
+{
+    /* The wait for memory is over. If it was cancelled, the scanner's step finds that out. */
+    if (exchange->scheduler.destination == SCHEDULER_TO_WAIT_QUEUE) {
+        exchange_submit_scan(exchange, fill_next);
+        return;
+    }
+
     enum varve_status status = exchange->scheduler.write.status;
     exchange->peer->starved = false;
     note_filled_chunk(exchange, status);

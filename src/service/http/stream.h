@@ -39,7 +39,17 @@ static inline struct buf *stream_chunk(struct exchange *exchange)
  * STREAM_CUT. */
 ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size);
 
-/* Called when a scanner has filled the next chunk, or failed, while the response is being sent. */
-void stream_on_filled(struct exchange *exchange);
+/* Continues a stream whose response is being sent, when a scanner has filled the next chunk or has
+ * failed, or when a wait for memory has ended. */
+void stream_on_delivered(struct exchange *exchange);
+
+/* Frees the large value that a stream keeps while it waits for its client, if another request waits
+ * for that memory. The stream reads the value again when its client wants more. Call it regularly,
+ * for any exchange. */
+void stream_yield_memory(struct exchange *exchange);
+
+/* The deadline of a stream that waits for the memory of a value. Its response has begun, so it
+ * cannot be refused any more, and it keeps its place in the queue. */
+#define STREAM_WAITS_UNTIL_CANCELLED UINT64_MAX
 
 #endif

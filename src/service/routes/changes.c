@@ -131,7 +131,12 @@ static enum exchange_outcome wait_for_changes(struct exchange *exchange, enum va
         return exchange_scan(exchange, run_fill_chunk, produce_chunk);
 
     buf_deinit(stream_chunk(exchange)); /* a stream holds no memory while it waits */
-    if (status == VARVE_BUSY)           /* it needs the memory to read a large commit */
+
+    /* VARVE_BUSY: it needs the memory for the value of an initial key, or for a large commit. No
+     * heartbeat is due among the initial keys, so there it need not leave the queue. */
+    if (status == VARVE_BUSY && following->subscriber.scan != NULL)
+        return exchange_enqueue(exchange, STREAM_WAITS_UNTIL_CANCELLED, produce_after_queue);
+    if (status == VARVE_BUSY)
         return exchange_enqueue(exchange, exchange->loop->now_ms + STREAM_QUEUE_WAIT_MS,
                                 produce_after_queue);
 

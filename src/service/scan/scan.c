@@ -2,9 +2,10 @@
  * A count, a page, a stream and every other scan move through their range with one function,
  * `advance`. They differ only in what their visitor does with an item, and in how they end a step.
  *
- * Between two steps the iterator is on the next item, or paused on the way to it, because there may
- * be any number of deleted keys in between. Scanners also create and free the iterator, because
- * both may wait for the disk. While a large item is sent in parts, the iterator stays on it.
+ * Between two steps the iterator is paused, so that the store can free what it pins. It is on the
+ * next item, or on the way to it, because there may be any number of deleted keys in between.
+ * Scanners also create and free the iterator, because both may wait for the disk. While a large
+ * item is sent in parts, the iterator stays on it.
  *
  * Whether more items follow a page or a limited stream is known only when the iterator is on the
  * first item that is left out. So the key of the last item is copied before the iterator moves on.
@@ -12,9 +13,11 @@
 #include "service/scan/scan.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "os/pages.h"
 #include "service/config/limits.h"
 #include "service/core/transaction.h"
 #include "shards/move_page.h"
@@ -40,6 +43,7 @@ void scan_free(struct scan *scan)
     range_query_deinit(&scan->range);
     buf_deinit(&scan->last_key);
     buf_deinit(&scan->skip_to);
+    buffer_free(scan->value);
     free(scan);
 }
 
@@ -64,6 +68,49 @@ static enum varve_status close_with(struct scan *scan, enum varve_status status)
 {
     scan_close(scan);
     return status;
+}
+
+/* Large values */
+
+/* Reserves the memory for the current item's value, and copies that to `scan->value`. The iterator
+ * cannot keep the value instead: the store may free it during any pause, and it would then be read
+ * from disk for each chunk. */
+static enum varve_status copy_value(struct scan *scan, size_t bytes)
+{
+    const enum varve_status status =
+        work_reserve_in_turn(scan->work, RESOURCE_RESPONSES, scan->chunk_bytes + bytes);
+    scan->lacks_memory = status == VARVE_PAUSED;
+    RETURN_UNLESS_OK(status);
+
+    /* Allocate first, so that `advance` gives the memory back also after a damaged value. */
+    scan->value = buffer_alloc(bytes);
+    if (scan->value == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    scan->value_bytes = bytes;
+    struct varve_slice stored = {0};
+    RETURN_UNLESS_OK(varve_iterator_read_value(scan->iterator, &stored));
+    memcpy(scan->value, stored.data, bytes);
+    return VARVE_OK;
+}
+
+enum varve_status scan_read_value(struct scan *scan, struct varve_slice *ret_value)
+{
+    const size_t bytes = varve_iterator_value_bytes(scan->iterator);
+    if (bytes <= LIMIT_UNCHARGED_BYTES)
+        return varve_iterator_read_value(scan->iterator, ret_value);
+    if (scan->value == NULL)
+        RETURN_UNLESS_OK(copy_value(scan, bytes));
+    *ret_value = varve_slice_of(scan->value, scan->value_bytes);
+    return VARVE_OK;
+}
+
+void scan_release_value(struct scan *scan)
+{
+    struct work *work = scan->work;
+    buffer_free(scan->value);
+    scan->value = NULL;
+    quota_reduce(work->quotas, RESOURCE_RESPONSES, &work->held[RESOURCE_RESPONSES],
+                 scan->chunk_bytes);
 }
 
 /* Moving the iterator */
@@ -91,9 +138,7 @@ static enum varve_status open_iterator(struct scan *scan, bool fill_cache)
         .fill_cache = fill_cache,
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
         .skip_damaged = range->skip_damaged,
-        /* A visitor reads a value only if it sends it. With skip_damaged, however, the iterator
-         * has to read each value itself, in order to skip the damaged ones. */
-        .keys_only = range->keys_only || !range->skip_damaged,
+        .keys_only = true, /* a visitor reads a value only if it sends it, and has the memory */
     };
     struct transaction reader = {.db = scan->db, .work = scan->work};
     RETURN_UNLESS_OK(transaction_iterate(&reader, &options, &scan->iterator));
@@ -111,6 +156,7 @@ static enum varve_status open_iterator(struct scan *scan, bool fill_cache)
 static enum varve_status begin_step(struct scan *scan, bool fill_cache)
 {
     work_begin(scan->work, WORK_ON_WORKER);
+    scan->lacks_memory = false;
     if (work_is_cancelled(scan->work))
         return VARVE_CANCELLED;
     if (scan->iterator == NULL)
@@ -151,6 +197,8 @@ static inline enum varve_status advance(struct scan *scan, bool fill_cache, scan
         if (status != VARVE_OK)
             return status;
 
+        if (scan->value != NULL)
+            scan_release_value(scan);
         if (work_is_cancelled(work))
             return VARVE_CANCELLED;
         work_charge_entry(work, iterator);
@@ -165,11 +213,18 @@ static inline enum varve_status advance(struct scan *scan, bool fill_cache, scan
     return VARVE_BUSY;
 }
 
-/* Lets the store free what the iterator pins, while the client receives a chunk. */
+/* Lets the store free what the iterator pins, until the next step. */
 static void pause_iterator(struct scan *scan)
 {
     varve_iterator_pause(scan->iterator);
     scan->paused = true;
+}
+
+/* Ends a step whose budget is spent. The scan then waits for a scanner, beside many others. */
+static enum varve_status ask_for_next_step(struct scan *scan)
+{
+    pause_iterator(scan);
+    return work_pause(scan->work, RETRY_BUDGET);
 }
 
 enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context)
@@ -195,7 +250,7 @@ enum varve_status scan_count(struct scan *scan)
 {
     const enum varve_status status = advance(scan, /* fill_cache */ false, count_item, NULL);
     if (status == VARVE_BUSY) /* the step is over, but the range is not */
-        return work_pause(scan->work, RETRY_BUDGET);
+        return ask_for_next_step(scan);
     return close_with(scan, status);
 }
 
@@ -224,7 +279,8 @@ static enum varve_status write_item_part(struct scan *scan, struct varve_slice v
 }
 
 /* Appends the iterator's item to a stream's chunk as JSON. VARVE_PAUSED: the chunk is full, and the
- * item, or the rest of it, has to go into the next one. */
+ * item, or the rest of it, has to go into the next one; or the scan lacks memory for the value.
+ * VARVE_NOT_FOUND: the value is damaged, and the client has asked to skip such values. */
 static enum varve_status write_item(struct scan *scan, struct buf *chunk)
 {
     const struct range_query *range = &scan->range;
@@ -233,7 +289,7 @@ static enum varve_status write_item(struct scan *scan, struct buf *chunk)
     const struct item_stamp stamp = stamp_of(scan->iterator);
     struct varve_slice value = {0};
     if (!range->keys_only)
-        RETURN_UNLESS_OK(varve_iterator_read_value(scan->iterator, &value));
+        RETURN_UNLESS_OK(scan_read_value(scan, &value));
 
     /* An item that is sure to fit into one chunk is never split. */
     const size_t bytes_max = response_body_item_bytes_max(key, value.size, range->encoding);
@@ -254,12 +310,18 @@ static enum varve_status write_item(struct scan *scan, struct buf *chunk)
 }
 
 /* Appends the iterator's item to a stream's chunk, as a line. VARVE_PAUSED: there is no room for
- * it, because the client's limit is reached or the chunk is full. */
+ * it, because the client's limit is reached, the chunk is full, or memory is short. */
 static enum varve_status stream_item(struct scan *scan, void *chunk)
 {
     if (scan->count == scan->range.limit)
         return VARVE_PAUSED;
-    RETURN_UNLESS_OK(write_item(scan, chunk));
+    const enum varve_status status = write_item(scan, chunk);
+
+    /* Leave a damaged value out; the iterator has counted it. That is too late if it was still
+     * readable when its first part was sent. */
+    if (status == VARVE_NOT_FOUND)
+        return scan->is_mid_item ? status_raise(VARVE_CORRUPT) : VARVE_OK;
+    RETURN_UNLESS_OK(status);
     RETURN_UNLESS_OK(buf_append_byte(chunk, '\n'));
 
     scan->count++;
@@ -312,9 +374,9 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
         if (scan->count == scan->range.limit)
             return finish_stream(scan, /* has_more */ true, out);
         pause_iterator(scan);
-        return VARVE_OK; /* the caller sends the full chunk; the next one resumes at this item */
+        return VARVE_OK; /* the caller sends the chunk; the next one resumes at this item */
     case VARVE_BUSY:     /* the step is over; the next one adds to the same chunk */
-        return work_pause(scan->work, RETRY_BUDGET);
+        return ask_for_next_step(scan);
     case VARVE_END: /* the range has no more keys */
         return finish_stream(scan, /* has_more */ false, out);
     default:
@@ -412,7 +474,7 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
     case VARVE_OK: /* the iterator is on an item for which the page has no room */
         return close_with(scan, scan_end_page(scan, /* has_more */ true));
     case VARVE_BUSY: /* the step is over; the next one adds to the same page */
-        return work_pause(scan->work, RETRY_BUDGET);
+        return ask_for_next_step(scan);
     case VARVE_END: /* the range has no more keys */
         return close_with(scan, scan_end_page(scan, /* has_more */ false));
     default:
@@ -452,7 +514,7 @@ enum varve_status scan_move_page(struct scan *scan, struct buf *out)
 
     /* So far there were only deleted keys, so the page could not say where the next one begins. */
     if (has_more && scan->last_key.size == 0)
-        return work_pause(scan->work, RETRY_BUDGET);
+        return ask_for_next_step(scan);
 
     struct move_page_end page_end = {.revision = scan->revision};
     if (has_more)

@@ -38,6 +38,12 @@ struct scan {
     struct item_page page;  /* zeroed before the page begins */
     struct item_parts item; /* the large item that a stream is sending in parts */
     bool is_mid_item;       /* some parts of `item` are still to be written */
+
+    /* The memory of a stream; see scan_read_value. */
+    uint8_t *value;     /* owned: a copy of the current item's large value, or NULL */
+    size_t value_bytes; /* its size */
+    size_t chunk_bytes; /* what the caller has reserved of RESOURCE_RESPONSES for its chunks */
+    bool lacks_memory;  /* the step has ended because it needs what `work->waiter` names */
 };
 
 /* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
@@ -70,8 +76,9 @@ MUST_CHECK enum varve_status scan_move_page(struct scan *scan, struct buf *out);
 
 /* Runs a step of a stream. Fills the chunk `out` with lines, up to LIMIT_SCAN_CHUNK_BYTES and a
  * little more for the last line. An item may continue in the next chunk. VARVE_OK: the chunk is
- * full. VARVE_PAUSED: it is not full, and needs another step. VARVE_END: the last line was written.
- * VARVE_CANCELLED: the scan was cancelled. Other statuses are failures. */
+ * full, or `lacks_memory` is set, and the chunk may even be empty. VARVE_PAUSED: it is not full,
+ * and needs another step. VARVE_END: the last line was written. VARVE_CANCELLED: the scan was
+ * cancelled. Other statuses are failures. */
 MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
 
 /* Completes the page, and sets `page_hash`. With `has_more`, the page gets a cursor that continues
@@ -92,5 +99,16 @@ typedef enum varve_status scan_visit_fn(struct scan *scan, void *context);
 /* Runs a step that passes the items to `visit`. It has the statuses of scan_count, but VARVE_OK if
  * another step is needed. That step begins with the item for which there was no room, if any. */
 MUST_CHECK enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context);
+
+/* Reads the value of the current item, for a visitor that sends it to a client in parts. The value
+ * is borrowed until the visitor returns. A large one is kept for the following steps, and counts
+ * against the memory for responses until the scan moves on. Fails like varve_iterator_read_value.
+ * VARVE_PAUSED: that memory is in use, and `lacks_memory` is set. The request then has to give up
+ * what it holds of RESOURCE_RESPONSES, and wait in the queue before the next step. */
+MUST_CHECK enum varve_status scan_read_value(struct scan *scan, struct varve_slice *ret_value);
+
+/* Frees the value that scan_read_value has kept, and gives back its memory. Between two steps, the
+ * event loop may call it too; the next step then reads the value again. */
+void scan_release_value(struct scan *scan);
 
 #endif

@@ -1,0 +1,129 @@
+"""Clients that read large values slowly, or not at all, stay within the memory for responses, and
+stop nobody else."""
+
+import base64
+import concurrent.futures
+import json
+import random
+import re
+import socket
+import unittest
+
+import pytest
+
+from harness import Daemon, make_request
+
+pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
+
+MIB = 1 << 20
+VALUE = random.Random(1).randbytes(6 * MIB)  # more than the kernel buffers for a stalled client
+LIMIT = 16 * MIB  # room for two such values
+NDJSON = [("Accept", "application/x-ndjson")]
+RANGES = ["/kv/range?prefix=big/", "/kv/range?prefix=big/&reverse=true",
+          "/kv/range?prefix=big/&skip_damaged=true"]
+INITIAL_KEYS = "/changes?prefix=big/&initial=true"
+
+
+class SlowReaders(unittest.TestCase):
+    def start(self, limit=LIMIT):
+        """Stores VALUE under big/0 and big/1. No client is ever cut off for being slow."""
+        self.daemon = Daemon(["--responses-in-flight-bytes=%d" % limit, "--body-min-rate=0",
+                              "--response-min-rate=0", "--stream-idle=1h", "--idle-timeout=1h",
+                              "--request-timeout=1h"])
+        self.addCleanup(self.daemon.remove)
+        self.daemon.start()
+        for key in "big/0", "big/1":
+            self.assertEqual(self.daemon.request("PUT", "/raw/" + key, VALUE).status, 200)
+
+    def stall(self, target, headers=()):
+        """Sends a GET, and reads nothing."""
+        conn = self.enterContext(self.daemon.connect())
+        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
+        conn.send(make_request("GET", target, None, headers))
+        return conn
+
+    def figure(self, name):
+        """A metric of the memory for responses."""
+        text = self.daemon.request("GET", "/metrics").body.decode()
+        return sum(map(int, re.findall(r'(?m)^%s\{.*resource="response_bytes"\} (\d+)$' % name,
+                                       text)))
+
+    def used(self):
+        return self.figure("varve_token_resource_used")
+
+    def until_waiting(self, count):
+        self.daemon.until(lambda: self.figure("varve_token_requests_in_line") == count,
+                          "not %d requests wait for memory" % count)
+
+    def stall_two_downloads(self):
+        """They leave 4 MiB of LIMIT, and keep their memory until they are read or closed."""
+        downloads = [self.stall("/raw/big/0") for _ in range(2)]
+        self.daemon.until(lambda: self.used() == 2 * len(VALUE))
+        return downloads
+
+    def assert_gets_both_values(self, conn):
+        """Reads a range to its end, or a feed to the end of its initial keys."""
+        self.assertIn(b" 200 ", conn.read_until(b"\r\n\r\n"))
+        chunks = [b""]
+        while not re.search(rb'"truncated":false|"op":"synced"', chunks[-1]):
+            chunks.append(conn.read_exactly(int(conn.read_until(b"\r\n"), 16) + 2)[:-2])
+        lines = map(json.loads, b"".join(chunks).splitlines())
+        values = [base64.b64decode(line["value"]) for line in lines if "value" in line]
+        self.assertTrue(values == [VALUE, VALUE])
+
+    def test_streams_wait_for_memory_and_continue_when_downloads_go_away(self):
+        self.start()
+        downloads = self.stall_two_downloads()
+
+        streams = [self.stall(target, NDJSON) for target in [*RANGES, INITIAL_KEYS]]
+        self.until_waiting(len(streams))
+        self.assertEqual(self.used(), 2 * len(VALUE))  # a stream that waits holds nothing
+        self.assertEqual(self.daemon.request("GET", "/kv/range?keys_only=true").status, 200)
+        for download in downloads:
+            download.close()
+
+        with concurrent.futures.ThreadPoolExecutor(len(streams)) as pool:
+            list(pool.map(self.assert_gets_both_values, streams))
+        self.daemon.until(lambda: self.used() == 0)
+
+    def test_the_value_of_a_stalled_stream_counts_until_its_client_leaves(self):
+        self.start()
+
+        for target in [*RANGES, INITIAL_KEYS]:
+            stream = self.stall(target, NDJSON)
+            self.daemon.until(lambda: self.used() >= len(VALUE), target)
+            stream.close()
+            self.daemon.until(lambda: self.used() == 0, target)
+
+    def test_stalled_streams_give_their_memory_to_those_who_wait(self):
+        self.start()
+        streams = [self.stall(target, NDJSON) for target in [*RANGES, INITIAL_KEYS, INITIAL_KEYS]]
+        for stream in streams:  # only two values fit, so the others need the memory of those
+            self.daemon.until(lambda stream=stream: b'"value"' in stream.peek())
+
+        download = self.daemon.request("GET", "/raw/big/0")
+
+        self.assertTrue(download.body == VALUE)
+        for stream in reversed(streams):  # one at a time, while all others stay stalled
+            self.assert_gets_both_values(stream)
+
+    def test_values_above_the_limit_are_streamed(self):
+        self.start(limit=MIB)
+
+        streams = [self.stall(target, NDJSON) for target in (RANGES[0], INITIAL_KEYS)]
+
+        with concurrent.futures.ThreadPoolExecutor(len(streams)) as pool:
+            list(pool.map(self.assert_gets_both_values, streams))
+
+    def test_a_shutdown_does_not_wait_for_streams_that_lack_memory(self):
+        self.start()
+        self.daemon.stop()
+        self.daemon.args.append("--drain-timeout=100ms")
+        self.daemon.start()
+        self.stall_two_downloads()
+
+        self.stall(RANGES[0], NDJSON)
+        self.stall(INITIAL_KEYS)
+        self.until_waiting(2)
+
+        self.daemon.stop()  # fails unless varved exits, with status 0
