@@ -227,8 +227,6 @@ enum varve_status item_page_add(struct item_page *page, struct varve_slice key,
                                 struct varve_slice value, enum value_encoding encoding,
                                 struct item_stamp stamp)
 {
-    if (page->count > 0 && value.size > LIMIT_RANGE_PAGE_BYTES)
-        return VARVE_END; /* too large, so encoding can be skipped */
     size_t from = page->out->size;
     struct item_writer w;
     writer_resume(&w, page->out, page->count > 0);
@@ -292,6 +290,13 @@ size_t response_body_item_bytes_max(struct varve_slice key, size_t value_bytes,
     if (encoding != VALUE_BASE64)
         encoded_bytes = text_bytes_max(value_bytes) + 4; /* also enough for base64 */
     return text_bytes_max(key.size) + encoded_bytes + ITEM_FRAME_BYTES;
+}
+
+size_t response_body_bytes_to_reserve(size_t value_bytes, enum value_encoding encoding)
+{
+    if (value_bytes <= LIMIT_UNCHARGED_BYTES)
+        return 0;
+    return response_body_item_bytes_max((struct varve_slice){0}, value_bytes, encoding);
 }
 
 void item_parts_init(struct item_parts *parts, struct varve_slice key, struct varve_slice value,

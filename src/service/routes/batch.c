@@ -62,7 +62,7 @@ static bool is_long_json(const struct exchange *exchange, struct varve_slice key
 }
 
 /* Adds the result of an operation, which has produced `value`, to the response. VARVE_PAUSED: the
- * result is too long for the event loop. */
+ * result is too long for the event loop, or the batch has to wait for its memory. */
 static enum varve_status add_result(struct exchange *exchange, const struct varve_client_op *op,
                                     enum value_encoding encoding, const struct varve_value *value)
 {
@@ -81,6 +81,11 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
      * does not write. */
     if (!type->writes && is_long_json(exchange, op->key, value->data, encoding))
         return work_pause(&exchange->work, RETRY_LONG_WORK);
+
+    const size_t bytes = response_body_bytes_to_reserve(value->data.size, encoding);
+    if (bytes > 0)
+        RETURN_UNLESS_OK(
+            exchange_reserve_response(exchange, batch_results_bytes_max(results) + bytes));
 
     /* A value that this batch has written gets its revision only with the commit. */
     struct item_stamp stamp = {value->revision, value->attributes};

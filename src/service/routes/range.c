@@ -90,7 +90,7 @@ static enum varve_status run_count(struct exchange *exchange)
 }
 
 /* Runs a step of a page on a scanner. VARVE_END: the page is complete. VARVE_PAUSED: it needs
- * another step. */
+ * another step, or has to wait for memory. */
 static enum varve_status run_page(struct exchange *exchange)
 {
     struct buf *body = &exchange->response.body;
@@ -99,7 +99,7 @@ static enum varve_status run_page(struct exchange *exchange)
         status = scan_move_page(exchange->scan, body);
     else
         status = scan_page(exchange->scan, body);
-    if (status != VARVE_PAUSED)
+    if (status != VARVE_PAUSED || exchange->scan->lacks_memory)
         return status;
 
     /* A page that needs another step takes a permit for long scans, and memory for what it has. If

@@ -79,7 +79,8 @@ static enum varve_status get_text(struct exchange *exchange)
     const struct query_param *key = query_find(&exchange->target.query, "key");
     enum varve_status status = transaction_read(&exchange->transaction, key->value, &value);
     if (status == VARVE_OK)
-        status = exchange_reserve_response(exchange, value.data.size);
+        status = exchange_reserve_response(
+            exchange, response_body_bytes_to_reserve(value.data.size, VALUE_UTF8));
     if (status != VARVE_OK)
         (void)exchange_fail(exchange, status);
     else if (write_text(exchange, value.data) != VARVE_OK)

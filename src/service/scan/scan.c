@@ -387,7 +387,8 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
 /* Pages */
 
 /* Adds the iterator's key to the page, or instead its common prefix `prefix` if that is not empty.
- * VARVE_END: the page is full, by its number of items or of bytes. */
+ * VARVE_END: the page is full, by its number of items or of bytes. VARVE_PAUSED: the value lacks
+ * memory. */
 static enum varve_status add_to_page(struct scan *scan, struct varve_slice key,
                                      struct varve_slice prefix)
 {
@@ -398,9 +399,19 @@ static enum varve_status add_to_page(struct scan *scan, struct varve_slice key,
         return item_page_add_prefix(&scan->page, prefix);
 
     const struct item_stamp stamp = stamp_of(scan->iterator);
+    const size_t value_bytes = varve_iterator_value_bytes(scan->iterator);
     if (range->keys_only)
-        return item_page_add_key(&scan->page, key, varve_iterator_value_bytes(scan->iterator),
-                                 stamp);
+        return item_page_add_key(&scan->page, key, value_bytes, stamp);
+
+    /* Read a large value only if it may fit into the page, and the page has the memory for it. */
+    if (scan->page.count > 0 && value_bytes > LIMIT_RANGE_PAGE_BYTES)
+        return VARVE_END;
+    const size_t bytes = response_body_bytes_to_reserve(value_bytes, range->encoding);
+    scan->lacks_memory = bytes > 0 && work_reserve(scan->work, RESOURCE_RESPONSES,
+                                                   scan->page.out->size + bytes) != VARVE_OK;
+    if (scan->lacks_memory)
+        return VARVE_PAUSED;
+
     struct varve_slice value = {0};
     RETURN_UNLESS_OK(varve_iterator_read_value(scan->iterator, &value));
     return item_page_add(&scan->page, key, value, range->encoding, stamp);
@@ -471,7 +482,9 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
         status = advance(scan, /* fill_cache */ true, page_item, NULL);
 
     switch (status) {
-    case VARVE_OK: /* the iterator is on an item for which the page has no room */
+    case VARVE_OK:              /* the iterator is on an item for which the page has no room */
+        if (scan->lacks_memory) /* the request waits in a queue, and then begins again */
+            return close_with(scan, VARVE_PAUSED);
         return close_with(scan, scan_end_page(scan, /* has_more */ true));
     case VARVE_BUSY: /* the step is over; the next one adds to the same page */
         return ask_for_next_step(scan);

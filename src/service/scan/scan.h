@@ -65,7 +65,8 @@ enum varve_status scan_explain(const struct scan *scan, enum varve_status status
 MUST_CHECK enum varve_status scan_count(struct scan *scan);
 
 /* Runs a step of a page, with the statuses of scan_count. Appends to `out`, which must be the same
- * buffer in all steps; after VARVE_END it contains the whole page. */
+ * buffer in all steps; after VARVE_END it contains the whole page. VARVE_PAUSED with
+ * `lacks_memory`: the iterator is freed, and the request has to wait and then begin again. */
 MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
 
 /* Runs a step of a page of the keys whose slots are being moved to another group (move_page.h).

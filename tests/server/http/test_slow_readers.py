@@ -127,3 +127,22 @@ class SlowReaders(unittest.TestCase):
         self.until_waiting(2)
 
         self.daemon.stop()  # fails unless varved exits, with status 0
+
+    def test_text_is_encoded_only_with_memory_for_its_escapes(self):
+        self.start()
+        text = "t" * MIB  # it fits beside the downloads, but six times as much does not
+        self.assertEqual(self.daemon.request("PUT", "/raw/text", text.encode()).status, 200)
+        batch = {"ops": [{"op": "get", "key": "text", "encoding": "utf8"}]}
+
+        for request in (make_request("GET", "/kv/text?encoding=utf8"),
+                        make_request("GET", "/kv/range?prefix=text&encoding=utf8"),
+                        make_request("POST", "/kv/batch", batch)):
+            downloads = self.stall_two_downloads()
+            conn = self.enterContext(self.daemon.connect())
+            conn.send(request)
+            self.until_waiting(1)
+
+            for download in downloads:
+                download.close()
+            self.assertIn(text.encode(), conn.response().body)
+            self.daemon.until(lambda: self.used() == 0)
