@@ -16,6 +16,7 @@
 #include "service/http/stream.h"
 
 #include <string.h>
+#include <sys/epoll.h>
 
 #include "base/minmax.h"
 #include "service/config/limits.h"
@@ -184,6 +185,9 @@ static void wait_for_memory(struct exchange *exchange)
     stream->lacks_memory = false;
     work_release(&exchange->work, RESOURCE_RESPONSES);
 
+    /* Nothing is sent meanwhile, so the loop has to watch for the end of the connection. If it
+     * cannot, a client that has gone only keeps its permit until its turn comes. */
+    (void)event_loop_watch(exchange->loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT);
     request_wait_offload(exchange->loop, &exchange->wait);
     scheduler_plan_enqueue(&exchange->scheduler, STREAM_WAITS_UNTIL_CANCELLED);
     scheduler_hand_over(&exchange->scheduler);
@@ -225,6 +229,7 @@ void stream_on_delivered(struct exchange *exchange)
 {
     /* The wait for memory is over. If it was cancelled, the scanner's step finds that out. */
     if (exchange->scheduler.destination == SCHEDULER_TO_WAIT_QUEUE) {
+        event_loop_unwatch(exchange->loop, exchange->peer);
         exchange_submit_scan(exchange, fill_next);
         return;
     }

@@ -8,6 +8,7 @@ import random
 import re
 import socket
 import unittest
+from pathlib import Path
 
 import pytest
 
@@ -25,11 +26,11 @@ INITIAL_KEYS = "/changes?prefix=big/&initial=true"
 
 
 class SlowReaders(unittest.TestCase):
-    def start(self, limit=LIMIT):
+    def start(self, *args, limit=LIMIT):
         """Stores VALUE under big/0 and big/1. No client is ever cut off for being slow."""
         self.daemon = Daemon(["--responses-in-flight-bytes=%d" % limit, "--body-min-rate=0",
                               "--response-min-rate=0", "--stream-idle=1h", "--idle-timeout=1h",
-                              "--request-timeout=1h"])
+                              "--request-timeout=1h", *args])
         self.addCleanup(self.daemon.remove)
         self.daemon.start()
         for key in "big/0", "big/1":
@@ -115,11 +116,34 @@ class SlowReaders(unittest.TestCase):
         with concurrent.futures.ThreadPoolExecutor(len(streams)) as pool:
             list(pool.map(self.assert_gets_both_values, streams))
 
-    def test_a_shutdown_does_not_wait_for_streams_that_lack_memory(self):
+    def test_streams_leave_the_queue_when_their_clients_go_away(self):
         self.start()
-        self.daemon.stop()
-        self.daemon.args.append("--drain-timeout=100ms")
+        self.stall_two_downloads()
+        streams = [self.stall(target, NDJSON) for target in (RANGES[0], INITIAL_KEYS)]
+        self.until_waiting(len(streams))
+
+        for stream in streams:
+            stream.close()
+
+        self.until_waiting(0)
+
+    def test_a_damaged_value_that_is_skipped_leaves_its_memory_to_the_next(self):
+        self.start(limit=MIB)
+        self.daemon.stop()  # it flushes both values into one table
+        table, = Path(self.daemon.data_dir).glob("*.sst")
+        with table.open("r+b") as file:
+            file.seek(len(VALUE) // 2)  # within the value of big/0
+            file.write(b"damage")
         self.daemon.start()
+
+        body = self.daemon.request("GET", "/kv/range?skip_damaged=true", None, NDJSON).body
+
+        item, summary = map(json.loads, body.splitlines())
+        self.assertTrue((item["key"], base64.b64decode(item["value"])) == ("big/1", VALUE))
+        self.assertEqual((summary["count"], summary["damaged"]), (1, 1))
+
+    def test_a_shutdown_does_not_wait_for_streams_that_lack_memory(self):
+        self.start("--drain-timeout=100ms")
         self.stall_two_downloads()
 
         self.stall(RANGES[0], NDJSON)
