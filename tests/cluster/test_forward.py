@@ -290,6 +290,28 @@ class Forwarding(Store):
         self.assertEqual(self.ask(410, "GET", target).json()["code"], "history_changed")
 
 
+class LittleMemory(Store):
+    """Each node has the memory for one large value at a time, and for the chunks of four streams of
+    one token."""
+
+    SETTINGS = PATIENT | {"responses_in_flight_bytes": "4MiB", "stream_idle_ms": "1h",
+                          "body_min_rate": 0, "response_min_rate": 0}
+
+    def test_merged_exports_do_not_wait_for_each_other(self):
+        """An export needs the first key of both groups before it reads on from either. So two
+        exports can each hold the memory that the other needs in the other group."""
+        value = bytes(6 << 20)  # more than the kernel buffers between two nodes
+        for group in "bc":
+            self.ask(200, "PUT", "/raw/" + key_of(group, self.prefix + "%d"), value)
+
+        def export(_):
+            return self.ask(200, "GET", "/kv/range?prefix=" + self.prefix, None, [NDJSON]).body
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            bodies = list(pool.map(export, range(4)))
+
+        self.assertEqual([json.loads(body.splitlines()[-1])["count"] for body in bodies], [2] * 4)
+
+
 class Tokens(Store):
     def test_a_token_that_waits_for_a_group_leaves_room_for_others(self):
         def send(token):

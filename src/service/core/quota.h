@@ -33,6 +33,8 @@
     X(BODIES, "body_bytes", "the memory limit for request bodies (bodies_in_flight_bytes)")        \
     X(STREAMS, "streams", "the limit of streams (max_streams)")                                    \
     X(SCANS, "scans", "the limit of long scans (max_streams)")                                     \
+    X(CHUNKS, "stream_bytes",                                                                      \
+      "the memory limit for the buffers of streams (responses_in_flight_bytes)")                   \
     X(FEED, "feed_bytes", "the memory limit for large commits that subscribers read")              \
     X(RESPONSES, "response_bytes", "the memory limit for responses (responses_in_flight_bytes)")   \
     X(COMMITS, "commit_bytes", "the limit of large writes that wait for their commit")             \

@@ -100,8 +100,12 @@ static void set_quota_limits(struct service *service, const struct settings *set
         memory_budget_in_flight(memory, config->bodies_in_flight_bytes, config->max_body_bytes);
     quotas_set_limit(quotas, RESOURCE_FORWARDED, bodies);
     quotas_set_limit(quotas, RESOURCE_BODIES, bodies);
-    quotas_set_limit(quotas, RESOURCE_RESPONSES,
-                     memory_budget_in_flight(memory, config->responses_in_flight_bytes, 0));
+
+    /* A stream holds its chunks while it waits for the memory of a value. If both had one limit,
+     * stalled streams could keep a large value out. */
+    const size_t responses = memory_budget_in_flight(memory, config->responses_in_flight_bytes, 0);
+    quotas_set_limit(quotas, RESOURCE_CHUNKS, responses);
+    quotas_set_limit(quotas, RESOURCE_RESPONSES, responses);
 }
 
 void service_set_settings(struct service *service, struct settings *settings)

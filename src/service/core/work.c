@@ -28,17 +28,6 @@ enum varve_status work_reserve(struct work *work, enum resource resource, size_t
     return work_pause(work, RETRY_QUOTA);
 }
 
-enum varve_status work_reserve_in_turn(struct work *work, enum resource resource, size_t amount)
-{
-    struct reservation *held = &work->held[resource];
-    if (work->quotas == NULL || amount <= held->amount ||
-        !quota_is_awaited(work->quotas, resource, held))
-        return work_reserve(work, resource, amount);
-    work->waiter = (struct quota_waiter){
-        .resource = resource, .reservation = held, .token = work->access->name, .amount = amount};
-    return work_pause(work, RETRY_QUOTA);
-}
-
 void work_release_from(struct work *work, enum resource first)
 {
     for (int resource = (int)first; resource < RESOURCE_COUNT; resource++)

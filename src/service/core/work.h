@@ -151,12 +151,7 @@ void work_explain(const struct work *work, enum varve_status status, char *text,
  * has to wait in a queue for that. It keeps what it holds when it is restarted. */
 MUST_CHECK enum varve_status work_reserve(struct work *work, enum resource resource, size_t amount);
 
-/* Like work_reserve, but a request that holds a part already does not pass those that wait. It is
- * for a request that asks again and again, and gives up its part before it waits. */
-MUST_CHECK enum varve_status work_reserve_in_turn(struct work *work, enum resource resource,
-                                                  size_t amount);
-
-/* Like work_reserve, for memory, of which a small amount needs no reservation. */
+/* The same for memory, of which a small amount needs no reservation. */
 MUST_CHECK static inline enum varve_status work_reserve_bytes(struct work *work,
                                                               enum resource resource, size_t bytes)
 {

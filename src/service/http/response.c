@@ -492,6 +492,7 @@ static void keep_only_response(struct exchange *exchange)
               &work->held[RESOURCE_RESPONSES], size > LIMIT_UNCHARGED_BYTES ? size : 0);
     work_release(work, RESOURCE_STREAMS);
     work_release(work, RESOURCE_SCANS);
+    work_release(work, RESOURCE_CHUNKS);
     work_release_from(work, RESOURCE_COMMITS);
 }
 

@@ -5,8 +5,7 @@
  * the client, whichever is slower.
  *
  * A large value needs memory of its own (scan_read_value). If that is in use, the stream sends what
- * it has, frees its chunks, and waits in the queue like a download. See "Streams" in
- * service/core/README.md.
+ * it has, and waits in the queue like a download. See "Streams" in service/core/README.md.
  *
  * A cancelled stream has neither its last line nor the last chunk of the chunked transfer coding,
  * and its connection is closed, so clients can detect that it is incomplete. A stream's iterator
@@ -26,7 +25,6 @@
 
 /* Extra space per chunk, because a chunk's last line may end beyond LIMIT_SCAN_CHUNK_BYTES. */
 #define CHUNK_SLACK_BYTES (16u << 10)
-#define BOTH_CHUNKS_BYTES (2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES))
 
 static enum varve_status fill_next(struct exchange *exchange)
 {
@@ -99,7 +97,6 @@ static enum varve_status fill_from_scan(struct exchange *exchange, struct buf *c
 
 enum exchange_outcome stream_begin(struct exchange *exchange)
 {
-    exchange->scan->chunk_bytes = BOTH_CHUNKS_BYTES;
     return stream_begin_bytes(exchange, fill_from_scan);
 }
 
@@ -107,9 +104,10 @@ enum exchange_outcome stream_begin(struct exchange *exchange)
  * memory, it is called again with the `status` of that wait. */
 static enum exchange_outcome fill_first(struct exchange *exchange, enum varve_status status)
 {
+    const size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    if (exchange_reserve_response(exchange, BOTH_CHUNKS_BYTES) != VARVE_OK)
+    if (!exchange->is_exempt && work_reserve(&exchange->work, RESOURCE_CHUNKS, size) != VARVE_OK)
         return exchange_enqueue(exchange, /* until_ms */ 0, fill_first);
     return exchange_scan(exchange, fill_next, respond_after_first_chunk);
 }
@@ -174,16 +172,10 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
     return bytes;
 }
 
-/* Queues a stream that has sent both chunks for the memory that its scan was denied. It gives up
- * the memory of its chunks first, so that no two streams wait for each other. */
+/* Queues a stream that has sent both chunks for the memory that its scan was denied. */
 static void wait_for_memory(struct exchange *exchange)
 {
-    struct stream *stream = &exchange->stream;
-    for (size_t i = 0; i < ARRAY_COUNT(stream->chunks); i++)
-        buf_deinit(&stream->chunks[i]);
-    stream->sent = 0;
-    stream->lacks_memory = false;
-    work_release(&exchange->work, RESOURCE_RESPONSES);
+    exchange->stream.lacks_memory = false;
 
     /* Nothing is sent meanwhile, so the loop has to watch for the end of the connection. If it
      * cannot, a client that has gone only keeps its permit until its turn comes. */

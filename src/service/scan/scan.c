@@ -77,8 +77,7 @@ static enum varve_status close_with(struct scan *scan, enum varve_status status)
  * from disk for each chunk. */
 static enum varve_status copy_value(struct scan *scan, size_t bytes)
 {
-    const enum varve_status status =
-        work_reserve_in_turn(scan->work, RESOURCE_RESPONSES, scan->chunk_bytes + bytes);
+    const enum varve_status status = work_reserve(scan->work, RESOURCE_RESPONSES, bytes);
     scan->lacks_memory = status == VARVE_PAUSED;
     RETURN_UNLESS_OK(status);
 
@@ -106,11 +105,9 @@ enum varve_status scan_read_value(struct scan *scan, struct varve_slice *ret_val
 
 void scan_release_value(struct scan *scan)
 {
-    struct work *work = scan->work;
     buffer_free(scan->value);
     scan->value = NULL;
-    quota_reduce(work->quotas, RESOURCE_RESPONSES, &work->held[RESOURCE_RESPONSES],
-                 scan->chunk_bytes);
+    work_release(scan->work, RESOURCE_RESPONSES);
 }
 
 /* Moving the iterator */

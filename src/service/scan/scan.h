@@ -42,7 +42,6 @@ struct scan {
     /* The memory of a stream; see scan_read_value. */
     uint8_t *value;     /* owned: a copy of the current item's large value, or NULL */
     size_t value_bytes; /* its size */
-    size_t chunk_bytes; /* what the caller has reserved of RESOURCE_RESPONSES for its chunks */
     bool lacks_memory;  /* the step has ended because it needs what `work->waiter` names */
 };
 
@@ -104,8 +103,8 @@ MUST_CHECK enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit,
 /* Reads the value of the current item, for a visitor that sends it to a client in parts. The value
  * is borrowed until the visitor returns. A large one is kept for the following steps, and counts
  * against the memory for responses until the scan moves on. Fails like varve_iterator_read_value.
- * VARVE_PAUSED: that memory is in use, and `lacks_memory` is set. The request then has to give up
- * what it holds of RESOURCE_RESPONSES, and wait in the queue before the next step. */
+ * VARVE_PAUSED: that memory is in use, and `lacks_memory` is set. The request then has to wait in
+ * the queue before the next step. */
 MUST_CHECK enum varve_status scan_read_value(struct scan *scan, struct varve_slice *ret_value);
 
 /* Frees the value that scan_read_value has kept, and gives back its memory. Between two steps, the

@@ -128,7 +128,7 @@ class EachResource:
         """Whatever the clients have held comes back when they leave."""
         self.doCleanups()
         for resource in ("connections", "followers", "body_bytes", "streams", "scans", "feed_bytes",
-                         "response_bytes", "commit_bytes"):
+                         "stream_bytes", "response_bytes", "commit_bytes"):
             self.daemon.until(lambda: self.used(resource) + self.in_line(resource) == 0, resource)
 
     def assert_others_are_served(self, resource):

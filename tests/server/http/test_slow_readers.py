@@ -78,8 +78,10 @@ class SlowReaders(unittest.TestCase):
 
         streams = [self.stall(target, NDJSON) for target in [*RANGES, INITIAL_KEYS]]
         self.until_waiting(len(streams))
-        self.assertEqual(self.used(), 2 * len(VALUE))  # a stream that waits holds nothing
+        self.assertEqual(self.used(), 2 * len(VALUE))  # a stream that waits holds no value
         self.assertEqual(self.daemon.request("GET", "/kv/range?keys_only=true").status, 200)
+        small_stream = self.daemon.request("GET", "/kv/range?keys_only=true", None, NDJSON)
+        self.assertEqual(small_stream.status, 200)
         for download in downloads:
             download.close()
 
