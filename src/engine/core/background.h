@@ -8,6 +8,7 @@
 #ifndef ENGINE_CORE_BACKGROUND_H
 #define ENGINE_CORE_BACKGROUND_H
 
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -73,11 +74,12 @@ struct background {
         struct manual_compaction *manual; /* a queue, oldest first */
         bool manual_was_passed_over;      /* the last job preferred automatic work */
         unsigned waiters;                 /* threads in manual_compact */
-        /* Since the open: whether a compaction has begun, and whether at some time none was due and
-         * the last sample of garbage had found no work. */
-        bool has_compacted, has_caught_up;
+        /* At some time since the open, no compaction was due, and the last sample of garbage had
+         * found no work. */
+        bool has_caught_up;
         bool idle_compactions; /* automatic compactions include the idle ones */
     } mu;
+    atomic_bool has_compacted; /* a compaction has begun since the open */
     struct thread_job flush_job, log_job, sweep_job, sample_job;
     size_t slot_count; /* number of slots in mu.compactions */
 };

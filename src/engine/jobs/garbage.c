@@ -101,7 +101,7 @@ static bool has_progressed(const struct core *core, const struct garbage_survey 
            atomic_load(&core->figures.tables_bytes) < last->tables_bytes;
 }
 
-static void sample_schedule(struct garbage *garbage)
+void garbage_schedule_sample(struct garbage *garbage)
 {
     if (!atomic_load(&garbage->is_off))
         background_schedule_sample(garbage->background);
@@ -112,9 +112,10 @@ void garbage_check_after_job(struct garbage *garbage)
     const struct core *core = garbage->core;
     const struct garbage_survey last = last_survey(garbage);
     const uint64_t written = atomic_load(&core->counters.user_write_bytes) - last.client_bytes;
-    if (has_progressed(core, &last) &&
-        (last.must_repeat || written >= last.tables_bytes / CHANGE_FRACTION))
-        sample_schedule(garbage);
+    const bool has_changed_much =
+        written >= atomic_load(&core->figures.tables_bytes) / CHANGE_FRACTION;
+    if (has_progressed(core, &last) && (last.must_repeat || has_changed_much))
+        garbage_schedule_sample(garbage);
 }
 
 void garbage_check_after_pause(struct garbage *garbage)
@@ -131,7 +132,7 @@ void garbage_check_after_pause(struct garbage *garbage)
     if (last.must_repeat || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
         atomic_load(&core->figures.tables_bytes) != last.tables_bytes ||
         activity_now(core) != last.activity)
-        sample_schedule(garbage);
+        garbage_schedule_sample(garbage);
 }
 
 /*

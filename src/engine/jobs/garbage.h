@@ -50,6 +50,8 @@ void garbage_init(struct garbage *garbage, struct compactions *compactions, stru
                   struct background *background);
 void garbage_deinit(struct garbage *garbage);
 
+/* Schedules a sample, unless one is queued or running. Does not block. */
+void garbage_schedule_sample(struct garbage *garbage);
 /* Schedules a sample if the tables have changed enough. Call it after a flush, and when no
  * compaction is left. Does not block. */
 void garbage_check_after_job(struct garbage *garbage);

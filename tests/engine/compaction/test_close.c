@@ -1,6 +1,6 @@
 /*
  * A close waits for compactions only if the store has not caught up with them since it was opened.
- * The stores here have no threads, so a job runs only while time passes or a call waits for it.
+ * Most stores here have no threads, so a job runs only while time passes or a call waits for it.
  */
 #include "fixture.h"
 #include "must.h"
@@ -90,6 +90,25 @@ TEST(close_does_not_wait_once_the_store_has_caught_up)
     fixture_finish(&f);
 }
 
+/* A sample reads blocks of all tables, which would make each close of a large store slow. */
+TEST(close_after_a_small_write_reads_no_table_if_no_compaction_is_due)
+{
+    const struct fault_rule reads = {.operations = FAULT_READ, .pattern = "*.sst"};
+    struct fixture f;
+    fixture_prepare(&f, 1);
+    fixture_add_faults(&f);
+    reopen(&f);
+    put_all_keys(&f);
+    (void)close_and_reopen(&f);
+    rig_put(f.db, "new", "value", VARVE_SYNC_OFF);
+    fault_env_set_rule(f.fault, &reads);
+
+    shut(&f);
+
+    ck_assert_uint_eq(fault_env_matched(f.fault), 0);
+    fixture_deinit(&f);
+}
+
 TEST(close_does_not_wait_for_a_manual_compaction)
 {
     struct fixture f;
@@ -122,6 +141,47 @@ TEST(close_after_an_interrupt_stops_waiting_after_two_seconds)
 
     ck_assert_uint_eq(left.levels[0].runs, 4); /* the flush has added one */
     fixture_finish(&f);
+}
+
+/* A flush converts only small ranges to tombstones in a table. Here it writes no table, so no
+ * compaction ever becomes due. */
+TEST(close_frees_the_space_of_a_deleted_range)
+{
+    enum { COUNT = 50000 };
+    struct fixture f;
+    open_new_store(&f);
+    f.options.table_bytes = 64 << 20; /* one table, which the range does not hide as a whole */
+    (void)close_and_reopen(&f);
+    rig_flush_letter(f.db, 'a', COUNT, /* step */ 1, /* value_bytes */ 20);
+    rig_put(f.db, "z", "stays", VARVE_SYNC_OFF);
+    must_ok(varve_compact(f.db, /* wait */ true));
+    const uint64_t all_bytes = close_and_reopen(&f).table_bytes;
+
+    must_ok(rig_delete_range(f.db, "a", "b", VARVE_SYNC_OFF, NULL));
+    const struct varve_stats left = close_and_reopen(&f);
+
+    ck_assert_uint_lt(left.table_bytes, all_bytes / 100);
+    fixture_finish(&f);
+}
+
+/* With threads, the close may see the result of its flush before the flush job has ended. */
+TEST(close_with_threads_leaves_no_compaction_due)
+{
+    struct fixture f;
+    fixture_prepare(&f, 1);
+    f.options.level0_trigger = 3;
+
+    for (unsigned program = 0; program < 100; program++) {
+        must_ok(db_open(RIG_STORE, &f.options, f.env, /* stepped */ false, &f.db, NULL));
+        atomic_store(&f.db->garbage.is_off, true); /* so that it never counts as caught up */
+        rig_put(f.db, "key", "value", VARVE_SYNC_OFF);
+        shut(&f);
+
+        reopen(&f);
+        ck_assert_uint_lt(rig_stats(f.db).levels[0].runs, 3);
+        shut(&f);
+    }
+    fixture_deinit(&f);
 }
 
 /* The tombstones are too small to make any merge with the deleted values due. */
