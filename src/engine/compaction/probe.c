@@ -9,8 +9,10 @@
 #include "engine/compaction/others.h"
 #include "engine/plan/units.h"
 
-/* A seek reads a block of every run, so it costs as much as many steps. */
+/* A seek reads a block of every run, so it costs as much as many steps, or as reading a few blocks
+ * in sequence. */
 #define STEPS_BEFORE_SEEK 32u
+#define BYTES_BEFORE_SEEK (8u << 10)
 
 enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice user_key,
                                  uint64_t sequence)
@@ -40,11 +42,14 @@ enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice use
     const struct varve_slice target = buf_slice(&probe->target);
     if (must_seek)
         it->ops->seek(it, target);
-    for (unsigned i = 0; it->valid && entry_key_compare(it->key, target) < 0; i++) {
-        if (i < STEPS_BEFORE_SEEK)
+    for (size_t steps = 0, bytes = 0; it->valid && entry_key_compare(it->key, target) < 0;
+         steps++) {
+        if (steps < STEPS_BEFORE_SEEK && bytes < BYTES_BEFORE_SEEK) {
+            bytes += it->value.size;
             it->ops->next(it);
-        else
+        } else {
             it->ops->seek(it, target);
+        }
     }
     probe->found = it->valid && user_key_compare(entry_user_key(it->key), user_key) == 0;
     return it->status;
