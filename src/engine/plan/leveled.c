@@ -21,6 +21,24 @@ static uint64_t compaction_level_target(const struct compaction_policy *policy, 
     return target;
 }
 
+/* Extends the range by the wanted tables of `level` that lie over the same tables of the next
+ * level. They cost nothing more there, and small ones would otherwise each have the same
+ * large table rewritten. LevelDB expands its inputs in the same way. */
+static void range_add_free_neighbors(struct key_range *range, const struct version *version,
+                                     const struct compaction_policy *policy, size_t level)
+{
+    struct key_range rewritten = *range;
+    key_range_widen(&rewritten, version, level + 1);
+    const struct table_list near = key_range_tables(&rewritten, &version->levels[level].runs[0]);
+    for (size_t t = 0; t < near.count; t++) {
+        const struct table *table = near.tables[t];
+        if (varve_slice_compare(table_first_key(table), rewritten.smallest) >= 0 &&
+            varve_slice_compare(table_last_key(table), rewritten.largest) <= 0 &&
+            policy_wants(policy, table))
+            key_range_add(range, table);
+    }
+}
+
 /* Plans to compact the tables of `level` that overlap `range`, together with the overlapping tables
  * of the next level. The plan is empty if it may not run now, and after a failure. */
 static enum varve_status plan_down(const struct version *version,
@@ -87,6 +105,7 @@ static enum varve_status plan_cheapest_table(const struct version *version,
                 continue;
 
             struct compaction_plan better = {0};
+            range_add_free_neighbors(&range, version, policy, level);
             RETURN_UNLESS_OK(plan_down(version, policy, level, range, &better));
             if (!plan_is_empty(&better)) { /* else a running compaction is in the way */
                 compaction_plan_deinit(plan);

@@ -261,7 +261,7 @@ enum varve_status compaction_plan_around(const struct version *version,
         quarantine.in_the_way = NULL;
         status = plan_unblock(version, &around, table, plan);
     }
-    if (status == VARVE_OK && !plan_is_empty(plan))
+    if (status == VARVE_OK && !plan_is_empty(plan) && !plan->in_place)
         output_run_correct(&quarantine, plan);
     free(quarantine.tables);
     return status;

@@ -26,6 +26,10 @@
 #define TIER_TABLE_MAX_FACTOR 4u
 #define TIER_TABLE_MIN_FRACTION 8u
 
+/* A table of a tier is split before it goes into the last level if it overlaps more tables there.
+ */
+#define OVERLAPPED_TABLES_MAX 8u
+
 /* The search for the best unit of `tier` to compact into the level `output`. */
 struct unit_choice {
     const struct version *version;
@@ -153,8 +157,34 @@ static enum varve_status plan_level0(const struct version *version,
     return VARVE_OK;
 }
 
-/* Plans to merge the tables of the level `tier` that overlap `range` with those of the last level.
- * The plan stays empty if it may not run now. */
+/* Returns an input of the plan that lies in a tier and overlaps too many tables of the last level,
+ * or NULL. */
+static struct table *wide_input(const struct level *last, const struct compaction_plan *plan)
+{
+    for (size_t s = 0; last->run_count > 0 && s < plan->source_count; s++) {
+        const struct compaction_source *source = &plan->sources[s];
+        for (size_t t = 0; source->level < plan->output_level && t < source->run.table_count; t++) {
+            struct table *table = source->run.tables[t];
+            if (run_overlap(&last->runs[0], table_first_key(table), table_last_key(table)).count >
+                OVERLAPPED_TABLES_MAX)
+                return table;
+        }
+    }
+    return NULL;
+}
+
+/* Plans to rewrite a table of a tier in place, as pieces that each overlap one table of the last
+ * level. The plan stays empty if it may not run now. */
+static enum varve_status plan_split(const struct version *version,
+                                    const struct compaction_policy *policy, struct table *table,
+                                    struct compaction_plan *plan)
+{
+    RETURN_UNLESS_OK(plan_in_place(policy, (struct table_list){&table, 1}, plan));
+    return plan_set_boundaries(plan, version, policy->max_levels - 1, /* bytes: all of them */ 0);
+}
+
+/* Plans to merge the tables of the level `tier` that overlap `range` with those of the last level,
+ * or a split that makes this merge smaller. The plan stays empty if it may not run now. */
 static enum varve_status plan_unit_into_last(const struct version *version,
                                              const struct compaction_policy *policy, size_t tier,
                                              const struct key_range *range,
@@ -171,6 +201,15 @@ static enum varve_status plan_unit_into_last(const struct version *version,
     plan->output_bytes = bytes / max_u64(tables, 1) + 1;
     plan->output_run_id = level_newest_run(version, policy, last);
     plan_keep_small_runs_in_level(policy, plan);
+
+    /* One table with a few scattered keys can tie the whole store into a unit, whose compaction
+     * would need as much temporary space. So split such a table first. */
+    struct table *wide = wide_input(&version->levels[last], plan);
+    if (wide != NULL) {
+        compaction_plan_deinit(plan);
+        return plan_split(version, policy, wide, plan);
+    }
+
     plan->move = plan_can_move(policy, plan);
     plan_finish_or_clear(policy, plan);
     return VARVE_OK;

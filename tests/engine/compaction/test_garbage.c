@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "budget.h"
+#include "engine/compaction/probe.h"
 #include "fixture.h"
 #include "format/sstable.h"
 #include "must.h"
@@ -805,6 +806,76 @@ TEST_LOOP(survivors_do_not_stay_in_tiny_tables, 0, 2)
     }
     expect_live(&f, COUNT / 100 + 50);
     ck_assert_uint_lt(stats_of(&f).tables, tables / 3);
+    fixture_finish(&f);
+}
+
+/* Samples and rewrites look up the keys of tombstones, which may lie far apart. */
+TEST(lookups_of_distant_keys_do_not_read_the_large_values_between_them)
+{
+    enum { COUNT = 1000, DISTANCE = 50 };
+    static const uint8_t value[4000]; /* it fills a data block, but gets no value block */
+    struct fixture f;
+    struct key_probe probe = {0};
+    fixture_prepare(&f, 1);
+    fixture_add_faults(&f);
+    f.options.memtable_bytes = 16 << 20;
+    reopen(&f);
+    for (unsigned i = 0; i < COUNT; i++)
+        must_ok(varve_put(f.db, rig_key_slice(i), varve_slice_of(value, sizeof value),
+                          VARVE_SYNC_OFF, NULL));
+    must_ok(varve_flush(f.db, true));
+    const struct run *run = &f.db->versions.manifest.mu.state.version->levels[0].runs[0];
+    must_ok(run_iterator_new(f.db->tables, run, /* fill */ false, &probe.iterator));
+    const uint64_t read_before = fault_env_read_bytes(f.fault);
+
+    for (unsigned i = 0; i < COUNT; i += DISTANCE) {
+        must_ok(key_probe_find(&probe, rig_key_slice(i), ENTRY_SEQUENCE_MAX));
+        ck_assert(probe.found);
+    }
+
+    /* A lookup steps over three values and then seeks, so it reads four or five of each fifty. */
+    ck_assert_uint_lt(fault_env_read_bytes(f.fault) - read_before, COUNT * sizeof value / 5);
+    key_probe_deinit(&probe);
+    fixture_finish(&f);
+}
+
+/* Raises the `uint64_t` at `context` to the bytes that a compaction has read, by its log line. */
+static void note_largest_compaction(void *context, enum varve_log_level level, const char *line)
+{
+    uint64_t *most_bytes = context;
+    unsigned long long bytes = 0;
+    if (sscanf(line, "compacted %*[^:]: %llu bytes read", &bytes) == 1)
+        *most_bytes = max_u64(*most_bytes, bytes);
+}
+
+/* A compaction needs as much free space as it reads. */
+TEST(tiny_table_that_spans_all_keys_causes_no_compaction_of_the_whole_store)
+{
+    enum { COUNT = 10 * KEYS }; /* a hundred tables */
+    struct fixture f;
+    uint64_t largest_compaction = 0;
+    set_up(&f, 0);
+    for (unsigned i = 0; i < COUNT; i++)
+        put(&f, i, 0);
+    must_ok(varve_compact(f.db, true));
+    const uint64_t store_bytes = stats_of(&f).table_bytes;
+    f.options.log = note_largest_compaction;
+    f.options.log_context = &largest_compaction;
+    for (unsigned restart = 0; restart < 9; restart++) { /* three times three runs reach level 2 */
+        put(&f, 0, 0);
+        put(&f, COUNT - 1, 0);
+        shut(&f);
+        reopen(&f);
+    }
+
+    for (unsigned i = 0; i < COUNT / 2; i++) { /* twice what the tiers may hold */
+        put(&f, (unsigned)prng_below(&f.prng, COUNT), 0);
+        rig_run_jobs(f.db);
+    }
+
+    ck_assert_uint_gt(stats_of(&f).compactions_by_level[6][COMPACTION_SHARE].count, 0);
+    ck_assert_uint_gt(largest_compaction, 0);
+    ck_assert_uint_lt(largest_compaction, store_bytes / 2);
     fixture_finish(&f);
 }
 

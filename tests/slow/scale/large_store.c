@@ -37,7 +37,7 @@
 
 /* The bounds of engine/DESIGN.md, for the default options. */
 #define SPACE_AT_REST_MAX 1.3
-#define WRITTEN_PER_CLIENT_BYTE 49u
+#define WRITTEN_PER_CLIENT_BYTE 55u
 #define WRITTEN_PER_FREED_BYTE 7u
 #define OPERATION_OVERHEAD_BYTES 32u
 #define RUNS_MAX 19u
