@@ -264,6 +264,10 @@ static void run_prev(struct entry_iterator *base)
 static enum varve_status run_read_value(struct entry_iterator *base, struct put *put)
 {
     struct run_iterator *it = (struct run_iterator *)base;
+
+    /* Send the next move through the child, which releases the value. entry_iterator_step would
+     * leave it pinned, so a scan or a compaction would hold a large value of each run. */
+    it->base.block = NULL;
     const enum varve_status status = entry_iterator_read_value(it->child, put);
     if (status != VARVE_OK)
         table_cache_suspect(it->cache, it->run->tables[it->at], status);

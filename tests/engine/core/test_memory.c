@@ -679,3 +679,32 @@ TEST_LOOP(paused_backward_scans_of_keys_keep_no_copy_of_a_large_value, 0, 2)
     must_ok(varve_close(db));
     crash_env_free(crash);
 }
+
+/* An iterator reads one table of each run at the same time, but shows only one value. */
+TEST(iterator_releases_a_large_value_when_it_moves_on)
+{
+    const struct varve_slice value = make_large_value();
+    struct crash_env *crash = crash_env_new(1);
+    struct varve_db *db = open_with_large_value(crash, value);
+    must_ok(varve_flush(db, true));
+
+    /* Each table gets a key at either end, so the iterator needs them all until its last keys. */
+    const char *const tables[][2] = {{"a1", "z1"}, {"b1", "z2"}, {"c1", "z3"}};
+    for (size_t t = 0; t < ARRAY_COUNT(tables); t++) {
+        for (size_t k = 0; k < ARRAY_COUNT(tables[t]); k++)
+            must_ok(varve_put(db, varve_slice_str(tables[t][k]), value, VARVE_SYNC_OFF, NULL));
+        must_ok(varve_flush(db, true));
+    }
+
+    struct varve_iterator *iterator = NULL;
+    must_ok(varve_iterator_new(db, NULL, &iterator));
+    enum varve_status status = varve_iterator_seek_first(iterator);
+    for (; status == VARVE_OK; status = varve_iterator_next(iterator)) {
+        ck_assert_int_eq(varve_slice_compare(varve_iterator_value(iterator), value), 0);
+        ck_assert_uint_lt(rig_stats(db).memory_read_bytes, 2 * value.size);
+    }
+    ck_assert_int_eq(status, VARVE_END);
+    varve_iterator_free(iterator);
+    must_ok(varve_close(db));
+    crash_env_free(crash);
+}
