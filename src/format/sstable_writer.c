@@ -18,6 +18,7 @@
 #include "format/bloom.h"
 #include "format/partition_map.h"
 #include "format/version.h"
+#include "os/heap.h"
 
 #define WRITE_BYTES (512u << 10)
 #define INDEX_RESTART_INTERVAL 1u /* all keys are restart points, for fast seeks */
@@ -118,7 +119,7 @@ void sstable_writer_free(struct sstable_writer *writer)
     if (writer->file != NULL)
         (void)env_file_close(writer->file); /* the file is incomplete, so errors do not matter */
     sstable_properties_deinit(&writer->properties);
-    buf_deinit(&writer->out);
+    heap_release_buf(&writer->out);
     compressor_deinit(&writer->compressor);
     block_builder_deinit(&writer->data);
     block_builder_deinit(&writer->index);

@@ -13,6 +13,7 @@
 #include "base/crc32c.h"
 #include "base/minmax.h"
 #include "format/entry.h"
+#include "os/heap.h"
 
 #define ZERO_PIECE_BYTES 65536u
 #define PADDING_BYTES_MAX (WAL_FRAME_ALIGN - 1) /* always reserved, so commit allocates nothing */
@@ -154,7 +155,7 @@ void wal_writer_close(struct wal_writer *writer)
     if (writer->file != NULL)
         (void)env_file_close(writer->file);
     writer->file = NULL;
-    buf_deinit(&writer->frame);
+    heap_release_buf(&writer->frame);
 }
 
 enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_sequence,
@@ -163,7 +164,7 @@ enum varve_status wal_writer_begin(struct wal_writer *writer, uint64_t first_seq
     assert(!writer->damaged);
     assert(first_sequence <= ENTRY_SEQUENCE_MAX && time.wall_ms <= VARVE_MODIFIED_AT_MS_MAX);
     if (writer->frame.capacity > FRAME_KEEP_BYTES_MAX) /* left from a very large frame */
-        buf_deinit(&writer->frame);
+        heap_release_buf(&writer->frame);
     buf_clear(&writer->frame);
     writer->batch_count = 0;
 

@@ -8,7 +8,23 @@
  */
 #include "os/heap.h"
 
+#include <stdint.h>
 #include <stdlib.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+void heap_release_buf(struct buf *buf)
+{
+    /* Smaller bufs are left to the heap, which reuses them without page faults. */
+    if (buf->capacity >= HEAP_LARGE_BYTES) {
+        /* The pages at both ends are shared with other allocations, so they stay. */
+        const size_t page = (size_t)sysconf(_SC_PAGESIZE);
+        const size_t before = -(uintptr_t)buf->data % page;
+        const size_t bytes = (buf->capacity - before) / page * page;
+        (void)madvise(buf->data + before, bytes, MADV_DONTNEED); /* a failure only costs memory */
+    }
+    buf_deinit(buf);
+}
 
 #ifdef __GLIBC__
 #include <malloc.h>

@@ -126,8 +126,8 @@ void varve_iterator_free(struct varve_iterator *it)
     buf_deinit(&it->end);
     buf_deinit(&it->garbage_first);
     buf_deinit(&it->current);
-    buf_deinit(&it->candidate);
-    buf_deinit(&it->large_value);
+    heap_release_buf(&it->candidate);
+    heap_release_buf(&it->large_value);
     buf_deinit(&it->target);
     free(it);
 }
@@ -833,7 +833,7 @@ static void large_value_free(struct varve_iterator *it)
         it->unread_bytes += it->value.size;
         it->value = (struct varve_slice){0};
     }
-    buf_deinit(&it->large_value);
+    heap_release_buf(&it->large_value);
 }
 
 void varve_iterator_pause(struct varve_iterator *it)

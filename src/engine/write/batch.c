@@ -12,6 +12,7 @@
 #include "engine/core/store_clock.h"
 #include "format/batch_codec.h"
 #include "format/range_tombstone.h"
+#include "os/heap.h"
 
 enum varve_status varve_batch_new(struct varve_batch **ret_batch)
 {
@@ -24,8 +25,8 @@ enum varve_status varve_batch_new(struct varve_batch **ret_batch)
 
 void batch_deinit(struct varve_batch *batch)
 {
-    buf_deinit(&batch->bytes);
-    buf_deinit(&batch->scratch);
+    heap_release_buf(&batch->bytes);
+    heap_release_buf(&batch->scratch);
     buf_deinit(&batch->conditions.bytes);
     buf_deinit(&batch->conditions.checks);
     buf_deinit(&batch->metadata.bytes);

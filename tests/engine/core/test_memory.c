@@ -3,18 +3,22 @@
  * and what is freed first when memory is short. The tests run background jobs themselves, so they
  * are deterministic.
  */
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include "crash_env.h"
 #include "engine/core/memory_budget.h"
 #include "engine/core/options.h"
+#include "engine/write/batch.h"
 #include "fake_clock.h"
 #include "fault_env.h"
 #include "must.h"
 #include "os/env_posix.h"
+#include "os/heap.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
@@ -707,4 +711,31 @@ TEST(iterator_releases_a_large_value_when_it_moves_on)
     varve_iterator_free(iterator);
     must_ok(varve_close(db));
     crash_env_free(crash);
+}
+
+static bool is_resident(uint8_t *address)
+{
+    const size_t page = (size_t)sysconf(_SC_PAGESIZE);
+    unsigned char state = 0;
+    const bool is_mapped = mincore(address - (uintptr_t)address % page, page, &state) == 0;
+    return is_mapped && (state & 1) != 0;
+}
+
+/* glibc changes to such settings by itself, once a program has freed a large block. */
+TEST(large_batch_returns_its_pages_although_the_heap_keeps_freed_memory)
+{
+#ifdef __GLIBC__
+    (void)mallopt(M_MMAP_THRESHOLD, 4 * HEAP_LARGE_BYTES);
+    (void)mallopt(M_TRIM_THRESHOLD, 8 * HEAP_LARGE_BYTES);
+    (void)mallopt(M_PERTURB, 0); /* otherwise free() writes to every page */
+#endif
+    static uint8_t value[HEAP_LARGE_BYTES];
+    struct varve_batch *batch = NULL;
+    must_ok(varve_batch_new(&batch));
+    must_ok(varve_batch_put(batch, varve_slice_str("k"), varve_slice_of(value, sizeof value)));
+    uint8_t *middle = batch->bytes.data + batch->bytes.size / 2;
+    ck_assert(is_resident(middle));
+
+    varve_batch_free(batch);
+    ck_assert(!is_resident(middle));
 }
