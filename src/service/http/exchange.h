@@ -156,7 +156,7 @@ struct exchange {
     const struct route *route; /* NULL if no route matches */
     struct varve_db *db;       /* set if the route needs the store */
     bool logs_keys;            /* config_logs_keys at its start: `transaction` keeps valid keys */
-    bool is_exempt;            /* an administrator's, and not for keys: no limit keeps it out */
+    bool is_exempt;            /* an administrator's, not for keys: only its stream is limited */
 
     /* the request's body: service/http/request.h */
     size_t body_limit;  /* maximum size in bytes */

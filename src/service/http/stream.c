@@ -107,7 +107,9 @@ static enum exchange_outcome fill_first(struct exchange *exchange, enum varve_st
     const size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    if (!exchange->is_exempt && work_reserve(&exchange->work, RESOURCE_CHUNKS, size) != VARVE_OK)
+
+    /* Exempt requests wait here too, or their stalled downloads could take any amount of memory. */
+    if (work_reserve(&exchange->work, RESOURCE_CHUNKS, size) != VARVE_OK)
         return exchange_enqueue(exchange, /* until_ms */ 0, fill_first);
     return exchange_scan(exchange, fill_next, respond_after_first_chunk);
 }

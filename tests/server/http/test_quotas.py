@@ -2,12 +2,14 @@
 the token `greedy` takes all that it can, by either port, and the token `other` is still served. On
 one node, and on three."""
 
+import os
 import re
 import signal
 import socket
 import threading
 import time
 import unittest
+from pathlib import Path
 
 import pytest
 
@@ -448,6 +450,23 @@ class EndOfAWait(QuotaCase):
         self.until_in_line("body_bytes", 2)
         self.until_in_line("response_bytes", 2)
         self.daemon.stop()
+
+    def test_the_download_of_an_administrator_waits_for_its_buffers(self):
+        # This is room for the buffers of one download, which take 288 KiB.
+        self.daemon = single_node(self, responses_in_flight_bytes="300KiB")
+        self.daemon.args += ["--backup-dir", self.daemon.dir]
+        self.daemon.start()
+        self.request("greedy", "PUT", "/raw/g/big", os.urandom(BIG))  # it must not compress
+        self.request("root", "POST", "/admin/flush?wait=true")
+        self.request("root", "POST", "/admin/backup", {"name": "b"})
+        table, = Path(self.daemon.dir, "b").glob("*.sst")
+
+        stalled = self.send("GET", "/admin/backups/b/" + table.name, token="root")
+        stalled.read_until(b"\r\n")
+        waiting = self.send("GET", "/admin/backups/b/" + table.name, token="root")
+        self.daemon.until(lambda: self.in_line("stream_bytes", "root") == 1, "a download waits")
+        stalled.close()
+        self.assertTrue(waiting.response().body == table.read_bytes())
 
     def test_health_and_administrators_get_into_a_full_server(self):
         self.daemon = single_node(self, max_connections="1").start()
