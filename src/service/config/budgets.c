@@ -83,6 +83,19 @@ size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least)
     return (size_t)min_u64(asked, max_u64(limit / IN_FLIGHT_PART, least));
 }
 
+/* A stalled connection holds up to about 96 KiB that no quota counts: its buffers, and a body or a
+ * response that is too small to be charged. That may take a quarter of the memory. */
+#define MEMORY_PER_CONNECTION ((uint64_t)384 << 10)
+#define CONNECTIONS_DEFAULT 4096u
+
+size_t memory_budget_connections(uint64_t limit, size_t asked)
+{
+    /* The operator has chosen this number, or the limit is unknown. */
+    if (asked != CONNECTIONS_DEFAULT || limit == 0)
+        return asked;
+    return (size_t)min_u64(asked, limit / MEMORY_PER_CONNECTION);
+}
+
 #define MEMORY_PER_CORE ((uint64_t)256 << 20)
 #define AMPLE_MEMORY ((uint64_t)3 << 30)
 #define CORES_MAX 32u

@@ -45,6 +45,10 @@ bool memory_budget_fit(uint64_t limit, struct varve_options *options);
  * the memory `limit`, but not below `least`. If `asked` exceeds the default, it is not reduced. */
 size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least);
 
+/* Returns how many connections fit the memory `limit` if `asked` are configured. Only the default
+ * is reduced, and only below 1.5 GiB. If `limit` is 0, it is unknown. */
+size_t memory_budget_connections(uint64_t limit, size_t asked);
+
 /* The defaults that follow the machine. */
 struct machine_defaults {
     size_t workers; /* also the number of malloc arenas */

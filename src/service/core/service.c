@@ -72,6 +72,12 @@ enum varve_status service_wait_for_barrier(struct service *service)
     return cluster_submit_and_wait(service->cluster, &barrier);
 }
 
+size_t service_connections_max(const struct service *service, const struct service_config *config)
+{
+    const size_t asked = memory_budget_connections(service->memory_limit, config->max_connections);
+    return file_budget_served(service->connection_files, asked);
+}
+
 /* Derives the limit of each shared resource from the settings, and gives each token its accounts.
  * With several tokens, each may hold only a share of a limit. */
 static void set_quota_limits(struct service *service, const struct settings *settings)
@@ -84,8 +90,7 @@ static void set_quota_limits(struct service *service, const struct settings *set
 
     /* Subscribers leave a quarter of the connections to others, such as the writers whose changes
      * they wait for. */
-    const size_t connections =
-        file_budget_served(service->connection_files, config->max_connections);
+    const size_t connections = service_connections_max(service, config);
     quotas_set_limit(quotas, RESOURCE_CONNECTIONS, connections);
     quotas_set_limit(quotas, RESOURCE_SUBSCRIBERS, connections * 3 / 4);
     quotas_set_limit(quotas, RESOURCE_STREAMS, config->max_streams);

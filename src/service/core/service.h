@@ -122,6 +122,9 @@ void service_tick(struct service *service, uint64_t now_ms);
 
 /* Replaces the current settings. Takes ownership of the reference. One thread at a time. */
 void service_set_settings(struct service *service, struct settings *settings);
+/* Returns how many connections are served: max_connections of `config`, or fewer if the process has
+ * too few file descriptors or too little memory. */
+size_t service_connections_max(const struct service *service, const struct service_config *config);
 /* Returns a reference to the current settings. Caller releases it with settings_unref. */
 struct settings *service_get_settings(struct service *service);
 /* If `*settings` is outdated, replaces it with a reference to the current settings. */

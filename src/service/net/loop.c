@@ -161,8 +161,7 @@ static void half_closed_check(struct event_loop *loop)
 
 size_t event_loop_connections_max(const struct event_loop *loop)
 {
-    return file_budget_served(loop->service->connection_files,
-                              loop->settings->config.max_connections);
+    return service_connections_max(loop->service, &loop->settings->config);
 }
 
 static bool has_place(const struct connection *connection)

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <sys/stat.h>
 
+#include "service/config/config.h"
 #include "support.h"
 #include "tmpdir.h"
 
@@ -134,6 +135,18 @@ TEST(test_requests_in_flight)
     ck_assert_uint_eq(memory_budget_in_flight(MIB(800), MIB(256), MIB(32)), MIB(100));
     ck_assert_uint_eq(memory_budget_in_flight(MIB(80), MIB(256), MIB(32)), MIB(32));
     ck_assert_uint_eq(memory_budget_in_flight(MIB(800), MIB(300), MIB(32)), MIB(300));
+}
+
+TEST(test_default_connections_shrink_below_one_and_a_half_gib)
+{
+    struct service_config config;
+    config_init(&config);
+    const size_t standard = config.max_connections, chosen = 4000;
+    ck_assert_uint_eq(memory_budget_connections(UINT64_MAX, standard), standard);
+    ck_assert_uint_eq(memory_budget_connections(/* unknown */ 0, standard), standard);
+    ck_assert_uint_eq(memory_budget_connections(MIB(1536), standard), standard);
+    ck_assert_uint_eq(memory_budget_connections(MIB(1536) / 6, standard), standard / 6);
+    ck_assert_uint_eq(memory_budget_connections(MIB(256), chosen), chosen);
 }
 
 TEST(test_threads_follow_the_cores_that_have_memory)
