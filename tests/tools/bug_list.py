@@ -327,7 +327,7 @@ BUGS = [
     ("remains-of-runs-pile-up", "engine/plan/shape.c",
      "r < tier->run_count && plan_is_empty(plan)",
      "r < tier->run_count && false",
-     "engine/test_compaction_bounds"),
+     "engine/test_plan_planner"),
     ("wide-table-makes-the-store-one-unit", "engine/plan/tiered.c",
      "if (wide != NULL)",
      "if (false)",

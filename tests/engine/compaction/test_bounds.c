@@ -212,18 +212,21 @@ static void large_life(struct simulation *sim)
         .capacity = UINT64_MAX, /* it deletes nothing by itself */
     };
 
-    /* The table size is changed on the way, so that a few tables are far larger than the rest. The
-     * store compacts after each flush, because a flush ignores the table size. */
+    /* The table size is changed on the way, so that a few tables are far larger than the rest. */
     const uint64_t bytes = LARGE_STORE_TABLES * SMALL_TABLE_BYTES;
     sim->table_bytes = LARGE_TABLE_BYTES;
     simulation_restart(sim, STOP_BY_CLOSE);
     grow_by(sim, &archive, prng_below(prng, bytes / 4));
     sim->table_bytes = SMALL_TABLE_BYTES;
+
+    /* A flush ignores the table size. With another compression, its table cannot just be moved. */
     sim->f.options.compression = VARVE_COMPRESSION_NONE;
     sim->f.options.compression_bottom = VARVE_COMPRESSION_LZ4;
     simulation_restart(sim, STOP_BY_CLOSE);
     grow_by(sim, &archive, bytes / 2);
     grow_by(sim, &archive, bytes / 2);
+    const uint64_t tables = rig_stats(sim->f.db).tables; /* fewer, if large values overshoot */
+    EXPECT(sim, tables >= LARGE_STORE_TABLES / 2, "the test has only %" PRIu64 " tables", tables);
 
     /* Half, so that the tables do not shrink much unless the garbage is found, or nearly all. */
     sim->phase = "after deletes";

@@ -150,10 +150,12 @@ TEST(close_frees_the_space_of_a_deleted_range)
     enum { COUNT = 50000 };
     struct fixture f;
     open_new_store(&f);
-    f.options.table_bytes = 64 << 20; /* one table, which the range does not hide as a whole */
+    /* All keys get into one table, which the range does not hide as a whole. */
+    f.options.table_bytes = f.options.memtable_bytes = 64 << 20;
+    f.options.memtable_entries = 2 * COUNT;
     (void)close_and_reopen(&f);
-    rig_flush_letter(f.db, 'a', COUNT, /* step */ 1, /* value_bytes */ 20);
     rig_put(f.db, "z", "stays", VARVE_SYNC_OFF);
+    rig_flush_letter(f.db, 'a', COUNT, /* step */ 1, /* value_bytes */ 20);
     must_ok(varve_compact(f.db, /* wait */ true));
     const uint64_t all_bytes = close_and_reopen(&f).table_bytes;
 

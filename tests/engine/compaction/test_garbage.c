@@ -861,7 +861,9 @@ TEST(tiny_table_that_spans_all_keys_causes_no_compaction_of_the_whole_store)
     const uint64_t store_bytes = stats_of(&f).table_bytes;
     f.options.log = note_largest_compaction;
     f.options.log_context = &largest_compaction;
-    for (unsigned restart = 0; restart < 9; restart++) { /* three times three runs reach level 2 */
+    /* Three runs of a level become one of the next. So 27 tiny runs reach level 3, where the writes
+     * below add too few runs to have them merged. */
+    for (unsigned restart = 0; restart < 27; restart++) {
         put(&f, 0, 0);
         put(&f, COUNT - 1, 0);
         shut(&f);
