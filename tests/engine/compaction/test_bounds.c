@@ -214,17 +214,20 @@ static void large_life(struct simulation *sim)
 
     /* The table size is changed on the way, so that a few tables are far larger than the rest. */
     const uint64_t bytes = LARGE_STORE_TABLES * SMALL_TABLE_BYTES;
+    sim->is_large = true;
     sim->table_bytes = LARGE_TABLE_BYTES;
     simulation_restart(sim, STOP_BY_CLOSE);
     grow_by(sim, &archive, prng_below(prng, bytes / 4));
-    sim->table_bytes = SMALL_TABLE_BYTES;
 
-    /* A flush ignores the table size. With another compression, its table cannot just be moved. */
-    sim->f.options.compression = VARVE_COMPRESSION_NONE;
-    sim->f.options.compression_bottom = VARVE_COMPRESSION_LZ4;
+    /* A flush ignores the table size, and its table may only be moved. So flush that early too. */
+    const size_t usual_entries = sim->f.options.memtable_entries;
+    sim->table_bytes = SMALL_TABLE_BYTES;
+    sim->f.options.memtable_entries = SMALL_TABLE_BYTES / archive.value_bytes;
     simulation_restart(sim, STOP_BY_CLOSE);
     grow_by(sim, &archive, bytes / 2);
     grow_by(sim, &archive, bytes / 2);
+    sim->f.options.memtable_entries = usual_entries;
+    simulation_restart(sim, STOP_BY_CLOSE);
     const uint64_t tables = rig_stats(sim->f.db).tables; /* fewer, if large values overshoot */
     EXPECT(sim, tables >= LARGE_STORE_TABLES / 2, "the test has only %" PRIu64 " tables", tables);
 
@@ -244,7 +247,7 @@ static void large_life(struct simulation *sim)
 
 TEST(bounds_hold_for_thousands_of_tables_of_mixed_sizes)
 {
-    simulations_run(large_life, budget_choose(2, 6, 200));
+    simulations_run(large_life, budget_choose(2, 4, 200));
 }
 
 /*

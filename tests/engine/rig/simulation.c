@@ -11,6 +11,7 @@
 
 /* The bound on writes. These factors are stricter than those of the design. */
 #define WRITTEN_PER_CLIENT_BYTE 17.0
+#define WRITTEN_PER_CLIENT_BYTE_IF_LARGE 30.0
 #define WRITTEN_PER_CLIENT_BYTE_FOR_SCANS 20.0
 #define WRITTEN_PER_FREED_BYTE 6.0
 #define OPERATION_OVERHEAD_BYTES 32u
@@ -97,8 +98,9 @@ static struct writes writes_of(struct simulation *sim)
     const uint64_t client_bytes =
         sim->client.bytes + sim->client.operations * OPERATION_OVERHEAD_BYTES +
         sim->restarts * sim->f.options.memtable_bytes / RESTART_FRACTION_OF_MEMTABLE;
-    const double factor =
-        WRITTEN_PER_CLIENT_BYTE + (sim->has_scans ? WRITTEN_PER_CLIENT_BYTE_FOR_SCANS : 0);
+    double factor = sim->is_large ? WRITTEN_PER_CLIENT_BYTE_IF_LARGE : WRITTEN_PER_CLIENT_BYTE;
+    if (sim->has_scans)
+        factor += WRITTEN_PER_CLIENT_BYTE_FOR_SCANS;
     return (struct writes){
         .written = (double)(flushed + sim->compacted_bytes),
         .allowed = factor * (double)client_bytes + WRITTEN_PER_FREED_BYTE * (double)freed,

@@ -31,6 +31,7 @@ struct simulation {
     struct fixture f;
     struct workload_client client;
     bool has_scans; /* set it if a workload scans past tombstones, which allows more writes */
+    bool is_large;  /* so does a store with data in many levels */
     /* The size of new tables, from the next open on. It may be less than the options permit. */
     uint64_t table_bytes;
     uint64_t housekeeping_us; /* when housekeeping is due next */
