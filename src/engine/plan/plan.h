@@ -110,7 +110,7 @@ struct compaction_plan {
     size_t boundary_count;
     uint64_t boundary_bytes;
     uint64_t boundary_mask;
-    bool move;    /* a trivial move: nothing overlaps, so the tables only change their level */
+    bool move;    /* a trivial move: nothing overlaps, so the tables only change their run */
     bool recheck; /* only verifies quarantined tables again */
     bool inspect; /* only verifies a table in which a read found damage */
     bool drop;    /* range tombstones hide all entries, so the tables are removed unread */
