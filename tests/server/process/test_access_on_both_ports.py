@@ -228,7 +228,8 @@ class Revocation(EntranceCase):
         for conn in (response, reply):
             conn.socket.recv(1)
         self.revoke(both=("write", TOKENS["both"][1]))
-        self.daemon.until(lambda: self.figure("response_bytes_in_flight") < MIB)
+        # Each of the five held a value of 12 MiB. Only that of the stream `kept` remains.
+        self.daemon.until(lambda: self.figure("response_bytes_in_flight") < 13 * MIB)
         for conn in (removed, changed):
             self.assertRaises(ProtocolError, conn.read_chunks)
         for conn in (response, reply):
