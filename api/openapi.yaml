@@ -636,9 +636,9 @@ paths:
       operationId: scanRange
       summary: List or count the keys in a range
       description: |
-        Returns the keys that begin with `prefix`, or those from `start` (inclusive) to `end`
-        (exclusive), in sorted order. Without bounds it covers all keys. The bounds belong in the
-        query; a request body is refused.
+        Returns keys in sorted order. `prefix`, `start`, `end` and `after` each narrow the range,
+        and can be combined. Without them it covers all keys. The bounds belong in the query; a
+        request body is refused.
 
         By default the response is one page, read from a consistent snapshot. A page has at most
         `limit` items and 4 MiB, but one item is returned even if it is larger. To get the next
@@ -682,7 +682,7 @@ paths:
         - name: prefix
           in: query
           description: |
-            Only keys that begin with this prefix. Cannot be combined with `start` or `end`.
+            Only keys that begin with this prefix.
           schema: {type: string}
           example: user/
         - name: prefix64
@@ -692,8 +692,10 @@ paths:
         - name: after
           in: query
           description: |
-            Only keys that are greater than this one. To poll a range for new keys, pass the last
-            key that you have seen. Can be combined with `prefix`, but not with `start`.
+            Continues behind this key, in the direction of the listing: only greater keys, or with
+            `reverse` only smaller ones. Pass the last key that you have seen, to get the next page
+            or to poll for new keys. With `delimiter`, if it is the `prefix` of an item, the listing
+            continues behind all keys with that prefix. If it is empty, it excludes nothing.
           schema: {type: string}
           example: user/1
         - name: after64
@@ -1019,7 +1021,7 @@ paths:
         - name: prefix
           in: query
           description: |
-            Watches the keys that begin with this prefix. Cannot be combined with `start` or `end`.
+            Watches the keys that begin with this prefix. `start` and `end` narrow it.
           schema: {type: string}
           example: user/
         - name: prefix64

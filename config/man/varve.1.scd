@@ -96,16 +96,20 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	in one commit. Deleting a key that is absent succeeds, with a warning if it looks like a
 	folder or a pattern.
 
-*ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
+*ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
 	Print keys in sorted order, one per line. *-l* adds the value's size, the revision, and the
 	modification and expiry times in UTC; on a terminal it also prints a heading. *--dirs* lists keys
 	like folders, up to the next slash. *-0* ends each key with a NUL byte, for *xargs -0*.
+
+	The prefix and the bounds can be combined, and each narrows the range. *--after* continues behind
+	a key, or with *--dirs* behind a folder, in the direction of the listing. So the last line of
+	one page gives the next page, also with *-r*.
 
 	*-v*, *--values* adds a tab and the value; control characters and bytes that are not text are
 	escaped. With *-0* key and value are exact, and each ends with a NUL byte. With *--json* a value
 	is text if it can be, and *encoding* says which.
 
-*count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_]
+*count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_]
 	Print how many keys there are.
 
 *du* [_PREFIX_]
@@ -172,7 +176,7 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*. The other operations are *add*,
 	*touch*, *delete*, *get*, *check* and *delete_range*.
 
-*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*] [*--stale*]
+*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*--skip-damaged*] [*--stale*]
 	Print keys from one consistent snapshot, as one line of JSON each, with value, revision,
 	modification time and expiry. The last line has their number. To write a file, redirect the output.
 	If _PREFIX_ looks like a file name and no key has it, that is a usage error.

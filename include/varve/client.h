@@ -42,6 +42,7 @@
 #include <stdint.h>
 
 #include <varve/attributes.h>
+#include <varve/options.h>
 #include <varve/slice.h>
 #include <varve/status.h>
 
@@ -195,8 +196,9 @@ struct varve_client_item {
     struct varve_attributes attributes;
     uint64_t value_size; /* in bytes, also with keys_only */
 };
+/* A range has the keys that satisfy all of `prefix`, `start` and `end`. */
 struct varve_client_range {
-    struct varve_slice prefix;     /* an alternative to start and end */
+    struct varve_slice prefix;     /* empty: any */
     struct varve_slice start, end; /* inclusive, exclusive; empty: no bound */
     uint64_t limit;                /* maximum number of items; 0: no limit */
     bool reverse;                  /* from the end to the start; the bounds keep their meaning */
@@ -216,6 +218,12 @@ struct varve_client_range {
      * VARVE_HISTORY_CHANGED if the group's slots move in its middle. */
     const char *group;
 };
+/* Narrows the range to the keys behind `key` in its direction, like the parameter `after` of the
+ * HTTP API: the last key of one page gives the next page. Set the bounds and `reverse` first. An
+ * empty key changes nothing. The range then borrows `key` and `storage`, which must not overlap. */
+VARVE_API void varve_client_range_after(struct varve_client_range *range, struct varve_slice key,
+                                        uint8_t storage[VARVE_KEY_BYTES_MAX]);
+
 /* Called for each item, which is borrowed until the callback returns. The callback must not use the
  * client. Any status but VARVE_OK ends the scan, and varve_client_range returns that status. */
 typedef enum varve_status (*varve_client_item_fn)(void *context,
@@ -233,9 +241,9 @@ varve_client_count(struct varve_client *client, const struct varve_client_range 
                    uint64_t *ret_count);
 
 /* Deletes the range in one commit, however many keys it has. Only its `prefix`, or both `start` and
- * `end`, are used; an empty bound is VARVE_INVALID. `ret_revision` may be NULL. In a sharded store
- * each group has a commit of its own. VARVE_BUSY: slots are being moved. VARVE_OUTCOME_UNKNOWN also
- * if only some groups have deleted their part. */
+ * `end`, are used; an empty bound, or a prefix with a bound, is VARVE_INVALID. `ret_revision` may
+ * be NULL. In a sharded store each group has a commit of its own. VARVE_BUSY: slots are being
+ * moved. VARVE_OUTCOME_UNKNOWN also if only some groups have deleted their part. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_delete_range(struct varve_client *client, const struct varve_client_range *range,
                           enum varve_client_sync sync, uint64_t *ret_revision);
@@ -267,7 +275,7 @@ struct varve_client_change {
     struct varve_slice json; /* the server's line, without its line feed; empty for _RETRY */
 };
 struct varve_client_follow {
-    struct varve_slice prefix;     /* an alternative to start and end */
+    struct varve_slice prefix;     /* empty: any; `start` and `end` narrow it */
     struct varve_slice start, end; /* inclusive, exclusive; empty: no bound */
     const char *since;             /* a position, or a bare revision; NULL: now */
     bool initial;                  /* the present keys first; cannot be combined with `since` */

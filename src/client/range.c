@@ -4,6 +4,7 @@
  * caller, and does not occupy one of the server's stream slots.
  */
 
+#include "base/bounds.h"
 #include "base/minmax.h"
 #include "client/item.h"
 #include "client/request.h"
@@ -152,6 +153,24 @@ static enum varve_status read_pages(struct scan *scan, const struct varve_client
              (range->limit == 0 || scan->count < range->limit));
     json_decref(page);
     return status;
+}
+
+/* This moves a bound instead of sending `after`, which 0.3.0 would misread with `reverse`. */
+void varve_client_range_after(struct varve_client_range *range, struct varve_slice key,
+                              uint8_t storage[VARVE_KEY_BYTES_MAX])
+{
+    if (key.size == 0)
+        return;
+    if (range->reverse) {
+        range->end = bounds_end_below(range->start, range->end, key);
+        return;
+    }
+
+    const struct varve_slice next = bounds_key_successor(key, storage);
+    if (next.size == 0) /* no key can follow, so the range is empty */
+        range->start = range->end = key;
+    else /* the start must not pass the end */
+        range->start = bounds_narrower_start(range->start, bounds_narrower_end(range->end, next));
 }
 
 enum varve_status varve_client_range(struct varve_client *client,

@@ -657,9 +657,6 @@ enum varve_status target_begin(struct varve_client *client, const char *path)
 enum varve_status target_begin_range(struct varve_client *client, const char *path,
                                      const struct varve_client_range *range)
 {
-    if (range->prefix.size > 0 && (range->start.size > 0 || range->end.size > 0))
-        return request_fail(client, VARVE_INVALID,
-                            "a range can have a prefix or bounds, but not both");
     if (range->group != NULL && range->group[0] == '\0')
         return request_fail(client, VARVE_INVALID, "the group's name is empty");
 

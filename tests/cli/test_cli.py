@@ -20,6 +20,7 @@ import time
 import pytest
 
 import harness
+import listings
 from harness import TlsCase
 from nemesis import fault_switches
 from programs import MIB, TIMEOUT_S, run_varve, varve_path
@@ -133,6 +134,21 @@ class Client(harness.Case):
         self.assertEqual(self.varve("ls", prefix + "b/1", "-0"), (prefix + "b/1\0").encode())
         self.assertEqual(self.varve("count", prefix), b"5\n")
 
+    def test_random_combinations_of_bounds_equal_the_model(self):
+        base = "cli-listings-"
+        keys = listings.keys_under(base)
+        self.varve("batch", given="\n".join(json.dumps({"key": key, "value": ""})
+                                            for key in keys).encode())
+
+        for listing in listings.draw(base, harness.budget_choose(30, 150, 1500), delimiters=["/"]):
+            bounds = ["--%s=%s" % (name, value) for name, value in listing.given().items()
+                      if name in ("prefix", "start", "end", "after")]
+            switches = ["--dirs"] * bool(listing.delimiter) + ["--reverse"] * listing.reverse
+            self.assertEqual(self.varve("ls", *bounds, *switches).decode().split(),
+                             listing.expected(keys), listing)
+            self.assertEqual(int(self.varve("count", *bounds)),
+                             len(listing.but(delimiter=None, reverse=False).expected(keys)))
+
     def test_folders_with_many_keys(self):
         prefix = self.fresh()
         ops = [{"op": "put", "key": "%s%s/%04d" % (prefix, folder, i), "value": ""}
@@ -140,6 +156,10 @@ class Client(harness.Case):
         self.varve("batch", given="\n".join(map(json.dumps, ops)).encode())
         self.assertEqual(self.varve("ls", prefix, "--dirs").decode().split(),
                          [prefix + "a/", prefix + "b/"])
+        self.assertEqual(self.varve("ls", prefix, "--dirs", "--reverse").decode().split(),
+                         [prefix + "b/", prefix + "a/"])
+        self.assertEqual(self.varve("ls", prefix, "--dirs", "--after", prefix + "a/").decode(),
+                         prefix + "b/\n")
         self.assertEqual(self.varve("ls", prefix).count(b"\n"), 3000)
 
     def test_deletion_by_prefix(self):

@@ -16,6 +16,7 @@ import unittest.mock
 
 import pytest
 
+import listings
 from cluster import PATIENT, open_site, shard, start_groups
 from drivers import AsyncioDriver, ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
 from harness import WAIT_TIMEOUT_S, Daemon, budget_choose, free_port, until
@@ -125,19 +126,28 @@ class Scenarios:
         self.call("delete_range", start=self.p + "0", end=self.p + "05")
         self.assertEqual(self.call("count", self.p), 600)
 
-    def test_after(self):
-        keys = [self.p + name for name in ("a", "b", "b1", "b2", "b3", "c", "d")]
+    def test_random_combinations_of_bounds_equal_the_model(self):
+        keys = listings.keys_under(self.p)
         self.call("batch", [op("put", key, "") for key in keys])
-        for after, reverse in itertools.product(["", self.p + "b11", *keys], (False, True)):
-            expected = [key for key in sorted(keys[1:5], reverse=reverse)
-                        if not after or (key < after if reverse else key > after)]
-            options = {"after": after, "reverse": reverse}
-            self.assertEqual(self.call("keys", "", start=keys[1], end=keys[5], **options), expected)
-            if not after or after.startswith(keys[1]):
-                self.assertEqual(self.call("keys", keys[1], limit=2, **options), expected[:2])
-            else:
-                self.fails("Mistake", "keys", keys[1], **options)
-        self.fails("Mistake", "keys", self.p, start=keys[2], after=keys[4], reverse=True)
+
+        for listing in listings.draw(self.p, budget_choose(20, 60, 600), delimiters=[]):
+            self.assertEqual(self.call("keys", **listing.given()), listing.expected(keys), listing)
+            forward = listing.but(reverse=False)
+            self.assertEqual(self.call("count", **forward.given()), len(forward.expected(keys)))
+
+    def test_an_empty_after_gives_the_first_page(self):
+        self.call("batch", [op("put", self.p + name, "") for name in "ab"])
+
+        self.assertEqual(self.names(self.p, after=""), ["a", "b"])
+        self.assertEqual(self.names(self.p, after="", reverse=True), ["b", "a"])
+
+    def test_a_deletion_refuses_a_prefix_with_a_bound(self):
+        self.call("batch", [op("put", self.p + name, "") for name in "ab"])
+
+        self.fails("Refused", "delete_range", self.p, start=self.p + "b")
+        self.fails("Refused", "batch", [op("delete_range", self.p, end=self.p + "b")])
+
+        self.assertEqual(self.names(self.p), ["a", "b"])
 
     def test_get_many_and_put_json(self):
         a, b, document = self.p + "a", self.p + "b", {"list": [1, None, "x"]}

@@ -12,12 +12,14 @@ import signal
 import socket
 import threading
 import unittest
-from urllib.parse import quote
+from urllib.parse import parse_qsl, quote, urlsplit
 
 import pytest
 
+import listings
 from cluster import PATIENT, open_site, slot_of, start_groups, varve
-from harness import b64, budget_choose, make_request, not_under_tsan, pause, until
+from harness import (WAIT_TIMEOUT_S, b64, budget_choose, make_request, not_under_tsan, pause, until,
+                     url64)
 from history import RAW
 from tokens import token_lines, write_private
 
@@ -251,6 +253,32 @@ class Forwarding(Store):
         self.ask(304, "GET", target, None, [("If-None-Match", tag)], self.b)
         self.ask(204, "DELETE", "/kv?prefix=" + self.prefix)
         self.assertEqual(self.pages("limit=5"), [])
+
+    def test_random_combinations_of_bounds_equal_the_model(self):
+        """Each request goes to the next node. Keys without a tag are merged from all groups. Those
+        with a tag are in one group, to which two of the nodes forward."""
+        nodes = itertools.cycle(self.nodes)
+        for base in "listings-", "{listings}":
+            self.fill([key.encode() for key in listings.keys_under(base)])
+
+            listings.check_over_http(self, lambda *request: next(nodes).request(*request), base,
+                                     count=budget_choose(15, 200, 2000))
+
+    def test_in_reverse_after_is_forwarded_as_end(self):
+        """A group that still runs 0.3.0 would take `after` for a lower bound."""
+        with socket.create_server(("127.0.0.1", 0)) as stand_in, self.a.connect() as client:
+            stand_in.settimeout(WAIT_TIMEOUT_S)
+            self.set_map(self.a, groups=self.map["groups"] | {
+                "b": [{"url": "https://127.0.0.1:%d" % stand_in.getsockname()[1]}]})
+
+            client.send(make_request("GET", "/kv/range?after=m&end=x&reverse=true&group=b"))
+            with self.stand_in_tls.wrap_socket(stand_in.accept()[0], server_side=True) as conn:
+                target = conn.recv(65536).split()[1].decode()
+                conn.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                client.response()
+
+        self.assertEqual(dict(parse_qsl(urlsplit(target).query)),
+                         {"end64": url64(b"m"), "reverse": "true", "group": "b"})
 
     @not_under_tsan("only its size differs")
     def test_a_page_ends_where_a_groups_page_does(self):

@@ -278,6 +278,8 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
 
 bool cli_read_key(const struct cli *cli, const char *text, struct varve_slice *ret_key)
 {
+    if (text == NULL) /* an option that was not given */
+        return true;
     struct buf bytes = {0};
     *ret_key = varve_slice_str(text);
     if (!GIVEN(cli, key64))
@@ -301,12 +303,11 @@ bool cli_read_range(struct cli *cli, int count, char **operands,
                     struct varve_client_range *ret_range)
 {
     const char *prefix = count > 0 ? operands[0] : TEXT_OF(cli, prefix);
-    const bool has_bound = GIVEN(cli, start) || GIVEN(cli, end);
     const char *problem = NULL;
     if (prefix != NULL && prefix[0] == '\0')
         problem = "--prefix: it is empty";
-    else if ((count > 0 && GIVEN(cli, prefix)) || (prefix != NULL && has_bound))
-        problem = "use one prefix, or --start and --end, but not both";
+    else if (count > 0 && GIVEN(cli, prefix))
+        problem = "give the prefix as an argument or as --prefix, but not both";
     else if (GIVEN(cli, group) && cli->store->client == NULL)
         problem = "--group: a directory has no groups";
     if (problem != NULL) {
@@ -315,11 +316,13 @@ bool cli_read_range(struct cli *cli, int count, char **operands,
     }
 
     ret_range->group = TEXT_OF(cli, group);
-    if (prefix != NULL)
-        return cli_read_key(cli, prefix, &ret_range->prefix);
-    if (GIVEN(cli, start) && !cli_read_key(cli, TEXT_OF(cli, start), &ret_range->start))
+    if (!cli_read_key(cli, prefix, &ret_range->prefix) ||
+        !cli_read_key(cli, TEXT_OF(cli, start), &ret_range->start) ||
+        !cli_read_key(cli, TEXT_OF(cli, end), &ret_range->end) ||
+        !cli_read_key(cli, TEXT_OF(cli, after), &cli->after))
         return false;
-    return !GIVEN(cli, end) || cli_read_key(cli, TEXT_OF(cli, end), &ret_range->end);
+    varve_client_range_after(ret_range, cli->after, cli->after_bound);
+    return true;
 }
 
 static enum varve_status save_key_size(void *context, const struct varve_client_item *item)

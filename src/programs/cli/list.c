@@ -123,22 +123,28 @@ static struct varve_slice folder_of(struct varve_slice key, size_t prefix_size)
     return varve_slice_of(key.data, slash != NULL ? (size_t)(slash - key.data) + 1 : 0);
 }
 
+/* Sets the folder whose keys are skipped from now on. */
+static void set_folder(struct listing *listing, struct varve_slice folder)
+{
+    listing->folder.size = min_u64(folder.size, sizeof listing->folder.data);
+    memcpy(listing->folder.data, folder.data, listing->folder.size);
+    listing->folder_keys = 0;
+}
+
 /* Takes the next key of `varve ls --dirs`. Prints its folder if that is new, or the key itself if
  * it is in no folder. Two statuses end the scan without being failures. VARVE_END: the folder is
  * large, so the caller should seek past it. VARVE_BUSY: --limit is reached. */
 static enum varve_status print_folder_or_key(void *context, const struct varve_client_item *item)
 {
     struct listing *listing = context;
-    struct key_bound *last = &listing->folder;
+    const struct key_bound *last = &listing->folder;
     if (last->size > 0 && slice_begins(item->key, key_bound_slice(last))) {
         listing->folder_keys++;
         return listing->folder_keys < SKIP_KEYS ? VARVE_OK : VARVE_END;
     }
 
     const struct varve_client_item folder = {.key = folder_of(item->key, listing->prefix_size)};
-    last->size = folder.key.size;
-    memcpy(last->data, folder.key.data, last->size);
-    listing->folder_keys = 0;
+    set_folder(listing, folder.key);
     if (listing->lines_left == 0)
         return VARVE_BUSY;
     listing->lines_left--;
@@ -154,16 +160,13 @@ static enum varve_status list_folders(struct cli *cli, struct listing *listing,
     listing->lines_left = range.limit != 0 ? range.limit : UINT64_MAX;
     range.limit = 0;
 
-    /* Turn a prefix into bounds, so that the start can move. */
-    struct key_bound start, end;
+    /* If --after names a folder, skip its keys as if it had just been printed. */
     listing->prefix_size = range.prefix.size;
-    if (range.prefix.size > 0) {
-        key_bound_after_prefix(&end, range.prefix);
-        range.start = range.prefix;
-        range.end = key_bound_slice(&end);
-        range.prefix = (struct varve_slice){0};
-    }
+    if (cli->after.size > 0 && folder_of(cli->after, range.prefix.size).size == cli->after.size &&
+        slice_begins(cli->after, range.prefix))
+        set_folder(listing, cli->after);
 
+    struct key_bound resume;
     for (;;) {
         const enum varve_status status =
             STORE_CALL(cli->store, range, &range, print_folder_or_key, listing, NULL);
@@ -173,10 +176,14 @@ static enum varve_status list_folders(struct cli *cli, struct listing *listing,
             return status;
 
         /* The scan has stopped in a large folder. Continue after it, if any range is left there. */
-        key_bound_after_prefix(&start, key_bound_slice(&listing->folder));
-        range.start = key_bound_slice(&start);
-        if (start.size == 0 ||
-            (range.end.size > 0 && varve_slice_compare(range.start, range.end) >= 0))
+        if (range.reverse) {
+            resume = listing->folder;
+            range.end = key_bound_slice(&resume);
+        } else {
+            key_bound_after_prefix(&resume, key_bound_slice(&listing->folder));
+            range.start = key_bound_slice(&resume);
+        }
+        if (resume.size == 0 || bounds_are_empty(range.start, range.end))
             return VARVE_OK;
     }
 }
@@ -192,8 +199,6 @@ static enum cli_exit ls(struct cli *cli, int count, char **operands)
         .keys_only = !GIVEN(cli, values),
         .paged = true,
     };
-    if (GIVEN(cli, dirs) && range.reverse)
-        return cli_fail(CLI_USAGE, "--dirs cannot be combined with --reverse");
     if (!cli_read_range(cli, count, operands, &range))
         return CLI_USAGE;
     if (GIVEN(cli, limit) && range.limit == 0) /* to the store, 0 would mean no limit */
@@ -213,8 +218,8 @@ const struct command command_ls = {
     .name = "ls",
     .operands = "[PREFIX]",
     .summary = "print keys in order, one per line; with -v also their values",
-    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(reverse) | WITH(limit) | WITH(long) |
-               WITH(values) | WITH(dirs) | WITH(null) | WITH(group),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(after) | WITH(reverse) | WITH(limit) |
+               WITH(long) | WITH(values) | WITH(dirs) | WITH(null) | WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = ls,
@@ -237,7 +242,7 @@ const struct command command_count = {
     .name = "count",
     .operands = "[PREFIX]",
     .summary = "print the number of keys",
-    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(group),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(after) | WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = count_keys,

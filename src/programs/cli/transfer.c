@@ -43,7 +43,7 @@ static enum varve_status export_item(void *context, const struct varve_client_it
 static enum varve_status export_range(struct store *store, struct varve_client_range range,
                                       struct export *export, uint64_t *ret_revision)
 {
-    struct key_bound start, end;
+    struct key_bound start;
     uint64_t first_revision = 0;
     for (;;) {
         const uint64_t count_before = export->count; /* 0 for the first stream */
@@ -61,11 +61,6 @@ static enum varve_status export_range(struct store *store, struct varve_client_r
 
         if (count_before == 0)
             first_revision = store_failure(store)->revision;
-        if (range.prefix.size > 0) { /* turn it into bounds, so that the start can move */
-            key_bound_after_prefix(&end, range.prefix);
-            range.end = key_bound_slice(&end);
-            range.prefix = (struct varve_slice){0};
-        }
         start = export->next;
         range.start = key_bound_slice(&start);
     }
@@ -144,8 +139,8 @@ const struct command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
     .summary = "print keys and values as lines of JSON, which import reads",
-    .options =
-        WITH(prefix) | WITH(start) | WITH(end) | WITH(skip_damaged) | WITH(stale) | WITH(group),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(after) | WITH(skip_damaged) |
+               WITH(stale) | WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,

@@ -218,17 +218,15 @@ enum varve_status directory_delete(struct directory *dir, struct varve_slice key
 enum varve_status directory_range(struct directory *dir, const struct varve_client_range *range,
                                   varve_client_item_fn each, void *context, uint64_t *ret_revision)
 {
-    struct key_bound end;
-    struct varve_iterator_options options = {.start = range->start,
-                                             .end = range->end,
-                                             .skip_damaged = range->ret_damaged != NULL,
-                                             .keys_only = range->keys_only};
+    struct key_bound prefix_end;
+    key_bound_after_prefix(&prefix_end, range->prefix);
+    const struct varve_iterator_options options = {
+        .start = bounds_narrower_start(range->start, range->prefix),
+        .end = bounds_narrower_end(range->end, key_bound_slice(&prefix_end)),
+        .skip_damaged = range->ret_damaged != NULL,
+        .keys_only = range->keys_only,
+    };
     struct varve_iterator *it = NULL;
-    if (range->prefix.size > 0) {
-        options.start = range->prefix;
-        key_bound_after_prefix(&end, range->prefix);
-        options.end = key_bound_slice(&end);
-    }
 
     enum varve_status status = transaction_iterate(&dir->transaction, &options, &it);
     if (status != VARVE_OK)

@@ -4,11 +4,10 @@
 #ifndef PROGRAMS_COMMON_KEY_RANGE_H
 #define PROGRAMS_COMMON_KEY_RANGE_H
 
-#include <string.h>
-
 #include <varve/options.h>
 #include <varve/slice.h>
 
+#include "base/bounds.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 
@@ -32,13 +31,7 @@ static inline void key_bound_after_prefix(struct key_bound *bound, struct varve_
 /* Sets the bound to the first key after `key`; no bound if there is none. */
 static inline void key_bound_after(struct key_bound *bound, struct varve_slice key)
 {
-    if (key.size >= sizeof bound->data) { /* `key` has the maximum length and cannot be extended */
-        key_bound_after_prefix(bound, key);
-        return;
-    }
-    memmove(bound->data, key.data, key.size);
-    bound->data[key.size] = 0;
-    bound->size = key.size + 1;
+    bound->size = bounds_key_successor(key, bound->data).size;
 }
 
 #endif

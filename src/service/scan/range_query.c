@@ -1,7 +1,7 @@
 /*
- * A prefix is converted into bounds, and a cursor moves a bound past the last key of its page, so a
- * scan only needs a start, an end and a direction. The successor of a key, or of all keys with a
- * prefix, is chosen such that it never exceeds the maximum key length.
+ * A prefix, `after` and a cursor each narrow the bounds, so a scan only needs a start, an end and a
+ * direction. The successor of a key, or of all keys with a prefix, is chosen such that it never
+ * exceeds the maximum key length.
  */
 #include "service/scan/range_query.h"
 
@@ -9,6 +9,7 @@
 
 #include <varve/options.h>
 
+#include "base/bounds.h"
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "base/hash.h"
@@ -47,10 +48,10 @@ static enum varve_status prefix_successor(struct varve_slice prefix, struct buf 
 /* Sets `ret` to the smallest key that is greater than `key`, or clears it if there is none. */
 static enum varve_status key_successor(struct varve_slice key, struct buf *ret)
 {
-    if (key.size >= VARVE_KEY_BYTES_MAX) /* no byte can be appended */
-        return prefix_successor(key, ret);
-    RETURN_UNLESS_OK(buf_assign(ret, key));
-    return buf_append_byte(ret, 0);
+    buf_clear(ret);
+    RETURN_UNLESS_OK(buf_reserve(ret, key.size + 1));
+    ret->size = bounds_key_successor(key, ret->data).size;
+    return VARVE_OK;
 }
 
 /* Sets `ret` to the greatest key that is less than `key`, or clears it if there is none. */
@@ -70,37 +71,37 @@ static enum varve_status key_predecessor(struct varve_slice key, struct buf *ret
     return VARVE_OK;
 }
 
-static bool start_reaches_end(const struct range_query *range)
+/* Narrows the range to the keys behind `key` in the direction of the scan. With `is_prefix`, those
+ * are the keys behind all that begin with it. The new bound may point into `key` or `storage`. */
+static enum varve_status continue_behind(struct range_query *range, struct varve_slice key,
+                                         bool is_prefix, struct buf *storage)
 {
-    return range->end.size > 0 && varve_slice_compare(range->start, range->end) >= 0;
+    if (range->reverse) {
+        /* The end is exclusive, and no key with a prefix is below that prefix. */
+        range->end = bounds_narrower_end(range->end, key);
+    } else {
+        RETURN_UNLESS_OK(is_prefix ? prefix_successor(key, storage) : key_successor(key, storage));
+        range->start = bounds_narrower_start(range->start, buf_slice(storage));
+        range->is_empty |= storage->size == 0; /* no key can follow */
+    }
+    range->is_empty |= bounds_are_empty(range->start, range->end);
+    return VARVE_OK;
 }
 
-/* Applies the parameter "after", which is an exclusive lower bound: raises the range's start to the
- * key that follows it. */
+/* Applies the parameter "after". The direction and the delimiter must be known by now. */
 static enum varve_status parse_after(struct range_query *range, struct query *query,
                                      struct bounds_given *given, struct problem *ret_problem)
 {
     struct varve_slice after = {0};
-    bool after_given = false;
-    RETURN_UNLESS_OK(query_get_bound(query, "after", "after64", &after, &after_given, ret_problem));
-    if (!after_given)
-        return VARVE_OK;
-    if (query_find(query, "start") != NULL || query_find(query, "start64") != NULL)
-        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                           "\"after\" and \"start\" cannot be combined");
-    given->start = true;
-
-    /* It excludes nothing if it is empty, or lies before the start that "prefix" has set. */
-    if (varve_slice_compare(after, range->start) < 0 || after.size == 0)
+    bool *bound_given = range->reverse ? &given->end : &given->start;
+    RETURN_UNLESS_OK(query_get_bound(query, "after", "after64", &after, bound_given, ret_problem));
+    if (after.size == 0)
         return VARVE_OK;
 
-    const enum varve_status status = key_successor(after, &range->after);
+    const bool names_folder = range_query_common_prefix(range, after).size == after.size;
+    const enum varve_status status = continue_behind(range, after, names_folder, &range->after);
     if (status != VARVE_OK)
         return problem_set_status(ret_problem, status);
-    range->start = buf_slice(&range->after);
-    const bool has_successor = range->start.size > 0;
-    if (!has_successor || start_reaches_end(range))
-        range->is_empty = true;
     return VARVE_OK;
 }
 
@@ -126,7 +127,7 @@ static enum varve_status parse_delimiter(struct range_query *range, const struct
     return VARVE_OK;
 }
 
-/* Sets the range's bounds from the parameters "start" and "end", or from "prefix". */
+/* Sets the range's bounds to the keys that satisfy all of "start", "end" and "prefix". */
 static enum varve_status parse_bounds(struct range_query *range, struct query *query,
                                       struct bounds_given *given, struct problem *ret_problem)
 {
@@ -138,26 +139,25 @@ static enum varve_status parse_bounds(struct range_query *range, struct query *q
     RETURN_UNLESS_OK(
         query_get_bound(query, "prefix", "prefix64", &prefix, &prefix_given, ret_problem));
 
+    if (range->end.size > 0 && varve_slice_compare(range->start, range->end) > 0)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           "\"start\" is greater than \"end\"");
+
     if (prefix_given) {
-        if (given->start || given->end)
-            return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                               "\"prefix\" cannot be combined with \"start\" or \"end\"");
         const enum varve_status status = prefix_successor(prefix, &range->bound);
         if (status != VARVE_OK)
             return problem_set_status(ret_problem, status);
-        range->start = prefix;
+        range->start = bounds_narrower_start(range->start, prefix);
+        range->end = bounds_narrower_end(range->end, buf_slice(&range->bound));
         range->prefix_bytes = prefix.size;
-        range->end = buf_slice(&range->bound);
         given->start = given->end = true;
     }
 
-    if (range->end.size == 0) /* no upper bound */
-        return VARVE_OK;
-    const int order = varve_slice_compare(range->start, range->end);
-    if (order > 0)
-        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                           "\"start\" is greater than \"end\"");
-    range->is_empty = order == 0;
+    /* If the bounds miss the prefix, put the empty range at the prefix. Its bounds are then in
+     * order, and rights and slots are checked for the keys that the client has asked about. */
+    range->is_empty = bounds_are_empty(range->start, range->end);
+    if (range->is_empty && prefix.size > 0)
+        range->start = range->end = prefix;
     return VARVE_OK;
 }
 
@@ -179,30 +179,6 @@ static bool cursor_matches_request(const struct cursor *cursor, const struct ran
            (!given->start || cursor_bound_hash(range->start) == cursor->behind_hash);
 }
 
-/* Narrows the range to the keys that follow the cursor's last key, in the cursor's direction. The
- * bound at which the scan begins only moves inwards, so that it holds even for a forged cursor. */
-static enum varve_status narrow_to_cursor(struct range_query *range, const struct cursor *cursor)
-{
-    if (cursor->reverse) {
-        range->start = cursor->ahead;
-        if (range->end.size == 0 || varve_slice_compare(cursor->last_key, range->end) < 0)
-            range->end = cursor->last_key; /* the end is exclusive */
-    } else {
-        struct buf *successor = &range->bound;
-        if (cursor->is_prefix)
-            RETURN_UNLESS_OK(prefix_successor(cursor->last_key, successor));
-        else
-            RETURN_UNLESS_OK(key_successor(cursor->last_key, successor));
-        if (varve_slice_compare(buf_slice(successor), range->start) > 0)
-            range->start = buf_slice(successor);
-        range->end = cursor->ahead;
-        range->is_empty = successor->size == 0; /* no key can follow the last one */
-    }
-    if (start_reaches_end(range))
-        range->is_empty = true;
-    return VARVE_OK;
-}
-
 /* Decodes the cursor `text`, checks it against the request, and makes the range continue there. */
 static enum varve_status apply_cursor(struct range_query *range, struct varve_slice text,
                                       const struct bounds_given *given, struct problem *ret_problem)
@@ -220,7 +196,14 @@ static enum varve_status apply_cursor(struct range_query *range, struct varve_sl
     range->reverse = cursor.reverse;
     range->behind_hash = cursor.behind_hash;
     range->epoch = cursor.epoch;
-    status = narrow_to_cursor(range, &cursor);
+    if (cursor.reverse)
+        range->start = cursor.ahead;
+    else
+        range->end = cursor.ahead;
+
+    /* The bound at which the scan begins only moves inwards, so it holds even for a forged cursor.
+     * Going forward, the end no longer points into `bound`, so that can be reused. */
+    status = continue_behind(range, cursor.last_key, cursor.is_prefix, &range->bound);
     if (status != VARVE_OK)
         return problem_set_status(ret_problem, status);
     return VARVE_OK;
@@ -269,8 +252,8 @@ enum varve_status range_query_parse(struct range_query *ret_range, struct query 
                            "\"wait\" is only for paginated scans, not for streams or counts");
 
     RETURN_UNLESS_OK(parse_bounds(ret_range, query, &given, ret_problem));
-    RETURN_UNLESS_OK(parse_after(ret_range, query, &given, ret_problem));
     RETURN_UNLESS_OK(parse_delimiter(ret_range, query, form, &given, ret_problem));
+    RETURN_UNLESS_OK(parse_after(ret_range, query, &given, ret_problem));
 
     /* A cursor replaces the bound at which the scan begins. That bound's hash stays in the cursor,
      * to tell whether a later request names the same range. */
@@ -305,6 +288,21 @@ enum varve_status range_query_parse_followed(struct range_query *ret_range, stru
     ret_range->start = key;
     ret_range->end = buf_slice(&ret_range->bound);
     return VARVE_OK;
+}
+
+struct varve_slice range_query_after_as_end(struct query *query)
+{
+    struct varve_slice start = {0}, end = {0}, after = {0};
+    struct problem ignored = {0}; /* whoever executes the request reports it */
+    bool reverse = false, given = false;
+    if (query_get_bool(query, "reverse", &reverse, &ignored) != VARVE_OK || !reverse ||
+        query_check_known(query, known_params, &ignored) != VARVE_OK ||
+        query_get_bound(query, "after", "after64", &after, &given, &ignored) != VARVE_OK ||
+        query_get_bound(query, "start", "start64", &start, &given, &ignored) != VARVE_OK ||
+        query_get_bound(query, "end", "end64", &end, &given, &ignored) != VARVE_OK ||
+        after.size == 0)
+        return (struct varve_slice){0};
+    return bounds_end_below(start, end, after);
 }
 
 struct varve_slice range_query_common_prefix(const struct range_query *range,

@@ -8,10 +8,12 @@ import base64
 import json
 import signal
 import struct
+import urllib.parse
 
 import pytest
 
-from harness import Daemon, crc32c, free_port, percent, url64
+import listings
+from harness import Daemon, budget_choose, crc32c, free_port, percent, url64
 from resp import CommandCase
 from tokens import digest, write_private
 
@@ -23,9 +25,15 @@ ABSENT = "absent"
 APP, ROOT = ([("Authorization", "Bearer " + name)] for name in ("app", "root"))
 NDJSON = [("Accept", "application/x-ndjson")]
 RANGES = ["prefix=", "prefix=app", "prefix=app0", "start=app/", "end=app0", "start=app&end=app0",
-          "start=app/&end=app0%00", "start=y&end=zz", "after=app.&end=app0"]
+          "start=app/&end=app0%00", "start=y&end=zz", "after=app.&end=app0",
+          "prefix=app&start=app/", "prefix=a&start=app&end=app0", "prefix=z&start=app/&end=app0"]
 KNOW_NO_KEYS = {"/health", "/health/live", "/health/ready", "/version", "/openapi.json",
                 "/token", "/ui", "/ui/{file}"}
+
+
+def is_for_deletion(query):
+    """A deletion takes a prefix or both bounds. It refuses other ranges before it checks rights."""
+    return sorted(urllib.parse.parse_qs(query)) in (["prefix"], ["end", "start"])
 
 
 def forge(cursor, last_key, ahead):
@@ -106,9 +114,9 @@ class Routes(PrefixCase):
                 for key in OUTSIDE + [ABSENT] if "key" in names else []:
                     targets += ([path.replace("{key}", key)] if "{key}" in path else
                                 [path + "?key=" + key, path + "?key64=" + url64(key.encode())])
-                if "prefix" in names:  # a deletion refuses open bounds before it looks at them
-                    targets += [path + "?" + query for query in RANGES if method != "delete" or
-                                query.startswith("prefix=a") or "start" in query and "&" in query]
+                if "prefix" in names:
+                    targets += [path + "?" + query for query in RANGES
+                                if method != "delete" or is_for_deletion(query)]
                 body = {"put": {"value": ""}, "post": {"ops": [{"op": "get", "key": "z"}]}}
                 for target in [t for t in targets if "after" in names or "after" not in t]:
                     self.denied(method.upper(), target, body.get(method))
@@ -161,6 +169,17 @@ class Routes(PrefixCase):
         self.assertEqual(self.request("PUT", "/kv/app/1", {"value": ""}, APP).status, 200)
         self.assertEqual(self.request("DELETE", "/kv?prefix=app/", None, APP).status, 204)
         self.assertEqual([item["key"] for item in self.everything()["items"]], OUTSIDE)
+
+    def test_bounds_outside_the_prefix_only_narrow_it(self):
+        def request(method, target, body, headers):
+            return self.request(method, target, body, [*APP, *headers])
+
+        base = "app/listings-"
+        ops = [{"op": "put", "key": key, "value": ""} for key in listings.keys_under(base)]
+        self.assertEqual(request("POST", "/kv/batch", {"ops": ops}, []).status, 200)
+        self.addCleanup(request, "DELETE", "/kv?prefix=" + base, None, [])
+
+        listings.check_over_http(self, request, base, count=budget_choose(60, 300, 3000))
 
     def test_forged_cursors(self):
         for order, inner, outer, ahead in (("false", b"app/1", b"A", b"app0"),

@@ -160,6 +160,16 @@ class Forms(FeedCase):
         self.assertEqual(self.follow("since=0&key=z&heartbeat=1").take(2)[1],
                          {"op": "progress", "revision": c})
 
+    def test_bounds_narrow_the_prefix(self):
+        self.start()
+        self.write(put("a/1"), put("a/2"), put("b"))
+
+        def changed_keys(bounds):
+            return [change["key"] for change in self.poll("since=0&" + bounds)["changes"]]
+
+        self.assertEqual(changed_keys("prefix=a/&start=a/2"), ["a/2"])
+        self.assertEqual(changed_keys("prefix=a/&start=b"), [])
+
     def test_initial_keys_are_one_snapshot(self):
         self.start("--max-streams=1", "--response-min-rate=0")
         value = random.randbytes(300000)

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from harness import RECENT_MS, Case, Daemon, b64, percent, url64
+import listings
+from harness import RECENT_MS, Case, Daemon, b64, budget_choose, percent, url64
 
 pytestmark = pytest.mark.quick
 
@@ -105,10 +106,9 @@ class Range(RangeCase):
         self.refused_and_kept("GET", "/kv/range?" + self.bounds("d0", "c0"), 400)
         self.refused_and_kept("GET", "/kv/range?reverse=true&" + self.bounds("d0", "c0"), 400)
 
-    def test_bounds_that_exclude_each_other(self):
+    def test_a_bound_in_both_of_its_forms_is_refused(self):
         for query in ("start=a&start64=YQ", "end=a&end64=YQ", "prefix=a&prefix64=YQ",
-                      "prefix=a&start=a",
-                      "prefix=a&end=b", "prefix64=YQ&start64=YQ", "prefix=a&end64=Yg"):
+                      "after=a&after64=YQ"):
             self.refused_and_kept("GET", "/kv/range?" + query, 400)
 
     def test_bad_base64_bounds(self):
@@ -165,13 +165,22 @@ class Range(RangeCase):
         """To poll a growing range, a client requests the keys after the last known one."""
         after = "&after=" + percent(self.key("j0"))
         self.assertEqual(self.found(self.below() + after), ["k0", "l0"])
-        self.assertEqual(self.found(self.below() + after + "&reverse=true"), ["l0", "k0"])
         self.assertEqual(self.found(self.below() + "&after64=" + url64(self.key("l0"))), [])
         self.assertEqual(self.found(self.below() + "&after=!"), self.names)
         self.assertEqual(self.found(self.below() + "&after=~"), [])
         self.assertEqual(self.all_pages(self.below() + "&after=" + percent(self.key("b0")), 3),
                          self.names[2:])
-        self.refused_and_kept("GET", "/kv/range?start=a&after=a", 400, names="after")
+
+    def test_in_reverse_after_continues_below_the_key(self):
+        query = self.below() + "&reverse=true&after=" + percent(self.key("c0"))
+
+        self.assertEqual(self.found(query), ["b0", "a0"])
+
+    def test_random_combinations_of_bounds_equal_the_model(self):
+        base = "random-listings-"
+        self.batch([{"op": "put", "key": key, "value": ""} for key in listings.keys_under(base)])
+
+        listings.check_over_http(self, self.request, base, count=budget_choose(150, 1500, 15000))
 
     def test_delimiter_groups_keys_like_directories(self):
         folders = ["", "a/1", "a/2", "a//", "b", "b/", "c/x/y", "d\xff", "d\xff/z", "e"]

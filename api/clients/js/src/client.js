@@ -275,13 +275,14 @@ export class Client {
 
   /**
    * Resolves to the number of keys in a range.
-   * @param {Bounds & { signal?: AbortSignal }} [options]
+   * @param {Bounds & { after?: Data, signal?: AbortSignal }} [options]
    * @returns {Promise<number>}
    */
   async count(options = {}) {
     // A count may be silent for long, which would hide a dead connection. A short read first finds
     // a node and a connection that work.
-    await this.#scan({ ...checkOptions(options, ...BOUNDS, "signal"), limit: 1 }, true).next();
+    checkOptions(options, ...BOUNDS, "after", "signal");
+    await this.#scan({ ...options, limit: 1 }, true).next();
 
     const { document } = await this.#transport.send({
       method: "GET",

@@ -83,37 +83,22 @@ export function encodeKey(key) {
   return encodeValue(key).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
 
-/** @param {Bounds & { after?: Data, reverse?: boolean }} bounds */
+/**
+ * Returns the parameters for the keys that satisfy all of these bounds.
+ * @param {Bounds & { after?: Data, reverse?: boolean }} bounds
+ */
 export function encodeBounds(bounds) {
   let { prefix, start, end, after } = bounds;
   if ("prefix" in bounds && prefix === undefined) {
     throw new TypeError('The prefix is undefined; that of all keys is ""');
   }
 
-  if (prefix !== undefined && (start ?? end) !== undefined) {
-    if (toBinary(prefix) !== "") throw new TypeError("A range has a prefix, or start and end");
-    prefix = undefined;
-  }
-
-  // The server's `after` replaces `start`, and it refuses bounds that are out of order.
-  if (after !== undefined && toBinary(after) === "") after = undefined;
-  if (after !== undefined) {
-    const last = toBinary(after);
-    if (!last.startsWith(toBinary(prefix ?? ""))) {
-      throw new RangeError("after must be a key with the prefix");
-    }
-    const isBeforeStart = last < toBinary(start ?? "");
-    const isPastEnd = end !== undefined && toBinary(end) !== "" && last >= toBinary(end);
-    if (bounds.reverse) { // the next page is below the last key
-      if (!isPastEnd) end = isBeforeStart ? start : after;
-      [prefix, start, after] = [undefined, prefix ?? start, undefined];
-    } else if (isPastEnd) {
-      [start, after] = [end, undefined];
-    } else if (isBeforeStart) {
-      after = undefined;
-    } else {
-      start = undefined;
-    }
+  if (bounds.reverse && after !== undefined && toBinary(after) !== "") {
+    // Send `after` as `end`, since 0.3.0 would take it for a lower bound. That end must not be
+    // below the start, or the server refuses it.
+    if (start !== undefined && toBinary(after) < toBinary(start)) after = start;
+    if (end === undefined || toBinary(end) === "" || toBinary(after) < toBinary(end)) end = after;
+    after = undefined;
   }
 
   const [prefix64, start64, end64, after64] = [prefix, start, end, after]

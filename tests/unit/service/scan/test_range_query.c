@@ -82,6 +82,26 @@ TEST(prefixes)
     ck_range("prefix64=____", L("\xff\xff\xff"), L(""), false);
 }
 
+TEST(bounds_narrow_a_prefix)
+{
+    ck_range("prefix=b&start=bb", L("bb"), L("c"), false);
+    ck_range("prefix=b&end=bb", L("b"), L("bb"), false);
+    ck_range("prefix=b&start=a&end=d", L("b"), L("c"), false);
+    ck_range("prefix=%ff&end=%ff%01", L("\xff"), L("\xff\x01"), false);
+}
+
+TEST(bounds_that_miss_the_prefix_give_an_empty_range_at_the_prefix)
+{
+    ck_range("prefix=b&start=d", L("b"), L("b"), true);
+    ck_range("prefix=b&end=a", L("b"), L("b"), true);
+}
+
+/* No key follows the folder "\xff", so there is no start to move to. */
+TEST(nothing_is_after_the_last_possible_folder)
+{
+    ck_range("start=a&delimiter=%ff&after=%ff", L("a"), L(""), true);
+}
+
 TEST(invalid_bounds_are_rejected)
 {
     static const struct {
@@ -90,9 +110,7 @@ TEST(invalid_bounds_are_rejected)
         {"start=b&end=a", "\"start\" is greater"},
         {"start=b&end=a&reverse=true", "\"start\" is greater"},
         {"start=a%00&end=a", "\"start\" is greater"},
-        {"prefix=a&start=a", "\"prefix\" cannot be combined"},
-        {"prefix=a&end64=Yg", "\"prefix\" cannot be combined"},
-        {"prefix=&start=", "\"prefix\" cannot be combined"},
+        {"prefix=a&start=ac&end=ab", "\"start\" is greater"},
         {"start=a&start64=YQ", "cannot be combined"},
         {"end=a&end64=YQ", "cannot be combined"},
         {"prefix=a&prefix64=YQ", "cannot be combined"},

@@ -173,10 +173,10 @@ class Client:
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[Item]:
-        """Iterate over the items with `prefix`, or from `start` up to `end`, in order.
+        """Iterate in order over the items with `prefix` that lie from `start` up to `end`.
 
         They are fetched in pages, and each page shows the store as it is at that time. For the
-        next page of your own, pass the last key as `after`.
+        next page of your own, pass the last key as `after`, also with `reverse`.
         """
         bounds = encode_bounds(prefix, start, end, after, reverse)
         return _iterate(Scan(self._transport, bounds, limit, reverse=reverse), decode_item)
@@ -197,10 +197,15 @@ class Client:
         return _iterate(scan, decode_key)
 
     def count(
-        self, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
     ) -> int:
         """Return the number of keys in a range."""
-        return run(self._store.count(prefix, start, end))
+        return run(self._store.count(encode_bounds(prefix, start, end, after)))
 
     def watch(
         self,

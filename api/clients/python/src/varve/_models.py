@@ -133,24 +133,12 @@ def encode_bounds(
     after: Key | None = None,
     reverse: bool = False,
 ) -> dict[str, str]:
-    if prefix and (start is not None or end is not None):
-        raise TypeError("a range has a prefix, or start and end, but not both")
-
-    # The server's `after` replaces `start`, and it refuses bounds that are out of order.
-    after = None if after is None else to_bytes(after) or None
-    if after is not None:
-        if not after.startswith(to_bytes(prefix)):
-            raise ValueError("after must be a key with the prefix")
-        low = to_bytes(prefix if start is None else start)
-        is_past_end = end is not None and b"" < to_bytes(end) <= after
-        if reverse:  # the next page is below the last key
-            prefix, start, end, after = "", low, end if is_past_end else max(after, low), None
-        elif is_past_end:
-            start, after = end, None
-        elif after < low:
-            after = None
-        else:
-            start = None
+    """Returns the parameters for the keys that satisfy all of these bounds."""
+    if reverse and after is not None and to_bytes(after):
+        # Send `after` as `end`, since 0.3.0 would take it for a lower bound. That end must not be
+        # below the start, or the server refuses it.
+        last = max(to_bytes(after), to_bytes(start or b""))
+        end, after = min(last, to_bytes(end or last)), None
 
     bounds = encode_key(prefix, "prefix") if to_bytes(prefix) else {}
     for name, key in ("start", start), ("end", end), ("after", after):

@@ -118,10 +118,9 @@ class Store:
         request = Request("DELETE", "/kv", encode_bounds(prefix, start, end))
         return (await self.transport.send(request)).revision
 
-    async def count(self, prefix: Key, start: Key | None, end: Key | None) -> int:
+    async def count(self, bounds: dict[str, Any]) -> int:
         # A count may be silent for long, which would hide a dead connection. A short read first
         # finds a node and a connection that work.
-        bounds: dict[str, Any] = encode_bounds(prefix, start, end)
         await Scan(self.transport, bounds, limit=1, keys_only=True).next_page()
 
         request = Request("GET", "/kv/range", bounds | {"count_only": True}, wait=_COUNT_WAIT)

@@ -155,7 +155,7 @@ class Client:
         reverse: bool = False,
         limit: int | None = None,
     ) -> AsyncIterator[Item]:
-        """Iterate over the items with `prefix`, or from `start` up to `end`, in order."""
+        """Iterate in order over the items with `prefix` that lie from `start` up to `end`."""
         bounds = encode_bounds(prefix, start, end, after, reverse)
         return _iterate(Scan(self._transport, bounds, limit, reverse=reverse), decode_item)
 
@@ -175,10 +175,15 @@ class Client:
         return _iterate(scan, decode_key)
 
     async def count(
-        self, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
     ) -> int:
         """Return the number of keys in a range."""
-        return await self._store.count(prefix, start, end)
+        return await self._store.count(encode_bounds(prefix, start, end, after))
 
     async def watch(
         self,
