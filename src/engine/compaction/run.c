@@ -310,6 +310,8 @@ static void compaction_account(const struct compaction *compaction, uint64_t beg
     COUNT(counters->bytes_read, compaction->bytes_read);
     COUNT(counters->bytes_written, written);
     COUNT(counters->us, now_us - began_us);
+    if (!compaction->plan.drop) /* dropped tables are removed without being read */
+        COUNT(core->counters.compaction_tables_merged, compaction->edit.removed_count);
     if (compaction->for_reads) /* these are limited; see drop_plan_over_read_credit */
         COUNT(core->counters.compacted_for_reads_bytes, written);
     histogram_record(&core->latencies[VARVE_LATENCY_COMPACTION], now_us - began_us);

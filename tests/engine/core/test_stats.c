@@ -97,6 +97,7 @@ TEST(compactions_by_level_and_reason)
     ck_assert_uint_eq(compacted->bytes_read, before.table_bytes);
     ck_assert_uint_eq(compacted->bytes_written, after.table_bytes);
     ck_assert_uint_eq(after.compactions, 1);
+    ck_assert_uint_eq(after.compaction_tables_merged, before.tables);
     ck_assert_uint_eq(after.compaction_bytes_read, compacted->bytes_read);
     ck_assert_uint_eq(after.compaction_bytes_written, compacted->bytes_written);
     ck_assert_uint_eq(after.trivial_moves, 0);
