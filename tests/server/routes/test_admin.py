@@ -62,6 +62,7 @@ class Service(Case):
         self.assertEqual(sum(one["bytes_written"] for one in merged),
                          document["compaction"]["bytes_written"])
         self.assertIn("manual", {one["reason"] for one in merged})
+        self.assertGreaterEqual(document["compaction"]["tables_merged"], 2)  # one for each put
         for member in ("write", "write_with_wal", "read", "runs_per_get",
                        "blocks_per_get", "space"):
             self.assertGreaterEqual(document["amplification"][member], 0)
@@ -76,6 +77,18 @@ class Service(Case):
                           (one["level"], one["reason"]), text)
         self.assertIn('varve_write_stall{state="none"} 1\n', text)
         self.assertIn('varve_write_stall_cause{cause="tiers"} 0\n', text)
+
+    def test_a_denser_sparse_index_makes_tables_larger(self):
+        def table_bytes(interval):
+            daemon = Daemon(["--block-restart-interval=%d" % interval, "--compression=none"])
+            self.addCleanup(daemon.remove)
+            ops = [{"op": "put", "key": "x" * 100 + str(i), "value": ""} for i in range(1000)]
+            daemon.start().request("POST", "/kv/batch", {"ops": ops})
+            daemon.request("POST", "/admin/flush?wait=true")
+            return sum(map(os.path.getsize, glob.glob(daemon.data_dir + "/*.sst")))
+
+        # An indexed key is stored whole. Any other leaves out the 100 bytes that it shares.
+        self.assertGreater(table_bytes(1), 2 * table_bytes(16))
 
     def test_stats_as_prometheus(self):
         for target, headers in (("/stats?format=prometheus", ()),
