@@ -90,6 +90,10 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	Let the key expire _TIME_ from now. Without *--ttl*, it never expires. It keeps its value and its
 	modification time, and gets a new revision. If there is no such key, the exit status is 5.
 
+*ttl* _KEY_
+	Print the seconds until the key expires, by the server's clock, or -1 if it never does. If there
+	is no such key, the exit status is 1.
+
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
 	Delete these keys, or all keys that begin with _PREFIX_, or all keys. For a prefix or all keys,
 	it shows how many there are and asks for confirmation, unless you give *--yes*. They are deleted
@@ -386,8 +390,8 @@ The guide is _backup.md_.
 
 *shell*
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
-	*sh*(1), so JSON needs single quotes around it. Lines may end with CR LF.
-	To leave, type *quit* or Ctrl-D.
+	*sh*(1). A JSON object or array needs no quotes, and is taken as it is typed, as in
+	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To leave, type *quit* or Ctrl-D.
 
 	Ctrl-C clears the line, or stops the running command. If that command still waits, a second Ctrl-C
 	leaves the shell.

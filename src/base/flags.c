@@ -216,8 +216,9 @@ bool similar_offer(struct similar *similar, const char *name)
 {
     const uint64_t edits = count_edits(similar->typed, name);
     const uint64_t edits_to_beat = similar->nearest != NULL ? similar->edits : EDITS_MAX + 1;
-    /* A very short word would be similar to every short name. */
-    if (strlen(similar->typed) <= EDITS_MAX || edits >= edits_to_beat)
+    /* A very short word would be similar to every short name. And two edits can turn a short name
+     * into any word, such as "all" into "ask", so at most half of its letters may differ. */
+    if (strlen(similar->typed) <= EDITS_MAX || edits > strlen(name) / 2 || edits >= edits_to_beat)
         return false;
     similar->nearest = name;
     similar->edits = edits;

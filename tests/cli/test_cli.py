@@ -302,12 +302,29 @@ class Client(harness.Case):
         self.assertNotEqual(said[-2], "v")
         self.varve("shell", given=("put %sempty\n" % key.split()[0]).encode(), code=2)
 
-    def test_shell_does_not_strip_the_quotes_of_json(self):
-        key = self.fresh() + "{tag}"
-        for value, code in ((b"""'{"a":1}'""", 0), (rb'"{\"a\":1}"', 0), (rb'{\"a\":1}', 0),
-                            (b'{"a":2}', 2), (b'[1,"a"]', 2)):
-            self.varve("shell", given=b"put %s %s\n" % (key.encode(), value), code=code)
+    def test_shell_takes_json_as_it_is_typed(self):
+        key = "{tag}" + self.fresh()  # it begins like JSON, but is none
+
+        for value in (b'{"name":"Alice","age":30}', b'[1, "a b", {"c": null}]', b"{}",
+                      rb"""{"text": "it's \"quoted\" \\ \u0000"}""", b"[1%s]" % (b"0" * 30)):
+            for line in b"PUT %s %s\n", b"put %s %s --ttl 1h\n":
+                self.varve("shell", given=line % (key.encode(), value))
+                self.assertEqual(self.varve("get", key), value)
+
+    def test_shell_takes_json_in_quotes_too(self):
+        key = self.fresh()
+
+        for value in b"""'{"a":1}'""", rb'"{\"a\":1}"', rb'{\"a\":1}':
+            self.varve("shell", given=b"put %s %s\n" % (key.encode(), value))
             self.assertEqual(self.varve("get", key), b'{"a":1}')
+
+    def test_shell_refuses_broken_json_instead_of_stripping_its_quotes(self):
+        key = self.fresh()
+
+        for value in b'{"a":tru}', b'[1,"a"]x', b'x{"a":1}', b'{ "a": 1':
+            self.varve("shell", given=b"put %s %s\n" % (key.encode(), value), code=2)
+
+        self.varve("get", key, code=1)
 
     def test_maintenance(self):
         self.varve("flush")

@@ -12,6 +12,7 @@ import pytest
 
 import harness
 import test_mistakes
+from nemesis import fault_switches
 from programs import TIMEOUT_S, varve_path
 from tokens import TOKENS, token_lines, write_private
 
@@ -48,6 +49,20 @@ class Directory(Case):
         self.assertIn("revision", self.varve("info"))
         self.assertIn("did you mean export?", self.said(2, "exprot"))
         self.assertNotIn("did you mean", self.said(2, "shell", given=b"shell\nnonsense\n"))
+
+    def test_ttl_prints_the_seconds_that_are_left(self):
+        self.varve("put", "expiring", "v", "--ttl=1h")
+        self.varve("put", "permanent", "v")
+
+        self.assertIn(int(self.varve("ttl", "expiring")), range(3600 - 2 * TIMEOUT_S, 3601))
+        self.assertEqual(self.varve("ttl", "permanent"), "-1\n")
+        self.assertIn("no such key", self.said(1, "ttl", "expirin"))
+
+    def test_json_of_the_whole_store_is_one_line(self):
+        self.varve("put", "k", "v")
+
+        for command in "health", "stats":
+            self.assertEqual(self.varve(command, "--json").count("\n"), 1)
 
     def test_listing(self):
         expiring = b'{"key":"k/t","value":"","expires_at":4102444800,"modified_at_ms":86400999}'
@@ -125,7 +140,31 @@ class Server(Directory):
         self.url = self.serve("--sync=false")
 
 
+class Suggestions(Case):
+    def test_a_question_never_leads_to_a_command_that_destroys_data(self):
+        for word in "tel", "dec", "dir", "cat", "out", "match", "report", "decr":
+            self.assertNotRegex(self.said(2, word, "k"), "mean (del|put|batch|import|incr)")
+
+    def test_a_question_never_leads_to_an_option_that_deletes_more(self):
+        for option in "--ask", "--test":  # two edits from --all and --yes
+            self.assertNotIn("did you mean", self.said(2, "del", "--prefix=k", option))
+
+    def test_a_clear_misspelling_of_such_a_command_is_corrected(self):
+        for word, command in ("dell", "del"), ("improt", "import"):
+            self.assertIn("did you mean %s?" % command, self.said(2, word))
+
+
 class Others(Case):
+    def test_ttl_goes_by_the_clock_of_the_server(self):
+        self.url = self.serve()
+        self.varve("put", "k", "v", "--ttl=1h")
+        switches = fault_switches(self.dir)
+        switches.set("clock_set", 86400)  # the client's clock is a day ahead
+
+        left = int(self.varve("ttl", "k", env=switches.env()))
+
+        self.assertIn(left, range(3600 - 2 * TIMEOUT_S, 3601))
+
     def test_durations(self):
         said = self.well("varved", "--print-config", "--changes-keep-ms=1w1d1h30m")
         self.assertIn(b"changes_keep = 11610m\n", said)

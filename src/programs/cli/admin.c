@@ -199,6 +199,7 @@ const struct command command_discard = {
     .operands = "",
     .summary = "discard the unreadable parts of damaged tables, and print what is lost",
     .options = WITH(accept_data_loss),
+    .destroys_data = true,
     .needs = NEEDS_STORE,
     .run = discard,
 };

@@ -4,6 +4,7 @@
 #include <assert.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 #include "base/minmax.h"
 #include "base/slice.h"
@@ -56,6 +57,14 @@ void command_print_help(const struct command *command)
     cli_print_options(command->options);
 }
 
+/* Returns whether the command may be suggested for a typed word that is similar to its name. One
+ * that destroys data must also begin with the same three letters. Otherwise a question, such as
+ * "match", could lead to a write, such as "batch". */
+static bool is_safe_suggestion(const struct command *command, const char *typed)
+{
+    return !command->destroys_data || strncasecmp(typed, command->name, 3) == 0;
+}
+
 enum cli_exit cli_fail_unknown_command(const struct cli *cli, const char *name)
 {
     static const char *const tool_commands[] = {"restore", "drill", "verify", "check", "repair"};
@@ -67,7 +76,8 @@ enum cli_exit cli_fail_unknown_command(const struct cli *cli, const char *name)
     struct similar similar = {.typed = name};
     for (size_t i = 0; cli->commands[i] != NULL; i++)
         (void)similar_offer(&similar, cli->commands[i]->name);
-    if (similar.nearest != NULL && command_find(cli, name) == NULL)
+    if (similar.nearest != NULL && command_find(cli, name) == NULL &&
+        is_safe_suggestion(command_find(cli, similar.nearest), name))
         return cli_fail(CLI_USAGE, "there is no command \"%s\"; did you mean %s?", name,
                         similar.nearest);
     return cli_fail(CLI_USAGE, "there is no command \"%s\"%s help lists them", name,

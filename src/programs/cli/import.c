@@ -552,6 +552,7 @@ const struct command command_import = {
     .options =
         WITH(strip) | WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) | WITH(no_sync),
     .operands_max = 1,
+    .destroys_data = true,
     .needs = NEEDS_WRITER,
     .run = run_import,
     .print_details = print_format,

@@ -131,6 +131,8 @@ enum varve_status output_json(struct varve_slice json)
 
 enum varve_status output_json_line(struct varve_slice json)
 {
+    if (json.size > 0 && json.data[json.size - 1] == '\n') /* a server's response has one */
+        json.size--;
     RETURN_UNLESS_OK(output_json(json));
     return output_text("\n");
 }

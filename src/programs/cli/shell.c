@@ -1,7 +1,7 @@
 /*
  * varve shell: reads commands, one per line, and runs them on one open store. Words can be quoted
- * as in a shell. The upper-case commands PUT, SET, GET, DELETE, STATS, COMPACT and QUIT respond
- * like the small stores of textbooks: with OK, the value, or (nil).
+ * as in a shell, but JSON needs no quotes. The upper-case commands PUT, SET, GET, DELETE, STATS,
+ * COMPACT and QUIT respond like the small stores of textbooks: with OK, the value, or (nil).
  */
 #include <assert.h>
 #include <errno.h>
@@ -102,42 +102,89 @@ static enum cli_exit run_words(struct shell *shell, int count, char **words)
     return run_command(shell, command, count, words, /* is_upper_case */ false);
 }
 
-/* Returns whether the line has an unquoted word like {"on":true}, from which the tokenizer would
- * remove the double quotes. */
-static bool has_unquoted_json(const char *line)
+/* Returns the size of the JSON object or array that `text` begins with, if a word ends with it.
+ * Otherwise returns 0, as for the key {user1}/name. */
+static size_t json_word_size(const char *text)
 {
-    char quote = '\0';    /* the quote that is open, if any */
-    bool in_json = false; /* the current word has had an unquoted { or [ */
-    for (const char *at = line; *at != '\0'; at++) {
-        if (*at == '\\' && quote != '\'' && at[1] != '\0')
-            at++; /* skip the escaped character */
-        else if (*at == quote)
-            quote = '\0';
-        else if (quote != '\0')
-            continue;
-        else if (*at == '"' && in_json)
-            return true;
-        else if (*at == '"' || *at == '\'')
-            quote = *at;
-        else if (*at == '{' || *at == '[')
-            in_json = true;
-        else if (*at == ' ' || *at == '\t')
-            in_json = false;
-    }
-    return false;
+    json_error_t parsed;
+    const size_t flags = JSON_DISABLE_EOF_CHECK | JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
+    json_t *tree = json_loads(text, flags, &parsed);
+    const bool is_word =
+        tree != NULL && strchr(" \t\n", text[parsed.position]) != NULL; /* or NUL */
+    json_decref(tree);
+    return is_word ? (size_t)parsed.position : 0;
 }
 
-/* Splits the line into words, runs it as a command, and flushes its output. If the output cannot be
- * written, the shell ends. */
+/* Appends the text in single quotes, so that the tokenizer takes it as one word, and as it is. */
+static enum varve_status append_quoted(struct buf *out, const char *text, size_t size)
+{
+    RETURN_UNLESS_OK(buf_append_byte(out, '\''));
+    for (size_t i = 0; i < size; i++) {
+        const struct varve_slice letter = varve_slice_of(text + i, 1);
+        RETURN_UNLESS_OK(
+            buf_append_slice(out, text[i] == '\'' ? varve_slice_str("'\\''") : letter));
+    }
+    return buf_append_byte(out, '\'');
+}
+
+/* Copies the line to `out` with a NUL, and quotes each word that is JSON, such as {"on": true}.
+ * VARVE_INVALID: a word like {"on":tru} is no JSON, and would silently lose its double quotes. */
+static enum varve_status quote_json_words(const char *line, struct buf *out)
+{
+    char quote = '\0';       /* the quote that is open, if any */
+    bool in_word = false;    /* a word has begun */
+    bool in_bracket = false; /* that word has had an unquoted { or [ */
+    for (const char *at = line; *at != '\0';) {
+        const size_t json_size = !in_word && strchr("{[", *at) != NULL ? json_word_size(at) : 0;
+        if (json_size > 0) {
+            RETURN_UNLESS_OK(append_quoted(out, at, json_size));
+            at += json_size;
+            continue;
+        }
+
+        const bool is_escape = *at == '\\' && quote != '\'' && at[1] != '\0';
+        if (quote != '\0')
+            quote = *at == quote ? '\0' : quote;
+        else if (*at == '"' && in_bracket)
+            return status_raise(VARVE_INVALID);
+        else if (*at == '"' || *at == '\'')
+            quote = *at;
+        in_word = quote != '\0' || (*at != ' ' && *at != '\t');
+        in_bracket = in_word && (in_bracket || (quote == '\0' && strchr("{[", *at) != NULL));
+
+        const size_t size = is_escape ? 2 : 1; /* an escaped character has no meaning */
+        RETURN_UNLESS_OK(buf_append(out, at, size));
+        at += size;
+    }
+    return buf_append_byte(out, '\0');
+}
+
+/* Splits the line into words, which stay valid until the next line. Prints a failure. */
+static enum cli_exit split_line(Tokenizer *tokens, const char *line, int *ret_count,
+                                const char ***ret_words)
+{
+    struct buf quoted = {0};
+    enum cli_exit result = CLI_OK;
+    const enum varve_status status = quote_json_words(line, &quoted);
+    tok_reset(tokens);
+    if (status == VARVE_INVALID)
+        result = cli_fail(CLI_USAGE, "this is not valid JSON; as text, it needs single quotes");
+    else if (status != VARVE_OK)
+        result = cli_fail(CLI_OTHER, "out of memory");
+    else if (tok_str(tokens, (const char *)quoted.data, ret_count, ret_words) != 0)
+        result = cli_fail(CLI_USAGE, "a quote is not closed");
+    buf_deinit(&quoted);
+    return result;
+}
+
+/* Runs the line as a command, and flushes its output. If that cannot be written, the shell ends. */
 static enum cli_exit run_line(struct shell *shell, const char *line)
 {
     int count = 0;
     const char **words = NULL;
-    if (has_unquoted_json(line))
-        return cli_fail(CLI_USAGE, "JSON needs single quotes around it: '{\"on\":true}'");
-    tok_reset(shell->tokens);
-    if (tok_str(shell->tokens, line, &count, &words) != 0)
-        return cli_fail(CLI_USAGE, "a quote is not closed");
+    enum cli_exit result = split_line(shell->tokens, line, &count, &words);
+    if (result != CLI_OK)
+        return result;
 
     /* Copy the array, because the parser of options reorders it. */
     char **own = calloc((size_t)count + 1, sizeof *own);
@@ -145,7 +192,6 @@ static enum cli_exit run_line(struct shell *shell, const char *line)
         return cli_fail(CLI_OTHER, "out of memory");
     for (int i = 0; i < count; i++)
         own[i] = (char *)(uintptr_t)words[i]; /* valid until the next line */
-    enum cli_exit result = CLI_OK;
     if (count > 0)
         result = run_words(shell, count, own);
     free(own);

@@ -310,6 +310,7 @@ const struct command command_batch = {
     .summary = "apply operations atomically, one JSON object per line",
     .options = WITH(no_sync),
     .operands_max = 1,
+    .destroys_data = true,
     .needs = NEEDS_WRITER,
     .run = run_batch,
 };
@@ -345,6 +346,7 @@ const struct command command_incr = {
     .options = WITH(by) | WITH(ttl) | WITH(no_sync),
     .operands_min = 1,
     .operands_max = 1,
+    .destroys_data = true,
     .needs = NEEDS_WRITER,
     .run = incr,
 };
@@ -375,6 +377,7 @@ const struct command command_touch = {
     .options = WITH(ttl) | WITH(no_sync),
     .operands_min = 1,
     .operands_max = 1,
+    .destroys_data = true,
     .needs = NEEDS_STORE,
     .run = touch,
 };

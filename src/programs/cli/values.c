@@ -1,14 +1,16 @@
-/* The commands for keys: get, put and del. */
+/* The commands for keys: get, ttl, put and del. */
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "base/buf.h"
 #include "base/escape.h"
 #include "client/item.h"
+#include "client/request.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/key_range.h"
@@ -21,16 +23,26 @@ static enum varve_status format_item(void *context, const struct varve_client_it
     return item_text_write(context, item);
 }
 
-/* Runs `varve get --json`: prints the key as a line of an export. It reads a range that holds only
- * this key, because a get does not return the attributes. */
-static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
+/* Passes the key's item to `each`, if there is one. It reads a range that holds only this key,
+ * because a get does not return the attributes. */
+static enum varve_status read_item(struct cli *cli, struct varve_slice key, bool keys_only,
+                                   varve_client_item_fn each, void *context)
 {
     struct key_bound end;
-    struct buf line = {0};
     key_bound_after(&end, key);
-    const struct varve_client_range range = {
-        .start = key, .end = key_bound_slice(&end), .limit = 1, .paged = true};
-    enum varve_status status = STORE_CALL(cli->store, range, &range, format_item, &line, NULL);
+    const struct varve_client_range range = {.start = key,
+                                             .end = key_bound_slice(&end),
+                                             .limit = 1,
+                                             .keys_only = keys_only,
+                                             .paged = true};
+    return STORE_CALL(cli->store, range, &range, each, context, NULL);
+}
+
+/* Runs `varve get --json`: prints the key as a line of an export. */
+static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
+{
+    struct buf line = {0};
+    const enum varve_status status = read_item(cli, key, /* keys_only */ false, format_item, &line);
     enum cli_exit result = CLI_OK;
     if (status != VARVE_OK)
         result = cli_fail_store(cli, status, &key);
@@ -73,6 +85,53 @@ const struct command command_get = {
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = get,
+};
+
+/* Copies an item. Only its numbers stay valid. */
+static enum varve_status save_item(void *context, const struct varve_client_item *item)
+{
+    *(struct varve_client_item *)context = *item;
+    return VARVE_OK;
+}
+
+/* Returns the Unix time of the store's last response. A server's own clock counts, because this
+ * machine's may differ from it. */
+static int64_t time_of_response(const struct store *store)
+{
+    const char *date = store->client != NULL ? request_header(store->client, "Date") : NULL;
+    const time_t seconds = date != NULL ? curl_getdate(date, NULL) : -1;
+    return seconds >= 0 ? seconds : time(NULL);
+}
+
+/* Runs `varve ttl`: prints the seconds until a key expires, or like Redis -1 if it never does. */
+static enum cli_exit ttl(struct cli *cli, int count, char **operands)
+{
+    struct varve_slice key = {0};
+    struct varve_client_item item = {0};
+    if (!cli_read_key(cli, operands[0], &key))
+        return CLI_USAGE;
+    const enum varve_status status = read_item(cli, key, /* keys_only */ true, save_item, &item);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &key);
+    if (item.revision == 0)
+        return cli_fail_key(CLI_ABSENT, key, "there is no such key");
+
+    /* The number is JSON too, so --json changes nothing. */
+    const uint64_t expires_at_ms = item.attributes.expires_at_ms;
+    if (expires_at_ms == 0)
+        return output_exit_status(output_text("-1\n"));
+    const uint64_t left_s = left_of(expires_at_ms / 1000, (uint64_t)time_of_response(cli->store));
+    return output_exit_status(output_format("%" PRIu64 "\n", left_s));
+}
+
+const struct command command_ttl = {
+    .name = "ttl",
+    .operands = "KEY",
+    .summary = "print the seconds until a key expires, or -1 if it never does",
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = ttl,
 };
 
 /* Appends the rest of the file to `value`. Fails as soon as that is larger than any store accepts.
@@ -163,6 +222,7 @@ const struct command command_put = {
     .operands_min = 1,
     .operands_max = 2,
     .takes_value = true,
+    .destroys_data = true,
     .needs = NEEDS_WRITER,
     .run = put,
 };
@@ -306,6 +366,7 @@ const struct command command_del = {
     .summary = "delete keys, or all keys with a prefix",
     .options = WITH(if_revision) | WITH(no_sync) | WITH(prefix) | WITH(all) | WITH(yes),
     .operands_max = OPERANDS_MANY,
+    .destroys_data = true,
     .needs = NEEDS_STORE,
     .run = del,
 };
