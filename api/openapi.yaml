@@ -22,17 +22,19 @@ info:
 
     In a JSON body, `null` for an optional member means that the member is absent. This does not
     apply where an unset variable could change what the request does. So `null` is a 400 for
-    `revision`, for the `value` of a put or a check, for the bounds of a `delete_range`, for the
-    prefix of a token, and for the time to live of a `touch`. If a member has two forms, such as
-    `ttl` and `ttl_ms`, one may be `null` when the other has a value. With `"encoding": "json"`, a
-    `value` of `null` is the JSON document `null`.
+    `revision`, for the `value` of a put or a check, for the `by` of an `add`, for the bounds of a
+    `delete_range`, for the prefix of a token, and for the time to live of a `touch`. If a member
+    has two forms, such as `ttl` and `ttl_ms`, one may be `null` when the other has a value. With
+    `"encoding": "json"`, a `value` of `null` is the JSON document `null`.
 
-    **Responses.** Every response has an `X-Request-Id`, except those under "The HTTP layer" below.
+    **Responses.** A body of JSON ends with a line feed, and a raw value is sent exactly as it is.
+
+    Every response has an `X-Request-Id`, except those under "The HTTP layer" below.
     It repeats the request's id if that has 1 to 128 printable characters, and is a new id
     otherwise. HEAD works wherever GET does, and returns the same headers. It omits `Content-Length`
     for counts, streams, and text (`encoding=utf8`) over 10 KB, and then closes the connection. The
-    server never redirects. All responses have `X-Content-Type-Options: nosniff`, so that browsers
-    do not run stored values.
+    routes below never redirect. All responses have `X-Content-Type-Options: nosniff`, so that
+    browsers do not run stored values.
 
     **Errors.** An error is a problem document (RFC 9457) with a stable `code`. An unsupported
     method gets a 405 (`method_not_allowed`) with `Allow`, and an unknown path gets a 404
@@ -1374,8 +1376,8 @@ paths:
       security: []
       summary: Open the web console
       description: |
-        Also available at `/ui/`. The console is an ordinary client of this API, and has no rights
-        of its own.
+        Also available at `/ui/`, and `/` redirects a browser here. The console is an ordinary
+        client of this API, and has no rights of its own.
       parameters: *plainParameters
       responses:
         '200':
@@ -3881,7 +3883,14 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
           examples:
-            not_found: *notFound
+            not_found:
+              value:
+                type: /errors/not-found
+                title: There is no such key
+                status: 404
+                detail: there is no such backup
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: not_found
     BackupConflict:
       description: The name is taken, the backup is in use, or the setting `backup_dir` is not set.
       headers:

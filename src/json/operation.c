@@ -299,10 +299,11 @@ static unsigned collect_members(struct validator *validator, const char *parent,
 }
 
 /* Returns the members of an operation for which null does not mean "absent". A variable that is not
- * set must not remove a condition, change a range, or make a key permanent. */
+ * set must not remove a condition, change a range, make a key permanent, or add 1. */
 static unsigned members_without_null(enum varve_client_op_kind kind)
 {
-    unsigned members = MEMBER_REVISION | (types[kind].members & (MEMBER_KEY | MEMBER_VALUE));
+    unsigned members =
+        MEMBER_REVISION | (types[kind].members & (MEMBER_KEY | MEMBER_VALUE | MEMBER_BY));
     if (operation_has_range(&types[kind]))
         members |= MEMBER_BOUNDS | MEMBER_PREFIX;
     return kind == VARVE_CLIENT_TOUCH ? members | MEMBER_TTL : members;

@@ -115,7 +115,8 @@ class Names(harness.unittest.TestCase):
         self.run_line("lsm get other", code=1, url=url)
         self.run_line("curl -sf -X POST %s/set -H 'Content-Type: application/json' "
                       "-d '{\"key\":\"user123\",\"value\":\"alice\"}'" % url)
-        self.assertEqual(self.run_line("curl -sf '%s/get?key=user123'" % url), '{"value":"alice"}')
+        self.assertEqual(self.run_line("curl -sf '%s/get?key=user123'" % url),
+                         '{"value":"alice"}\n')
         self.run_line("curl -sf '%s/get?key=user456'" % url, code=22)
         server.kill()
         server.wait()

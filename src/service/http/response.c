@@ -438,6 +438,19 @@ static enum varve_status encode_problem(struct exchange *exchange)
                           &response->body);
 }
 
+/* Ends a body of JSON with a line feed, so that in a terminal the next output begins on a line of
+ * its own. A relayed body has no `content_type`, and stays as the other node has sent it. */
+static enum varve_status end_json_with_line_feed(struct response *response)
+{
+    const char *type = response->content_type;
+    if (type == NULL || (strcmp(type, representation_types[REPRESENTATION_JSON]) != 0 &&
+                         strcmp(type, PROBLEM_CONTENT_TYPE) != 0))
+        return VARVE_OK;
+    if (response->is_length_only && response->length != RESPONSE_LENGTH_UNKNOWN)
+        response->length++; /* HEAD states the length that GET would have */
+    return response->body.size > 0 ? buf_append_byte(&response->body, '\n') : VARVE_OK;
+}
+
 void response_record(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
@@ -501,6 +514,8 @@ static enum MHD_Result queue_response(struct exchange *exchange)
 {
     struct response *response = &exchange->response;
     if (exchange->has_problem && encode_problem(exchange) != VARVE_OK)
+        return MHD_NO;
+    if (end_json_with_line_feed(response) != VARVE_OK)
         return MHD_NO;
     if (!response->streams)
         keep_only_response(exchange);

@@ -84,11 +84,22 @@ static struct varve_slice strip_authority(struct varve_slice raw)
     return slice_skip(raw, front + authority.size);
 }
 
-static enum varve_status check_key(struct varve_slice key, struct problem *ret_problem)
+/* Returns advice for a request that is about one key, but seems to be meant for many. */
+static const char *hint_for_many_keys(enum request_method method)
 {
+    if (method == METHOD_DELETE)
+        return "; DELETE /kv?prefix=PREFIX deletes all keys with a prefix";
+    if (method == METHOD_GET || method == METHOD_HEAD)
+        return "; " PROBLEM_LIST_HINT;
+    return "; POST /kv/batch writes many keys at once";
+}
+
+static enum varve_status check_key(const struct target *target, struct problem *ret_problem)
+{
+    const struct varve_slice key = target->key;
     if (key.size == 0)
-        return problem_set(ret_problem, PROBLEM_INVALID_KEY,
-                           "the key is empty; " PROBLEM_LIST_HINT);
+        return problem_set(ret_problem, PROBLEM_INVALID_KEY, "the key is empty%s",
+                           hint_for_many_keys(target->method));
     if (key.size > VARVE_KEY_BYTES_MAX)
         return problem_set_limit(ret_problem, PROBLEM_INVALID_KEY, VARVE_KEY_BYTES_MAX, key.size,
                                  "the key is longer than %u bytes", VARVE_KEY_BYTES_MAX);
@@ -132,10 +143,10 @@ static enum varve_status parse_query_key(struct target *target, enum request_met
     RETURN_UNLESS_OK(
         query_get_bytes(&target->query, "key", "key64", &target->key, &given, ret_problem));
     if (!given)
-        return problem_set(
-            ret_problem, PROBLEM_INVALID_KEY,
-            "/kv needs a key: \"key\" or \"key64\" in the query, or /kv/<key>; " PROBLEM_LIST_HINT);
-    return check_key(target->key, ret_problem);
+        return problem_set(ret_problem, PROBLEM_INVALID_KEY,
+                           "/kv needs a key: \"key\" or \"key64\" in the query, or /kv/<key>%s",
+                           hint_for_many_keys(method));
+    return check_key(target, ret_problem);
 }
 
 /* Decodes the key, which follows `prefix` in the path. */
@@ -149,7 +160,7 @@ static enum varve_status decode_key(struct target *target, const char *prefix,
                            "the path has an invalid percent escape");
     if (status != VARVE_OK)
         return problem_set_status(ret_problem, status);
-    return check_key(target->key, ret_problem);
+    return check_key(target, ret_problem);
 }
 
 /* Parses /kv/<key>, and sets the target's key and kind. Two names are special, but only with
@@ -204,6 +215,7 @@ enum varve_status target_parse(struct target *target, enum request_method method
                                  "the request target is longer than %u bytes", LIMIT_TARGET_BYTES);
 
     struct varve_slice query;
+    target->method = method;
     target->path = split_at(strip_authority(raw), '?', &query);
     if (target->path.size == 0)
         target->path = varve_slice_str("/");
@@ -248,20 +260,6 @@ void target_deinit(struct target *target)
 {
     query_deinit(&target->query);
     buf_deinit(&target->decoded);
-}
-
-enum varve_status target_check_params(const struct target *target, const char *const *names,
-                                      struct problem *ret_problem)
-{
-    const char *all[LIMIT_QUERY_PARAMS + 3] = {0}; /* 3: "key", "key64" and the final NULL */
-    size_t count = 0;
-    if (target->key_from_query) {
-        all[count++] = "key";
-        all[count++] = "key64";
-    }
-    for (size_t i = 0; i < LIMIT_QUERY_PARAMS && names[i] != NULL; i++)
-        all[count++] = names[i];
-    return query_check_known(&target->query, all, ret_problem);
 }
 
 /* The query */
@@ -394,21 +392,39 @@ enum varve_status query_parse(struct query *query, struct varve_slice raw,
 }
 
 /* Returns advice for an unknown parameter that shows what the client wants, or else "". */
-static const char *hint_for_unknown(struct varve_slice name)
+static const char *hint_for_unknown(const struct target *target, struct varve_slice name)
 {
-    /* Consul, etcd, S3 and varve's own ranges use these parameters to list keys. */
-    static const char *const of_listing[] = {
+    /* Consul, etcd, S3 and varve's own ranges use these parameters for many keys. */
+    static const char *const of_many_keys[] = {
         "recurse", "recursive", "keys",  "list", "list-type", "separator", "delimiter", "range_end",
         "prefix",  "prefix64",  "start", "end",  "after",     "limit",     "keys_only", NULL};
-    if (is_among(name, of_listing))
-        return "; " PROBLEM_LIST_HINT;
-    if (slice_is(name, "encoding")) /* a GET under /kv/ takes it, so people try it on a PUT */
+    static const char *const of_body[] = {"encoding", "ttl", "ttl_ms", NULL};
+    if (target->kind == TARGET_BATCH && is_among(name, of_body))
+        return "; in a batch, it is a member of each operation";
+    if (target->kind != TARGET_KEY)
+        return "";
+
+    if (is_among(name, of_many_keys))
+        return hint_for_many_keys(target->method);
+    if (target->method == METHOD_PUT && slice_is(name, "encoding")) /* as a GET takes it */
         return "; a PUT under /kv/ has it in the body: {\"value\":\"text\",\"encoding\":\"utf8\"}";
-    return slice_is(name, "raw") ? "; /raw/KEY takes and returns a plain value" : "";
+    if (target->method == METHOD_PUT && slice_is(name, "raw"))
+        return "; PUT /raw/KEY takes a plain value";
+    return "";
+}
+
+/* Returns the first parameter that is not in `names`, or NULL. */
+static const struct query_param *find_unknown(const struct query *query, const char *const *names)
+{
+    for (size_t i = 0; i < query->count; i++) {
+        if (!is_among(query->params[i].name, names))
+            return &query->params[i];
+    }
+    return NULL;
 }
 
 static enum varve_status refuse_unknown(struct varve_slice name, const char *const *names,
-                                        struct problem *ret_problem)
+                                        const char *hint, struct problem *ret_problem)
 {
     char allowed[sizeof ret_problem->detail] = "none";
     size_t size = 0;
@@ -417,7 +433,7 @@ static enum varve_status refuse_unknown(struct varve_slice name, const char *con
                                  names[i]);
     return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                        "the query parameter \"%.*s\" is unknown; allowed: %s%s", shown_size(name),
-                       (const char *)name.data, allowed, hint_for_unknown(name));
+                       (const char *)name.data, allowed, hint);
 }
 
 struct varve_slice query_take(struct query *query, const char *name)
@@ -434,12 +450,26 @@ struct varve_slice query_take(struct query *query, const char *name)
 enum varve_status query_check_known(const struct query *query, const char *const *names,
                                     struct problem *ret_problem)
 {
-    for (size_t i = 0; i < query->count; i++) {
-        struct varve_slice name = query->params[i].name;
-        if (!is_among(name, names))
-            return refuse_unknown(name, names, ret_problem);
+    const struct query_param *unknown = find_unknown(query, names);
+    return unknown != NULL ? refuse_unknown(unknown->name, names, "", ret_problem) : VARVE_OK;
+}
+
+enum varve_status target_check_params(const struct target *target, const char *const *names,
+                                      struct problem *ret_problem)
+{
+    const char *all[LIMIT_QUERY_PARAMS + 3] = {0}; /* 3: "key", "key64" and the final NULL */
+    size_t count = 0;
+    if (target->key_from_query) {
+        all[count++] = "key";
+        all[count++] = "key64";
     }
-    return VARVE_OK;
+    for (size_t i = 0; i < LIMIT_QUERY_PARAMS && names[i] != NULL; i++)
+        all[count++] = names[i];
+
+    const struct query_param *unknown = find_unknown(&target->query, all);
+    if (unknown == NULL)
+        return VARVE_OK;
+    return refuse_unknown(unknown->name, all, hint_for_unknown(target, unknown->name), ret_problem);
 }
 
 enum varve_status query_get_bool(const struct query *query, const char *name, bool *ret_value,

@@ -95,6 +95,7 @@ enum target_kind {
 };
 
 struct target {
+    enum request_method method;
     enum target_kind kind;
     struct varve_slice path; /* as sent, without the query */
     struct varve_slice key;  /* TARGET_KEY, TARGET_RAW: 1 to VARVE_KEY_BYTES_MAX bytes */
@@ -125,7 +126,8 @@ enum varve_status target_refuse_method(struct problem *ret_problem, const char *
  * if the target has another form. */
 struct varve_slice target_authority(struct varve_slice raw);
 
-/* Like query_check_known, but also accepts `key` and `key64` if the path is /kv. */
+/* Like query_check_known, but also accepts `key` and `key64` if the path is /kv, and adds advice
+ * that fits the request to a refusal. */
 MUST_CHECK enum varve_status target_check_params(const struct target *target,
                                                  const char *const *names,
                                                  struct problem *ret_problem);

@@ -67,6 +67,31 @@ const struct route console_file_route = {
     .handle = handle_file,
 };
 
+/* Redirects a browser from / to the console. Other clients get the advice for an unknown path. */
+static enum exchange_outcome handle_root(struct exchange *exchange)
+{
+    /* The address is relative, because a proxy may show the server under a path of its own. */
+    static const struct response_field to_console[] = {{"Location", "ui"}, {0}};
+    static const char *const types[] = {PROBLEM_CONTENT_TYPE, "text/html"};
+    size_t choice = 0;
+    const bool prefers_html =
+        exchange_choose_type(exchange, types, ARRAY_COUNT(types), &choice) == VARVE_OK &&
+        choice == 1;
+    if (!prefers_html || !exchange->loop->settings->config.console) {
+        (void)problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH, NO_SUCH_PATH_ADVICE);
+        return exchange_refuse(exchange);
+    }
+    exchange->response.fields = to_console;
+    return exchange_respond(exchange, HTTP_FOUND, NULL);
+}
+
+const struct route root_route = {
+    .meter = METER_CONSOLE,
+    .is_open = true,
+    .may_be_linked = true,
+    .handle = handle_root,
+};
+
 static enum exchange_outcome handle_token(struct exchange *exchange)
 {
     json_t *body = route_describe_access(&exchange->access);

@@ -19,6 +19,8 @@ POLICY = ("default-src 'none'; script-src 'self'; style-src 'self'; img-src 'sel
           "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
           "require-trusted-types-for 'script'; trusted-types 'none'")
 
+AS_BROWSER = [("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")]
+
 
 def sources():
     for path in glob.glob(FOLDER + "/*"):
@@ -59,6 +61,16 @@ class Files(Case):
             self.assertEqual({urljoin("/proxy" + page, link) for link in links},
                              {"/proxy/ui/app.js", "/proxy/ui/icon.svg", "/proxy/ui/style.css"})
 
+    def test_the_root_leads_a_browser_to_the_page_also_behind_a_proxy(self):
+        answer = self.request("GET", "/", None, AS_BROWSER + fetched_as("navigate", "document"))
+
+        self.assertEqual(answer.status, 302)
+        self.assertEqual(urljoin("/proxy/", answer.header("Location")), "/proxy/ui")
+
+    def test_the_root_tells_other_clients_where_the_keys_are(self):
+        for accept in "*/*", "application/json", "image/png":
+            self.refused("GET", "/", 404, None, [("Accept", accept)], names="/kv/")
+
     def test_other_paths(self):
         for target in ("/ui/x", "/ui//", "/ui/../stats", "/ui/app.js/", "/uix", "/ui/README.md"):
             self.refused("GET", target, 404, code="no_such_path")
@@ -72,8 +84,8 @@ class Files(Case):
         self.assertEqual(daemon.start().request("GET", "/ui").status, 200)
         write_private(daemon.dir + "/conf", "console = false\n")
         daemon.signal(signal.SIGHUP)
-        for target in ("/ui", "/ui/", "/ui/app.js"):
-            daemon.until(lambda: daemon.request("GET", target).status == 404)
+        for target in ("/ui", "/ui/", "/ui/app.js", "/"):
+            daemon.until(lambda: daemon.request("GET", target, None, AS_BROWSER).status == 404)
         daemon.stop()
 
 

@@ -50,9 +50,48 @@ class Listing(Case):
         self.refused("POST", "/kv/range", 405, {"key": "YQ=="}, names="GET /kv/range")
 
 
+class Deleting(Case):
+    def test_the_error_shows_how_to_delete_many_keys(self):
+        for target in "/kv", "/kv/", "/kv/?recurse", "/kv/a/?recurse", "/kv/range?prefix=a":
+            problem = self.refused("DELETE", target, 400, names="DELETE /kv?prefix=")
+            self.assertNotIn("lists keys", problem["detail"])
+
+
+class LineFeeds(Case):
+    """In a terminal, the next output must begin on a line of its own."""
+
+    def test_each_kind_of_json_ends_with_one(self):
+        key = "/kv/" + self.prefix + "k"
+        requests = [("PUT", key, {"value": ""}), ("GET", key), ("GET", key + "-absent"),
+                    ("POST", "/kv/batch", {"ops": [self.op("get", "k")]}), ("GET", "/kv/range"),
+                    ("GET", "/kv/range?count_only=true"), ("GET", "/changes?wait=0"),
+                    ("GET", "/health"), ("GET", "/stats"), ("GET", "/openapi.json")]
+
+        for request in requests:
+            self.assertEqual(self.request(*request).body[-2:], b"}\n", request)
+
+    def test_head_counts_it(self):
+        self.put(self.key("k"), b"v")
+
+        for query in "", "?encoding=utf8", "?raw", "-absent":
+            target, same_id = "/kv/" + self.prefix + "k" + query, [("X-Request-Id", "x")]
+            self.assertEqual(self.request("HEAD", target, None, same_id).header("Content-Length"),
+                             str(len(self.request("GET", target, None, same_id).body)))
+
+    def test_a_raw_value_gets_none_even_if_it_is_json(self):
+        self.request("PUT", "/raw/" + self.prefix, b"{}", JSON)
+
+        self.assertEqual(self.request("GET", "/raw/" + self.prefix, None, JSON).body, b"{}")
+
+
 class Shapes(Case):
     def test_the_error_shows_where_the_encoding_belongs(self):
         self.refused("PUT", "/kv/k?encoding=utf8", 400, {"value": "Ada"}, names="in the body")
+        self.refused("POST", "/kv/batch?encoding=utf8", 400, {"ops": []}, names="each operation")
+
+    def test_advice_for_keys_is_not_given_elsewhere(self):
+        for target in "/stats?encoding=utf8", "/health?raw", "/changes?limit=5":
+            self.assertNotIn("/kv", self.refused("GET", target, 400)["detail"])
 
     def test_the_error_shows_where_the_operations_belong(self):
         self.refused("POST", "/kv/batch", 400, b'[{"op":"delete","key":"k"}]', JSON, names="ops")
@@ -74,7 +113,7 @@ class Nulls(Case):
         self.assertEqual((self.get(self.key("k")), self.item("k").get("expires_at")), (b"A", None))
 
     def test_in_a_batch(self):
-        ops = [self.op("put", "a", value="QQ==", prefix=None), self.op("add", "n"),
+        ops = [self.op("put", "a", value="QQ==", prefix=None), self.op("add", "n", by=1),
                self.op("touch", "a", ttl=9000), self.op("get", "a"), self.op("delete", "b"),
                self.op("put", "document", value=None, encoding="json"),
                {"op": "delete_range", "prefix": self.prefix + "r/", "prefix64": None}]
@@ -90,6 +129,7 @@ class Nulls(Case):
         for op in (self.op("put", "k", value=None), self.op("check", "k", revision=None),
                    self.op("check", "k", value=None), self.op("delete", "k", revision=None),
                    self.op("check", "k", revision=None, value="dg=="),
+                   self.op("add", "n", by=None),
                    self.op("touch", "k", ttl=None), self.op("touch", "k", ttl_ms=None),
                    self.op("touch", "k", ttl=None, ttl_ms=None), self.op("delete", "k", tll=None),
                    {"op": "delete_range", "start": self.prefix, "end": None},
