@@ -1,4 +1,4 @@
-"""The Postman collection: its content, and a run of it with newman."""
+"""The Postman collection that checks each route: its content, and a run of it with newman."""
 
 import re
 import unittest
@@ -6,12 +6,12 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from documents import COLLECTION, OpenApi, path_of, read_json, run_tool
+from documents import CONTRACT_COLLECTION, OpenApi, path_of, read_json, run_tool
 from harness import Daemon
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
-ENVIRONMENT = "api/postman/varve.postman_environment.json"
+ENVIRONMENT = "tests/compat/postman/contract.postman_environment.json"
 
 
 def requests_of(item, trail=()):
@@ -37,7 +37,7 @@ def path_asked(item):
 class Collection(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.collection = read_json(COLLECTION)
+        cls.collection = read_json(CONTRACT_COLLECTION)
         cls.requests = list(requests_of(cls.collection))
 
     def test_valid_collection(self):
@@ -83,7 +83,7 @@ class Collection(unittest.TestCase):
         documented = {(operation.method, operation.path) for operation in OpenApi().operations()}
         asked = {operation_of(item["request"]["method"], path_asked(item))
                  for _, item in self.requests}
-        # People run the whole collection to try things out, and these two cannot be undone.
+        # The collection also runs against clusters, and these two cannot be undone.
         self.assertEqual(documented - asked,
                          {("POST", "/admin/cluster/init"), ("POST", "/admin/cluster/format")})
 
@@ -97,8 +97,8 @@ class Newman(unittest.TestCase):
                                       ("used", ("--environment", path_of(ENVIRONMENT)))):
                 with self.subTest(store=turn):
                     status, output = run_tool(
-                        "newman", "run", path_of(COLLECTION), *environment, "--env-var",
-                        "baseUrl=http://127.0.0.1:%d" % daemon.port, "--color", "off",
+                        "newman", "run", path_of(CONTRACT_COLLECTION), *environment,
+                        "--env-var", "baseUrl=http://127.0.0.1:%d" % daemon.port, "--color", "off",
                         "--timeout-request", "30000")
                     self.assertEqual(status, 0, output)
             daemon.stop()

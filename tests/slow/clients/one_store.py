@@ -11,7 +11,7 @@ import threading
 import unittest
 
 from cluster import Site, slot_of, start_groups, varve
-from documents import COLLECTION, path_of, run_tool
+from documents import CONTRACT_COLLECTION, path_of, run_tool
 from harness import Case, Daemon, client_context, free_port, make_certificate
 from recipes import RecipeCase
 from tokens import digest, write_private
@@ -138,7 +138,8 @@ def run_test(name):
 
 def run_collection(balancer):
     status, output = run_tool(
-        "newman", "run", path_of(COLLECTION), "--ssl-extra-ca-certs", balancer.certificate,
+        "newman", "run", path_of(CONTRACT_COLLECTION),
+        "--ssl-extra-ca-certs", balancer.certificate,
         "--env-var", "baseUrl=https://127.0.0.1:%d" % balancer.port, "--env-var", "token=all",
         "--color", "off", "--timeout-request", "30000")
     failed = re.findall(r'inside "(.*)"', output)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Three groups behind a round-robin HAProxy look like one store, with TLS and tokens, while slots
 # move: to the tests of the routes for keys, to the recipes with ccache and OpenTofu, and to the
-# Postman collection. one_store.py lists the exceptions.
+# Postman collection of the contract. one_store.py lists the exceptions.
 #
 #   sh tests/slow/clients/one_store.sh [contract|recipes|collection|test_range.Cursors]...
 #

@@ -11,7 +11,7 @@ from harness import TOP, require_module, require_program
 yaml = require_module("yaml")
 
 ROOT = str(TOP)
-COLLECTION = "api/postman/varve.postman_collection.json"
+CONTRACT_COLLECTION = "tests/compat/postman/contract.postman_collection.json"
 METHODS = ("get", "head", "put", "post", "delete", "patch", "options", "trace")
 TOOL_TIMEOUT_S = 240
 # The tools must send no data about their use.
