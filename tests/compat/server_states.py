@@ -10,6 +10,7 @@ import subprocess
 import time
 
 from harness import WAIT_TIMEOUT_S, Daemon
+from tokens import TOKENS, token_lines, write_private
 
 RAW = [("Content-Type", "application/octet-stream")]
 # The keys in the examples of the document.
@@ -53,6 +54,16 @@ def give_tokens(daemon):
 
 def guarded():
     return give_tokens(Daemon()).start()
+
+
+def secured(token_name):
+    """A daemon with TLS, which accepts only this one of the TOKENS."""
+    daemon = Daemon()
+    daemon.use_tls()
+    path = os.path.join(daemon.dir, "tokens")
+    write_private(path, token_lines({token_name: TOKENS[token_name]}))
+    daemon.args += ["--token-file", path]
+    return daemon.start()
 
 
 def draining():

@@ -6,27 +6,13 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from documents import CONTRACT_COLLECTION, OpenApi, path_of, read_json, run_tool
+from documents import (CONTRACT_COLLECTION, OpenApi, path_of, read_json, requests_of, run_tool,
+                       script_of)
 from harness import Daemon
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 ENVIRONMENT = "tests/compat/postman/contract.postman_environment.json"
-
-
-def requests_of(item, trail=()):
-    """Returns (path of names, item) for each request in a folder."""
-    for child in item["item"]:
-        name = trail + (child["name"],)
-        if "item" in child:
-            yield from requests_of(child, name)
-        else:
-            yield " / ".join(name), child
-
-
-def script_of(item, listen):
-    return "\n".join(line for event in item.get("event", []) if event["listen"] == listen
-                     for line in event["script"]["exec"])
 
 
 def path_asked(item):

@@ -44,6 +44,21 @@ def run_tool(name, *args, **options):
     return done.returncode, done.stdout.decode()
 
 
+def requests_of(item, trail=()):
+    """Returns (path of names, item) for each request in a Postman collection or folder."""
+    for child in item["item"]:
+        name = trail + (child["name"],)
+        if "item" in child:
+            yield from requests_of(child, name)
+        else:
+            yield " / ".join(name), child
+
+
+def script_of(item, listen):
+    return "\n".join(line for event in item.get("event", []) if event["listen"] == listen
+                     for line in event["script"]["exec"])
+
+
 class ProblemKind(NamedTuple):
     status: int
     closes: bool

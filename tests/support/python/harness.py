@@ -351,13 +351,14 @@ class Daemon:
         self.env = env
         self.process = None
         self.tls = None  # the ssl.SSLContext of the clients
+        self.certificate = None  # the path of the one that use_tls makes
         if os.environ.get("VARVED_TLS") == "1":
             self.use_tls()
 
     def use_tls(self):
-        certificate, key = make_certificate(self.dir)
-        self.args += ["--tls-cert-file", certificate, "--tls-key-file", key]
-        self.tls = client_context(certificate)
+        self.certificate, key = make_certificate(self.dir)
+        self.args += ["--tls-cert-file", self.certificate, "--tls-key-file", key]
+        self.tls = client_context(self.certificate)
 
     def start(self, wait=True, streams=True):
         """Without `streams` the daemon starts with descriptors 0 to 2 closed, as some init
