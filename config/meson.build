@@ -15,7 +15,8 @@ install_subdir('monitoring', install_dir: doc_dir / 'config')
 install_data('varved.conf', install_dir: doc_dir / 'config')
 install_data('packaging/Containerfile', install_dir: doc_dir / 'config/packaging')
 install_subdir('../api/guides', install_dir: doc_dir / 'api')
-install_data('../api/openapi.yaml', install_dir: doc_dir / 'api')
+install_subdir('../api/postman', install_dir: doc_dir / 'api')
+install_data('../api/openapi.yaml', '../api/reference.md', install_dir: doc_dir / 'api')
 
 # Manual pages, where scdoc is there to make them. Some take a text from a program or a file.
 scdoc = find_program('scdoc', native: true, required: false)

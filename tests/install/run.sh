@@ -143,7 +143,8 @@ programs_have_pages() {
 }
 
 guides_are_installed() {
-    for guide in config/guides/*.md api/guides/*.md config/monitoring/*; do
+    for guide in config/guides/*.md api/guides/*.md api/reference.md api/postman/* \
+        config/monitoring/*; do
         cmp "$guide" "/usr/local/share/doc/varve/$guide" || return 1
     done
 }
