@@ -1,5 +1,9 @@
-/* "Read path" in engine/read/README.md explains why the visible sequence is read under the slot's
- * lock. */
+/*
+ * The read-write lock over the memtables is in struct read_state_slot. It guards which memtables
+ * and tables are current: read_state_slot_acquire takes it shared, and read_state_slot_replace
+ * exclusively. "Read path" in engine/read/README.md explains why the visible sequence is read under
+ * that lock too.
+ */
 #include "engine/manifest/read_state.h"
 
 #include <assert.h>

@@ -1,6 +1,7 @@
 /*
  * engine/wal/wal.h: the segments of the log: the active one, rotation to the next, sealing the
- * previous one, and recycling. See "WAL rotation" in README.md.
+ * previous one, and recycling. See "WAL rotation" in README.md. The WAL's mutex is `lock` in struct
+ * wal_set.
  */
 #ifndef ENGINE_WAL_WAL_H
 #define ENGINE_WAL_WAL_H

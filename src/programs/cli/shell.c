@@ -104,7 +104,7 @@ static enum cli_exit run_words(struct shell *shell, int count, char **words)
 
 /* Returns the size of the JSON object or array that `text` begins with, if a word ends with it.
  * Otherwise returns 0, as for the key {user1}/name. */
-static size_t json_word_size(const char *text)
+static size_t size_of_json_word(const char *text)
 {
     json_error_t parsed;
     const size_t flags = JSON_DISABLE_EOF_CHECK | JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
@@ -135,7 +135,7 @@ static enum varve_status quote_json_words(const char *line, struct buf *out)
     bool in_word = false;    /* a word has begun */
     bool in_bracket = false; /* that word has had an unquoted { or [ */
     for (const char *at = line; *at != '\0';) {
-        const size_t json_size = !in_word && strchr("{[", *at) != NULL ? json_word_size(at) : 0;
+        const size_t json_size = !in_word && strchr("{[", *at) != NULL ? size_of_json_word(at) : 0;
         if (json_size > 0) {
             RETURN_UNLESS_OK(append_quoted(out, at, json_size));
             at += json_size;

@@ -4,8 +4,8 @@
 Each ```sh, ```python and ```js block is run; if the next block is ```json or ```text, that is
 exactly what it must print (except for trailing white space and times of commits).
 A ```c block is saved as example.c in the working directory of the following blocks. Blocks that
-name a part of the repository run in its top directory. ```console blocks change the machine and are
-not run.
+name a part of the repository run in its top directory. ```console and ```shell blocks change the
+machine, and are not run; tests/slow/system/readme.sh runs those of the README on a new system.
 
 For each page, `sh config/quickstart.sh` starts a server with an empty store, a free port and
 temporary directories for data and backups; it is stopped with Ctrl-C. In the blocks,
