@@ -166,7 +166,7 @@ class Others(Case):
         self.assertIn(left, range(3600 - 2 * TIMEOUT_S, 3601))
 
     def test_durations(self):
-        said = self.well("varved", "--print-config", "--changes-keep-ms=1w1d1h30m")
+        said = self.well("varved", "--print-config", "--changes-keep=1w1d1h30m")
         self.assertIn(b"changes_keep = 11610m\n", said)
 
     def test_large_values(self):

@@ -372,7 +372,7 @@ class Transfer(Case):
 
     @pytest.mark.full_only
     def test_reader_that_pauses(self):
-        url = self.serve("--stream-idle-ms=100ms", "--sync=false")
+        url = self.serve("--stream-idle=100ms", "--sync=false")
         at = "varve", "--url", url
         keys = ["k/%02d" % i for i in range(24)]
         self.well(*at, "import", given=export_of((key, bytes(1 << 19)) for key in [*keys, "l"]))
@@ -455,7 +455,7 @@ class Root(Case):
                     link(self.dir + "/secret", path)
             self.give(new, USER)
             daemon = subprocess.Popen(
-                [program("varved"), "--data-dir", store, "--drain-delay-ms=0",
+                [program("varved"), "--data-dir", store, "--drain-delay=0",
                  "--recovery-mode=missing-tables",
                  "--listen=127.0.0.1:%d" % harness.free_port()], stderr=subprocess.PIPE)
             with daemon:

@@ -37,7 +37,7 @@ class Holders(unittest.TestCase):
         require_program("node")
         site = self.site = open_site(self)
         # The changes of the whole run are read at its end.
-        self.group = site.group("locks", http_threads=1, changes_keep_ms="2h").start()
+        self.group = site.group("locks", http_threads=1, changes_keep="2h").start()
         self.urls = [node.url for node in self.group.nodes]
         self.journal = pathlib.Path(site.dir, "journal")
         self.journal.touch()

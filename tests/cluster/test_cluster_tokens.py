@@ -282,7 +282,7 @@ class One(unittest.TestCase):
 
     def test_the_list_outlives_init_a_restore_and_leave(self):
         node, as_node = self.node, self.node.settings
-        as_single = {name: as_node[name] for name in ("cluster_secret_file", "peer_url")}
+        as_single = {name: as_node[name] for name in ("secret_file", "peer_url")}
         node.settings = as_single
         add(node.start(), "first", "second", "kept")
         node.stop()

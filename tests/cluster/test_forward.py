@@ -322,7 +322,7 @@ class LittleMemory(Store):
     """Each node has the memory for one large value at a time, and for the chunks of four streams of
     one token."""
 
-    SETTINGS = PATIENT | {"responses_in_flight_bytes": "4MiB", "stream_idle_ms": "1h",
+    SETTINGS = PATIENT | {"responses_in_flight_bytes": "4MiB", "stream_idle": "1h",
                           "body_min_rate": 0, "response_min_rate": 0}
 
     def test_merged_exports_do_not_wait_for_each_other(self):
@@ -378,7 +378,7 @@ class Tokens(Store):
 class Failures(Store):
     """The node of group a gives up soon, and has little room."""
 
-    SETTINGS = {"cluster_timeout_ms": "3s", "max_connections": 60, "max_value_bytes": "1MiB",
+    SETTINGS = {"cluster_timeout": "3s", "max_connections": 60, "max_value_bytes": "1MiB",
                 "max_body_bytes": "2MiB", "bodies_in_flight_bytes": "4MiB"}
 
     def served(self, *request):

@@ -31,7 +31,7 @@ FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
 FAULTS_PER_HISTORY = 20
 # Flushes, compactions and trimming happen all the time, and short faults outlast a request.
 SETTINGS = {"memtable_bytes": "128KiB", "table_bytes": "256KiB", "block_cache_bytes": "1MiB",
-            "etcd_keep_bytes": "4MiB", "cluster_timeout_ms": "1500ms", "http_threads": 1}
+            "etcd_keep_bytes": "4MiB", "cluster_timeout": "1500ms", "http_threads": 1}
 
 
 @pytest.mark.races_timer

@@ -97,7 +97,7 @@ class Mistakes(MembersCase):
         group = self.make_group(1, **SHORT).start()
         a = group.nodes[0]
         for site, name in ((open_site(self), group.name), (group.site, "other")):
-            wrong = group.add_machine(cluster_secret_file=site.secret_file, cluster=name).node
+            wrong = group.add_machine(secret_file=site.secret_file, cluster=name).node
             wrong.start(wait=False)
             wrong.tls, wrong.token = site.tls, site.token
             wrong.until(lambda: "do not accept each other's certificates" in problem(wrong))
@@ -133,13 +133,13 @@ class Mistakes(MembersCase):
     def test_settings_that_contradict_each_other(self):
         node = ["--cluster=shop", "--node-name=a", "--peer-url=https://a.example:7070"]
         group = self.make_group(0)
-        secret = "--cluster-secret-file=" + group.settings["cluster_secret_file"]
+        secret = "--secret-file=" + group.settings["secret_file"]
         token = write_secret(group.site.dir + "/token", "5ec2e7" * 10)
         for flags, text in (([], "needs secret_file"),
                             ([secret, "--cluster-create"], "varve cluster init"),
                             ([secret, "--cluster-join=a b"], "cluster_join must be"),
                             ([secret, "--peer-url=https://a.example:65400"], "port too high"),
-                            (["--cluster-secret-file=" + token], "not a cluster's secret")):
+                            (["--secret-file=" + token], "not a cluster's secret")):
             done = run_varved("--check-config", *node, *flags)
             self.assertEqual(done.returncode, EXIT_SETTINGS)
             self.assertIn(text, done.stderr)
@@ -156,7 +156,7 @@ class Mistakes(MembersCase):
                  {"old": [old], "new": [new], "a": [old, new], "b": [new, old]}.items()}
         group.site.set_secrets(old, new)
         for node, name in ((a, "a"), (b, "b")):
-            node.settings["cluster_secret_file"] = files[name]
+            node.settings["secret_file"] = files[name]
             node.start(wait=False)
 
         def bearer(name):
@@ -172,12 +172,12 @@ class Mistakes(MembersCase):
 
         # A node that has only the new secret too early says so.
         b.stop()
-        b.settings["cluster_secret_file"] = files["new"]
+        b.settings["secret_file"] = files["new"]
         b.start(wait=False)
         b.until(lambda: b.answers("/health/live") and
                 "do not accept each other" in b.request("GET", "/health").json()["reason"])
         b.stop()
-        b.settings["cluster_secret_file"] = files["a"]
+        b.settings["secret_file"] = files["a"]
         b.start()
 
         # etcd wants a certificate of its own CA, and the secret is nowhere but in its files.
@@ -336,7 +336,7 @@ class Upgrade(MembersCase):
 
     def test_nodes_go_forth_and_back_until_the_format_is_raised(self):
         newer = require_built("VARVED_NEXT")
-        a, b, c = nodes = self.make_group(3, cluster_timeout_ms="10s").start().nodes
+        a, b, c = nodes = self.make_group(3, cluster_timeout="10s").start().nodes
         old = view(a)["format"]
         ends = threading.Event()
         with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:

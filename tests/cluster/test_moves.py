@@ -269,7 +269,7 @@ class Moves(unittest.TestCase):
         self.random = random.Random(self.seed)
         site = open_site(self)
         self.groups = [site.group(name, nodes=3 if MOVES else 2, http_threads=1,
-                                  cluster_timeout_ms="2s", memtable_bytes="64KiB")
+                                  cluster_timeout="2s", memtable_bytes="64KiB")
                        for name in ("abc" if MOVES else "ab")]
         self.nodes = [node for group in self.groups for node in group.nodes]
         add_relays(self, self.nodes, self.sees)

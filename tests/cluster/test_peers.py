@@ -48,7 +48,7 @@ class Peers(unittest.TestCase):
         # A refused request waits for its timeout, so east gets a short one.
         shard(east=east, west=west)
         east.stop()
-        east.settings["cluster_timeout_ms"] = "2s"
+        east.settings["cluster_timeout"] = "2s"
         east.start()
 
         # Forwarding and the reading of maps have separate clients.

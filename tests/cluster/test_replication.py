@@ -302,7 +302,7 @@ class Three(ClusterCase):
     def test_scheduled_backups_are_plain_stores(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         self.put(self.a, "saved")
-        node = self.restart(self.c, backup_dir=folder, backup_interval_ms="1s", backup_keep="1")
+        node = self.restart(self.c, backup_dir=folder, backup_interval="1s", backup_keep="1")
         node.log_lines("removed backup")
         node.stop()
         restored = Daemon()
@@ -324,7 +324,7 @@ class SeparateEtcd(ClusterCase):
         super().setUpClass()
 
         # This mode also works without a secret.
-        cls.group.settings["cluster_secret_file"] = "none"
+        cls.group.settings["secret_file"] = "none"
         cls.a = cls.node("a").start()
 
     @classmethod
@@ -399,7 +399,7 @@ class CutOff(ClusterCase):
 
     def test_without_etcd(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
-        node = self.node("a", cluster_timeout_ms="3s", backup_dir=folder).start()
+        node = self.node("a", cluster_timeout="3s", backup_dir=folder).start()
         node.until(lambda: node.request("PUT", "/kv/k", b"text", RAW).status == 200)
         stream, poll = node.until(lambda: self.follow(node, "/changes", "/changes?wait=50"))
         self.etcd.signal(signal.SIGSTOP)
@@ -458,7 +458,7 @@ class Health(ClusterCase):
     @pytest.mark.races_timer
     def test_a_node_that_falls_behind_is_not_healthy(self):
         """It still applies one of its old entries every few seconds."""
-        slow = self.node("slow", cluster_timeout_ms="5s", memtable_entries="1000")
+        slow = self.node("slow", cluster_timeout="5s", memtable_entries="1000")
         slow.start().switches.set("sync_slow", ALWAYS)
         ops = [{"op": "put", "key": "k%d" % i, "value": ""} for i in range(1000)]
         conn = self.enterContext(self.a.connect())
@@ -493,7 +493,7 @@ class Clocks(ClusterCase):
     def test_a_node_that_ran_through_an_outage_does_not_make_the_time_jump(self):
         """The other two resume as if no time had passed, because one wall clock is behind."""
         a, b = self.node("a"), self.node("b")
-        away = self.node("away", cluster_timeout_ms="2s")
+        away = self.node("away", cluster_timeout="2s")
         self.group.start()
         away.signal(signal.SIGSTOP)
         self.put(a, "backlog", random.randbytes(2 << 20))  # it sends again before it has caught up
@@ -541,7 +541,7 @@ class Crowded(ClusterCase):
 class Trimmed(ClusterCase):
     def test_a_node_that_is_too_far_behind_fetches_again(self):
         # The others keep the log for c until it has been silent for their timeout.
-        a, b = (self.node(name, etcd_keep_bytes="64KiB", cluster_timeout_ms="2s") for name in "ab")
+        a, b = (self.node(name, etcd_keep_bytes="64KiB", cluster_timeout="2s") for name in "ab")
         c = self.node("c", etcd_keep_bytes="64KiB")
         self.group.start()
         self.put(c, "k")  # otherwise its record may say that it catches up, and the log is kept

@@ -106,7 +106,7 @@ class Groups(unittest.TestCase):
                   for name, nodes in (("a", 2), ("b", 3))]
         cls.a, cls.b = (group.nodes for group in groups)
         for group in groups:
-            group.nodes[1].settings["cluster_timeout_ms"] = "2s"
+            group.nodes[1].settings["cluster_timeout"] = "2s"
         start_groups(groups)
 
         cls.groups = {group.name: [{"url": node.url,

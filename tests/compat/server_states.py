@@ -67,7 +67,7 @@ def secured(token_name):
 
 
 def draining():
-    daemon = Daemon(env={"VARVE_DRAIN_DELAY_MS": "10m"}).start()
+    daemon = Daemon(env={"VARVE_DRAIN_DELAY": "10m"}).start()
     daemon.signal(signal.SIGTERM)
     daemon.until(lambda: not daemon.answers("/health"))
     return daemon
@@ -77,7 +77,7 @@ class Crowded(Daemon):
     """A daemon that accepts one connection, which READER uses."""
 
     def __init__(self):
-        super().__init__(env={"VARVE_MAX_CONNECTIONS": "1", "VARVE_IDLE_TIMEOUT_MS": "60m"})
+        super().__init__(env={"VARVE_MAX_CONNECTIONS": "1", "VARVE_IDLE_TIMEOUT": "60m"})
         give_tokens(self).start()
         self.held = self.connect()
         assert self.held.request("GET", "/token", None, READER).status == 200

@@ -727,7 +727,7 @@ class Clusters(ConsoleCase):
 
     @pytest.mark.races_timer
     def test_without_a_quorum(self):
-        self.daemon, other = open_site(self).group("n", 2, cluster_timeout_ms="2s").start().nodes
+        self.daemon, other = open_site(self).group("n", 2, cluster_timeout="2s").start().nodes
         other.kill()
         self.sign_in_at(self.daemon)
         tab.see("No quorum on node n0", "h1.bad")

@@ -14,7 +14,7 @@ from nemesis import ALWAYS, Switches
 
 
 class HeaderDeadline(ProcessCase):
-    env = {"VARVE_HEADER_TIMEOUT_MS": "2s"}
+    env = {"VARVE_HEADER_TIMEOUT": "2s"}
 
     def test_connections_with_an_incomplete_header_are_closed(self):
         starts = (b"", b"\r\n", b"\0" * 100, b"G", b"GET /health",
@@ -76,7 +76,7 @@ class OversizedHeads(ProcessCase):
 
 
 class IdleDeadline(ProcessCase):
-    env = {"VARVE_IDLE_TIMEOUT_MS": "2s"}
+    env = {"VARVE_IDLE_TIMEOUT": "2s"}
 
     def test_idle_connection_is_closed(self):
         with self.daemon.connect() as conn:
@@ -85,7 +85,7 @@ class IdleDeadline(ProcessCase):
 
 
 class RequestDeadline(ProcessCase):
-    env = {"VARVE_REQUEST_TIMEOUT_MS": "2s", "VARVE_MAX_VALUE_BYTES": "1KiB"}
+    env = {"VARVE_REQUEST_TIMEOUT": "2s", "VARVE_MAX_VALUE_BYTES": "1KiB"}
 
     def test_missing_body(self):
         with self.daemon.connect() as conn:
@@ -139,7 +139,7 @@ class BodyBudget(ProcessCase):
     def test_body_that_waits_in_vain_is_refused_at_its_end(self):
         switches = Switches(self.daemon.dir)
         self.daemon.stop()
-        self.daemon.env = self.env | switches.env() | {"VARVE_REQUEST_TIMEOUT_MS": "2s"}
+        self.daemon.env = self.env | switches.env() | {"VARVE_REQUEST_TIMEOUT": "2s"}
         self.daemon.start()
         switches.set("sync_hangs", ALWAYS)  # so two whole bodies stay, with no time limit
         held = [self.announce("/kv/%d" % number, 1000000) for number in range(2)]
@@ -296,7 +296,7 @@ def take_some(peer):
 class SlowReadersOfLargeAnswers(LargeValueCase):
     """The deadline depends on how much a client has read, not on the size of the response."""
 
-    env = {"VARVE_BODY_MIN_RATE": "16KiB", "VARVE_IDLE_TIMEOUT_MS": "3s"}
+    env = {"VARVE_BODY_MIN_RATE": "16KiB", "VARVE_IDLE_TIMEOUT": "3s"}
 
     def test_too_slow_reading_times_out(self):
         peer = self.read_slowly()
@@ -308,7 +308,7 @@ class SlowReadersOfLargeAnswers(LargeValueCase):
 
 
 class SlowReadersThatFillTheBudget(LargeValueCase):
-    env = {"VARVE_RESPONSES_IN_FLIGHT_BYTES": "24MiB", "VARVE_IDLE_TIMEOUT_MS": "60m"}
+    env = {"VARVE_RESPONSES_IN_FLIGHT_BYTES": "24MiB", "VARVE_IDLE_TIMEOUT": "60m"}
 
     def test_slow_readers_release_their_budget(self):
         for _ in range(4):
@@ -340,7 +340,7 @@ class SmallValues(ProcessCase):
 
 
 class DrainDeadline(ProcessCase):
-    env = {"VARVE_DRAIN_DELAY_MS": "100ms", "VARVE_DRAIN_TIMEOUT_MS": "500ms"}
+    env = {"VARVE_DRAIN_DELAY": "100ms", "VARVE_DRAIN_TIMEOUT": "500ms"}
 
     def test_client_that_does_not_read_does_not_delay_the_shutdown(self):
         self.put("big", bytes(16 << 20))

@@ -33,8 +33,8 @@ SETTINGS = {
     "max_connections": "64", "max_streams": "4", "max_body_bytes": "8MiB",
     "bodies_in_flight_bytes": "24MiB", "responses_in_flight_bytes": "24MiB",
     "memory_budget": "128MiB", "memtable_bytes": "16MiB", "block_cache_bytes": "16MiB",
-    "response_min_rate": "0", "body_min_rate": "0", "request_timeout_ms": "1h",
-    "idle_timeout_ms": "1h", "stream_idle_ms": "1h", "drain_timeout_ms": "100ms", "sync": "true"}
+    "response_min_rate": "0", "body_min_rate": "0", "request_timeout": "1h",
+    "idle_timeout": "1h", "stream_idle": "1h", "drain_timeout": "100ms", "sync": "true"}
 
 
 def by(token):
@@ -369,7 +369,7 @@ class EndOfAWait(QuotaCase):
     def test_at_the_timeout_the_error_names_the_limit(self):
         self.begin()
         self.daemon.stop()
-        self.daemon.env["VARVE_REQUEST_TIMEOUT_MS"] = "1s"
+        self.daemon.env["VARVE_REQUEST_TIMEOUT"] = "1s"
         self.daemon.start()
         self.hold()
         http, resp = self.send("GET", "/raw/g/big"), self.command("getdel", "g/big")
@@ -500,7 +500,7 @@ class Queue(QuotaCase):
             self.assertLessEqual(last, 2 * first)
 
     def setUp(self):
-        self.daemon = single_node(self, sync="false", request_timeout_ms="1m").start()
+        self.daemon = single_node(self, sync="false", request_timeout="1m").start()
 
     def test_a_consumer_deletes_up_to_its_position(self):
         conn = self.enterContext(self.daemon.connect())

@@ -168,7 +168,7 @@ class RecordsThatArriveTogether(BothPortsCase):
 
 
 class EndlessHandshake(BothPortsCase):
-    env = {"VARVE_HEADER_TIMEOUT_MS": "1h"}
+    env = {"VARVE_HEADER_TIMEOUT": "1h"}
 
     def test_hello_has_a_few_kib_and_alerts_end_it(self):
         for sent in (b"\x16\3\3\0\4\1\xff\0\0" + (b"\x16\3\3\4\0" + bytes(1024)) * 200,
@@ -180,7 +180,7 @@ class EndlessHandshake(BothPortsCase):
 
 
 class HandshakeDeadline(BothPortsCase):
-    env = {"VARVE_HEADER_TIMEOUT_MS": "2s"}
+    env = {"VARVE_HEADER_TIMEOUT": "2s"}
 
     def test_missing_handshake(self):
         resp = Connection(self.resp_port)
@@ -199,8 +199,8 @@ class HandshakeDeadline(BothPortsCase):
 
 
 class StalledHandshake(TlsCase):
-    env = {"VARVE_HEADER_TIMEOUT_MS": "10m", "VARVE_HTTP_THREADS": "1",
-           "VARVE_DRAIN_TIMEOUT_MS": "100ms"}
+    env = {"VARVE_HEADER_TIMEOUT": "10m", "VARVE_HTTP_THREADS": "1",
+           "VARVE_DRAIN_TIMEOUT": "100ms"}
 
     def stall(self):
         """Sends the first message of a handshake, and waits for the server's."""

@@ -76,7 +76,7 @@ class CutInTwo(Case):
 class CutOff(ProcessCase):
     """An incomplete request has no effect, wherever it ends."""
 
-    env = {"VARVE_REQUEST_TIMEOUT_MS": "3s", "VARVE_HEADER_TIMEOUT_MS": "3s"}
+    env = {"VARVE_REQUEST_TIMEOUT": "3s", "VARVE_HEADER_TIMEOUT": "3s"}
 
     def each_end(self, data):
         held = [self.daemon.connect() for _ in data]

@@ -29,7 +29,7 @@ class Hostile(ProcessCase):
     the normal client is printed, but not checked."""
 
     env = {"VARVE_MEMTABLE_BYTES": "8MiB", "VARVE_BLOCK_CACHE_BYTES": "16MiB",
-           "VARVE_HEADER_TIMEOUT_MS": "2s"}
+           "VARVE_HEADER_TIMEOUT": "2s"}
 
     def test_resources_are_released(self):
         lockstep = [require_built("LOCKSTEP"), "--clients", str(budget_choose(128, 1024, 1024)),

@@ -27,7 +27,7 @@ class EntranceCase(AccessCase):
     def setUp(self):
         self.resp_port = free_port()
         self.env = {"VARVE_RESP_LISTEN": "127.0.0.1:%d" % self.resp_port,
-                    "VARVE_HTTP_THREADS": "1", "VARVE_DRAIN_TIMEOUT_MS": "100ms",
+                    "VARVE_HTTP_THREADS": "1", "VARVE_DRAIN_TIMEOUT": "100ms",
                     **{"VARVE_" + name.upper(): text for name, text in self.settings.items()}}
         super().setUp()
 
@@ -64,7 +64,7 @@ class EntranceCase(AccessCase):
 
 
 class Tries(EntranceCase):
-    settings = {"header_timeout_ms": NEVER}
+    settings = {"header_timeout": NEVER}
 
     def test_commands_before_auth(self):
         for command in (pack("auth", "guess"), pack("get", "a"), pack("reset"), b"GET a\n"):
@@ -103,7 +103,7 @@ class Tries(EntranceCase):
 
 
 class Deadline(EntranceCase):
-    settings = {"header_timeout_ms": "1s", "idle_timeout_ms": NEVER}
+    settings = {"header_timeout": "1s", "idle_timeout": NEVER}
 
     def test_only_unauthenticated_connections_are_closed(self):
         known, probe = self.resp("reader"), self.http()
@@ -120,7 +120,7 @@ class Deadline(EntranceCase):
 
 class FewConnections(EntranceCase):
     tokens = {"reader": TOKENS["reader"]}  # one of several would get only half
-    settings = {"max_connections": "4", "header_timeout_ms": NEVER, "idle_timeout_ms": NEVER}
+    settings = {"max_connections": "4", "header_timeout": NEVER, "idle_timeout": NEVER}
 
     def test_unauthenticated_connections_keep_no_client_out(self):
         known = self.resp("reader")
@@ -181,7 +181,7 @@ class Shares(EntranceCase):
 class SharesHaveDeadlines(EntranceCase):
     """More commands do not start the time anew."""
 
-    settings = {"request_timeout_ms": "1s", "idle_timeout_ms": "1s"}
+    settings = {"request_timeout": "1s", "idle_timeout": "1s"}
 
     def test_open_transaction(self):
         small, idle, busy = (self.resp("writer") for _ in range(3))
@@ -202,8 +202,8 @@ class SharesHaveDeadlines(EntranceCase):
 
 
 class Revocation(EntranceCase):
-    settings = {name + "_ms": NEVER for name in ("header_timeout", "request_timeout",
-                                                 "idle_timeout", "stream_idle")}
+    settings = {name: NEVER for name in ("header_timeout", "request_timeout", "idle_timeout",
+                                         "stream_idle")}
     settings |= {"response_min_rate": "0", "body_min_rate": "0"}
 
     def revoke(self, **changed):

@@ -169,7 +169,7 @@ class Directory(ProcessCase):
 
 
 class Signals(ProcessCase):
-    env = {"VARVE_DRAIN_DELAY_MS": "1s"}
+    env = {"VARVE_DRAIN_DELAY": "1s"}
 
     def test_sigterm_and_sigint_exit_with_0(self):
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -251,7 +251,7 @@ class HangingDisk(unittest.TestCase):
     def test_shutdown_while_the_store_opens(self):
         daemon, switches = self.make_daemon()
         switches.set("sync_hangs", ALWAYS)
-        daemon.env["VARVE_DRAIN_TIMEOUT_MS"] = "100ms"
+        daemon.env["VARVE_DRAIN_TIMEOUT"] = "100ms"
         daemon.start(wait=False)
         daemon.until(switches.failed)
         daemon.stop()
@@ -293,7 +293,7 @@ class HangingDisk(unittest.TestCase):
 class Drain(ProcessCase):
     """The drain delay is longer than any test. A second signal ends it."""
 
-    env = {"VARVE_DRAIN_DELAY_MS": "10m", "VARVE_IDLE_TIMEOUT_MS": "10m"}
+    env = {"VARVE_DRAIN_DELAY": "10m", "VARVE_IDLE_TIMEOUT": "10m"}
 
     def test_drain_is_reported_before_the_listener_closes(self):
         self.assertEqual(self.daemon.request("GET", "/health/ready").status, 200)
@@ -360,7 +360,7 @@ class LateRequest(ProcessCase):
 
 
 class DrainDeadline(ProcessCase):
-    env = {"VARVE_DRAIN_TIMEOUT_MS": "1s"}
+    env = {"VARVE_DRAIN_TIMEOUT": "1s"}
 
     def test_incomplete_request_does_not_delay_the_shutdown(self):
         with self.daemon.connect() as conn:

@@ -84,13 +84,13 @@ class ReloadCase(ProcessCase):
 
 class Settings(ReloadCase):
     # With a low limit of open files, the tables would take all that 8 connections leave over.
-    settings = {"max_body_bytes": "1MiB", "max_connections": "8", "header_timeout_ms": "60m",
+    settings = {"max_body_bytes": "1MiB", "max_connections": "8", "header_timeout": "60m",
                 "max_open_tables": "100"}
 
     def test_limits_change_for_connections_that_are_open(self):
         with self.daemon.connect() as conn:
             self.assertEqual(conn.request("PUT", "/kv/a", bytes(5000), RAW).status, 200)
-            self.configure(max_body_bytes="4KiB", idle_timeout_ms="90s")
+            self.configure(max_body_bytes="4KiB", idle_timeout="90s")
             said = self.reload()
             self.assertIn("reload: max_body_bytes = 4KiB (was 1MiB)\n", said)
             self.assertIn("reload: idle_timeout = 90s (was 75s)\n", said)
@@ -164,7 +164,7 @@ class Settings(ReloadCase):
         threads = self.stats()["server"]["http_threads"]
         self.configure(http_threads="7", memtable_bytes="1MiB", max_value_bytes="1KiB",
                        data_dir="elsewhere", token_file="/nowhere", log_format="json",
-                       drain_delay_ms="10ms")
+                       drain_delay="10ms")
         said = self.reload()
         for name, new, old in (("http_threads", "7", "auto"), ("memtable_bytes", "1MiB", "64MiB"),
                                ("max_value_bytes", "1KiB", "16MiB"),
@@ -228,7 +228,7 @@ class Settings(ReloadCase):
         self.assertIn("contains a NUL", self.reload(good=False))
 
     def test_ignored_during_the_drain(self):
-        self.configure(drain_delay_ms="60m")
+        self.configure(drain_delay="60m")
         self.reload()
         before = len(self.daemon.log())
         self.daemon.signal(signal.SIGTERM)

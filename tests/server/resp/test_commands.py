@@ -523,7 +523,7 @@ class NoRoomForReplies(CommandCase):
         size = 16 << 20  # more than the buffers of the sockets hold
         self.resp().pipeline([("set", "k", bytes(size)), ("set", "small", bytes(1000))])
         self.daemon.stop()
-        self.daemon.env = self.daemon.env | {"VARVE_REQUEST_TIMEOUT_MS": "2s"}
+        self.daemon.env = self.daemon.env | {"VARVE_REQUEST_TIMEOUT": "2s"}
         self.daemon.start()
 
         writes = [("getdel", "k"), ("getset", "k", ""), ("set", "k", "", "get"),
@@ -660,8 +660,8 @@ class Tls(CommandCase):
 
 
 class Limits(CommandCase):
-    env = {"VARVE_MAX_CONNECTIONS": "8", "VARVE_REQUEST_TIMEOUT_MS": "500",
-           "VARVE_HEADER_TIMEOUT_MS": "500", "VARVE_IDLE_TIMEOUT_MS": "1s",
+    env = {"VARVE_MAX_CONNECTIONS": "8", "VARVE_REQUEST_TIMEOUT": "500ms",
+           "VARVE_HEADER_TIMEOUT": "500ms", "VARVE_IDLE_TIMEOUT": "1s",
            "VARVE_RESPONSES_IN_FLIGHT_BYTES": "1MiB"}
 
     def test_unfinished_commands_time_out(self):
@@ -703,7 +703,7 @@ class Limits(CommandCase):
 
 
 class Paused(CommandCase):
-    env = {"VARVE_REQUEST_TIMEOUT_MS": "4s", "VARVE_HEADER_TIMEOUT_MS": "4s"}
+    env = {"VARVE_REQUEST_TIMEOUT": "4s", "VARVE_HEADER_TIMEOUT": "4s"}
 
     def test_pause_does_not_count_against_requests(self):
         """The server is stopped for longer than its timeouts, as by `docker pause`."""

@@ -178,7 +178,7 @@ class NoFolder(unittest.TestCase):
             daemon.remove()
 
     def test_without_a_backup_directory(self):
-        answer, log = self.answer({"VARVE_BACKUP_INTERVAL_MS": "24h"})
+        answer, log = self.answer({"VARVE_BACKUP_INTERVAL": "24h"})
         self.assertEqual((answer.status, answer.json()["code"]), (409, "no_backup_dir"))
         self.assertRegex(log, "warning backup_interval .*backup_dir")
         self.assertIn("backup_dir", answer.json()["detail"])
@@ -248,7 +248,7 @@ class Intervals(unittest.TestCase):
             daemon.stop()
             os.mkdir(os.path.join(backups, "lost+found"))
             begin = int(time.time())
-            daemon.args += ["--backup-interval-ms", "1s"]
+            daemon.args += ["--backup-interval", "1s"]
             daemon.start()
             daemon.until(lambda: daemon.log().count("removed backup auto-") >= 2)
             names = sorted(os.listdir(backups))
@@ -258,7 +258,7 @@ class Intervals(unittest.TestCase):
             made = re.search("^varve_last_backup_timestamp_seconds ([0-9]+)$", metrics, re.M)
             self.assertGreaterEqual(int(made[1]), begin)
 
-            other = Daemon(["--backup-interval-ms", "1s"], {"VARVE_BACKUP_DIR": backups}).start()
+            other = Daemon(["--backup-interval", "1s"], {"VARVE_BACKUP_DIR": backups}).start()
             self.addCleanup(other.remove)
             other.log_lines("no backup was made: another server")
             other.stop()
@@ -425,7 +425,7 @@ class Retention(unittest.TestCase):
 
     def days_left(self, daemon):
         """Returns which of DAYS are left after a scheduled backup."""
-        daemon.args += ["--backup-interval-ms", "1s"]
+        daemon.args += ["--backup-interval", "1s"]
         daemon.start()
         daemon.log_lines("removed backup ")
         daemon.stop()
@@ -451,7 +451,7 @@ class Retention(unittest.TestCase):
         first, second = self.store(), self.store()
         self.back_up(first, "recent")
         for daemon, count in ((first, 1), (second, 2)):
-            daemon.args += ["--backup-interval-ms", "24h"]
+            daemon.args += ["--backup-interval", "24h"]
             daemon.start()
             daemon.until(lambda: b"last_backup_timestamp_seconds 0\n"
                          not in daemon.request("GET", "/metrics").body)

@@ -116,7 +116,7 @@ class Clusters(CacheCase):
     def test_puts_wait_while_nobody_evicts(self):
         """Node "a" is in charge. It runs 0.1.0, so nobody knows that it lacks the setting. Once it
         is silent, "b" takes over."""
-        b, = open_site(self).group("n", 1, cache="c/ 1MiB", cluster_timeout_ms="15s").nodes
+        b, = open_site(self).group("n", 1, cache="c/ 1MiB", cluster_timeout="15s").nodes
         b.settings["config"] = pathlib.Path(b.dir, "conf")
         b.settings["config"].write_text("request_timeout = 1s\n")
         b.start()

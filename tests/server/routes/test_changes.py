@@ -273,7 +273,7 @@ class WaitingReads(FeedCase):
 
     @pytest.mark.full_only
     def test_waiting_is_neither_latency_nor_overdue(self):
-        self.start("--stream-timeout-ms=1s", "--stream-idle-ms=1s", "--idle-timeout-ms=1s")
+        self.start("--stream-timeout=1s", "--stream-idle=1s", "--idle-timeout=1s")
         stream, page = self.follow(), self.hold("/kv/range?wait=3")
         self.assertEqual(self.request("GET", "/kv/k?wait=3").status, 404)
         self.assertEqual(page.response().json()["items"], [])
@@ -286,7 +286,7 @@ class WaitingReads(FeedCase):
 
 class Ends(FeedCase):
     def test_shutdown_ends_all_before_the_drain_delay(self):
-        self.start("--drain-delay-ms=60s")
+        self.start("--drain-delay=60s")
         self.addCleanup(self.daemon.wait_end)
         self.addCleanup(self.daemon.signal, signal.SIGINT)  # cuts the delay short
         stream = self.follow()
@@ -343,7 +343,7 @@ class Ends(FeedCase):
         self.assertEqual([self.stats()["changes"][n] for n in ("followers", "watches")], [0, 0])
 
     def test_follower_that_falls_behind_is_told(self):
-        self.start("--changes-keep-bytes=1MiB", "--memtable-bytes=1MiB", "--stream-idle-ms=10m")
+        self.start("--changes-keep-bytes=1MiB", "--memtable-bytes=1MiB", "--stream-idle=10m")
         stream = self.follow(conn=self.slow_connection())
         written = [self.write(put("k", random.randbytes(1 << 18))) for _ in range(80)]
         self.request("POST", "/admin/flush?wait=true")
@@ -354,7 +354,7 @@ class Ends(FeedCase):
         self.assertEqual(end, {"op": "end", "code": "history_gone"})
 
     def test_follower_that_reads_nothing_is_cut(self):
-        self.start("--stream-idle-ms=1s")
+        self.start("--stream-idle=1s")
         self.follow(conn=self.slow_connection())
         self.write(put("k", bytes(1 << 20)))
         self.until_waiting(0)

@@ -311,8 +311,7 @@ class StreamOfMany(Case):
         cls.loaded.stop()
 
     def begin(self, *args):
-        daemon = Daemon(["--stream-idle-ms", "60m", "--response-min-rate", "0", "--drain-delay-ms",
-                         "0", *args])
+        daemon = Daemon(["--stream-idle=60m", "--response-min-rate=0", "--drain-delay=0", *args])
         self.addCleanup(daemon.remove)
         shutil.copytree(self.loaded.data_dir, daemon.data_dir)
         return daemon.start()
@@ -364,7 +363,7 @@ class StreamOfMany(Case):
 
     def test_client_that_does_not_read(self):
         # With a minimum rate, a few bytes that the client's kernel takes late would count as slow.
-        daemon = self.begin("--stream-idle-ms", "200", "--body-min-rate", "0")
+        daemon = self.begin("--stream-idle", "200ms", "--body-min-rate", "0")
         conn = self.open_stream(daemon)
         until(lambda: cut_off(daemon, "idle") == 1)
         self.assert_cut_off(conn)
@@ -372,7 +371,7 @@ class StreamOfMany(Case):
         daemon.stop()
 
     def test_stream_that_takes_too_long(self):
-        daemon = self.begin("--stream-timeout-ms", "3000")
+        daemon = self.begin("--stream-timeout", "3s")
         conn = self.open_stream(daemon)
         until(lambda: cut_off(daemon, "timeout") == 1)
         self.assert_cut_off(conn)
@@ -389,7 +388,7 @@ class StreamOfMany(Case):
         daemon.stop()
 
     def test_shutdown_interrupts_streams(self):
-        daemon = self.begin("--drain-timeout-ms", "100")
+        daemon = self.begin("--drain-timeout", "100ms")
         conn = self.open_stream(daemon)
         daemon.stop()
         self.assert_cut_off(conn)
@@ -416,7 +415,7 @@ class StreamOfMany(Case):
         daemon.stop()
 
     def test_minimum_rate(self):
-        daemon = self.begin("--stream-idle-ms", "1000", "--body-min-rate", "1GiB")
+        daemon = self.begin("--stream-idle", "1s", "--body-min-rate", "1GiB")
         conn = self.open_stream(daemon)
         while cut_off(daemon, "slow") + cut_off(daemon, "idle") == 0:
             self.assertTrue(conn.socket.recv(1000))  # makes progress, but too slowly

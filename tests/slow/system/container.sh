@@ -94,7 +94,7 @@ inside varve-tool verify /data/store || fail "varve-tool verify"
     chown 7070 "$volumes/data/secret" &&
     inside varve-tool cluster ca /data/secret >"$volumes/data/ca.pem" &&
     token=$(inside varve-tool cluster token /data/secret) || fail "the secret"
-variables="VARVE_LISTEN=0.0.0.0:$port VARVE_CLUSTER=shop VARVE_CLUSTER_SECRET_FILE=/data/secret
+variables="VARVE_LISTEN=0.0.0.0:$port VARVE_CLUSTER=shop VARVE_SECRET_FILE=/data/secret
     VARVE_CLUSTER_JOIN=$address VARVE_NODE_NAME=a VARVE_PEER_URL=https://$address
     VARVE_URL=https://$address VARVE_CACERT=/data/ca.pem VARVE_CLIENT_TOKEN=$token"
 export CURL_CA_BUNDLE="$volumes/data/ca.pem"

@@ -153,7 +153,7 @@ class Upgrade(BucketCase):
     def test_a_cluster_under_load(self):
         # The delay is the default. In 0.1.0, server_names would lock the other nodes out.
         with programs_of(OLD):
-            group = open_site(self).group("shop", drain_delay_ms="1s", server_names="none")
+            group = open_site(self).group("shop", drain_delay="1s", server_names="none")
             nodes = [self.adopt(node) for node in group.nodes]
             group.start()
             sender = self.send(nodes)

@@ -35,8 +35,8 @@ WAIT_TIMEOUT_S = 120
 LOG_TAIL_BYTES = 8000
 # A daemon ends at once, and has several loops on any machine. It keeps a connection that a test has
 # opened, however long that test takes until its first request.
-DEFAULTS = {"VARVE_DRAIN_DELAY_MS": "0", "VARVE_HTTP_THREADS": "2",
-            "VARVE_HEADER_TIMEOUT_MS": "10m"}
+DEFAULTS = {"VARVE_DRAIN_DELAY": "0", "VARVE_HTTP_THREADS": "2",
+            "VARVE_HEADER_TIMEOUT": "10m"}
 PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
 PORTS_PER_BLOCK = 50
 OPEN_FILES = 8192

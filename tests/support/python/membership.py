@@ -9,7 +9,7 @@ from workload import served
 
 EXIT_SETTINGS = 2
 # The waits for a namesake and for a dead learner are multiples of this timeout.
-SHORT = {"cluster_timeout_ms": "1s"}
+SHORT = {"cluster_timeout": "1s"}
 
 
 def view(node):

@@ -68,7 +68,7 @@ def without_tokens(server):
 
 def with_a_key(server):
     """The change that has written it is no longer kept."""
-    server.start_with_table("--changes-keep-ms=0", "--changes-keep-bytes=0")
+    server.start_with_table("--changes-keep=0", "--changes-keep-bytes=0")
     server.ask("PUT", "/kv/later", b"x")
     server.ask("POST", "/admin/flush?wait=true")
     until(lambda: server.daemon.request("GET", "/changes?wait=0&since=0").status == 410,
@@ -79,7 +79,7 @@ def start_node(server, timeout):
     """Starts a cluster of one node, and returns its etcd. It has no TLS, because the proxies are
     set up as in the guide, and speak plain HTTP to one port in all states."""
     site, port = server.enter_context(contextlib.closing(Site())), server.daemon.port
-    machine, = site.group("near", 1, cluster_timeout_ms=timeout,
+    machine, = site.group("near", 1, cluster_timeout=timeout,
                           peer_url="http://127.0.0.1:%d" % port,
                           cluster_join="127.0.0.1:%d" % port).machines
     machine.node.port = port
@@ -170,7 +170,7 @@ def compression_unknown(server):
 
 def body_budget_used(server):
     server.start("--max-body-bytes=%d" % LARGE_BYTES, "--bodies-in-flight-bytes=%d" % LARGE_BYTES,
-                 "--request-timeout-ms=3s")
+                 "--request-timeout=3s")
     server.inject("sync_hangs")  # so the body stays, with no time limit
     request = harness.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
     server.enter_context(server.daemon.connect()).send(request)
@@ -179,7 +179,7 @@ def body_budget_used(server):
 
 
 def connections_used(server):
-    server.start("--max-connections=1", "--idle-timeout-ms=1h")
+    server.start("--max-connections=1", "--idle-timeout=1h")
     until(lambda: server.enter_context(server.daemon.connect())
           .request("GET", "/kv/absent").status == 404, "the only connection")
 
@@ -207,7 +207,7 @@ def stopping_in_compaction(server):
         until(server.switches.failed, "a compaction")
         server.daemon.signal(signal.SIGTERM)
 
-    server.start_with_table("--drain-timeout-ms=2s")
+    server.start_with_table("--drain-timeout=2s")
     server.inject("read_hangs")
     thread = threading.Thread(target=stop)
     thread.start()

@@ -13,7 +13,7 @@ from resp import Resp
 DISK_BYTES = 256 << 20
 # With these settings no request times out, and no leader changes, even on a slow machine. An
 # election takes 5 to 10 s.
-PATIENT = {"cluster_timeout_ms": "50s"}
+PATIENT = {"cluster_timeout": "50s"}
 REQUEST_HEAD = re.compile(rb"[A-Z]+ \S+ HTTP/1\.1\r\n(.+\r\n)*")
 
 

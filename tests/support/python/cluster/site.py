@@ -70,7 +70,7 @@ class Group:
 
     def __init__(self, site, name, nodes, separate_etcd, settings):
         self.site, self.name, self.separate_etcd = site, name, separate_etcd
-        self.settings = {"cluster": name, "cluster_secret_file": site.secret_file,
+        self.settings = {"cluster": name, "secret_file": site.secret_file,
                          "server_names": BALANCER_NAME, **settings}
         self.machines, self.nodes = [], []
         self.founder_count = max(nodes, 1)

@@ -454,7 +454,7 @@ TEST(printed_form)
     ck_load(&config,
             ARGS("--listen=[::1]:1", "--insecure", "--data-dir='x #y'", "--http-threads=2",
                  "--log-level=error", "--log-format=json", "--max-connections=9",
-                 "--max-body-bytes=1025", "--idle-timeout-ms=1500", "--body-min-rate=0",
+                 "--max-body-bytes=1025", "--idle-timeout=1500ms", "--body-min-rate=0",
                  "--sync=false", "--recovery-mode=strict", "--table-bytes=1G"),
             NULL);
     ck_ok(config_print(&config, &out));
