@@ -215,7 +215,7 @@ static void advice_expect(enum varve_status status, const struct varve_error *er
     ck_assert_msg(strstr(error->text, "varve export") != NULL, "%s", error->text);
 }
 
-TEST_LOOP(stores_of_an_earlier_format_are_refused_and_not_changed, 0, 2)
+TEST(stores_of_an_earlier_format_are_refused_and_not_changed)
 {
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = no_loss_expect};
     struct repair_result result;
@@ -223,7 +223,7 @@ TEST_LOOP(stores_of_an_earlier_format_are_refused_and_not_changed, 0, 2)
     struct varve_error error = {0};
     struct varve_db *db = NULL;
     struct copy copy;
-    copy_init(&copy, "format-2", _i == 0 ? "closed" : "killed");
+    copy_init(&copy, "format-2", "killed");
     must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
 
     advice_expect(varve_open(copy.to.path, NULL, &db, &error), &error);

@@ -151,10 +151,6 @@ class Released:
         self.assertEqual(node.state(), "ready", node.log_tail())
         node.stop()
 
-
-class Secured(Released):
-    """The releases after 0.1.0 have more kinds of data."""
-
     def test_encrypted_bucket(self):
         content = content_of(self.restore("encrypted", *key_options(self.dir)))
         self.assertEqual(content["key"][0], b64(b"secret"))
@@ -170,8 +166,7 @@ class Secured(Released):
             self.assertEqual(answer.status, status)
 
 
-# A class of tests for each release, such as release_0_1_0.
+# A class of tests for each release, such as release_0_3_0.
 for release in sorted(DATA.glob("release-*")):
     class_name = release.name.replace("-", "_").replace(".", "_")
-    tests = Released if release.name == "release-0.1.0" else Secured
-    globals()[class_name] = type(class_name, (tests, unittest.TestCase), {"folder": release})
+    globals()[class_name] = type(class_name, (Released, unittest.TestCase), {"folder": release})

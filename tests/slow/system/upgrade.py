@@ -10,9 +10,9 @@ import unittest.mock
 import pytest
 
 from buckets import BucketCase, export, launcher_of, url_of
-from cluster import new_secret, open_site, start_groups, start_varve, varve, write_secret
+from cluster import open_site, start_varve, varve
 from harness import Daemon, clean_env, run_varved, until, varved_path
-from tokens import digest, showing
+from tokens import showing
 
 pytestmark = pytest.mark.races_timer
 
@@ -20,8 +20,6 @@ Release = collections.namedtuple("Release", "name sources programs")
 OLD = Release("old", os.environ["OLD_SOURCES"], os.environ["OLD_BUILD"] + "/src/programs")
 NEW = Release("new", str(pathlib.Path(__file__).parents[3]), os.path.dirname(varved_path()))
 ROUNDS_PER_STEP = 20  # of each client
-BAD_SETTINGS = 2      # an exit status of varved
-REFUSED = 4           # one of varve
 
 # In its round N, a client puts NAME/N, reads it, raises the counter NAME, and prints N. It retries
 # nothing, so a call that fails ends it. Python's also holds a lock, follows its own changes, and
@@ -151,9 +149,9 @@ class Upgrade(BucketCase):
         print(len(written), "acknowledged keys")
 
     def test_a_cluster_under_load(self):
-        # The delay is the default. In 0.1.0, server_names would lock the other nodes out.
+        # The delay is varved's default, which the harness otherwise sets to 0.
         with programs_of(OLD):
-            group = open_site(self).group("shop", drain_delay="1s", server_names="none")
+            group = open_site(self).group("shop", drain_delay="1s")
             nodes = [self.adopt(node) for node in group.nodes]
             group.start()
             sender = self.send(nodes)
@@ -186,117 +184,34 @@ class Upgrade(BucketCase):
         print(len(written), "acknowledged keys")
 
 
-class ScopeMetrics(unittest.TestCase):
-    """0.2.0 takes a list of tokens with that scope for damaged."""
-
-    def create(self, node, name, scopes, **more):
-        return varve(node, "token", "create", name, "--scopes=" + scopes, **more).strip()
-
-    def assert_works(self, token, nodes):
-        """The keys a and b belong to different groups."""
+class Access(unittest.TestCase):
+    def assert_status(self, status, token, nodes):
+        """Checks how each node responds to a put with this token."""
         for node in nodes:
-            for key in "ab":
-                def put():
-                    status = node.request("PUT", "/raw/" + key, b"v", showing(token)).status
-                    return status != 503 and status
-                self.assertEqual(node.until(put), 200)
+            def put():
+                found = node.request("PUT", "/raw/k", b"v", showing(token)).status
+                return found != 503 and found
+            self.assertEqual(node.until(put), status)
 
-    def check_refusal(self, nodes):
-        """The last node goes back to 0.2.0, and forth again. Then the token prometheus is created.
-        Returns another token."""
-        new, old = nodes[0], nodes[-1]
-        token = self.create(new, "app", "read,write")
-        old.stop()
-        start_with(OLD, old)
-        self.assert_works(token, nodes)
-
-        for node in nodes:
-            answer = node.request("POST", "/admin/tokens", {"name": "p", "scopes": ["metrics"]})
-            self.assertIn(answer.status, (400, 409), answer)
-        self.assertIn("0.2.0", self.create(new, "prometheus", "metrics", code=REFUSED))
-        line = "prometheus metrics %s\n" % digest("prometheus")
-        varve(new, "token", "import", given=line, code=REFUSED)
-        self.assertNotIn("prometheus", varve(new, "token", "ls"))
-        self.assert_works(token, nodes)
-        self.assert_works(self.create(new, "later", "write"), nodes)
-
-        old.stop()
-        start_with(NEW, old)
-        self.assert_works(token, nodes)
-        self.create(new, "prometheus", "metrics")
-        return token
-
-    def check_repair(self, nodes, token):
-        """The last node goes back too early. Another node of its group can repair that."""
-        new, old = nodes[-2:]
-        old.stop()
-        start_with(OLD, old)
-        self.assert_works(new.token, nodes)
-        varve(new, "token", "revoke", "prometheus")
-        self.assert_works(token, nodes)
-
-    def test_a_single_server_that_goes_back_too_early(self):
-        """It refuses its managed tokens, but keeps them, so another upgrade can repair that."""
-        node, = open_site(self).group("shop", 1).nodes
-        node.settings = {"secret_file": node.machine.site.secret_file, "peer_url": node.url}
-        node.start()
-        token = self.create(node, "app", "write")
-        self.create(node, "prometheus", "metrics")
-
-        def put_with(release):
-            node.stop()
-            start_with(release, node)
-            return node.request("PUT", "/raw/k", b"v", showing(token)).status
-
-        self.assertEqual([put_with(OLD), put_with(NEW)], [401, 200])
-        varve(node, "token", "revoke", "prometheus")
-        self.assertEqual(put_with(OLD), 200)
-
-    def test_a_cluster_with_one_old_node(self):
+    def test_each_release_changes_the_tokens_of_a_mixed_cluster(self):
+        """0.3.0 refuses to change tokens while a node's record has no `setting_digests`, and to
+        grant the scope metrics while one lacks `knows_metrics_scope`."""
         nodes = open_site(self).group("shop").start().nodes
-        self.check_repair(nodes, self.check_refusal(nodes))
+        new, old = nodes[0], nodes[-1]
+        old.stop()
+        start_with(OLD, old)
+        self.assert_status(200, old.token, nodes)
 
-    def start_two_groups(self, nodes_of_second):
-        site = open_site(self)
-        start_groups([site.group("east", 1), site.group("west", nodes_of_second)])
-        varve(site.nodes[0], "cluster", "shard", site.nodes[0].url, site.nodes[1].url)
-        return site.nodes
+        for name, creator, revoker in ("first", old, new), ("second", new, old):
+            token = varve(creator, "token", "create", name, "--scopes=write,metrics").strip()
+            self.assert_status(200, token, nodes)
+            varve(revoker, "token", "revoke", name)
+            self.assert_status(401, token, nodes)
 
-    def test_an_old_node_in_another_group(self):
-        """Either node of that group may be asked, and refuse."""
-        nodes = self.start_two_groups(2)
-        self.check_repair(nodes, self.check_refusal(nodes))
-
-    def test_another_group_with_only_an_old_node(self):
-        self.check_refusal(self.start_two_groups(1))
-
-
-class NewFeatures(BucketCase):
-    """What compatibility.md says about going back to 0.1.0 after a new feature was used."""
-
-    def test_a_managed_token_is_refused_until_the_next_upgrade(self):
-        node, = open_site(self).group("shop", 1).start().nodes
-        token = varve(node, "token", "create", "app", "--scopes=write").strip()
-        for release, status in (OLD, 401), (NEW, 200):
-            node.stop()
-            start_with(release, node)
-            self.assertEqual(node.request("PUT", "/raw/k", b"v", showing(token)).status, status)
-
-    def test_a_secured_server_does_not_start_unprotected(self):
-        write_secret(self.dir / "secret", new_secret())
-        for flag in "--secret-file", "--cluster-secret-file":
-            with programs_of(OLD):
-                done = run_varved(flag, self.dir / "secret", "--listen=0.0.0.0:1", "--check-config")
-            self.assertEqual(done.returncode, BAD_SETTINGS, done.stderr)
-
-    def test_an_encrypted_bucket_is_refused(self):
-        self.encrypt()
-        daemon = self.adopt(Daemon()).start()
-        sender = self.send([daemon])
-        sender.until(self.spans)
-        sender.stop()
-
-        self.key_args, objects = [], sorted(self.folder.rglob("*"))
-        with programs_of(OLD):
-            self.assertNotEqual(self.send([daemon]).process.wait(60), 0)
-        self.assertEqual(sorted(self.folder.rglob("*")), objects)
+    def test_each_release_finds_the_secret_in_the_drop_in_of_the_other(self):
+        """varve-tool 0.3.0 writes the first of these variables, and this release the second."""
+        for release in OLD, NEW:
+            for variable in "VARVE_CLUSTER_SECRET_FILE", "VARVE_SECRET_FILE":
+                with programs_of(release):
+                    printed = run_varved("--print-config", env={variable: "/run/secret"}).stdout
+                self.assertIn("\nsecret_file = /run/secret\n", printed, (release.name, variable))

@@ -5,12 +5,12 @@
 #
 #   tests/slow/system/upgrade.sh [COMMIT]
 #
-# Builds COMMIT, unless OLD_BUILD names a finished build of it. The default is that of 0.2.0, and
-# 0.1.0 is 6dd39dd0. Needs etcd and Node.js. Takes about five minutes.
+# Builds COMMIT, unless OLD_BUILD names a finished build of it. The default is that of 0.3.0. Needs
+# etcd and Node.js. Takes about six minutes.
 title="upgrade"
 . "$(dirname "$0")/../../support/script.sh"
 
-commit=${1:-8bfdfda0}
+commit=${1:-8db21dd9}
 prepare
 export OLD_SOURCES="$work/sources"
 git -C "$root" archive --prefix=sources/ "$commit" | tar -x -C "$work" || fail "no commit $commit"
@@ -21,13 +21,5 @@ if [ -z "${OLD_BUILD:-}" ]; then
         >"$work/build.log" 2>&1 || fail "the build of $commit: $(tail "$work/build.log")"
 fi
 
-# Each release lacks other features.
-version=$("$OLD_BUILD/src/programs/varved" --version)
-case $version in
-'varved 0.1.0 '*) lacks=NewFeatures ;;
-*) lacks=ScopeMetrics ;;
-esac
-for class in Upgrade $lacks; do
-    run_pytest "slow/system/upgrade.py::$class" || fail "see above"
-done
-shown "from $version and back"
+run_pytest slow/system/upgrade.py || fail "see above"
+shown "from $("$OLD_BUILD/src/programs/varved" --version) and back"
