@@ -60,11 +60,9 @@ static bool take_amount(const struct flag *flag, const char **text, bool is_firs
         }
     }
 
-    /* A duration of one amount needs no unit if it is 0, or if the flag's name ends in _ms. */
-    const char *name_suffix = strrchr(flag->name, '_');
-    const bool name_has_unit = name_suffix != NULL && strcmp(name_suffix, "_ms") == 0;
+    /* A duration of one amount needs no unit if it is 0. */
     *ret_factor = 1;
-    return size == 0 && is_first && (*ret_number == 0 || name_has_unit);
+    return size == 0 && is_first && *ret_number == 0;
 }
 
 /* Parses a count, a size or a duration, which is the sum of its amounts. Returns false if it is
@@ -298,11 +296,8 @@ static enum varve_status parse_long_flag(struct parser *parser, const char *word
         *at = '_';
     for (size_t i = 0; i < parser->line->flag_count; i++) {
         const struct flag *flag = &parser->line->flags[i];
-        const bool is_old = flag->old_name != NULL && strcmp(flag->old_name, name) == 0;
-        if (is_old || strcmp(flag->name, name) == 0) {
-            parser->line->values[i].has_old_name = is_old;
+        if (strcmp(flag->name, name) == 0)
             return set_flag(parser, flag, equals != NULL ? equals + 1 : NULL);
-        }
     }
     return refuse_unknown(parser, word, name);
 }

@@ -28,7 +28,7 @@ enum flag_kind {
     FLAG_COUNT,    /* digits */
     FLAG_SIZE,     /* bytes: digits, and optionally K, KiB, M, MiB, G or GiB */
     /* Milliseconds: digits and ms, s, m, h, d or w, or several of these with falling units: 1h30m.
-     * Only 0, and the value of a flag whose name ends in _ms, need no unit. */
+     * Only 0 needs no unit. */
     FLAG_DURATION,
     FLAG_CHOICE, /* the index of a word in `form` */
 };
@@ -41,14 +41,12 @@ struct flag {
     uint64_t least, most;     /* bounds of a number; `most` 0: no upper bound */
     const char *default_text; /* of a number or choice; NULL: 0 */
     char letter;              /* 0: none */
-    const char *old_name;     /* also accepted, but never suggested; may be NULL */
 };
 
 struct flag_value {
     bool given;       /* false also for --switch=false */
     const char *text; /* borrowed from the arguments; NULL if the flag is absent */
     uint64_t number;
-    bool has_old_name; /* `text` was given under the flag's `old_name` */
 };
 
 /* Parses the value of a flag. If it is invalid, returns false and writes the reason. */

@@ -9,7 +9,6 @@
 #include "service/tokens/managed_tokens.h"
 
 #define SYSTEMD_COPIES "/run/credentials/" /* where LoadCredential puts files */
-#define BACKUP_INTERVAL_SHORT_MS 60000u    /* below this, the user probably forgot the unit */
 
 static void report_failure(const struct logger *logger, const struct varve_error *error)
 {
@@ -56,13 +55,7 @@ void reload_report_files(const struct logger *logger, const struct settings *set
     if (settings->config.tls_cert_file[0] != '\0')
         report_certificate(logger, settings);
 
-    const size_t interval_ms = settings->config.backup_interval_ms;
-    if (interval_ms > 0 && interval_ms < BACKUP_INTERVAL_SHORT_MS)
-        logger_print(logger, VARVE_LOG_WARNING,
-                     "backup_interval is only %zu milliseconds, so new backups soon replace all "
-                     "older ones; if you meant hours, add the unit, as in 24h",
-                     interval_ms);
-    if (interval_ms > 0 && settings->config.backup_dir[0] == '\0')
+    if (settings->config.backup_interval_ms > 0 && settings->config.backup_dir[0] == '\0')
         logger_print(
             logger, VARVE_LOG_WARNING,
             "backup_interval has no effect: no folder for backups is configured (backup_dir)");

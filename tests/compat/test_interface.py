@@ -47,7 +47,7 @@ def symbols():
 
 
 def settings():
-    """The names in /stats, which include old ones. varved has to accept each of them."""
+    """The names in /stats. varved has to accept each of them."""
     config = json.loads(get_from(Daemon(), "/stats"))["config"]
     output_of(program("varved"), "--print-config",
               *(f"--{name}={value}" for name, value in config.items()))

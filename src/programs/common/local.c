@@ -79,7 +79,7 @@ static enum varve_status load_from_container(struct local *local, struct varve_e
 static enum varve_status load_from_variables(struct local *local, struct varve_error *ret_error)
 {
     static const char *const signs[] = {"VARVE_CONFIG", "VARVE_LISTEN", "VARVE_SECRET_FILE",
-                                        "VARVE_CLUSTER_SECRET_FILE"};
+                                        CONFIG_OLD_SECRET_VARIABLE};
     enum config_action action = CONFIG_RUN;
     for (size_t i = 0; i < ARRAY_COUNT(signs); i++) {
         if (getenv(signs[i]) != NULL)

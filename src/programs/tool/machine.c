@@ -272,15 +272,15 @@ static enum varve_status format_drop_in(const struct machine *machine,
     const bool is_node = settings->cluster[0] != '\0';
     const char *secured_mark = !is_node || machine->is_secured ? SECURED_LINE : "";
 
-    /* The secret's setting has its old name, so that a node can go back to 0.1.0. Its path is
-     * spelled out, because systemd's specifier for that folder, %d, needs version 251. */
+    /* The secret's path is spelled out, because systemd's specifier for that folder, %d, needs
+     * version 251. */
     RETURN_UNLESS_OK(buf_append_format(
         out,
         DROP_IN_TITLE "%s"
                       "[Unit]\nWants=network-online.target\nAfter=network-online.target\n\n"
                       "[Service]\nIPAddressAllow=any\n"
                       "LoadCredential=" UNIT_CREDENTIAL ":%s\n"
-                      "Environment=VARVE_CLUSTER_SECRET_FILE=" CONFIG_UNIT_SECRET_PATH "\n"
+                      "Environment=VARVE_SECRET_FILE=" CONFIG_UNIT_SECRET_PATH "\n"
                       "Environment=VARVE_PEER_URL=https://%s:%u\n",
         secured_mark, machine->secret_path, own->name, own->port));
     if (is_node)

@@ -20,15 +20,10 @@
 #define PORT_MAX 65535u
 #define NO_TEXT "none"
 
-/* In 0.1.0 the name of every duration ended in _ms, and only a cluster had a secret. */
-#define RENAMED(name) (CONFIG_AT_##name == CONFIG_AT_secret_file ? "cluster_secret_file" : NULL)
-#define OLD_NAME(kind, name) ((kind) == CONFIG_MILLISECONDS ? #name "_ms" : RENAMED(name))
-
 const struct config_field config_fields[CONFIG_FIELD_COUNT] = {
 #define CONFIG_FIELD(kind, name, member, standard, least, most, choices, help)                     \
-    {#name,    CONFIG_##kind, offsetof(struct service_config, member),                             \
-     standard, least,         most,                                                                \
-     choices,  help,          OLD_NAME(CONFIG_##kind, name)},
+    {#name,   CONFIG_##kind, offsetof(struct service_config, member), standard, least, most,       \
+     choices, help},
     CONFIG_MAP(CONFIG_FIELD)
 #undef CONFIG_FIELD
 };
@@ -36,9 +31,7 @@ const struct config_field config_fields[CONFIG_FIELD_COUNT] = {
 const struct config_field *config_field_find(const char *name)
 {
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
-        const char *old_name = config_fields[i].old_name;
-        if (strcmp(config_fields[i].name, name) == 0 ||
-            (old_name != NULL && strcmp(old_name, name) == 0))
+        if (strcmp(config_fields[i].name, name) == 0)
             return &config_fields[i];
     }
     return NULL;
@@ -354,7 +347,6 @@ bool config_setting_at(const struct service_config *config, size_t index,
         return false;
     const struct config_field *field = &config_fields[index];
     ret_setting->name = field->name;
-    ret_setting->old_name = field->old_name;
     ret_setting->is_overridden = config->overridden[index];
     ret_setting->help = field->help;
     ret_setting->default_text = field->default_text;

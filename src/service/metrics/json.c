@@ -31,11 +31,8 @@ static void add_config(json_t **object, const struct service_config *config)
 {
     struct config_setting setting;
     json_t *settings = json_object();
-    for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
+    for (size_t i = 0; config_setting_at(config, i, &setting); i++)
         tree_set(&settings, setting.name, tree_text(setting.text));
-        if (setting.old_name != NULL) /* for clients of 0.1.0 */
-            tree_set(&settings, setting.old_name, tree_text(setting.text));
-    }
     tree_set(object, "config", settings);
 }
 

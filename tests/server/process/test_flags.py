@@ -149,17 +149,20 @@ class Flags(unittest.TestCase):
         self.assertRegex(daemon.start().log(), "ignoring variables.* VARVE_PORT")
 
     def test_the_file_wins_over_the_listen_of_varve_tool(self):
-        of_0_2_0 = {"VARVE_LISTEN": "0.0.0.0:7070",
-                    "VARVE_CLUSTER_SECRET_FILE": "/run/credentials/varved.service/cluster-secret"}
-        drop_in = of_0_2_0 | {"VARVED_ANY_LISTEN_WINS": "1"}
+        # varve-tool writes one of these two, depending on whether the file has `listen` already.
+        secret = "/run/credentials/varved.service/cluster-secret"
+        unmarked = {"VARVE_LISTEN": "0.0.0.0:7070", "VARVE_SECRET_FILE": secret}
+        drop_in = unmarked | {"VARVED_ANY_LISTEN_WINS": "1"}
+        of_0_3_0 = {"VARVE_LISTEN": "0.0.0.0:7070", "VARVE_CLUSTER_SECRET_FILE": secret}
         for env, in_file, expected in (
                 (drop_in, None, "0.0.0.0:7070"),
                 (drop_in, "10.0.0.2:7070", "10.0.0.2:7070"),
                 (drop_in, "127.0.0.1:7070", "127.0.0.1:7070"),
-                (of_0_2_0, "10.0.0.2:7070", "10.0.0.2:7070"),
-                (of_0_2_0, "127.0.0.1:7070", "0.0.0.0:7070"),
+                (unmarked, "10.0.0.2:7070", "10.0.0.2:7070"),
+                (unmarked, "127.0.0.1:7070", "0.0.0.0:7070"),
+                (of_0_3_0, "10.0.0.2:7070", "10.0.0.2:7070"),
                 (drop_in | {"VARVE_LISTEN": "10.0.0.3:7070"}, "10.0.0.2:7070", "10.0.0.3:7070"),
-                (drop_in | {"VARVE_CLUSTER_SECRET_FILE": "own"}, "10.0.0.2:7070", "0.0.0.0:7070")):
+                (drop_in | {"VARVE_SECRET_FILE": "own"}, "10.0.0.2:7070", "0.0.0.0:7070")):
             path = self.file("listen = %s\n" % in_file if in_file else "")
             printed = run_varved("--config", path, "--print-config", env=env).stdout
             self.assertRegex(printed, "(?m)^listen = %s$" % expected, (env, in_file))

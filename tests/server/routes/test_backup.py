@@ -183,11 +183,6 @@ class NoFolder(unittest.TestCase):
         self.assertRegex(log, "warning backup_interval .*backup_dir")
         self.assertIn("backup_dir", answer.json()["detail"])
 
-    def test_interval_without_a_unit(self):
-        for interval, warns in (("24", True), ("24h", False), ("0", False)):
-            _, log = self.answer({"VARVE_BACKUP_INTERVAL_MS": interval})
-            self.assertEqual("warning backup_interval is only" in log, warns, log)
-
     def test_missing_backup_directory(self):
         """The log names the directory, the response does not."""
         with tempfile.TemporaryDirectory() as folder:

@@ -343,10 +343,9 @@ class File(Secured):
 
 
 class Finding(Secured):
-    def test_the_secret_has_two_names_and_opens_the_network(self):
-        for flag in "--secret-file", "--cluster-secret-file":
-            done = run_varved("--check-config", "--listen=0.0.0.0:1", flag, self.secret)
-            self.assertEqual(done.returncode, 0, done)
+    def test_the_secret_opens_the_network(self):
+        done = run_varved("--check-config", "--listen=0.0.0.0:1", "--secret-file", self.secret)
+        self.assertEqual(done.returncode, 0, done)
 
     def test_what_is_given_wins(self):
         self.varve("put", "k", "v", https_proxy="http://127.0.0.1:1", no_proxy=None)

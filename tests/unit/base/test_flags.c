@@ -12,7 +12,7 @@ static const struct flag flags[] = {
     {"times", FLAG_COUNT, "N", "how often", 1, 100, "7", 'n'},
     {"size", FLAG_SIZE},
     {"ttl", FLAG_DURATION},
-    {"idle_timeout_ms", FLAG_DURATION},
+    {"idle_timeout", FLAG_DURATION},
     {"style", FLAG_CHOICE, "tiered|leveled"},
     {"data_dir", FLAG_TEXT},
 };
@@ -57,8 +57,8 @@ TEST(valid_lines)
         {"--data-dir -x --data_dir=--y", "data_dir:0 "},
         {"--size=2K --style leveled", "size:2048 style:1 "},
         {"--size=18446744073709551615", "size:18446744073709551615 "},
-        {"--ttl=0 --idle-timeout-ms=10", "ttl:0 idle_timeout_ms:10 "},
-        {"--ttl=2d --idle-timeout-ms=3m", "ttl:172800000 idle_timeout_ms:180000 "},
+        {"--ttl=0 --idle-timeout=10ms", "ttl:0 idle_timeout:10 "},
+        {"--ttl=2d --idle-timeout=3m", "ttl:172800000 idle_timeout:180000 "},
     };
     for (size_t i = 0; i < ARRAY_COUNT(cases); i++)
         ck_assert_str_eq(parse(cases[i][0], false), cases[i][1]);
@@ -82,7 +82,7 @@ TEST(errors_name_the_flag)
         {"--data-dir ''", "--data-dir: it is empty"},
         {"--data-dri=x", "--data-dri: unknown option; did you mean --data-dir?"},
         {"--DATADIR", "did you mean --data-dir?"},
-        {"--idle-timeout=1s", "did you mean --idle-timeout-ms?"},
+        {"--idle=1s", "did you mean --idle-timeout?"},
         {"--ye", "--ye: unknown option; --help"},
         {"--colour", "--colour: unknown option; --help"},
         {"-yx", "-x: unknown option"},

@@ -104,33 +104,30 @@ TEST(defaults)
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
 }
 
-TEST(old_names_of_durations)
+/* The struct's members end in _ms, but the settings do not. */
+TEST(a_duration_has_its_unit_in_the_value)
 {
-    struct service_config config;
-    struct tmpdir dir = {0};
-    static const char file[] = "idle_timeout_ms = 1500\n";
-    tmpdir_make(&dir);
-    ck_load(&config, ARGS("--config", make_file(&dir, file, strlen(file)), "--stream-idle-ms=1600"),
-            (char *[]){"VARVE_DRAIN_DELAY_MS=1700", NULL});
-    tmpdir_remove(&dir);
-    ck_assert_uint_eq(config.idle_timeout_ms, 1500);
-    ck_assert_uint_eq(config.stream_idle_ms, 1600);
-    ck_assert_uint_eq(config.drain_delay_ms, 1700);
-
     ck_refused(ARGS("--idle-timeout=1500"), NULL, "not a duration");
-    ck_refused(ARGS("--max-connections-ms=5"), NULL, "unknown option");
+    ck_refused(ARGS("--idle-timeout-ms=1500"), NULL, "unknown option");
+    ck_refused(ARGS("--sync"), (char *[]){"VARVE_IDLE_TIMEOUT_MS=1500", NULL}, "no such setting");
+    ck_file_refused(varve_slice_str("idle_timeout_ms = 1500\n"), "no such setting");
 }
 
-TEST(both_names_of_a_duration)
+/* The drop-ins of varve-tool 0.3.0 have this variable. An operator may override it. */
+TEST(only_a_variable_may_name_the_secret_as_0_3_0_does)
 {
     struct service_config config;
-    ck_load(&config, ARGS("--idle-timeout=1s", "--idle-timeout-ms=2000"),
-            (char *[]){"VARVE_DRAIN_DELAY=3s", "VARVE_DRAIN_DELAY_MS=1s", "VARVE_STREAM_IDLE_MS=1s",
-                       "VARVE_STREAM_IDLE=4s", NULL});
-    ck_assert_uint_eq(config.idle_timeout_ms, 2000);
-    ck_assert_uint_eq(config.drain_delay_ms, 3000);
-    ck_assert_uint_eq(config.stream_idle_ms, 4000);
-    ck_file_refused(varve_slice_str("idle_timeout = 1s\nidle_timeout_ms = 2s\n"), "already set");
+    char old[] = "VARVE_CLUSTER_SECRET_FILE=old", present[] = "VARVE_SECRET_FILE=present";
+    ck_load(&config, ARGS("--sync"), (char *[]){old, NULL});
+    ck_assert_str_eq(config.secret_file, "old");
+
+    ck_load(&config, ARGS("--sync"), (char *[]){old, present, NULL});
+    ck_assert_str_eq(config.secret_file, "present");
+    ck_load(&config, ARGS("--sync"), (char *[]){present, old, NULL});
+    ck_assert_str_eq(config.secret_file, "present");
+
+    ck_refused(ARGS("--cluster-secret-file=old"), NULL, "unknown option");
+    ck_file_refused(varve_slice_str("cluster_secret_file = old\n"), "no such setting");
 }
 
 TEST(other_values)
