@@ -127,7 +127,7 @@ info:
     | `write` | PUT, DELETE and batches that write. A token without it never changes a key. |
     | `admin` | `/admin`. |
     | `backup` | What `varve backup to` needs: `/changes`, `/offsite`, and creating, reading and deleting backups whose names begin with `offsite-`. So it can read all data. |
-    | `metrics` | `/stats` and `/metrics`, and no data. It cannot be granted while a node runs 0.2.0. |
+    | `metrics` | `/stats` and `/metrics`, and no data. |
     | `peer` | What the nodes of a cluster need: `/cluster`, checkpoints, changes to the slot map, and the reads of a slot move. |
 
     `/token`, `/version` and `/openapi.json` accept any valid token. A token can also be sent as the
@@ -2950,9 +2950,6 @@ components:
                 type: array
                 items: {type: string}
                 description: The settings in which the node differs from the responding one, if any.
-              lacks_managed_tokens:
-                const: true
-                description: The node runs version 0.1.0, which does not accept managed tokens.
             additionalProperties: false
         setting_digests:
           type: object
@@ -3238,7 +3235,7 @@ components:
               fingerprint:
                 type: string
                 pattern: '^[0-9a-f]{8}$'
-                description: Tells two tokens of one name apart. A node of 0.2.0 leaves it out.
+                description: Tells two tokens of one name apart.
               shadowed:
                 type: boolean
                 description: |
@@ -3971,8 +3968,7 @@ components:
     TokensRefused:
       description: |
         Nothing was changed, for one of these reasons: the server has no authentication, the name is
-        taken, the token is not a managed one, the list of tokens is full, or a node runs version
-        0.1.0.
+        taken, the token is not a managed one, or the list of tokens is full.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:

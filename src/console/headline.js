@@ -88,10 +88,9 @@ function troubleOfEtcd({cluster, nodes}) {
 }
 
 function troubleOfSettings({cluster, nodes}) {
-  const differences = (peer) => peer.lacks_managed_tokens ? ["managed tokens"] : peer.differs_in;
-  const others = cluster && nodes.filter(differences);
+  const others = cluster && nodes.filter((peer) => peer.differs_in);
   if (!others?.length) return;
-  const what = others.map((peer) => `from ${peer.name} in ${differences(peer).join(", ")}`);
+  const what = others.map((peer) => `from ${peer.name} in ${peer.differs_in.join(", ")}`);
   return ["warn", "Ready, but the nodes differ", `Node ${cluster.node} differs ${what.join("; ")}` +
     ". See “Keep the settings alike” in cluster.md."];
 }

@@ -76,7 +76,5 @@ enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
     /* Reduce the failure to "not found", "refused" (any other 4xx) or "does not serve". */
     if (status != VARVE_NOT_FOUND)
         status = client->failure.http_status / 100 == 4 ? VARVE_CONFLICT : VARVE_UNREACHABLE;
-    if (request_failed_with(client, "no_such_path")) /* that version lacks these routes */
-        return error_set(ret_error, status, "a node runs 0.1.0; upgrade it");
     return error_set(ret_error, status, "%s", client->failure.text);
 }

@@ -328,19 +328,6 @@ class One(unittest.TestCase):
         node.until(mirror(node).exists)
         node.stop()
 
-    def test_a_node_of_0_1_0_stops_changes_but_not_eviction(self):
-        self.node.settings["cache"] = "c/ 1MiB"
-        node = self.node.start()
-        add(node, "app")
-        node.machine.member.forge_node("zold", 0)
-        self.assertIn("zold runs 0.1.0", varve(node, "token", "revoke", "app", code=REFUSED))
-        node.until(lambda: b"lacks_managed_tokens" in node.request("GET", "/cluster").body)
-        self.assertEqual(node.figures()["nodes_differing"], 0)
-
-        for number in range(12):
-            node.request("PUT", "/raw/c/%d" % number, bytes(100000))
-        node.until(lambda: int(varve(node, "count", "c/")) < 12)
-
     def test_root_follows_no_link_to_the_folder_of_etcd(self):
         require(os.geteuid() == 0, "root")
         self.node.start().stop()

@@ -123,7 +123,7 @@ class Three(unittest.TestCase):
 
 
 class Growing(unittest.TestCase):
-    def test_reads_take_an_entry_beside_a_fourth_voter_or_an_old_node(self):
+    def test_reads_take_an_entry_beside_a_fourth_voter(self):
         group = open_site(self).group("g", **PATIENT).start()
         node = next(machine.node for machine in group.machines if not machine.member.is_leader())
         until(lambda: skips_the_entry(node), "the node has found a follower")
@@ -135,8 +135,3 @@ class Growing(unittest.TestCase):
 
         until(lambda: served(node, "DELETE", "/admin/cluster/nodes/" + fourth.name), "a removal")
         until(lambda: skips_the_entry(node), "reads write nothing again")
-
-        # A forged record has none of the fields that came after 0.1.0.
-        node.machine.member.forge_node("old", 16000)
-        until(lambda: b'"name":"old"' in node.request("GET", "/cluster").body)
-        self.assertFalse(skips_the_entry(node))

@@ -52,13 +52,6 @@ struct cluster_node {
     struct cluster_settings settings;
 };
 
-/* Returns whether the node runs release 0.1.0, which reports no settings. `release` cannot tell
- * that, because builds between two releases have the older one's number. */
-static inline bool cluster_node_runs_0_1_0(const struct cluster_node *node)
-{
-    return node->settings.count == 0;
-}
-
 /* A member of etcd, as etcd lists it. The texts are not checked. */
 struct cluster_member {
     uint64_t id;

@@ -831,7 +831,6 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
                                       .headroom_version = record->headroom_version,
                                       .refused_bytes = record->refused_bytes,
                                       .entry_bytes = record->entry_bytes,
-                                      .knows_metrics_scope = record->knows_metrics_scope,
                                       .makes_progress = record->makes_progress};
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
@@ -864,15 +863,6 @@ enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms
     }
     grpc_message_free(range);
     return status;
-}
-
-const char *log_nodes_find_0_1_0(const struct log_nodes *nodes)
-{
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
-        if (cluster_node_runs_0_1_0(&node->listed))
-            return node->listed.name;
-    }
-    return NULL;
 }
 
 /* Resync */

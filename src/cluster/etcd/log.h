@@ -155,7 +155,7 @@ struct log_node {
     uint32_t format_in_use, entry_bytes;
     int64_t clock_offset_ms;
     uint64_t headroom_bytes, headroom_version, refused_bytes; /* as in record.proto */
-    bool makes_progress, knows_metrics_scope;
+    bool makes_progress;
     bool is_silent; /* set by the maintenance thread: the record has not changed for long */
 };
 struct log_nodes {
@@ -166,9 +166,6 @@ struct log_nodes {
 /* Reads the records of all nodes, by a linearizable read. */
 MUST_CHECK enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
                                             struct log_nodes *ret_nodes);
-
-/* Returns the name of a node that runs 0.1.0, or did so when it last ran. NULL: there is none. */
-const char *log_nodes_find_0_1_0(const struct log_nodes *nodes);
 
 /* Deletes all keys of a node: its record, those of its proposal channels, and its parts of large
  * batches. VARVE_CONFLICT: the record is no longer at the revision `fence`. */

@@ -59,16 +59,6 @@ static bool is_near(struct cluster *cluster, const struct member_status *member,
     return member->leader_id == own_id && REMOTE_ROUND_TRIPS * round_trip_us / 1000 <= entry_ms;
 }
 
-/* Returns whether no node runs 0.1.0 any more. Until then all nodes read through entries, so that
- * they behave alike during a rolling upgrade; correctness does not depend on that. */
-static bool all_nodes_are_upgraded(struct cluster *cluster)
-{
-    mutex_lock(&cluster->mu.lock);
-    const bool has_old_node = log_nodes_find_0_1_0(&cluster->mu.nodes) != NULL;
-    mutex_unlock(&cluster->mu.lock);
-    return !has_old_node;
-}
-
 /* Returns whether read barriers may use the connected member of etcd. It must be near, and be a
  * follower that forms a majority with its leader, because a deposed leader could give a stale
  * response. Also records `non_write_entries`. Each election and each change of members raises that
@@ -110,8 +100,7 @@ static bool find_follower(struct reader *reader)
 
     /* A follower exists only among two or more voters, and forms a majority with its leader only
      * among at most three. */
-    if (cluster_state(cluster) != CLUSTER_READY || count < 2 || count > VOTERS_MAX ||
-        !all_nodes_are_upgraded(cluster))
+    if (cluster_state(cluster) != CLUSTER_READY || count < 2 || count > VOTERS_MAX)
         return false;
 
     /* A link's calls are interrupted if its index differs from that of the member which the node
@@ -184,18 +173,14 @@ static bool take_reads(struct cluster *cluster)
 static bool serve_reads(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
-    uint64_t version = 0;
-
-    /* `version` is the number of the newest entry. VARVE_END: the follower must not be asked. */
-    enum varve_status status = VARVE_END;
-    if (all_nodes_are_upgraded(cluster))
-        status = read_version(reader, &version);
+    uint64_t version = 0; /* the number of the newest entry */
+    enum varve_status status = read_version(reader, &version);
 
     /* VARVE_CONFLICT: etcd has done something besides writes. After an election the member may no
      * longer be a follower, but usually etcd has only trimmed its log. So check the member, and
      * try once more. */
     if (status == VARVE_CONFLICT) {
-        status = VARVE_END;
+        status = VARVE_END; /* the follower must not be asked */
         if (qualify_member(reader))
             status = read_version(reader, &version);
     }

@@ -77,16 +77,6 @@ struct change {
     uint64_t revision; /* of the list that was read, and at the end of the new one */
 };
 
-/* Returns the name of a node that does not know the scope metrics, or NULL. */
-static const char *find_0_2_0(const struct log_nodes *nodes)
-{
-    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
-        if (!node->knows_metrics_scope)
-            return node->listed.name;
-    }
-    return NULL;
-}
-
 /* Reads the list of tokens from etcd, lets `edit` change it, and writes it back by compare-and-set.
  * Repeats that after a conflict or a failure of etcd, until cluster_timeout has passed. Fails like
  * cluster_change_tokens. */
@@ -102,14 +92,8 @@ static enum varve_status edit_list(struct change *change, cluster_edit_fn *edit,
         if (link_read_nodes_and_tokens(&change->link, &change->nodes, &change->revision) !=
             VARVE_OK)
             continue;
-        const char *old_node = log_nodes_find_0_1_0(&change->nodes);
-        if (old_node != NULL)
-            return error_set(ret_error, VARVE_CONFLICT,
-                             "the node %s runs 0.1.0, which knows only token_file; upgrade it, or "
-                             "remove it",
-                             old_node);
 
-        RETURN_UNLESS_OK(edit(context, may_be_done, find_0_2_0(&change->nodes), &change->text));
+        RETURN_UNLESS_OK(edit(context, may_be_done, &change->text));
         const enum varve_status status = log_replace_tokens(
             channel, buf_slice(&change->text), monotonic_ms() + NODE_CALL_MS, &change->revision);
         if (status == VARVE_OK)

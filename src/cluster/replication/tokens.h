@@ -11,11 +11,8 @@
 struct cluster;
 
 /* Replaces `text` by an edit of the list that `tokens.take` got last. `may_be_done`: an earlier
- * edit for the same change may have taken effect. `node_of_0_2_0` names a node that does not know
- * the scope metrics, or did not when it last ran; NULL: there is none. Any status but VARVE_OK ends
- * the change. */
-typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done,
-                                          const char *node_of_0_2_0, struct buf *text);
+ * edit for the same change may have taken effect. Any status but VARVE_OK ends the change. */
+typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done, struct buf *text);
 
 /* Changes the cluster's list of access tokens in etcd, and waits some seconds for all nodes to use
  * the new list. `edit` computes that list from the present one, and is called again if the
@@ -23,10 +20,9 @@ typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done,
  *
  * VARVE_OK: the list has changed. `unconfirmed` then has the names of the nodes that may still use
  * the old one, each with a NUL. A failure of `edit` is returned as it is. The other failures set
- * `ret_error`. VARVE_CONFLICT: refused, because a node runs release 0.1.0, which ignores the list.
- * VARVE_NO_QUORUM: etcd has not responded, or the list kept changing, and nothing was written.
- * VARVE_OUTCOME_UNKNOWN: the new list was sent, but etcd has not confirmed it. VARVE_NO_MEMORY:
- * nothing was written. */
+ * `ret_error`. VARVE_NO_QUORUM: etcd has not responded, or the list kept changing, and nothing was
+ * written. VARVE_OUTCOME_UNKNOWN: the new list was sent, but etcd has not confirmed it.
+ * VARVE_NO_MEMORY: nothing was written. */
 MUST_CHECK enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn *edit,
                                                    void *context, struct buf *unconfirmed,
                                                    struct varve_error *ret_error);

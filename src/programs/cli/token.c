@@ -28,12 +28,7 @@ static enum varve_status token_request(struct varve_client *client, const char *
         .wait_ms = is_change ? client->timeout_ms + CHANGE_MS : 0,
         .has_body = strcmp(method, "POST") == 0,
         .headers = {is_json ? "Content-Type: application/json" : "Content-Type: text/plain"}};
-    const enum varve_status status = api_request(client, target, &request);
-    if (request_failed_with(client, "no_such_path")) /* these routes are newer than 0.1.0 */
-        return request_fail(client, status,
-                            "%s runs 0.1.0, which knows only token_file; upgrade it",
-                            nodes_url(client->nodes));
-    return status;
+    return api_request(client, target, &request);
 }
 
 /* The subcommands. Each sends its request, and leaves the response in the client. */
@@ -264,9 +259,8 @@ static enum varve_status read_group_tokens(struct varve_client *client, struct g
     client->nodes = &group->nodes;
     enum varve_status status = token_request(client, "GET", LIST_PATH);
 
-    /* A group has no managed tokens if it runs 0.1.0, which lacks the route, or if it has no
-     * authentication, which it reports as VARVE_EXISTS (409). */
-    if (request_failed_with(client, "no_such_path") || status == VARVE_EXISTS)
+    /* A group without authentication has no managed tokens. It reports that as a 409. */
+    if (status == VARVE_EXISTS)
         buf_clear(&client->response);
     else if (status != VARVE_OK)
         return status;

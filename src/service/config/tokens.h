@@ -37,7 +37,7 @@ enum token_scope {
     TOKEN_ADMIN = 1 << 2,
     TOKEN_BACKUP = 1 << 3,  /* just what `varve backup to` needs */
     TOKEN_PEER = 1 << 4,    /* just what nodes need of each other */
-    TOKEN_METRICS = 1 << 5, /* just /metrics and /stats; 0.2.0 refuses any list that has it */
+    TOKEN_METRICS = 1 << 5, /* just /metrics and /stats */
 };
 #define TOKEN_SCOPES_ALL                                                                           \
     (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER | TOKEN_METRICS)

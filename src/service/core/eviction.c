@@ -437,8 +437,6 @@ static uint64_t agreed_size(const struct cache_rule *rule, const struct cluster_
 {
     uint64_t size = count > 0 ? rule->size_bytes : 0; /* the nodes may not be known yet */
     for (size_t i = 0; size > 0 && i < count; i++) {
-        if (cluster_node_runs_0_1_0(&nodes[i]))
-            continue; /* that release reports no settings, and counts as agreeing */
         const uint64_t theirs = cache_rules_size(nodes[i].settings.cache, rule->prefix);
         size = theirs > 0 ? max_u64(size, theirs) : 0;
     }

@@ -106,7 +106,7 @@ static void add_digests(json_t **object, const struct settings *settings)
 }
 
 /* Adds "nodes": what each node of the cluster has last recorded about itself. */
-static void add_nodes(json_t **object, struct cluster *cluster, const struct settings *settings)
+static void add_nodes(json_t **object, struct cluster *cluster)
 {
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(cluster, nodes);
@@ -125,9 +125,6 @@ static void add_nodes(json_t **object, struct cluster *cluster, const struct set
         tree_set(&entry, "newest_format", tree_uint(node->newest_format));
         add_id(&entry, "member_id", node->member_id);
         add_differences(&entry, cluster_node_differences(cluster, node));
-        /* A node of release 0.1.0 does not accept managed tokens. Say so if there are any. */
-        if (cluster_node_runs_0_1_0(node) && settings->managed_version != 0)
-            tree_set(&entry, "lacks_managed_tokens", json_true());
         tree_append(&list, entry);
     }
     tree_set(object, "nodes", list);
@@ -240,7 +237,7 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
     add_state(&body, service);
     if (service_db(service) != NULL) /* the store is open */
         add_store(&body, service_db(service));
-    add_nodes(&body, service->cluster, exchange->loop->settings);
+    add_nodes(&body, service->cluster);
     add_digests(&body, exchange->loop->settings);
     add_etcd(&body, service);
     if ((exchange->access.scopes & TOKEN_PEER) != 0)

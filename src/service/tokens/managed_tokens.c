@@ -208,7 +208,7 @@ void managed_tokens_tick(struct service *service)
 
 /* Editing */
 
-/* Checks that the caller may create `token`, and that all nodes can use it. */
+/* Checks that the caller may create `token`. */
 static enum varve_status check_grant(struct token_change *change, const struct token *token)
 {
     unsigned allowed = change->caller.scopes;
@@ -224,14 +224,6 @@ static enum varve_status check_grant(struct token_change *change, const struct t
     if ((token->scopes & ~allowed) != 0)
         return REFUSE(change, VARVE_DENIED, "%s: the token %s cannot grant a scope that it lacks",
                       token->name, change->caller.name);
-
-    /* A node of 0.2.0 takes a list with this scope for damaged, and would refuse every managed
-     * token. */
-    if ((token->scopes & TOKEN_METRICS) != 0 && change->node_of_0_2_0 != NULL)
-        return REFUSE(change, VARVE_CONFLICT,
-                      "%s: the node %s runs 0.2.0, which does not know the scope metrics; upgrade "
-                      "it, or remove it",
-                      token->name, change->node_of_0_2_0);
     return VARVE_OK;
 }
 
@@ -340,11 +332,9 @@ static enum varve_status edit_list(struct token_change *change, const struct set
 /* Applies the change (`context`) to the present list of managed tokens, and writes the new list to
  * `text`. It is a cluster_edit_fn. Returns VARVE_END if a dry run has passed, so that the caller
  * stores nothing. */
-static enum varve_status edit_text(void *context, bool is_retry, const char *node_of_0_2_0,
-                                   struct buf *text)
+static enum varve_status edit_text(void *context, bool is_retry, struct buf *text)
 {
     struct token_change *change = context;
-    change->node_of_0_2_0 = node_of_0_2_0;
     struct settings *settings = service_get_settings(change->service);
     struct token_list *managed = token_list_copy(settings->managed);
     enum varve_status status;
@@ -375,8 +365,7 @@ static enum varve_status change_single_server(struct token_change *change)
     struct buf text = {0};
 
     mutex_lock(&service->managed.lock);
-    enum varve_status status =
-        edit_text(change, /* is_retry */ false, /* node_of_0_2_0 */ NULL, &text);
+    enum varve_status status = edit_text(change, /* is_retry */ false, &text);
     if (status == VARVE_OK)
         status = managed_file_write(&file, buf_slice(&text), &change->error);
     if (status == VARVE_OK &&
@@ -468,11 +457,6 @@ static enum varve_status send_change(struct token_change *change, struct broadca
     json_decref(response);
     if (status == VARVE_NO_MEMORY)
         return error_no_memory(ret_error);
-
-    /* A node of 0.2.0 blames the syntax of a line that the administrator has never written. */
-    if (status == VARVE_CONFLICT && strstr(ret_error->text, "list of different scopes") != NULL)
-        return error_set(ret_error, status,
-                         "a node runs 0.2.0, which does not know the scope metrics; upgrade it");
     return status;
 }
 

@@ -28,7 +28,7 @@ MUST_CHECK enum varve_status managed_tokens_set_settings(struct service *service
 /* Tries again to write a node's mirror, if that has failed. Call it every few seconds. */
 void managed_tokens_tick(struct service *service);
 
-/* Reserves the space for revocations, which a list of 0.2.0 or a copied one lacks. Logs a failure.
+/* Reserves the space for revocations, which a copied list lacks. Logs a failure.
  * Call it once the store is locked, so that a second server never writes to these files. */
 void managed_tokens_reserve(struct service *service);
 
@@ -48,7 +48,6 @@ struct token_change {
     /* Owned: the caller's header field. Empty, unless the other groups are to get the change. */
     struct buf authorization;
 
-    const char *node_of_0_2_0; /* as for cluster_edit_fn; valid only during an edit */
     bool is_new[LIMIT_TOKENS]; /* for each of `added`: this group's list has lacked it */
     bool leaves_namesake;      /* token_file or the secret has another token of the revoked name */
     struct buf unconfirmed;    /* owned; as for cluster_change_tokens, or as GROUP/NODE */

@@ -114,8 +114,8 @@ class Eviction(CacheCase):
 class Clusters(CacheCase):
     @pytest.mark.races_timer
     def test_puts_wait_while_nobody_evicts(self):
-        """Node "a" is in charge. It runs 0.1.0, so nobody knows that it lacks the setting. Once it
-        is silent, "b" takes over."""
+        """Node "a" is in charge, but it is only a forged record, and so evicts nothing. Once it is
+        silent, "b" takes over."""
         b, = open_site(self).group("n", 1, cache="c/ 1MiB", cluster_timeout="15s").nodes
         b.settings["config"] = pathlib.Path(b.dir, "conf")
         b.settings["config"].write_text("request_timeout = 1s\n")
@@ -125,7 +125,7 @@ class Clusters(CacheCase):
 
         def send_heartbeats():
             while not is_silent.wait(0.5):
-                b.machine.member.forge_node("a", 0, is_ready=True)
+                b.machine.member.forge_node("a", 0, is_ready=True, cache="c/ 1MiB")
 
         heart = threading.Thread(target=send_heartbeats)
         heart.start()

@@ -294,7 +294,7 @@ class File(Secured):
             return self.daemon.request("POST", "/admin/token-list", lines.encode(),
                                        showing(self.admin)).status
 
-        # The list has several blocks, and no spare file, as if 0.2.0 had written it.
+        # The list has several blocks, and no spare file, as if it had been copied here.
         names = ["t%d" % number for number in range(100)]
         self.assertEqual(add(*names), 200)
         (disk.dir / "store-tokens/spare").unlink()

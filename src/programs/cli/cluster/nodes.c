@@ -169,9 +169,6 @@ static void print_differences(json_t *view)
         if (member_joined(node, "differs_in", ", ", names)[0] != '\0')
             print_line(stdout, "  Warning: the nodes %s and %s differ in %s.",
                        member_text(view, "node"), member_text(node, "name"), names);
-        if (json_is_true(json_object_get(node, "lacks_managed_tokens")))
-            print_line(stdout, "  Warning: the node %s runs 0.1.0, and refuses the managed tokens.",
-                       member_text(node, "name"));
     }
 }
 

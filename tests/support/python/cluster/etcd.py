@@ -61,12 +61,14 @@ class Member:
                              keys_only=True)
         return [int(pair["mod_revision"]) for pair in found.get("kvs", [])]
 
-    def forge_node(self, name, version, is_ready=False):
-        """Lists a node of 0.1.0 that has the running hash 0 at this version; see record.proto."""
+    def forge_node(self, name, version, is_ready=False, cache=""):
+        """Lists a node that has the running hash 0 at this version; see record.proto."""
         url, varint = b"http://127.0.0.1:1", bytes([version & 127 | 128, version >> 7])
         record = b"\x08\x01\x22%c%s\x30%s" % (len(url), url, varint)
         if is_ready:
             record += b"\x28\x03"
+        if cache:
+            record += b"\xa2\x01%c%s" % (len(cache), cache.encode())
         self.request("kv/put", key=b64(b"varve/nodes/" + name.encode()), value=b64(record))
 
 
