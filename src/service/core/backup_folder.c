@@ -257,12 +257,10 @@ static enum varve_status list_backups(const struct service *service, const char 
 static enum varve_status find_backup_path(const struct service *service, const char *name,
                                           struct buf *path)
 {
-    /* A base of `varve backup to` is normally staged in the store's folder. But release 0.2.0 may
-     * have left one in backup_dir. */
+    /* A base of `varve backup to` is staged in the store's folder. */
     if (is_base_name(name)) {
         RETURN_UNLESS_OK(base_path_make(service, name, path));
-        if (access((const char *)path->data, F_OK) == 0)
-            return VARVE_OK;
+        return access((const char *)path->data, F_OK) == 0 ? VARVE_OK : VARVE_NOT_FOUND;
     }
 
     RETURN_UNLESS_OK(path_make(service, name, path));

@@ -391,11 +391,8 @@ class SeparateMounts(unittest.TestCase):
         self.daemon.kill()
         self.daemon.start()
         self.assertFalse((self.disk.dir / "store/checkpoints").exists())
-
-        # 0.2.0 made its bases in backup_dir.
-        (self.disk.dir / "backups/offsite-may").rename(self.disk.dir / "backups" / self.BASE)
-        self.assertEqual(self.daemon.request("DELETE", "/admin/backups/" + self.BASE).status, 204)
-        self.assertEqual(os.listdir(self.disk.dir / "backups"), [])
+        self.assertEqual(self.daemon.request("DELETE", "/admin/backups/" + self.BASE).status, 404)
+        self.assertEqual(os.listdir(self.disk.dir / "backups"), ["offsite-may"])
 
 
 class Retention(unittest.TestCase):
