@@ -23,12 +23,6 @@ static inline struct varve_slice varve_slice_of(const void *data, size_t size)
     return s;
 }
 
-#ifndef __cplusplus
-/* The former name of varve_slice_of, for programs that were written before 0.1.0. Not defined in
- * C++, where it would hide the struct. */
-#define varve_slice(data, size) varve_slice_of(data, size)
-#endif
-
 static inline struct varve_slice varve_slice_str(const char *text)
 {
     return varve_slice_of(text, strlen(text));
