@@ -110,4 +110,4 @@ class Document(unittest.TestCase):
         self.assertTrue(routed)
         documented = {path.partition("{")[0] for path in self.api.document["paths"]
                       if not path.startswith(("/kv", "/raw/"))}
-        self.assertEqual(documented, routed)
+        self.assertEqual(documented | {"/"}, routed)  # it only redirects, and /ui describes that
