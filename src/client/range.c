@@ -135,12 +135,15 @@ static enum varve_status read_pages(struct scan *scan, const struct varve_client
 {
     struct varve_client *client = scan->client;
     struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    struct varve_client_range next = *range;
     json_t *page = NULL;
     enum varve_status status = VARVE_OK;
     do {
         uint64_t left = range->limit != 0 ? range->limit - scan->count : PAGE_ITEMS_MAX;
         const char *cursor = json_string_value(json_object_get(page, "next_cursor"));
-        status = target_begin_scan(client, range, min_u64(left, PAGE_ITEMS_MAX));
+        if (cursor != NULL) /* it has the bounds, and with long keys there is no room for both */
+            next.prefix = next.start = next.end = (struct varve_slice){0};
+        status = target_begin_scan(client, &next, min_u64(left, PAGE_ITEMS_MAX));
         if (status == VARVE_OK && cursor != NULL)
             status = target_add_bytes(client, "cursor", varve_slice_str(cursor));
         json_decref(page);

@@ -670,17 +670,30 @@ enum varve_status target_begin_range(struct varve_client *client, const char *pa
     return target_add_bytes(client, "end", range->end);
 }
 
-/* Appends the bytes with percent-encoding. Slashes and colons are legal in a query, and stay. */
+/* Returns whether the byte needs no escape in a query. Slashes and colons are legal there. */
+static bool is_plain(uint8_t byte)
+{
+    return (byte >= '0' && byte <= '9') || (byte >= 'A' && byte <= 'Z') ||
+           (byte >= 'a' && byte <= 'z') || (byte != 0 && strchr("-._~/:", byte));
+}
+
+static bool needs_escapes(struct varve_slice bytes)
+{
+    size_t plain = 0;
+    while (plain < bytes.size && is_plain(bytes.data[plain]))
+        plain++;
+    return plain < bytes.size;
+}
+
+/* Appends the bytes with percent-encoding. */
 static enum varve_status append_percent(struct buf *out, struct varve_slice bytes)
 {
     static const uint8_t hex[] = "0123456789ABCDEF";
     RETURN_UNLESS_OK(buf_reserve(out, 3 * bytes.size));
     for (size_t i = 0; i < bytes.size; i++) {
         uint8_t byte = bytes.data[i];
-        bool is_plain = (byte >= '0' && byte <= '9') || (byte >= 'A' && byte <= 'Z') ||
-                        (byte >= 'a' && byte <= 'z') || (byte != 0 && strchr("-._~/:", byte));
         const uint8_t escape[] = {'%', hex[byte >> 4], hex[byte & 0xf]};
-        if (is_plain)
+        if (is_plain(byte))
             RETURN_UNLESS_OK(buf_append_byte(out, byte));
         else
             RETURN_UNLESS_OK(buf_append(out, escape, sizeof escape));
@@ -689,12 +702,13 @@ static enum varve_status append_percent(struct buf *out, struct varve_slice byte
 }
 
 /* Appends a parameter to the query. Short text is percent-encoded, so that it is readable in the
- * server's log. Everything else is sent as NAME64 in base64url, which is shorter: even two bounds
- * of 4 KiB fit into a request target. */
+ * server's log. So is long text without escapes, such as a cursor, which has no other form.
+ * Everything else is sent as NAME64 in base64url, which is shorter: even two bounds of 4 KiB fit
+ * into a request target. */
 static enum varve_status append_parameter(struct buf *target, const char *name,
                                           struct varve_slice bytes)
 {
-    if (bytes.size <= PERCENT_BYTES_MAX && utf8_is_text(bytes)) {
+    if (!needs_escapes(bytes) || (bytes.size <= PERCENT_BYTES_MAX && utf8_is_text(bytes))) {
         RETURN_UNLESS_OK(buf_append_format(target, "%c%s=", query_separator(target), name));
         RETURN_UNLESS_OK(append_percent(target, bytes));
     } else {

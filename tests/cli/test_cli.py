@@ -162,6 +162,18 @@ class Client(harness.Case):
                          prefix + "b/\n")
         self.assertEqual(self.varve("ls", prefix).count(b"\n"), 3000)
 
+    def test_long_keys_are_listed_beyond_the_first_page(self):
+        prefix = self.fresh() + "p" * 4000  # a cursor has this twice, and nearly fills a request
+        ops = [{"key": "%s%04d" % (prefix, i), "value": ""} for i in range(1001)]
+        self.varve("batch", given="\n".join(map(json.dumps, ops)).encode())
+
+        for options in [], ["--reverse"]:
+            self.assertEqual(self.varve("ls", prefix, *options).count(b"\n"), len(ops))
+
+    def test_bounds_out_of_order_are_refused(self):
+        for command in "ls", "count", "export":
+            self.varve(command, "--start=b", "--end=a", code=4)
+
     def test_deletion_by_prefix(self):
         prefix = self.fresh()
         for name in ("test", "test2", "test/1", "tess"):

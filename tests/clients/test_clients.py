@@ -135,6 +135,13 @@ class Scenarios:
             forward = listing.but(reverse=False)
             self.assertEqual(self.call("count", **forward.given()), len(forward.expected(keys)))
 
+    def test_long_keys_are_listed_beyond_the_first_page(self):
+        prefix = self.p + "p" * 4000  # a cursor has this twice, and nearly fills a request
+        keys = ["%s%04d" % (prefix, i) for i in range(1001)]
+        self.call("batch", [op("put", key, "") for key in keys])
+
+        self.assertTrue(self.call("keys", prefix) == keys)
+
     def test_an_empty_after_gives_the_first_page(self):
         self.call("batch", [op("put", self.p + name, "") for name in "ab"])
 

@@ -218,6 +218,9 @@ enum varve_status directory_delete(struct directory *dir, struct varve_slice key
 enum varve_status directory_range(struct directory *dir, const struct varve_client_range *range,
                                   varve_client_item_fn each, void *context, uint64_t *ret_revision)
 {
+    if (range->end.size > 0 && varve_slice_compare(range->start, range->end) > 0)
+        return fail(dir, VARVE_INVALID, "the start is greater than the end");
+
     struct key_bound prefix_end;
     key_bound_after_prefix(&prefix_end, range->prefix);
     const struct varve_iterator_options options = {

@@ -410,7 +410,8 @@ export class Client {
     let cursor;
     while (left > 0) {
       const limit = Math.min(left, PAGE_ITEMS);
-      const params = { ...bounds, reverse, keys_only: keysOnly, limit, cursor };
+      // A cursor contains the bounds, and with long keys there is no room for both.
+      const params = { ...(cursor ? { cursor } : bounds), reverse, keys_only: keysOnly, limit };
       const { document: page } = await this.#transport.send(
         { method: "GET", path: "/kv/range", params, signal },
       );

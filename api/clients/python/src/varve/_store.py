@@ -145,17 +145,19 @@ class Scan:
         if limit is not None and limit < 0:
             raise ValueError("limit must not be negative")
         self._transport = transport
-        self._params: dict[str, Any] = {**bounds, **options}
+        self._options = options
+        self._position = bounds  # later the cursor, which contains them
         self._left = math.inf if limit is None else limit
 
     async def next_page(self) -> list[Any]:
         """Returns the documents of the next items, or none at the end."""
         items: list[Any] = []
         while self._left > 0 and not items:
-            self._params["limit"] = min(self._left, _PAGE_ITEMS)
-            page = (await self._transport.send(Request("GET", "/kv/range", self._params))).document
+            limit = min(self._left, _PAGE_ITEMS)
+            params: dict[str, Any] = {**self._position, **self._options, "limit": limit}
+            page = (await self._transport.send(Request("GET", "/kv/range", params))).document
             items = page["items"]
-            self._params["cursor"] = page.get("next_cursor")
+            self._position = {"cursor": page.get("next_cursor")}
             self._left = self._left - len(items) if "next_cursor" in page else 0
         return items
 
