@@ -39,7 +39,8 @@ info:
     **Errors.** An error is a problem document (RFC 9457) with a stable `code`. An unsupported
     method gets a 405 (`method_not_allowed`) with `Allow`, and an unknown path gets a 404
     (`no_such_path`). An unknown or repeated query parameter gets a 400 that names it, except that
-    unknown parameters are ignored under `/raw/`. The connection stays open after an error, except
+    most are ignored under `/raw/`. Those of Consul and S3 that would change the request, such as
+    `cas` and `versionId`, are refused there too. The connection stays open after an error, except
     after 413, 414, 431, `bad_framing`, `too_many_connections` and `draining`, and when a request is
     refused before its body has arrived. The server then discards the rest of the body for up to a
     minute, so that the client can read the response.
@@ -709,7 +710,7 @@ paths:
           description: |
             Lists one level, like a directory. Keys that contain the delimiter after the prefix are
             grouped into one item, whose `prefix` ends with the delimiter. Only for pages. Send
-            `prefix` and `delimiter` again with each following page.
+            `delimiter`, `prefix` and all bounds again with each cursor.
           schema: {type: string, minLength: 1}
           example: /
         - name: limit

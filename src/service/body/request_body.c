@@ -41,7 +41,8 @@ static enum varve_status check_body(struct validator *validator)
  * has read. Otherwise the body is probably the client's own document. */
 static const char *put_hint(struct varve_slice name)
 {
-    if (slice_is(name, "expires_at") || slice_is(name, "expires_at_ms"))
+    if (slice_begins(name, varve_slice_str("expir")) || slice_is(name, "ex") ||
+        slice_is(name, "lease"))
         return "; a PUT takes \"ttl\" or \"ttl_ms\"";
     if (slice_is(name, "modified_at_ms"))
         return "; only a put in a batch can give the time of change";

@@ -194,17 +194,24 @@ static enum varve_status parse_params(struct query *query, struct varve_slice ra
                                       const char *const *only, struct problem *ret_problem);
 
 /* Parses /raw/<key> and its query. Unknown parameters are ignored here, because the programs that
- * use this path add parameters of their own, in any number and form. */
+ * use this path add parameters of their own, in any number and form. But those of Consul and S3
+ * that change what a request does are refused: a condition must not be dropped, and a request about
+ * a key's tags must not overwrite its value. */
 static enum varve_status parse_raw(struct target *target, enum request_method method,
                                    struct varve_slice query, struct problem *ret_problem)
 {
-    static const char *const names[] = {
-        "ttl", "ttl_ms", "sync", "wait", "consistency", "ID", "group", TARGET_TOKEN_PARAM, NULL};
+#define OWN_NAMES "ttl", "ttl_ms", "sync", "wait", "consistency", "ID", "group", TARGET_TOKEN_PARAM
+    static const char *const own[] = {OWN_NAMES, NULL};
+    static const char *const noticed[] = {OWN_NAMES, "cas",      "acquire", "release",
+                                          "recurse", "acl",      "tagging", "versionId",
+                                          "uploads", "uploadId", NULL};
+#undef OWN_NAMES
     target->kind = TARGET_RAW;
     RETURN_UNLESS_OK(decode_key(target, "/raw/", ret_problem));
     if (method == METHOD_OTHER)
         return target_refuse_method(ret_problem, allow_raw);
-    return parse_params(&target->query, query, names, ret_problem);
+    RETURN_UNLESS_OK(parse_params(&target->query, query, noticed, ret_problem));
+    return target_check_params(target, own, ret_problem);
 }
 
 enum varve_status target_parse(struct target *target, enum request_method method,
@@ -401,9 +408,11 @@ static const char *hint_for_unknown(const struct target *target, struct varve_sl
     static const char *const of_body[] = {"encoding", "ttl", "ttl_ms", NULL};
     if (target->kind == TARGET_BATCH && is_among(name, of_body))
         return "; in a batch, it is a member of each operation";
-    if (target->kind != TARGET_KEY)
+    if (target->kind != TARGET_KEY && target->kind != TARGET_RAW)
         return "";
 
+    if (slice_is(name, "cas"))
+        return "; for a condition, send If-Match or If-None-Match";
     if (is_among(name, of_many_keys))
         return hint_for_many_keys(target->method);
     if (target->method == METHOD_PUT && slice_is(name, "encoding")) /* as a GET takes it */

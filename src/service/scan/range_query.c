@@ -191,7 +191,8 @@ static enum varve_status apply_cursor(struct range_query *range, struct varve_sl
         return problem_set_status(ret_problem, status);
     if (!cursor_matches_request(&cursor, range, given))
         return problem_set(ret_problem, PROBLEM_INVALID_CURSOR,
-                           "the cursor is from a scan with other bounds, direction or delimiter");
+                           "the cursor is from a scan with other bounds, direction or delimiter; "
+                           "send it with all parameters of the first request");
 
     range->reverse = cursor.reverse;
     range->behind_hash = cursor.behind_hash;
@@ -272,6 +273,9 @@ enum varve_status range_query_parse_followed(struct range_query *ret_range, stru
     RETURN_UNLESS_OK(query_get_bool(query, "keys_only", &ret_range->keys_only, ret_problem));
     RETURN_UNLESS_OK(query_get_encoding(query, "encoding", &ret_range->encoding, ret_problem));
     RETURN_UNLESS_OK(parse_bounds(ret_range, query, &given, ret_problem));
+    if (ret_range->is_empty && ret_range->prefix_bytes > 0) /* no group would own this feed */
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           "no key with this prefix lies between the bounds");
     RETURN_UNLESS_OK(query_get_bound(query, "key", "key64", &key, ret_one_key, ret_problem));
     if (!*ret_one_key)
         return VARVE_OK;

@@ -168,7 +168,7 @@ class Forms(FeedCase):
             return [change["key"] for change in self.poll("since=0&" + bounds)["changes"]]
 
         self.assertEqual(changed_keys("prefix=a/&start=a/2"), ["a/2"])
-        self.assertEqual(changed_keys("prefix=a/&start=b"), [])
+        self.assertEqual(self.request("GET", "/changes?wait=0&prefix=a/&start=b").status, 400)
 
     def test_initial_keys_are_one_snapshot(self):
         self.start("--max-streams=1", "--response-min-rate=0")

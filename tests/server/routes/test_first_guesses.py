@@ -89,6 +89,10 @@ class Shapes(Case):
         self.refused("PUT", "/kv/k?encoding=utf8", 400, {"value": "Ada"}, names="in the body")
         self.refused("POST", "/kv/batch?encoding=utf8", 400, {"ops": []}, names="each operation")
 
+    def test_the_error_shows_how_to_give_a_condition_or_an_expiry(self):
+        self.refused("PUT", "/kv/k?cas=0", 400, {"value": ""}, names="If-Match")
+        self.refused("PUT", "/kv/k", 400, {"value": "", "ex": 60}, names="ttl_ms")
+
     def test_advice_for_keys_is_not_given_elsewhere(self):
         for target in "/stats?encoding=utf8", "/health?raw", "/changes?limit=5":
             self.assertNotIn("/kv", self.refused("GET", target, 400)["detail"])

@@ -70,6 +70,15 @@ class Values(RawCase):
         for wrong in ("?ttl=0", "?ttl=1&ttl=1", "?ttl=1&ttl_ms=1", "?sync=maybe"):
             self.assert_problem(self.ask("PUT", 400, b"", wrong), 400, "invalid_parameter")
 
+    def test_parameters_of_consul_and_s3_that_would_change_the_request_are_refused(self):
+        self.ask("PUT", 200, b"old")
+
+        for query in "?cas=0", "?acquire=session", "?recurse", "?acl", "?tagging", "?versionId=3":
+            self.assert_problem(self.ask("PUT", 400, b"new", query), 400, "invalid_parameter")
+            self.assert_problem(self.ask("DELETE", 400, None, query), 400, "invalid_parameter")
+
+        self.assertEqual(self.ask("GET", 200).body, b"old")
+
     def test_conditions_digests_and_limits(self):
         tag = self.ask("POST", 200, b"old", If_None_Match="*").header("ETag")
         self.ask("POST", 412, b"new", If_None_Match="*")
