@@ -8,8 +8,8 @@
 
 #include "base/minmax.h"
 
-#define NAME_BYTES 64u /* longer than any flag's name */
-#define EDITS_MAX 2u   /* swapping two letters counts as two edits */
+#define NAME_BYTES 64u     /* longer than any flag's name */
+#define LONG_NAME_BYTES 8u /* from this length on, a misspelling may have two mistakes */
 #define HELP_COLUMN 28
 
 /* Values. */
@@ -184,39 +184,43 @@ static char normalize(char c)
     return c == '-' ? '_' : (char)tolower((unsigned char)c);
 }
 
-/* Returns the Levenshtein distance between a typed word and a name: how many letters must be
- * inserted, deleted or replaced. Upper case in the word, and - for _, count as no edits. */
+/* Returns the Damerau-Levenshtein distance between a typed word and a name: how many letters must
+ * be inserted, deleted, replaced, or swapped with their neighbor. Upper case in the word, and - for
+ * _, count as no edits. */
 static uint64_t count_edits(const char *typed, const char *name)
 {
-    /* After round t, row[n] is the distance between the first t letters of `typed` and the first n
-     * letters of `name`. */
-    uint64_t row[NAME_BYTES + 1] = {0};
-    const size_t typed_size = strlen(typed), name_size = strnlen(name, NAME_BYTES);
+    /* edits[t][n] is the distance between the first t letters of `typed` and the first n of `name`.
+     */
+    uint64_t edits[NAME_BYTES + 1][NAME_BYTES + 1] = {0};
+    const size_t typed_size = strnlen(typed, NAME_BYTES), name_size = strnlen(name, NAME_BYTES);
     for (size_t n = 0; n <= name_size; n++)
-        row[n] = n;
+        edits[0][n] = n;
     for (size_t t = 1; t <= typed_size; t++) {
-        uint64_t diagonal = row[0];
-        row[0] = t;
+        const char letter = normalize(typed[t - 1]);
+        edits[t][0] = t;
         for (size_t n = 1; n <= name_size; n++) {
-            const uint64_t replaced = diagonal + (normalize(typed[t - 1]) != name[n - 1]);
-            diagonal = row[n];
-            row[n] = min_u64(min_u64(row[n], row[n - 1]) + 1, replaced);
+            const uint64_t replaced = edits[t - 1][n - 1] + (letter != name[n - 1]);
+            edits[t][n] = min_u64(min_u64(edits[t - 1][n], edits[t][n - 1]) + 1, replaced);
+            if (t > 1 && n > 1 && letter == name[n - 2] && normalize(typed[t - 2]) == name[n - 1])
+                edits[t][n] = min_u64(edits[t][n], edits[t - 2][n - 2] + 1);
         }
     }
 
     /* A name without its last words, such as max_body for max_body_bytes, counts as one edit. */
-    if (typed_size < name_size && row[typed_size] == 0 && name[typed_size] == '_')
+    if (typed_size < name_size && edits[typed_size][typed_size] == 0 && name[typed_size] == '_')
         return 1;
-    return row[name_size];
+    return edits[typed_size][name_size];
 }
 
 bool similar_offer(struct similar *similar, const char *name)
 {
+    /* Two edits can turn a short name into another word, such as "all" into "ask", or "export" into
+     * "expire". And a word of two letters would be similar to many names. */
     const uint64_t edits = count_edits(similar->typed, name);
-    const uint64_t edits_to_beat = similar->nearest != NULL ? similar->edits : EDITS_MAX + 1;
-    /* A very short word would be similar to every short name. And two edits can turn a short name
-     * into any word, such as "all" into "ask", so at most half of its letters may differ. */
-    if (strlen(similar->typed) <= EDITS_MAX || edits > strlen(name) / 2 || edits >= edits_to_beat)
+    const uint64_t edits_max = strlen(name) >= LONG_NAME_BYTES ? 2 : 1;
+    if (edits > edits_max || strlen(similar->typed) <= 2)
+        return false;
+    if (similar->nearest != NULL && edits >= similar->edits)
         return false;
     similar->nearest = name;
     similar->edits = edits;

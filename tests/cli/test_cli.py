@@ -333,7 +333,7 @@ class Client(harness.Case):
     def test_shell_refuses_broken_json_instead_of_stripping_its_quotes(self):
         key = self.fresh()
 
-        for value in b'{"a":tru}', b'[1,"a"]x', b'x{"a":1}', b'{ "a": 1':
+        for value in b'{"a":tru}', b'[1,"a"]x', b'x{"a":1}', b'{ "a": 1', b"['a']", b"{":
             self.varve("shell", given=b"put %s %s\n" % (key.encode(), value), code=2)
 
         self.varve("get", key, code=1)

@@ -50,6 +50,11 @@ class Directory(Case):
         self.assertIn("did you mean export?", self.said(2, "exprot"))
         self.assertNotIn("did you mean", self.said(2, "shell", given=b"shell\nnonsense\n"))
 
+    def test_commands_may_be_in_upper_case(self):
+        self.varve("SET", "k", "v")
+
+        self.assertEqual(self.varve("shell", given=b"TTL k\n"), "-1\n")
+
     def test_ttl_prints_the_seconds_that_are_left(self):
         self.varve("put", "expiring", "v", "--ttl=1h")
         self.varve("put", "permanent", "v")
@@ -148,6 +153,10 @@ class Suggestions(Case):
     def test_a_question_never_leads_to_an_option_that_deletes_more(self):
         for option in "--ask", "--test":  # two edits from --all and --yes
             self.assertNotIn("did you mean", self.said(2, "del", "--prefix=k", option))
+
+    def test_a_command_of_another_store_is_not_taken_for_a_misspelling(self):
+        for word in "expire", "flushdb", "unlock", "save":  # each is two edits from a command
+            self.assertNotIn("did you mean", self.said(2, word))
 
     def test_a_clear_misspelling_of_such_a_command_is_corrected(self):
         for word, command in ("dell", "del"), ("improt", "import"):

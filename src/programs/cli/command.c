@@ -27,10 +27,10 @@ const struct command_synonym command_synonyms[] = {
 const struct command *command_find(const struct cli *cli, const char *name)
 {
     for (size_t i = 0; command_synonyms[i].name != NULL; i++)
-        if (strcmp(command_synonyms[i].name, name) == 0)
+        if (strcasecmp(command_synonyms[i].name, name) == 0)
             name = command_synonyms[i].command;
     for (size_t i = 0; cli->commands[i] != NULL; i++)
-        if (strcmp(cli->commands[i]->name, name) == 0)
+        if (strcasecmp(cli->commands[i]->name, name) == 0)
             return cli->commands[i];
     return NULL;
 }
@@ -355,8 +355,7 @@ void cli_warn_of_wildcard(struct cli *cli, struct varve_slice prefix)
 {
     if (!GIVEN(cli, key64) && prefix.size > 0 && memchr(prefix.data, '*', prefix.size) != NULL &&
         cli_first_key_size(cli, prefix) == 0)
-        cli_note_key(prefix, "no key has this prefix; * is not a wildcard, so give ls or del "
-                             "--prefix only the beginning of the keys");
+        cli_note_key(prefix, "no key has this prefix; * is not a wildcard, so leave it out");
 }
 
 bool cli_confirm(const char *question)

@@ -102,17 +102,22 @@ static enum cli_exit run_words(struct shell *shell, int count, char **words)
     return run_command(shell, command, count, words, /* is_upper_case */ false);
 }
 
-/* Returns the size of the JSON object or array that `text` begins with, if a word ends with it.
- * Otherwise returns 0, as for the key {user1}/name. */
-static size_t size_of_json_word(const char *text)
+/* Sets `ret_size` to the size of the JSON object or array that `text` begins with, if a word ends
+ * with it, and otherwise to 0, as for the key {user1}/name. VARVE_INVALID: the line ends inside the
+ * JSON, as when several lines of it are pasted. */
+static enum varve_status measure_json_word(const char *text, size_t *ret_size)
 {
     json_error_t parsed;
     const size_t flags = JSON_DISABLE_EOF_CHECK | JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
     json_t *tree = json_loads(text, flags, &parsed);
-    const bool is_word =
-        tree != NULL && strchr(" \t\n", text[parsed.position]) != NULL; /* or NUL */
+    if (tree == NULL && json_error_code(&parsed) == json_error_premature_end_of_input)
+        return status_raise(VARVE_INVALID);
+
+    /* strchr also finds the NUL at the end of the text. */
+    const bool is_word = tree != NULL && strchr(" \t\n", text[parsed.position]) != NULL;
+    *ret_size = is_word ? (size_t)parsed.position : 0;
     json_decref(tree);
-    return is_word ? (size_t)parsed.position : 0;
+    return VARVE_OK;
 }
 
 /* Appends the text in single quotes, so that the tokenizer takes it as one word, and as it is. */
@@ -128,26 +133,29 @@ static enum varve_status append_quoted(struct buf *out, const char *text, size_t
 }
 
 /* Copies the line to `out` with a NUL, and quotes each word that is JSON, such as {"on": true}.
- * VARVE_INVALID: a word like {"on":tru} is no JSON, and would silently lose its double quotes. */
+ * VARVE_INVALID: a word like {'on':True} is no JSON, and would silently lose its quotes. */
 static enum varve_status quote_json_words(const char *line, struct buf *out)
 {
     char quote = '\0';       /* the quote that is open, if any */
     bool in_word = false;    /* a word has begun */
     bool in_bracket = false; /* that word has had an unquoted { or [ */
     for (const char *at = line; *at != '\0';) {
-        const size_t json_size = !in_word && strchr("{[", *at) != NULL ? size_of_json_word(at) : 0;
+        size_t json_size = 0;
+        if (!in_word && strchr("{[", *at) != NULL)
+            RETURN_UNLESS_OK(measure_json_word(at, &json_size));
         if (json_size > 0) {
             RETURN_UNLESS_OK(append_quoted(out, at, json_size));
             at += json_size;
             continue;
         }
 
+        const bool is_quote = *at == '"' || *at == '\'';
         const bool is_escape = *at == '\\' && quote != '\'' && at[1] != '\0';
         if (quote != '\0')
             quote = *at == quote ? '\0' : quote;
-        else if (*at == '"' && in_bracket)
+        else if (is_quote && in_bracket)
             return status_raise(VARVE_INVALID);
-        else if (*at == '"' || *at == '\'')
+        else if (is_quote)
             quote = *at;
         in_word = quote != '\0' || (*at != ' ' && *at != '\t');
         in_bracket = in_word && (in_bracket || (quote == '\0' && strchr("{[", *at) != NULL));
@@ -168,7 +176,8 @@ static enum cli_exit split_line(Tokenizer *tokens, const char *line, int *ret_co
     const enum varve_status status = quote_json_words(line, &quoted);
     tok_reset(tokens);
     if (status == VARVE_INVALID)
-        result = cli_fail(CLI_USAGE, "this is not valid JSON; as text, it needs single quotes");
+        result =
+            cli_fail(CLI_USAGE, "this is not valid JSON on one line; as text, it needs quotes");
     else if (status != VARVE_OK)
         result = cli_fail(CLI_OTHER, "out of memory");
     else if (tok_str(tokens, (const char *)quoted.data, ret_count, ret_words) != 0)
