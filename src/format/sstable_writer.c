@@ -1,4 +1,7 @@
 /*
+ * Writes an SSTable: a file of sorted entries with a sparse index and a Bloom filter. It is written
+ * once from front to back, and is immutable afterwards. sstable.h has the layout.
+ *
  * Blocks collect in an output buffer that is written to the file in large pieces. The index entry
  * of a finished block is added when the next block's first key is known: its key is the shortest
  * one that separates the two blocks. The hashes of all user keys are kept for the filter, which is
