@@ -193,6 +193,8 @@ static enum varve_status parse_path_key(struct target *target, enum request_meth
 static enum varve_status parse_params(struct query *query, struct varve_slice raw,
                                       const char *const *only, struct problem *ret_problem);
 
+#define RAW_PARAMS "ttl", "ttl_ms", "sync", "wait", "consistency", "ID", "group", TARGET_TOKEN_PARAM
+
 /* Parses /raw/<key> and its query. Unknown parameters are ignored here, because the programs that
  * use this path add parameters of their own, in any number and form. But those of Consul and S3
  * that change what a request does are refused: a condition must not be dropped, and a request about
@@ -200,12 +202,10 @@ static enum varve_status parse_params(struct query *query, struct varve_slice ra
 static enum varve_status parse_raw(struct target *target, enum request_method method,
                                    struct varve_slice query, struct problem *ret_problem)
 {
-#define OWN_NAMES "ttl", "ttl_ms", "sync", "wait", "consistency", "ID", "group", TARGET_TOKEN_PARAM
-    static const char *const own[] = {OWN_NAMES, NULL};
-    static const char *const noticed[] = {OWN_NAMES, "cas",      "acquire", "release",
-                                          "recurse", "acl",      "tagging", "versionId",
-                                          "uploads", "uploadId", NULL};
-#undef OWN_NAMES
+    static const char *const own[] = {RAW_PARAMS, NULL};
+    static const char *const noticed[] = {RAW_PARAMS, "cas",      "acquire", "release",
+                                          "recurse",  "acl",      "tagging", "versionId",
+                                          "uploads",  "uploadId", NULL};
     target->kind = TARGET_RAW;
     RETURN_UNLESS_OK(decode_key(target, "/raw/", ret_problem));
     if (method == METHOD_OTHER)
