@@ -26,7 +26,9 @@ APP, ROOT = ([("Authorization", "Bearer " + name)] for name in ("app", "root"))
 NDJSON = [("Accept", "application/x-ndjson")]
 RANGES = ["prefix=", "prefix=app", "prefix=app0", "start=app/", "end=app0", "start=app&end=app0",
           "start=app/&end=app0%00", "start=y&end=zz", "after=app.&end=app0",
-          "prefix=app&start=app/", "prefix=a&start=app&end=app0", "prefix=z&start=app/&end=app0"]
+          "prefix=app&start=app/", "prefix=a&start=app&end=app0"]
+# A feed refuses this one before it checks rights, because it has no keys.
+EMPTY_RANGE_OUTSIDE = "prefix=z&start=app/&end=app0"
 KNOW_NO_KEYS = {"/health", "/health/live", "/health/ready", "/version", "/openapi.json",
                 "/token", "/ui", "/ui/{file}"}
 
@@ -134,7 +136,7 @@ class Routes(PrefixCase):
                 for method in ("GET", "DELETE"):
                     self.denied(method, "/kv/" + key, None, [(field, "*")])
         for method in ("GET", "HEAD"):
-            for query in RANGES:
+            for query in RANGES + [EMPTY_RANGE_OUTSIDE]:
                 self.denied(method, "/kv/range?" + query, None, NDJSON)
                 self.denied(method, "/kv/range?count_only=true&" + query)
                 self.denied(method, "/kv/range?reverse=true&delimiter=/&" + query)
