@@ -171,6 +171,13 @@ static bool cursor_matches_request(const struct cursor *cursor, const struct ran
     if (cursor->has_delimiter != (range->delimiter.size > 0))
         return false;
 
+    /* A cursor has neither the prefix nor the delimiter, which decide what a folder is. So check
+     * that this request would list the cursor's last item as the same folder, or as the same key.
+     */
+    const size_t folder_bytes = range_query_common_prefix(range, cursor->last_key).size;
+    if (folder_bytes != (cursor->is_prefix ? cursor->last_key.size : 0))
+        return false;
+
     /* A cursor has the bound that the scan moves towards, and only a hash of the one behind it. */
     if (cursor->reverse)
         return (!given->start || varve_slice_compare(range->start, cursor->ahead) == 0) &&

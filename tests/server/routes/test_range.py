@@ -176,6 +176,14 @@ class Range(RangeCase):
 
         self.assertEqual(self.found(query), ["b0", "a0"])
 
+    def test_a_cursor_of_folders_is_refused_if_equal_bounds_replace_its_prefix(self):
+        """Without the prefix, the rest of the keys would be listed as one folder further up."""
+        cursor = self.scan(self.below() + "&delimiter=/&limit=1")["next_cursor"]
+        equal_bounds = "start=%s&end=%s0" % (self.prefix, self.prefix.removesuffix("/"))
+
+        self.refused("GET", "/kv/range?%s&delimiter=/&cursor=%s" % (equal_bounds, cursor), 400,
+                     code="invalid_cursor")
+
     def test_random_combinations_of_bounds_equal_the_model(self):
         base = "random-listings-"
         self.batch([{"op": "put", "key": key, "value": ""} for key in listings.keys_under(base)])
