@@ -104,13 +104,21 @@ enum varve_status stall_writes_failure(struct stall *stall)
     return recent ? status : VARVE_OK;
 }
 
+/* Returns the milliseconds since `since_us`, or 0 if that is 0. */
+static uint64_t elapsed_ms(struct stall *stall, uint64_t since_us)
+{
+    return since_us != 0 ? left_of(env_mono_us(stall->core->env), since_us) / 1000 : 0;
+}
+
+uint64_t stall_duration_ms(struct stall *stall)
+{
+    return elapsed_ms(stall, atomic_load(&stall->busy_since_us));
+}
+
 uint64_t stall_writes_wait_ms(struct stall *stall)
 {
-    uint64_t since_us = atomic_load(&stall->busy_since_us), now_us = env_mono_us(stall->core->env);
-    uint64_t queued_us = atomic_load(&stall->queued_since_us);
-    if (queued_us != 0 && (since_us == 0 || queued_us < since_us))
-        since_us = queued_us;
-    return since_us != 0 && now_us > since_us ? (now_us - since_us) / 1000 : 0;
+    return max_u64(stall_duration_ms(stall),
+                   elapsed_ms(stall, atomic_load(&stall->queued_since_us)));
 }
 
 static const char *cause_text(enum varve_stall_cause cause)

@@ -27,7 +27,7 @@ struct stall {
     _Atomic int debt_cause;         /* enum varve_stall_cause */
     _Atomic int stop_cause;         /* why the commit leader waits now, or VARVE_STALL_BY_NOTHING */
     _Atomic bool must_rotate;       /* the last group that stalled needed a new memtable */
-    _Atomic uint64_t busy_since_us; /* start of the commit group in progress; 0: there is none */
+    _Atomic uint64_t busy_since_us; /* since when writes wait and none has ended; 0: none waits */
     _Atomic uint64_t queued_since_us; /* since when queued writes have been waiting; 0: none */
     _Atomic int refusal;              /* enum varve_status of the last group, if it was refused */
     _Atomic uint64_t refused_us;      /* time of the last refusal */
@@ -67,8 +67,9 @@ void stall_account_group(struct stall *stall, enum varve_status status);
 
 /* Returns why writes are refused now, or VARVE_OK. */
 enum varve_status stall_writes_failure(struct stall *stall);
-/* Returns how long the current commit group has run or queued writes have waited, whichever is
- * longer. */
+/* Returns for how long writes have waited without any of them ending; 0 if none waits. */
+uint64_t stall_duration_ms(struct stall *stall);
+/* Returns stall_duration_ms, or how long queued writes have waited if that is longer. */
 uint64_t stall_writes_wait_ms(struct stall *stall);
 
 /* Stalls the caller until a background job ends, for at most 100 ms, and counts that as a write

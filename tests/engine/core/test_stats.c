@@ -371,7 +371,7 @@ static struct {
     unsigned flags;     /* ENV_OPEN_WRITE selects opens for writing, 0 all others */
     enum varve_status status;
     struct varve_db *looked_at;
-    uint64_t seen_wait_ms;
+    uint64_t seen_wait_ms, seen_stall_ms;
 } opening;
 
 static enum varve_status open_or_fail(struct env *env, const char *path, unsigned flags,
@@ -385,6 +385,7 @@ static enum varve_status open_or_fail(struct env *env, const char *path, unsigne
         clock_us += 7000000;
         varve_stats_read(opening.looked_at, &stats);
         opening.seen_wait_ms = stats.writes_wait_ms;
+        opening.seen_stall_ms = varve_stall_ms(opening.looked_at);
     }
     return meant && opening.status != VARVE_OK ? opening.status
                                                : disk_open(env, path, flags, ret_file);
@@ -400,6 +401,7 @@ static void expect_writes(struct fixture *f, enum varve_status put, enum varve_s
     struct varve_stats stats = rig_stats(f->db);
     ck_assert_int_eq(stats.writes_failure, failure);
     ck_assert_uint_eq(stats.writes_wait_ms, 0);
+    ck_assert_uint_eq(varve_stall_ms(f->db), 0);
 }
 
 static void opening_fixture_init(struct fixture *f, size_t trigger, size_t stop)
@@ -487,7 +489,7 @@ static void count_delivered(struct varve_write_receiver *receiver, struct varve_
 }
 
 /* The reported wait includes the time in the write queue. Opening a log segment takes 7 s here, and
- * the last requests stay queued during several such opens. */
+ * the last requests stay queued during several such opens. A stall ends with each commit. */
 TEST(writes_waiting_in_the_queue_are_reported)
 {
     enum { REQUESTS = 12 };
@@ -514,6 +516,7 @@ TEST(writes_waiting_in_the_queue_are_reported)
     varve_write_async_list(f.db, requests);
     ck_assert_uint_eq(delivered_count, REQUESTS);
     ck_assert_uint_ge(opening.seen_wait_ms, 14000);
+    ck_assert_uint_eq(opening.seen_stall_ms, 7000);
     opening.looked_at = NULL;
     for (size_t i = 0; i < REQUESTS; i++)
         varve_batch_free(requests[i].batch);

@@ -328,6 +328,26 @@ TEST(a_full_queue_is_busy)
     free(world);
 }
 
+/* The commit thread also does housekeeping, which may hang on the disk while a write is queued. */
+TEST(a_write_is_stalled_even_if_no_commit_group_has_begun)
+{
+    struct world *world = must_calloc(1, sizeof *world);
+    struct varve_write_request request = {0};
+    world_open(world, /* stepped */ false);
+    request_init(&request, "a");
+    request.receiver = &world->receiver;
+
+    must_ok(commit_submit(&world->commit, &request)); /* the commit thread does not run yet */
+    ck_assert_uint_ne(atomic_load(&world->stall.busy_since_us), 0);
+    must_ok(commit_start(&world->commit));
+    commit_stop(&world->commit);
+
+    ck_assert_uint_eq(atomic_load(&world->stall.busy_since_us), 0);
+    varve_batch_free(request.batch);
+    world_close(world);
+    free(world);
+}
+
 struct writer {
     pthread_t thread;
     struct world *world;
