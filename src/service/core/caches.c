@@ -158,6 +158,25 @@ void caches_hold(struct caches *caches, struct cache_waiter *waiter)
     mutex_unlock(&caches->mu.lock);
 }
 
+/* Unlinks the waiter at `link`, and sends its request back. The waiter then belongs to its event
+ * loop, and must not be touched. */
+static void release_waiter_locked(struct cache_waiter **link)
+{
+    struct varve_write_request *request = (*link)->request;
+    *link = (*link)->next;
+    request->status = VARVE_OK;
+    request->next = NULL;
+    request->receiver->deliver(request->receiver, request);
+}
+
+void caches_release_all(struct caches *caches)
+{
+    mutex_lock(&caches->mu.lock);
+    while (caches->mu.waiters != NULL)
+        release_waiter_locked(&caches->mu.waiters);
+    mutex_unlock(&caches->mu.lock);
+}
+
 void caches_set_overfull(struct caches *caches, uint32_t overfull)
 {
     const uint64_t now_ms = monotonic_ms();
@@ -171,15 +190,8 @@ void caches_set_overfull(struct caches *caches, uint32_t overfull)
             link = &waiter->next;
             continue;
         }
-
-        /* Unlink the waiter, and send its request back. After the delivery the waiter belongs to
-         * its event loop, and must not be touched. */
-        struct varve_write_request *request = waiter->request;
-        *link = waiter->next;
         waiter->outcome = has_room ? CACHE_ADMITTED : CACHE_OVERDUE;
-        request->status = VARVE_OK;
-        request->next = NULL;
-        request->receiver->deliver(request->receiver, request);
+        release_waiter_locked(link);
     }
     mutex_unlock(&caches->mu.lock);
 }

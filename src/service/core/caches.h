@@ -80,8 +80,10 @@ MUST_CHECK enum varve_status caches_admit_put(struct caches *caches, struct varv
                                               size_t value_bytes, struct cache_waiter *waiter);
 
 /* Holds a request whose put has paused. The caller has set `until_ms` (of monotonic_ms), `cancel`
- * and `request`. The request is delivered once, with VARVE_OK, when `outcome` has been set. */
+ * and `request`. The request is delivered once, with VARVE_OK, and then puts its key again. */
 void caches_hold(struct caches *caches, struct cache_waiter *waiter);
+/* Delivers all requests that are held, as if they had not waited. */
+void caches_release_all(struct caches *caches);
 
 /* For the evictor */
 

@@ -284,17 +284,21 @@ static void expire_queue_locked(struct quotas *quotas, struct quota_account *acc
     }
 }
 
+void quota_expire(struct quotas *quotas, enum resource resource, uint64_t now_ms)
+{
+    if (!quota_has_waiters(quotas, resource))
+        return;
+    mutex_lock(&quotas->mu.lock);
+    for (unsigned token = 0; token < quotas->mu.token_count; token++)
+        expire_queue_locked(quotas, &quotas->mu.pools[resource].accounts[token], now_ms);
+    serve_queues_locked(quotas, resource);
+    mutex_unlock(&quotas->mu.lock);
+}
+
 void quotas_expire(struct quotas *quotas, uint64_t now_ms)
 {
-    for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
-        if (quotas->waiting[resource] == 0)
-            continue;
-        mutex_lock(&quotas->mu.lock);
-        for (unsigned token = 0; token < quotas->mu.token_count; token++)
-            expire_queue_locked(quotas, &quotas->mu.pools[resource].accounts[token], now_ms);
-        serve_queues_locked(quotas, (enum resource)resource);
-        mutex_unlock(&quotas->mu.lock);
-    }
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++)
+        quota_expire(quotas, (enum resource)resource, now_ms);
 }
 
 /* Taking and giving back */

@@ -39,7 +39,9 @@
     X(RESPONSES, "response_bytes", "the memory limit for responses (responses_in_flight_bytes)")   \
     X(COMMITS, "commit_bytes", "the limit of large writes that wait for their commit")             \
     X(RANGE_TOMBSTONES, "range_tombstones",                                                        \
-      "the limit of deleted ranges that compaction has not removed yet")
+      "the limit of deleted ranges that compaction has not removed yet")                           \
+    X(WRITES, "writes",                                                                            \
+      "the limit of writes that wait for their commit (a quarter of max_connections)")
 
 enum resource {
 #define RESOURCE_ENUM(name, label, text) RESOURCE_##name,
@@ -47,6 +49,12 @@ enum resource {
 #undef RESOURCE_ENUM
         RESOURCE_COUNT
 };
+
+/* Returns whether writes keep the resource until their commit, so that a write stall uses it up. */
+static inline bool resource_is_held_by_writes(enum resource resource)
+{
+    return resource == RESOURCE_BODIES || resource >= RESOURCE_COMMITS;
+}
 
 /* Both return static text. */
 const char *resource_name(enum resource resource);
@@ -154,6 +162,8 @@ static inline void quota_reduce(struct quotas *quotas, enum resource resource,
 void quota_wait(struct quotas *quotas, struct quota_waiter *waiter);
 /* Ends the waits that are cancelled, or whose time is up. Call it regularly. */
 void quotas_expire(struct quotas *quotas, uint64_t now_ms);
+/* The same for one resource. With UINT64_MAX as `now_ms`, it ends all waits for that. */
+void quota_expire(struct quotas *quotas, enum resource resource, uint64_t now_ms);
 
 /* Returns whether a request waits because of what the reservation holds: one of the same token, or
  * one for which the whole resource has no room. */

@@ -62,9 +62,40 @@ static enum scheduler_action wait_for_slot(struct scheduler *scheduler)
     return SCHEDULER_FINISH;
 }
 
+static enum varve_status refuse_for_stall(struct work *work)
+{
+    work->is_refused_by_stall = true;
+    return VARVE_BUSY;
+}
+
+enum varve_status scheduler_admit_write(struct scheduler *scheduler)
+{
+    struct service *service = scheduler->service;
+    if (service_stall_ms(service) >= LIMIT_STALL_MS)
+        return refuse_for_stall(scheduler->work);
+
+    /* While few connections are open, few writes can wait. That saves them the lock of the
+     * quotas. */
+    if (!service_is_crowded(service))
+        return VARVE_OK;
+    return work_reserve(scheduler->work, RESOURCE_WRITES, 1);
+}
+
+/* Returns whether a write stall keeps the request from getting the resource that it has been
+ * denied, and has lasted too long to be waited for. */
+static bool is_denied_by_stall(const struct scheduler *scheduler)
+{
+    return resource_is_held_by_writes(scheduler->work->waiter.resource) &&
+           service_stall_refuses_waits(scheduler->service);
+}
+
 static enum scheduler_action wait_for_resource(struct scheduler *scheduler,
                                                enum varve_status *status)
 {
+    if (is_denied_by_stall(scheduler)) {
+        *status = refuse_for_stall(scheduler->work);
+        return SCHEDULER_FINISH;
+    }
     if (scheduler->work->has_given_up) {
         *status = work_is_cancelled(scheduler->work) ? VARVE_CANCELLED : VARVE_BUSY;
         return SCHEDULER_FINISH;
@@ -145,9 +176,12 @@ static enum scheduler_action decide(struct scheduler *scheduler, enum retry_reas
             return SCHEDULER_RESTART; /* in a new time slice */
         return offload_reader(scheduler, SCHEDULER_TO_WORKER);
 
-    /* Writers have outrun the evictor. */
+    /* Writers have outrun the evictor. During a write stall, its deletes wait too. */
     case RETRY_CACHE_FULL:
-        return wait_for(scheduler, SCHEDULER_TO_CACHE);
+        if (!service_stall_refuses_waits(scheduler->service))
+            return wait_for(scheduler, SCHEDULER_TO_CACHE);
+        *status = refuse_for_stall(scheduler->work);
+        break;
 
     /* This node may not have all acknowledged writes yet, or may not serve the key just now. */
     case RETRY_BARRIER:
@@ -232,7 +266,7 @@ void scheduler_forget_conflicts(struct scheduler *scheduler)
 void scheduler_forget_waits(struct scheduler *scheduler)
 {
     scheduler->work->has_barrier = scheduler->work->needs_time = false;
-    scheduler->work->has_given_up = false;
+    scheduler->work->has_given_up = scheduler->work->is_refused_by_stall = false;
     routing_forget_waits(&scheduler->work->routing);
     scheduler->work->cache_waiter.outcome = CACHE_NOT_WAITED;
 }
@@ -330,6 +364,13 @@ static void hold_for_cache(struct scheduler *scheduler)
 void scheduler_hand_over(struct scheduler *scheduler)
 {
     struct service *service = scheduler->service;
+
+    /* These waits may be long, so a write gives its permit to others meanwhile. */
+    if (scheduler->destination == SCHEDULER_TO_CACHE ||
+        scheduler->destination == SCHEDULER_TO_SLOT ||
+        scheduler->destination == SCHEDULER_TO_WAIT_QUEUE)
+        work_release(scheduler->work, RESOURCE_WRITES);
+
     switch (scheduler->destination) {
     case SCHEDULER_TO_NOBODY: /* the request sleeps until somebody calls scheduler_deliver */
         break;
@@ -393,8 +434,11 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
         barrier_note_delivered(service_db(scheduler->service), scheduler->work, &scheduler->write);
 
     /* If the wait for a quota has failed, the next attempt fails instead of waiting again. */
-    if (origin == SCHEDULER_TO_WAIT_QUEUE)
+    if (origin == SCHEDULER_TO_WAIT_QUEUE) {
         scheduler->work->has_given_up = scheduler->write.status != VARVE_OK;
+        scheduler->work->is_refused_by_stall =
+            scheduler->write.status == VARVE_BUSY && is_denied_by_stall(scheduler);
+    }
 
     /* After a wait, the request starts again. The exception is a wait that was planned with
      * scheduler_plan_enqueue, which has no retry reason. */

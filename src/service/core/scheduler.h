@@ -89,10 +89,16 @@ void scheduler_init(struct scheduler *scheduler, struct service *service, struct
 
 /* Deciding */
 
+/* Decides whether the request may wait for a commit. Call it before the commit is planned, and pass
+ * a failure to scheduler_decide. VARVE_BUSY: writes have been stalled for long. VARVE_PAUSED: too
+ * many connections wait for commits already. */
+MUST_CHECK enum varve_status scheduler_admit_write(struct scheduler *scheduler);
+
 /* Decides what follows `*status` from a handler or from scheduler_take_back. Only VARVE_PAUSED,
  * VARVE_MOVED and VARVE_WOULD_BLOCK may let the request run again. With SCHEDULER_FINISH,
  * VARVE_MOVED is a refusal for the reason in `work->routing`, or is replaced by the failure of a
- * barrier. VARVE_BUSY then says that the request has not got the resource in `work->waiter`. */
+ * barrier. VARVE_BUSY then says that writes are stalled (`work->is_refused_by_stall`), or that the
+ * request has not got the resource in `work->waiter`. */
 MUST_CHECK enum scheduler_action scheduler_decide(struct scheduler *scheduler,
                                                   enum varve_status *status);
 

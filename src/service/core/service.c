@@ -13,6 +13,10 @@
  * large batches that wait for their commit. */
 #define STORE_MEMORY_FRACTION 8u
 
+#define STALL_LOG_PAUSE_MS_MAX 60000u
+/* A longer time between two ticks means that the process was paused. */
+#define TICK_GAP_MS_MAX 900u
+
 void service_init(struct service *service)
 {
     mutex_init(&service->mu.lock);
@@ -45,11 +49,76 @@ void service_set_store(struct service *service, struct varve_db *db)
     atomic_store_explicit(&service->db, db, memory_order_release);
 }
 
+/* Write stalls */
+
+uint64_t service_stall_ms(struct service *service)
+{
+    struct varve_db *db = service_db(service);
+    if (db == NULL)
+        return 0;
+
+    /* If the whole process was paused, as in the migration of a virtual machine, the commit in
+     * progress looks old, but is about to end. So only the time that ticks have seen counts. */
+    const uint64_t seen_ms = atomic_load_explicit(&service->seen_stall_ms, memory_order_relaxed);
+    return min_u64(varve_stall_ms(db), seen_ms + TICK_GAP_MS_MAX);
+}
+
+bool service_stall_refuses_waits(struct service *service)
+{
+    return service_stall_ms(service) >=
+           (service_is_crowded(service) ? LIMIT_SHORT_STALL_MS : LIMIT_STALL_MS);
+}
+
+/* Updates `seen_stall_ms`. Logs when a stall begins to refuse all writes, that it lasts, and when
+ * it has ended. */
+static void track_write_stall(struct service *service)
+{
+    /* The store is asked under the lock, so that only the end of a stall makes its time fall. */
+    mutex_lock(&service->mu.lock);
+    const uint64_t now_ms = monotonic_ms(), before_ms = atomic_load(&service->seen_stall_ms);
+    const uint64_t passed_ms = min_u64(now_ms - service->mu.ticked_ms, TICK_GAP_MS_MAX);
+    const uint64_t stall_ms = min_u64(service_stall_ms(service), before_ms + passed_ms);
+    atomic_store(&service->seen_stall_ms, stall_ms);
+    service->mu.ticked_ms = now_ms;
+
+    /* Each line doubles the pause before the next one, up to STALL_LOG_PAUSE_MS_MAX. */
+    const uint64_t logged_ms = service->mu.logged_stall_ms;
+    const bool has_ended = stall_ms < logged_ms;
+    const bool is_due = stall_ms >= LIMIT_STALL_MS &&
+                        stall_ms >= logged_ms + min_u64(logged_ms, STALL_LOG_PAUSE_MS_MAX);
+    if (has_ended || is_due)
+        service->mu.logged_stall_ms = is_due ? stall_ms : 0;
+    mutex_unlock(&service->mu.lock);
+
+    if (has_ended)
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "the write stall has ended after %" PRIu64 " s, and writes are accepted again",
+                     before_ms / 1000);
+    if (is_due)
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "writes are %sstalled: none has been committed for %" PRIu64
+                     " s, so new ones are refused; check the disk",
+                     logged_ms != 0 ? "still " : "", stall_ms / 1000);
+}
+
+/* Sends back all writes that wait for their turn to be submitted, so that they are refused. */
+static void end_waits_of_writes(struct service *service)
+{
+    for (enum resource resource = 0; resource < RESOURCE_COUNT; resource++) {
+        if (resource_is_held_by_writes(resource))
+            quota_expire(&service->quotas, resource, UINT64_MAX);
+    }
+    caches_release_all(&service->caches);
+}
+
 void service_tick(struct service *service, uint64_t now_ms)
 {
     if (service_db(service) != NULL)
         tombstones_count(&service->tombstones, service_db(service));
     quotas_expire(&service->quotas, now_ms);
+    track_write_stall(service);
+    if (service_stall_refuses_waits(service))
+        end_waits_of_writes(service);
 }
 
 void service_submit(struct service *service, struct varve_write_request *list,
@@ -84,7 +153,8 @@ static void set_quota_limits(struct service *service, const struct settings *set
 {
     const struct service_config *config = &settings->config;
     struct quotas *quotas = &service->quotas;
-    quotas_set_shared(quotas, settings->tokens != NULL && token_list_count(settings->tokens) > 1);
+    const bool is_shared = settings->tokens != NULL && token_list_count(settings->tokens) > 1;
+    quotas_set_shared(quotas, is_shared);
     for (size_t i = 0; settings->tokens != NULL && i < token_list_count(settings->tokens); i++)
         quotas_add_token(quotas, token_list_at(settings->tokens, i)->name);
 
@@ -93,6 +163,12 @@ static void set_quota_limits(struct service *service, const struct settings *set
     const size_t connections = service_connections_max(service, config);
     quotas_set_limit(quotas, RESOURCE_CONNECTIONS, connections);
     quotas_set_limit(quotas, RESOURCE_SUBSCRIBERS, connections * 3 / 4);
+
+    /* Waiting writes leave a quarter of a token's connections to its readers. Half of them need no
+     * permit, and a quarter get one. With several tokens, each has only half of both limits. */
+    atomic_store(&service->uncrowded_connections, connections / (is_shared ? 4 : 2));
+    quotas_set_limit(quotas, RESOURCE_WRITES, max_u64(connections / 4, 1));
+
     quotas_set_limit(quotas, RESOURCE_STREAMS, config->max_streams);
     quotas_set_limit(quotas, RESOURCE_SCANS, config->max_streams);
 

@@ -58,7 +58,10 @@ struct service {
     struct {
         struct mutex lock;
         struct settings *settings; /* holds a reference */
+        uint64_t ticked_ms;        /* when service_tick last ran */
+        uint64_t logged_stall_ms;  /* how long the stall had lasted at its last line in the log */
     } mu;
+    _Atomic uint64_t seen_stall_ms; /* service_stall_ms at the last tick; written under `mu.lock` */
     _Atomic(struct settings *) settings_now; /* equals mu.settings; to detect changes lock-free */
     /* Copies of two settings, for worker threads, which hold no reference to the settings. */
     _Atomic size_t max_body_bytes, request_timeout_ms;
@@ -104,7 +107,8 @@ struct service {
     uint64_t memory_limit;
 
     _Atomic size_t connections; /* open sockets of all event loops, also those that are refused */
-    _Atomic size_t shared_connections; /* of the loops that share systemd's listener */
+    _Atomic size_t uncrowded_connections; /* with more of those, the server is crowded */
+    _Atomic size_t shared_connections;    /* of the loops that share systemd's listener */
     struct quotas quotas;
     struct tombstones tombstones;
 };
@@ -116,8 +120,8 @@ void service_deinit(struct service *service);
 /* Publishes the store, once it is open. */
 void service_set_store(struct service *service, struct varve_db *db);
 
-/* Ends the waits for a quota that are overdue, or for which the store has made room. Each event
- * loop calls this twice a second. */
+/* Ends the waits for a quota that are overdue, for which the store has made room, or that a write
+ * stall makes pointless, and logs long stalls. Each event loop calls this twice a second. */
 void service_tick(struct service *service, uint64_t now_ms);
 
 /* Replaces the current settings. Takes ownership of the reference. One thread at a time. */
@@ -145,6 +149,19 @@ static inline struct varve_db *service_db(struct service *service)
 {
     return atomic_load_explicit(&service->db, memory_order_acquire);
 }
+
+/* Returns whether so many connections are open that waiting writes could use up the rest. */
+static inline bool service_is_crowded(struct service *service)
+{
+    return atomic_load_explicit(&service->connections, memory_order_relaxed) >
+           atomic_load_explicit(&service->uncrowded_connections, memory_order_relaxed);
+}
+
+/* Returns for how long writes have waited without any of them ending; 0 if none waits. */
+uint64_t service_stall_ms(struct service *service);
+/* Returns whether writes have been stalled for so long that none may wait for its turn to be
+ * submitted. "Write stalls" in README.md has the rule. */
+bool service_stall_refuses_waits(struct service *service);
 
 /* Returns whether this is a node that has not been ready yet. It serves only stale reads. */
 static inline bool service_is_joining(struct service *service)

@@ -15,6 +15,8 @@ void work_explain(const struct work *work, enum varve_status status, char *text,
         snprintf(text, size,
                  "the key belongs to a cache that is above its size (setting cache), and eviction "
                  "does not keep up; try again later");
+    } else if (status == VARVE_BUSY && work->is_refused_by_stall) {
+        snprintf(text, size, "writes are stalled, so nothing was written; try again later");
     }
 }
 

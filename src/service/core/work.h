@@ -83,6 +83,7 @@ struct work {
     struct quota_waiter waiter; /* what it has last been denied */
     bool has_given_up;          /* its wait in a queue has ended without success */
     bool must_enqueue;          /* work_check pauses for `waiter` instead of for the budget */
+    bool is_refused_by_stall;   /* its VARVE_BUSY is due to a write stall */
 };
 
 /* Begins a time slice or a step, with a new budget. */
@@ -142,10 +143,16 @@ MUST_CHECK static inline enum varve_status work_check(struct work *work)
 }
 
 /* Replaces `text`, which describes the request's failure with `status`, if the request has a more
- * exact reason: its token's prefix, or a cache that is too full. */
+ * exact reason: its token's prefix, a cache that is too full, or a write stall. */
 void work_explain(const struct work *work, enum varve_status status, char *text, size_t size);
 
 /* Shared resources */
+
+/* Returns whether the request's VARVE_BUSY is due to the limit of the resource in `waiter`. */
+static inline bool work_lacks_resource(const struct work *work)
+{
+    return work->has_given_up && !work->is_refused_by_stall;
+}
 
 /* Makes the request hold at least `amount` of the resource, charged to its token. VARVE_PAUSED: it
  * has to wait in a queue for that. It keeps what it holds when it is restarted. */

@@ -302,7 +302,8 @@ enum exchange_outcome exchange_parse(struct exchange *exchange, exchange_task_fn
 /* Like exchange_work, on a scanner. */
 enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn *task,
                                     exchange_then_fn *then);
-/* Commits the sealed transaction. exchange_revision then returns its revision. */
+/* Commits the sealed transaction. exchange_revision then returns its revision. Without calling
+ * `then`, it may instead refuse the request because of a write stall, or restart it. */
 enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then);
 /* After work_reserve has paused: waits in a queue, as scheduler_plan_enqueue says. */
 enum exchange_outcome exchange_enqueue(struct exchange *exchange, uint64_t until_ms,

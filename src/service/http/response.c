@@ -205,14 +205,27 @@ static bool add_problem_headers(struct MHD_Response *out, const struct exchange 
            add_header(out, "Accept-Encoding", "identity");
 }
 
-/* Adds "Connection: close" or Keep-Alive. A server that shuts down closes the connection too, so
- * that the next request goes to another. */
+/* Returns whether the connection is closed after this response. */
+static bool closes_connection(const struct exchange *exchange)
+{
+    struct service *service = exchange->loop->service;
+
+    /* A server that shuts down wants the next request to go to another. */
+    if (service_state(service) == SERVICE_DRAINING || connection_is_out_of_tries(exchange->peer))
+        return true;
+    if (!exchange->has_problem)
+        return false;
+
+    /* The connection of a refused write would otherwise still keep a reader out. */
+    if (exchange->work.is_refused_by_stall && service_is_crowded(service))
+        return true;
+    return problem_closes(&exchange->problem);
+}
+
+/* Adds "Connection: close" or Keep-Alive. */
 static bool add_connection_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
-    const bool closes = (exchange->has_problem && problem_closes(&exchange->problem)) ||
-                        connection_is_out_of_tries(exchange->peer) ||
-                        service_state(exchange->loop->service) == SERVICE_DRAINING;
-    if (closes)
+    if (closes_connection(exchange))
         return add_header(out, "Connection", "close");
     return add_keep_alive(out, exchange);
 }

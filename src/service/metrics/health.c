@@ -8,10 +8,8 @@
 
 #include "base/minmax.h"
 #include "os/thread_pool.h"
+#include "service/config/limits.h"
 #include "service/metrics/metrics.h"
-
-/* A wait of this length makes clients time out, so the service then counts as stalled. */
-#define HEALTH_WAIT_MS_MAX 5000u
 
 static const struct {
     const char *name;
@@ -50,7 +48,7 @@ static void report_store_fault(const struct varve_stats *stats, bool is_node, st
         health->state = stats->writes_failure == VARVE_NO_SPACE ? HEALTH_NO_SPACE : HEALTH_STALLED;
         snprintf(health->reason, sizeof health->reason, "writes are refused: %s",
                  varve_status_text(stats->writes_failure));
-    } else if (stats->writes_wait_ms >= HEALTH_WAIT_MS_MAX) {
+    } else if (stats->writes_wait_ms >= LIMIT_STALL_MS) {
         health->state = HEALTH_STALLED;
         bool stopped = stats->stall == VARVE_STALL_STOPPED;
         snprintf(health->reason, sizeof health->reason, "writes have waited for %" PRIu64 " s%s%s",
@@ -71,13 +69,13 @@ static void report_store_fault(const struct varve_stats *stats, bool is_node, st
 
 /* Returns whether reads are stuck on the disk, and then marks `health` as stalled. The threads of
  * both pools wait only for the disk, and do a bounded amount of work at a time, so a job that has
- * run for HEALTH_WAIT_MS_MAX must be blocked there. */
+ * run for LIMIT_STALL_MS must be blocked there. */
 static bool report_stalled_reads(struct service *service, struct health *health)
 {
     uint64_t work_ms = thread_pool_busy_ms(service->workers);
     uint64_t scan_ms = thread_pool_busy_ms(service->scanners);
     uint64_t wait_ms = max_u64(work_ms, scan_ms);
-    if (wait_ms < HEALTH_WAIT_MS_MAX)
+    if (wait_ms < LIMIT_STALL_MS)
         return false;
 
     /* If the service is unhealthy already, keep that reason, which is more specific. */

@@ -115,6 +115,7 @@ struct session {
     bool lacks_reply_memory; /* the next command waits in a queue once the client has read enough */
     bool is_writable;        /* session_send has stopped although the socket may take more */
     bool close_after_reply;  /* close the connection after its replies have been sent */
+    bool close_when_idle;    /* the same, once all commands that have arrived are served */
     size_t served;           /* served commands not yet added to the metrics */
 
     /* for service/resp/command_log.h */

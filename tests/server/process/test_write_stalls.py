@@ -1,0 +1,261 @@
+"""While a sync hangs, writes wait or are refused, and readers are served, on both ports. "Write
+stalls" in src/service/core/README.md has the rules."""
+
+import contextlib
+import json
+import os
+import re
+import unittest
+
+import pytest
+
+from harness import Daemon, ProtocolError, free_port, make_request
+from nemesis import ALWAYS, Switches
+from resp import ReplyError, Resp, pack
+from tokens import digest, write_private
+
+pytestmark = pytest.mark.concurrent
+
+CONNECTIONS = 64
+STALLED = "writes are stalled, so nothing was written"
+
+
+class StallCase(unittest.TestCase):
+    def start(self, *args, tokens=()):
+        """Starts a server that syncs each write, with the key "setting". Clients use the first of
+        `tokens`. No wait ends by a timeout."""
+        self.resp_port = free_port()
+        self.daemon = Daemon(["--resp-listen=127.0.0.1:%d" % self.resp_port, "--sync=true",
+                              "--max-connections=%d" % CONNECTIONS, "--request-timeout=1h",
+                              "--idle-timeout=1h", *args])
+        self.addCleanup(self.daemon.remove)
+        self.switches = Switches(self.daemon.dir)
+        self.daemon.env = self.switches.env()
+
+        self.token = tokens[0] if tokens else None
+        self.headers = [("Authorization", "Bearer " + self.token)] if tokens else []
+        if tokens:
+            lines = ("%s read,write %s\n" % (name, digest(name)) for name in tokens)
+            write_private(self.daemon.dir + "/tokens", "".join(lines))
+            self.daemon.args += ["--token-file", self.daemon.dir + "/tokens"]
+
+        self.daemon.start()
+        self.assertEqual(self.request("PUT", "/raw/setting", b"on").status, 200)
+
+    def request(self, method, target, body=None):
+        return self.daemon.request(method, target, body, self.headers)
+
+    def connect(self):
+        return self.enterContext(self.daemon.connect())
+
+    def resp(self):
+        conn = self.enterContext(Resp(self.resp_port))
+        if self.token:
+            conn.call("auth", self.token)
+        return conn
+
+    def send_put(self, key, value=b"v"):
+        """Returns the connection, from which the response has not been read."""
+        conn = self.connect()
+        conn.send(make_request("PUT", "/raw/" + key, value, self.headers))
+        return conn
+
+    def send_set(self, key):
+        conn = self.resp()
+        conn.send(pack("set", key, "v"))
+        return conn
+
+    def hang_in_sync(self):
+        """Returns the connection of a put of the key "first", whose sync hangs."""
+        self.addCleanup(self.switches.clear)
+        self.switches.set("sync_hangs", ALWAYS)
+        conn = self.send_put("first")
+        self.daemon.until(self.switches.failed, "the sync hangs")
+        return conn
+
+    def wait_for_long_stall(self):
+        self.daemon.until(lambda: self.request("GET", "/health").json()["status"] == "stalled",
+                          "the stall is reported")
+
+    def stored_keys(self, prefix):
+        page = self.request("GET", "/kv/range?limit=1000&keys_only=true&prefix=" + prefix).json()
+        return {item["key"] for item in page["items"]}
+
+
+class LongStall(StallCase):
+    def test_new_writes_are_refused_and_write_nothing_while_queued_ones_keep_their_result(self):
+        self.start()
+        first = self.hang_in_sync()
+        self.wait_for_long_stall()
+
+        batch = json.dumps({"ops": [{"op": "put", "key": "new/batch", "value": ""}]})
+        http, redis = self.connect(), self.resp()
+        answers = [http.request("PUT", "/raw/new/small", b"v"),
+                   http.request("PUT", "/raw/new/large", bytes(2 << 20)),
+                   http.request("POST", "/kv/batch", batch, [("Content-Type", "application/json")]),
+                   http.request("LOCK", "/raw/new/lock", b"v"),
+                   http.request("DELETE", "/raw/setting"),
+                   http.request("DELETE", "/kv?prefix=set")]
+        replies = redis.pipeline([("set", "new/set", "v"), ("incr", "new/incr"), ("del", "setting"),
+                                  ("multi",), ("set", "new/exec", "v"), ("exec",),
+                                  ("get", "setting")])
+        read = http.request("GET", "/raw/setting")
+        self.switches.clear()
+
+        for answer in answers:
+            self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"), answer)
+            self.assertEqual(answer.header("Retry-After"), "1")
+            self.assertIn(STALLED, answer.json()["detail"])
+        refusal = "BUSY %s; try again later" % STALLED
+        self.assertEqual([reply if isinstance(reply, bytes) else str(reply) for reply in replies],
+                         [refusal, refusal, refusal, "OK", "QUEUED", refusal, b"on"])
+        self.assertEqual(read.body, b"on")
+        self.assertEqual(first.response().status, 200)
+        self.assertEqual(self.stored_keys(""), {"first", "setting"})
+
+    def test_writes_are_accepted_as_soon_as_the_stall_has_ended(self):
+        self.start()
+        first = self.hang_in_sync()
+        self.wait_for_long_stall()
+
+        self.switches.clear()
+        self.assertEqual(first.response().status, 200)
+
+        self.assertEqual(self.request("PUT", "/raw/k", b"v").status, 200)
+        self.assertEqual(self.resp().call("set", "k", "v"), "OK")
+
+    def test_the_log_says_when_a_stall_begins_that_it_lasts_and_when_it_ends(self):
+        self.start()
+        self.hang_in_sync()
+
+        self.daemon.log_lines("writes are still stalled")
+        self.switches.clear()
+        self.daemon.log_lines("the write stall has ended")
+
+        # Each event loop checks the stall, but only one of them logs it.
+        lines = re.findall("writes are (?:still )?stalled|stall has ended", self.daemon.log())
+        self.assertEqual(lines[0], "writes are stalled")
+        self.assertEqual(set(lines[1:-1]), {"writes are still stalled"})
+
+    def test_a_large_write_that_waits_for_the_memory_of_stalled_ones_is_refused(self):
+        """It would otherwise wait for request_timeout."""
+        self.start("--max-body-bytes=1MiB", "--bodies-in-flight-bytes=1MiB")
+        self.hang_in_sync()
+
+        # The memory for bodies has room for only one of these.
+        conns = [self.send_put("large/%d" % number, bytes(900 << 10)) for number in range(2)]
+        refused = self.daemon.until(lambda: [conn for conn in conns if conn.peek()], "a response")
+
+        self.assertIn(STALLED, refused[0].response().json()["detail"])
+
+
+class PausedProcess(StallCase):
+    @pytest.mark.races_timer
+    def test_a_pause_of_the_whole_process_is_no_stall(self):
+        self.start()
+        first, conn = self.hang_in_sync(), self.connect()
+
+        # To the server, a pause is a jump of the uptime. This one is far longer than 5 s.
+        self.switches.set("uptime_lost", -9000)
+        conn.send(make_request("PUT", "/raw/second", b"v"))
+        self.daemon.until(lambda: self.request("GET", "/health").json()["status"] == "stalled")
+        self.switches.set("sync_hangs", 0)
+
+        self.assertEqual((first.response().status, conn.response().status), (200, 200))
+
+
+class CrowdedServer(StallCase):
+    """More writers arrive in a stall's first second than may wait."""
+
+    def send_writes(self, send, count):
+        """Returns a connection for each key that `send` has been called with."""
+        return {key: send(key) for key in ("crowd/%d" % number for number in range(count))}
+
+    def wait_until_refused(self, conns, count):
+        """Waits until `count` of the connections have a response."""
+        self.daemon.until(lambda: sum(bool(conn.peek()) for conn in conns.values()) >= count,
+                          "%d writes are refused" % count)
+
+    def check_readers_are_served(self):
+        def read():
+            with contextlib.suppress(OSError, ProtocolError, ReplyError), \
+                    self.daemon.connect() as http, self.resp() as redis:
+                return (http.request("GET", "/raw/setting", None, self.headers).body == b"on" and
+                        redis.call("get", "setting") == b"on")
+            return False
+
+        self.daemon.until(read, "new readers are served on both ports")
+
+    def test_http_writes_keep_only_three_quarters_of_the_connections(self):
+        self.start()
+        self.hang_in_sync()
+        conns = self.send_writes(self.send_put, CONNECTIONS - 1)
+
+        self.wait_until_refused(conns, CONNECTIONS // 4)
+        self.check_readers_are_served()
+        self.switches.clear()
+
+        answers = {key: conn.response() for key, conn in conns.items()}
+        written = {key for key, answer in answers.items() if answer.status == 200}
+        self.assertEqual(self.stored_keys("crowd/"), written)
+        for key in answers.keys() - written:
+            self.assertEqual(answers[key].json()["code"], "busy")
+
+    def test_redis_writes_keep_only_three_quarters_of_the_connections(self):
+        self.start()
+        self.hang_in_sync()
+        conns = self.send_writes(self.send_set, CONNECTIONS - 1)
+
+        self.wait_until_refused(conns, CONNECTIONS // 4)
+        self.check_readers_are_served()
+        self.switches.clear()
+
+        replies = {key: str(conn.reply(raises=False)) for key, conn in conns.items()}
+        written = {key for key, reply in replies.items() if reply == "OK"}
+        self.assertEqual(self.stored_keys("crowd/"), written)
+        for key in replies.keys() - written:
+            self.assertIn("BUSY " + STALLED, replies[key])
+
+    def test_writes_leave_their_own_token_connections_to_read(self):
+        """With several tokens, each may have only half of the connections."""
+        self.start(tokens=("app", "other"))
+        self.hang_in_sync()
+        conns = self.send_writes(self.send_put, CONNECTIONS // 2 - 1)
+
+        self.wait_until_refused(conns, CONNECTIONS // 2 // 4)
+
+        self.check_readers_are_served()
+
+    def test_abandoned_writes_do_not_use_up_the_connections(self):
+        self.start()
+        self.hang_in_sync()
+
+        for conn in self.send_writes(self.send_put, CONNECTIONS - 1).values():
+            conn.close()
+
+        self.check_readers_are_served()
+
+    @pytest.mark.races_timer
+    def test_the_share_applies_before_all_writes_are_refused(self):
+        self.start()
+        self.hang_in_sync()
+        conns = self.send_writes(self.send_put, CONNECTIONS - 1)
+
+        self.wait_until_refused(conns, CONNECTIONS // 4)
+
+        self.assertEqual(self.request("GET", "/health").json()["status"], "ok")
+
+
+@pytest.mark.races_timer
+class SlowDisk(StallCase):
+    def test_a_bulk_load_sees_no_error_however_long_its_queue_is(self):
+        """No commit takes a second, so this is no stall."""
+        self.start()
+        self.switches.set("sync_slow", ALWAYS)
+
+        # Each of these is a commit group of its own, whose sync takes 0.1 s. So the last ones wait
+        # for over 5 s, and most first wait for a permit or for memory.
+        value = os.urandom(600 << 10)
+        conns = [self.send_put("bulk/%d" % number, value) for number in range(CONNECTIONS - 4)]
+
+        self.assertEqual({conn.response().status for conn in conns}, {200})
