@@ -322,6 +322,11 @@ static struct MHD_Response *make_body(struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
     const bool has_length = response->length != 0 && response->length != RESPONSE_LENGTH_UNKNOWN;
+
+    /* libmicrohttpd always states a length. In a 304 that must be 0, or Node's fetch waits for so
+     * many bytes, and never uses the connection again. */
+    if (response->status == HTTP_NOT_MODIFIED)
+        return MHD_create_response_from_buffer(0, NULL, MHD_RESPMEM_PERSISTENT);
     if (response->streams)
         return MHD_create_response_from_callback(has_length ? response->length : MHD_SIZE_UNKNOWN,
                                                  STREAM_BLOCK_BYTES, read_stream, exchange, NULL);

@@ -77,6 +77,22 @@ class NotModified(Case):
                 self.assertEqual(conn.response().status, 304)
                 self.assertEqual(conn.response().status, 200)
 
+    def test_a_304_announces_no_body_and_keeps_its_connection(self):
+        """Node's fetch would wait for that body, and open a new connection for each poll."""
+        self.put(self.key("long"), b"t" * 100000)  # too long to be encoded just for its length
+        targets = ["/kv/%s%s%s" % (self.prefix, name, query) for name in ("", "long")
+                   for query in ("", "?raw", "?encoding=utf8")]
+        targets += ["/raw/" + self.prefix, "/kv/range?prefix=" + self.prefix]
+
+        with self.connect() as conn:
+            for target in targets:
+                known = [("If-None-Match", conn.request("GET", target).header("ETag"))]
+                for method in ("GET", "HEAD"):
+                    answer = conn.request(method, target, None, known)
+
+                    self.assertEqual((answer.status, answer.header("Content-Length")), (304, "0"))
+                    self.assertFalse(answer.says_close(), (method, target))
+
     def test_tag_changes_with_each_write(self):
         tags = set()
         for _ in range(10):
@@ -127,14 +143,11 @@ class HeadBesideGet(Case):
                 for query in ("", "?raw", "?encoding=utf8"):
                     full = self.request("GET", "/kv/" + self.prefix + query)
                     head = self.request("HEAD", "/kv/" + self.prefix + query)
-                    same = self.request("GET", "/kv/" + self.prefix + query,
-                                        headers=[("If-None-Match", full.header("ETag"))])
-                    self.assertEqual((head.status, same.status), (200, 304))
+                    self.assertEqual(head.status, 200)
                     length = str(len(full.body))
                     if size > 10000 and "utf8" in query:
                         length = None
-                    for answer in (head, same):
-                        self.assertEqual(answer.header("Content-Length"), length, (size, query))
+                    self.assertEqual(head.header("Content-Length"), length, (size, query))
 
     def test_ranges(self):
         for number in range(3):
