@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import re
+import time
 import unittest
 
 import pytest
@@ -21,7 +22,7 @@ STALLED = "writes are stalled, so nothing was written"
 
 
 class StallCase(unittest.TestCase):
-    def start(self, *args, tokens=()):
+    def start(self, *args, tokens=(), tls=False):
         """Starts a server that syncs each write, with the key "setting". Clients use the first of
         `tokens`. No wait ends by a timeout."""
         self.resp_port = free_port()
@@ -31,6 +32,8 @@ class StallCase(unittest.TestCase):
         self.addCleanup(self.daemon.remove)
         self.switches = Switches(self.daemon.dir)
         self.daemon.env = self.switches.env()
+        if tls and not self.daemon.tls:
+            self.daemon.use_tls()
 
         self.token = tokens[0] if tokens else None
         self.headers = [("Authorization", "Bearer " + self.token)] if tokens else []
@@ -49,7 +52,7 @@ class StallCase(unittest.TestCase):
         return self.enterContext(self.daemon.connect())
 
     def resp(self):
-        conn = self.enterContext(Resp(self.resp_port))
+        conn = self.enterContext(Resp(self.resp_port, self.daemon.tls))
         if self.token:
             conn.call("auth", self.token)
         return conn
@@ -244,6 +247,52 @@ class CrowdedServer(StallCase):
         self.wait_until_refused(conns, CONNECTIONS // 4)
 
         self.assertEqual(self.request("GET", "/health").json()["status"], "ok")
+
+
+class ReadyResponses(StallCase):
+    """They go out while a write on the same event loop waits for its sync."""
+
+    # More than the kernel buffers for a connection, and than the server sends in one time slice.
+    LARGE = os.urandom(12 << 20)
+
+    def start_with_large_value(self, **options):
+        self.start("--http-threads=1", **options)
+        self.assertEqual(self.request("PUT", "/raw/large", self.LARGE).status, 200)
+
+    @pytest.mark.races_timer
+    def test_a_response_over_tls_does_not_wait_between_its_records(self):
+        self.start_with_large_value(tls=True)
+        reader = self.connect()
+        self.hang_in_sync()
+
+        # A range this small is served from memory on the event loop. It takes 25 TLS records.
+        began = time.monotonic()
+        answer = reader.request("GET", "/raw/large", None, [("Range", "bytes=0-399999")])
+
+        # A loop that sleeps between two records sends four a second.
+        self.assertEqual(answer.body, self.LARGE[:400000])
+        self.assertLess(time.monotonic() - began, 2)
+
+    def test_a_redis_reply_does_not_wait_for_the_commit_of_another_client(self):
+        self.start_with_large_value()
+        self.addCleanup(self.switches.clear)
+        self.switches.set("sync_hangs", ALWAYS)
+        self.send_set("other")
+        self.daemon.until(self.switches.failed, "the sync hangs")
+
+        conn = self.resp()
+        conn.send(pack("get", "large") + pack("set", "own", "v"))
+
+        self.assertEqual(conn.reply(), self.LARGE)
+
+    def test_a_redis_reply_does_not_wait_for_the_commit_of_a_later_command(self):
+        self.start_with_large_value()
+        self.hang_in_sync()
+
+        conn = self.resp()
+        conn.send(pack("get", "large") + pack("set", "own", "v"))
+
+        self.assertEqual(conn.reply(), self.LARGE)
 
 
 @pytest.mark.races_timer
