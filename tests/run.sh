@@ -84,6 +84,14 @@ fetch_server() {
         mv build-tools/package/usr/*bin/* build-tools && rm -r build-tools/package
 }
 
+# An extracted HAProxy needs the libraries that its package depends on.
+fetch_haproxy() {
+    command -v haproxy >/dev/null && return 0
+    # shellcheck disable=SC2046 # a list of names
+    fetch_server haproxy &&
+        install_packages $(apt-cache depends haproxy | sed -n 's/^ *Depends: \(lib.*\)/\1/p')
+}
+
 has_node() {
     command -v npm >/dev/null &&
         node -e 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)' 2>/dev/null
@@ -409,6 +417,7 @@ install_tools() {
         fi
         if is_in "$part" "integration coverage"; then
             fetch_server nginx && install_node_tools || return 1
+            [ "$suite" = gate ] || fetch_haproxy || return 1
         fi
     done
 }

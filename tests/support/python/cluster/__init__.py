@@ -11,11 +11,13 @@ A Site has Groups, a Group has Machines, and a Machine has a Node (varved) and a
     site.py        Site, Group and Machine
     node.py        Node, and the connections to it
     etcd.py        a node's child, and the separate etcd that a few tests need
+    balancer.py    the guide's HAProxy, and clients that keep their connections to it
     commands.py    varve and varve-tool, as an operator runs them
     slots.py       the maps of a sharded store
     isolation.py   namespaces for host names and links, and disks that can lose power
 """
 
+from .balancer import Balancer, KeepAliveWriters
 from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, node_tool, start_varve, varve
 from .etcd import DAMAGES, QUIET_DAMAGES, EtcdProcess
 from .isolation import Disk, call

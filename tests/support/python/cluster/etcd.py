@@ -172,6 +172,9 @@ class Child(Member):
         until(self.is_deaf, "the peer port is deaf")
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
 
+    def receives_snapshot(self):
+        return bool(glob.glob(self.data_dir + "/member/snap/tmp*"))
+
     def old_data(self):
         """The folders that have been put aside."""
         return sorted(glob.glob(self.data_dir + ".old-*"))

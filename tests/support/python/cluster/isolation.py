@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import errno
 import fcntl
+import json
 import os
 import struct
 import subprocess
@@ -21,6 +22,7 @@ def call(*command, script=None):
                           env=os.environ | {"PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"})
     if done.returncode != 0:
         raise OSError("%s: %s" % (" ".join(command), done.stderr.strip()))
+    return done.stdout
 
 
 class MountNamespace:
@@ -83,7 +85,7 @@ class Host:
     ADDRESS = "10.0.%d.2"
 
     def __init__(self, number):
-        self.address = self.ADDRESS % number
+        self.address, self.router_device = self.ADDRESS % number, "to%d" % number
         self.holder = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"],
                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.holder.stdout.readline()
@@ -101,6 +103,35 @@ class Host:
         except OSError:
             self.close()
             raise
+
+    @contextlib.contextmanager
+    def slow_link(self, bits_per_s, queue_ms):
+        """Limits the rate in both directions. A packet that would wait longer is dropped."""
+        ends = (([], self.router_device), (self.launcher, "eth0"))
+        for launcher, device in ends:
+            call(*launcher, "tc", "qdisc", "add", "dev", device, "root", "tbf", "rate",
+                 str(bits_per_s), "burst", "32kb", "latency", "%dms" % queue_ms)
+        try:
+            yield
+        finally:
+            for launcher, device in ends:
+                call(*launcher, "tc", "qdisc", "del", "dev", device, "root")
+
+    @contextlib.contextmanager
+    def dead_link(self):
+        """Drops all packets. Unlike a link that is down, that gives their senders no error."""
+        call(*self.launcher, "ip", "address", "del", self.address + "/24", "dev", "eth0")
+        try:
+            yield
+        finally:
+            call(*self.launcher, "ip", "-batch", "-", script=f"""
+                address add {self.address}/24 dev eth0
+                route add default via {self.address[:-1]}1""")
+
+    def traffic(self):
+        """(bytes received, bytes sent), with the headers of the packets."""
+        counts = json.loads(call("ip", "-json", "-stats", "link", "show", self.router_device))
+        return counts[0]["stats64"]["tx"]["bytes"], counts[0]["stats64"]["rx"]["bytes"]
 
     def close(self):
         self.holder.communicate()

@@ -22,6 +22,7 @@ from .node import Node
 DOMAIN = "varve.test"
 HOST_NAME, BALANCER_NAME = "m%d." + DOMAIN, "db." + DOMAIN
 MACHINES_MAX = 50
+ETCD_SNAPSHOT_ENTRIES = 1000  # as in child.c
 
 
 def new_secret():
@@ -47,6 +48,16 @@ class Machine:
     def free_url(self):
         """A URL of this machine at which nothing listens."""
         return "https://%s:%d" % (self.host_name, free_port())
+
+    def slow_link(self, bits_per_s, queue_ms=30):
+        """A context in which its link has this rate. This and the next two need Site.has_links."""
+        return self.site.hosts[self.address].slow_link(bits_per_s, queue_ms)
+
+    def received_bytes(self):
+        return self.site.hosts[self.address].traffic()[0]
+
+    def sent_bytes(self):
+        return self.site.hosts[self.address].traffic()[1]
 
     def start(self):
         self.node.start(wait=False)
@@ -127,6 +138,28 @@ class Group:
         for node in reversed(self.nodes):
             node.stop()
 
+    @staticmethod
+    def outrun_etcds_log(machines):
+        """Writes at these machines, which are a quorum, until their etcds have dropped the entries
+        that an absent member lacks. Returns the size of the snapshot that it then gets instead."""
+        def write_entries(node):
+            with node.connect() as conn:
+                for _ in range(ETCD_SNAPSHOT_ENTRIES // len(machines) + 50):
+                    conn.request("PUT", "/raw/outrun", secrets.token_bytes(2000))
+
+        nodes = [machine.node for machine in machines]
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            list(pool.map(write_entries, nodes))
+
+        # etcd keeps thousands of older entries in memory, but only until it restarts.
+        for machine in machines:
+            machine.kill()
+        for machine in machines:
+            machine.start()
+        for node in nodes:
+            node.wait_ready()
+        return os.path.getsize(machines[0].member.data_dir + "/member/snap/db")
+
     def log_tails(self):
         """A child writes to the log of its node."""
         return "\n".join("%s: %s" % (machine.name, machine.node.log_tail())
@@ -160,18 +193,21 @@ class Site:
     has_links   Each machine has a network namespace. Otherwise no link can be cut.
     has_disks   Each program has a file system. Otherwise a power cut only kills.
 
-    The last two need root and `isolates`. Create and close such a site on the main thread.
+    The last two need root and `isolates`. Create and close such a site on the main thread. The
+    file systems are small and in memory, so a site for much data declines them.
     """
 
-    def __init__(self, isolates=False):
+    def __init__(self, isolates=False, has_disks=True):
         varved_path()
         require_program("etcd")
         self.groups, self.host_count = [], 0
+        self.hosts = {}  # address: Host; only with has_links
         self.undo, self.is_closed = contextlib.ExitStack(), False
         self.dir = self.undo.enter_context(tempfile.TemporaryDirectory(prefix="varve-site-"))
 
         self.has_links = isolates and self._attempt(become_router)
-        self.has_disks = isolates and self._attempt(functools.partial(prepare_disks, self.dir))
+        self.has_disks = (isolates and has_disks and
+                          self._attempt(functools.partial(prepare_disks, self.dir)))
         self.has_names = self._attempt(self._prepare_names)
         self.launcher = self.mounts.launcher if self.has_names else []
 
@@ -270,24 +306,39 @@ class Site:
         if self.has_links:
             host = self.undo.enter_context(contextlib.closing(Host(self.host_count)))
             address, launcher = host.address, host.launcher + launcher
+            self.hosts[address] = host
         return HOST_NAME % self.host_count if self.has_names else address, address, launcher
 
     def disk(self, name, size):
         return Disk("%s/%s" % (self.dir, name), size if self.has_disks else None)
 
     @contextlib.contextmanager
-    def cut(self, links):
-        """Meanwhile drops all packets from the first to the second machine of each pair."""
+    def _drop(self, selectors):
+        """Meanwhile the router drops the packets that match one of these selectors of `ip rule`."""
         def change(verb):
             call("ip", "-batch", "-", script="".join(
-                "rule %s from %s to %s blackhole\n" % (verb, source.address, target.address)
-                for source, target in links))
+                "rule %s %s blackhole\n" % (verb, selector) for selector in selectors))
 
         change("add")
         try:
             yield
         finally:
             change("del")
+
+    def cut(self, links):
+        """A context in which all packets from the first to the second machine of each pair are
+        dropped."""
+        return self._drop(["from %s to %s" % (source.address, target.address)
+                           for source, target in links])
+
+    def close_ports(self, ports):
+        """A context in which a firewall drops all packets to each (machine, port)."""
+        return self._drop(["to %s ipproto tcp dport %d" % (machine.address, port)
+                           for machine, port in ports])
+
+    def unplug(self, machine):
+        """A context in which the machine's link is dead, also for clients."""
+        return self.hosts[machine.address].dead_link()
 
     def expect_open(self):
         """Keeps a thread that outlives a failed test from starting a program."""
