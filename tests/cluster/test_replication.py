@@ -365,11 +365,10 @@ class CutOff(ClusterCase):
         for method, target, body, headers in STALE_READS:
             answer = node.request(method, target + "?consistency=stale", body, headers)
             self.assertIn(answer.status, (200, 304, 404), answer)
-        conn = self.resp(node)
         for mode in ("readonly", "readwrite"):
-            conn.call(mode)
             for command in READING_COMMANDS + WRITING_COMMANDS + ["set k 1"]:
-                reply, = conn.pipeline([command.split()])
+                with node.resp() as conn:  # a refusal closes it
+                    _, reply = conn.pipeline([[mode], command.split()])
                 if mode == "readonly" and command in READING_COMMANDS:
                     self.assertNotIsInstance(reply, ReplyError, command)
                 else:

@@ -71,7 +71,9 @@ static enum varve_status refuse_for_stall(struct work *work)
 enum varve_status scheduler_admit_write(struct scheduler *scheduler)
 {
     struct service *service = scheduler->service;
-    if (service_stall_ms(service) >= LIMIT_STALL_MS)
+
+    /* A node that is cut off refuses the write itself, and so that clients turn to another one. */
+    if (service_stall_ms(service) >= LIMIT_STALL_MS && !service_is_unready_node(service))
         return refuse_for_stall(scheduler->work);
 
     /* While few connections are open, few writes can wait. That saves them the lock of the

@@ -169,6 +169,14 @@ static inline bool service_is_joining(struct service *service)
     return service->cluster != NULL && cluster_state(service->cluster) < CLUSTER_READY;
 }
 
+/* Returns whether this is a node that serves only stale reads now: it is joining, or is cut off.
+ * When it refuses a request, it also closes the connection, so that a load balancer can send the
+ * client to another node. */
+static inline bool service_is_unready_node(struct service *service)
+{
+    return service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY;
+}
+
 /* Returns whether this is a node whose `settings` may lack a token that its cluster has. A node
  * takes the newest list before it becomes ready. */
 static inline bool service_may_lack_tokens(struct service *service, const struct settings *settings)

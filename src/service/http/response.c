@@ -205,6 +205,16 @@ static bool add_problem_headers(struct MHD_Response *out, const struct exchange 
            add_header(out, "Accept-Encoding", "identity");
 }
 
+/* Returns whether the request's problem is that this node cannot serve. An administrator has chosen
+ * this very node, so only requests for keys count, and those whose token it does not know yet. */
+static bool is_refused_by_unready_node(const struct exchange *exchange)
+{
+    const bool is_for_keys = exchange->route != NULL && route_is_for_keys(exchange->route);
+    return (is_for_keys || exchange->has_unknown_token) &&
+           problem_http_status(&exchange->problem) == MHD_HTTP_SERVICE_UNAVAILABLE &&
+           service_is_unready_node(exchange->loop->service);
+}
+
 /* Returns whether the connection is closed after this response. */
 static bool closes_connection(const struct exchange *exchange)
 {
@@ -213,13 +223,15 @@ static bool closes_connection(const struct exchange *exchange)
     /* A server that shuts down wants the next request to go to another. */
     if (service_state(service) == SERVICE_DRAINING || connection_is_out_of_tries(exchange->peer))
         return true;
+
+    /* A node ends its feeds when it is cut off, and it is too late to announce the close then. */
     if (!exchange->has_problem)
-        return false;
+        return exchange->response.is_live && exchange->response.streams && service->cluster != NULL;
 
     /* The connection of a refused write would otherwise still keep a reader out. */
     if (exchange->work.is_refused_by_stall && service_is_crowded(service))
         return true;
-    return problem_closes(&exchange->problem);
+    return problem_closes(&exchange->problem) || is_refused_by_unready_node(exchange);
 }
 
 /* Adds "Connection: close" or Keep-Alive. */

@@ -98,7 +98,7 @@ static bool authenticate(struct call *call, struct varve_slice user, struct varv
             tokens != NULL && token == NULL &&
             service_may_lack_tokens(session->loop->service, session->loop->settings);
         if (may_be_valid)
-            reply_error(call->reply, "LOADING this node is not ready, and does not know the token");
+            call_refuse_loading(call, "this node is not ready, and does not know the token");
         else
             reply_error(call->reply, "WRONGPASS the token is unknown");
         return false;

@@ -194,6 +194,10 @@ void session_audit(struct session *session, enum meter_denial denial, bool is_ad
 /* Audits the range deletions of the pipeline, if it has any. Its commit has ended with `status`. */
 void session_audit_deletion(struct session *session, enum varve_status status, uint64_t revision);
 
+/* Notes that a command is refused because the server cannot serve it now. If that is a node which
+ * is not ready, it closes the connection once it has answered all commands that have arrived. */
+void session_note_unavailable(struct session *session);
+
 static inline struct varve_slice session_unread(const struct session *session)
 {
     return varve_slice_of(session->in.data + session->in_at, session->in.size - session->in_at);

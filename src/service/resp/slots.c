@@ -297,8 +297,10 @@ enum varve_status slots_cluster(struct call *call)
 
     /* A node that is not ready may not have its map yet, and must not say that there is none. */
     if (service->shards != NULL && !slots_are_enabled(call) &&
-        service_is_joining(call->session->loop->service))
-        return call_refuse(call, "LOADING this node is not ready yet");
+        service_is_joining(call->session->loop->service)) {
+        call_refuse_loading(call, "this node is not ready yet");
+        return VARVE_OK;
+    }
 
     /* Clients recognise this error by its words. */
     if (!slots_are_enabled(call))
