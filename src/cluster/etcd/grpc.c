@@ -27,6 +27,7 @@
 #define READ_BYTES (64u << 10)
 #define WRITE_BYTES (256u << 10)
 #define POLL_MS_MAX 50u
+#define BYTES_PER_MS_MIN 8u /* 64 kbit/s; a peer that sends less counts as silent in the end */
 
 enum varve_status grpc_fail(struct grpc_channel *channel, enum varve_status status,
                             const char *format, ...)
@@ -110,7 +111,9 @@ static struct grpc_call *call_of(struct grpc_channel *channel, int32_t stream)
 static int on_data(nghttp2_session *session, uint8_t flags, int32_t stream, const uint8_t *data,
                    size_t size, void *context)
 {
-    struct grpc_call *call = call_of(context, stream);
+    struct grpc_channel *channel = context;
+    struct grpc_call *call = call_of(channel, stream);
+    channel->received_bytes += size;
 
     /* Reopen the connection's flow-control window at once. Only the stream's window waits until the
      * message is taken. */
@@ -576,6 +579,7 @@ enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *c
                                const ProtobufCMessageDescriptor *type, uint64_t until_ms,
                                ProtobufCMessage **ret_message)
 {
+    const uint64_t silence_ms_max = left_of(until_ms, monotonic_ms());
     *ret_message = NULL;
     for (;;) {
         /* The response of a unary call counts only once the call has ended with the gRPC status 0,
@@ -588,7 +592,14 @@ enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *c
         if (call->has_ended)
             return grpc_fail(channel, VARVE_IO, "%s",
                              call->reason[0] != '\0' ? call->reason : "the call has ended early");
+        const uint64_t before_bytes = channel->received_bytes;
         RETURN_UNLESS_OK(exchange_frames(channel, until_ms));
+
+        /* Bytes that arrive move the deadline, also those of other calls: the peer interleaves its
+         * responses, so on a slow link none is complete before nearly all are. */
+        const uint64_t earned_ms = (channel->received_bytes - before_bytes) / BYTES_PER_MS_MIN;
+        if (earned_ms > 0)
+            until_ms = min_u64(until_ms + earned_ms, monotonic_ms() + silence_ms_max);
     }
 }
 

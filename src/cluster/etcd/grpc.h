@@ -77,6 +77,7 @@ struct grpc_channel {
     struct buf out; /* frames that wait for the socket */
     size_t out_sent;
     struct grpc_call calls[GRPC_CALLS_MAX];
+    uint64_t received_bytes; /* of all responses, also over earlier connections */
     char error[256];
 };
 
@@ -100,7 +101,8 @@ MUST_CHECK enum varve_status grpc_begin(struct grpc_channel *channel, const char
                                         const ProtobufCMessage *request, bool is_streaming,
                                         struct grpc_call **ret_call);
 
-/* Waits for the call's next message. Caller frees it with grpc_message_free. */
+/* Waits for the call's next message. The deadline measures silence: it moves on while responses
+ * arrive at 8 KB/s or more. Caller frees the message with grpc_message_free. */
 MUST_CHECK enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *call,
                                           const ProtobufCMessageDescriptor *type, uint64_t until_ms,
                                           ProtobufCMessage **ret_message);

@@ -1,6 +1,7 @@
 /* What the client makes of a server that fails, lies or falls silent. */
 #include <netdb.h>
 #include <poll.h>
+#include <sys/syscall.h>
 
 #include "cluster/etcd/log.h"
 #include "os/sync.h"
@@ -90,6 +91,69 @@ TEST(an_endless_response_is_cut)
     channel = (struct grpc_channel){send_more, &sent};
     ck_status(ask_head(NEVER), VARVE_IO);
     ck_assert_str_eq(channel.error, "a response is too large");
+}
+
+/* The clock of this program: it stands still at this time, unless that is 0. */
+static uint64_t fake_now_ms;
+
+int clock_gettime(clockid_t clock, struct timespec *ret_time)
+{
+    if (fake_now_ms == 0)
+        return (int)syscall(SYS_clock_gettime, clock, ret_time);
+    *ret_time =
+        (struct timespec){(time_t)(fake_now_ms / 1000), (long)(fake_now_ms % 1000) * 1000000};
+    return 0;
+}
+
+#define SILENCE_MS_MAX 1000u
+#define PIECES 15u /* 100 ms apart, so together they take longer than SILENCE_MS_MAX */
+
+struct slow_server {
+    size_t piece_bytes;
+    unsigned sent;
+};
+
+/* Sends another piece of a response whenever the client is about to wait. Interrupts the call once
+ * all are sent. */
+static bool send_slowly(void *context)
+{
+    static const uint8_t zeros[8192];
+    struct slow_server *slow = context;
+    if (slow->sent++ == PIECES)
+        return true;
+    fake_now_ms += 100;
+    buf_clear(&script);
+    script_frame(&script, NGHTTP2_DATA, 0, 1, varve_slice_of(zeros, slow->piece_bytes));
+    must(write(server, script.data, script.size) == (ssize_t)script.size);
+    return false;
+}
+
+static enum varve_status ask_head_by_fake_clock(void)
+{
+    fake_now_ms = monotonic_ms();
+    const enum varve_status status = ask_head(fake_now_ms + SILENCE_MS_MAX);
+    fake_now_ms = 0;
+    return status;
+}
+
+TEST(a_response_that_keeps_arriving_outlasts_the_deadline)
+{
+    struct slow_server slow = {.piece_bytes = 8192};
+    channel = (struct grpc_channel){send_slowly, &slow};
+
+    const enum varve_status status = ask_head_by_fake_clock();
+
+    ck_status(status, VARVE_CANCELLED); /* by the server's last piece, not by the deadline */
+}
+
+TEST(a_trickle_of_bytes_does_not_move_the_deadline)
+{
+    struct slow_server slow = {.piece_bytes = 1};
+    channel = (struct grpc_channel){send_slowly, &slow};
+
+    const enum varve_status status = ask_head_by_fake_clock();
+
+    ck_status(status, VARVE_BUSY);
 }
 
 /* The name server of this program: it is slow, and every name has the two `hosts`. */
