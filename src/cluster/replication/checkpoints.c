@@ -236,6 +236,17 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
 
 /* Sending */
 
+void checkpoints_mark_used(struct checkpoints *checkpoints, struct varve_slice id)
+{
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        if (checkpoint->is_ready && slice_is(id, checkpoint->id))
+            checkpoint->used_ms = monotonic_ms();
+    }
+    mutex_unlock(&checkpoints->mu.lock);
+}
+
 enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct varve_slice id,
                                         struct varve_slice name, int *ret_fd, uint64_t *ret_bytes)
 {

@@ -54,6 +54,10 @@ MUST_CHECK enum varve_status checkpoints_open_file(struct checkpoints *checkpoin
                                                    struct varve_slice id, struct varve_slice name,
                                                    int *ret_fd, uint64_t *ret_bytes);
 
+/* Marks the checkpoint `id`, if there is one, as used. Call it while a file is being sent, which on
+ * a slow link may take longer than an unused checkpoint is kept. */
+void checkpoints_mark_used(struct checkpoints *checkpoints, struct varve_slice id);
+
 /* Removes the checkpoints that have not been used in the CHECKPOINT_UNUSED_MS before the monotonic
  * time `now_ms`. */
 void checkpoints_expire(struct checkpoints *checkpoints, uint64_t now_ms);

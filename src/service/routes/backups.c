@@ -203,7 +203,8 @@ static enum exchange_outcome fail_folder_request(struct exchange *exchange,
 
 struct download {
     route_open_fn *open;
-    int fd; /* -1: not open */
+    route_progress_fn *on_progress; /* may be NULL */
+    int fd;                         /* -1: not open */
     uint64_t left_bytes;
 };
 
@@ -228,6 +229,9 @@ static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk
     const size_t wanted = min_u64(download->left_bytes, LIMIT_SCAN_CHUNK_BYTES);
     if (wanted == 0)
         return VARVE_END;
+    if (download->on_progress != NULL)
+        download->on_progress(exchange);
+
     RETURN_UNLESS_OK(buf_reserve(chunk, wanted));
     const ssize_t size = read(download->fd, chunk->data, wanted);
     if (size < 0)
@@ -251,12 +255,13 @@ static enum exchange_outcome send_file(struct exchange *exchange, enum varve_sta
     return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
 }
 
-enum exchange_outcome route_send_file(struct exchange *exchange, route_open_fn *open)
+enum exchange_outcome route_send_file(struct exchange *exchange, route_open_fn *open,
+                                      route_progress_fn *on_progress)
 {
     struct download *download = exchange_new_state(exchange, sizeof *download, free_download);
     if (download == NULL)
         return exchange_refuse(exchange);
-    *download = (struct download){.open = open, .fd = -1};
+    *download = (struct download){.open = open, .on_progress = on_progress, .fd = -1};
     return exchange_work(exchange, THREAD_JOB_HIGH, run_open, send_file);
 }
 
@@ -321,7 +326,7 @@ static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint6
 
 static enum exchange_outcome handle_file(struct exchange *exchange)
 {
-    return route_send_file(exchange, open_file);
+    return route_send_file(exchange, open_file, /* on_progress */ NULL);
 }
 
 const struct route backup_list_route = {

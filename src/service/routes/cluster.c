@@ -432,7 +432,7 @@ static enum varve_status set_change_problem(struct exchange *exchange, enum varv
     enum problem_code code = PROBLEM_NO_QUORUM; /* etcd has not confirmed the change */
     if (status == VARVE_NOT_FOUND)
         code = PROBLEM_NOT_FOUND;
-    else if (status == VARVE_CONFLICT)
+    else if (status == VARVE_CONFLICT || status == VARVE_NO_SPACE) /* only the operator can help */
         code = PROBLEM_CONFLICT;
     else if (status == VARVE_BUSY) /* this node is not ready for it yet */
         code = PROBLEM_RECOVERING;
@@ -576,9 +576,16 @@ static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint6
                                  ret_bytes);
 }
 
+static void keep_checkpoint(struct exchange *exchange)
+{
+    struct varve_slice id = {0}, name = exchange->target.key;
+    (void)slice_take_part(&name, '/', &id);
+    checkpoints_mark_used(cluster_checkpoints(cluster_of(exchange)), id);
+}
+
 static enum exchange_outcome handle_file(struct exchange *exchange)
 {
-    return route_send_file(exchange, open_file);
+    return route_send_file(exchange, open_file, keep_checkpoint);
 }
 
 const struct route cluster_file_route = {
