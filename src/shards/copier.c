@@ -127,6 +127,17 @@ static enum varve_status add_copy(struct copier *copier, const struct batch_op *
 
 /* Requests to the source */
 
+/* Collects a part of a page in the client's response. */
+static enum varve_status receive_part(void *context, struct varve_slice part)
+{
+    struct copier *copier = context;
+    struct buf *response = &copier->client->response;
+    if (response->size + part.size > REQUEST_BODY_BYTES_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    RETURN_UNLESS_OK(buf_append_slice(response, part));
+    return copier->on_progress(copier);
+}
+
 /* Fetches a page of the move from `path` in the source group, with the query parameter `name`
  * unless `value` is empty. The page borrows from the client's response. */
 static enum varve_status read_page(struct copier *copier, const char *path, const char *name,
@@ -134,7 +145,10 @@ static enum varve_status read_page(struct copier *copier, const char *path, cons
 {
     assert(copier->source != NULL);
     struct varve_client *client = copier->client;
-    struct request request = {.method = "GET", .headers = {"Accept: application/octet-stream"}};
+    struct request request = {.method = "GET",
+                              .headers = {"Accept: application/octet-stream"},
+                              .part = receive_part,
+                              .context = copier};
     RETURN_UNLESS_OK(target_begin(client, path));
     RETURN_UNLESS_OK(target_add_bytes(client, "move", varve_slice_str(copier->move->id)));
     if (value[0] != '\0' && buf_append_format(&client->target, "&%s=%s", name, value) != VARVE_OK)

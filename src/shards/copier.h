@@ -16,7 +16,7 @@
 #include "cluster/cluster.h"
 #include "os/sync.h"
 
-/* Call copier_init, and set the first six members. The pointers are borrowed. */
+/* Call copier_init, and set the members of the first paragraph. The pointers are borrowed. */
 struct copier {
     struct cluster *cluster;
     struct varve_db *db;
@@ -24,6 +24,9 @@ struct copier {
     const struct slot_move *move;
     struct group *source;  /* not needed for deleting */
     uint64_t map_revision; /* may be changed after copier_flush */
+    /* Called while a page arrives, which takes long on a slow link. It may call copier_flush. Its
+     * failure ends the step. */
+    enum varve_status (*on_progress)(struct copier *copier);
 
     /* How far it has read. After copier_flush, all of that is written. */
     struct slot_resume resume;

@@ -74,7 +74,7 @@ static enum varve_status write_map(struct mover *mover)
 }
 
 /* Writes the progress into this group's map if that is due, and fails if the node stops. Call it
- * after each step. `has_copied`: the step was one of copying, not of deleting. */
+ * after each step. `has_copied`: a step of copying is complete. */
 static enum varve_status save_if_due(struct mover *mover, bool has_copied)
 {
     const struct copier *copier = &mover->copier;
@@ -85,7 +85,7 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
     if (!move_save_is_due(move, has_copied, copier->bytes, mover->saved_ms, monotonic_ms()))
         return VARVE_OK;
 
-    /* While it only deletes, the copier has no position to save. */
+    /* While it only deletes, or waits for a page, the copier has no new position to save. */
     if (has_copied) {
         move->resume = copier->resume;
         move->keys = copier->keys;
@@ -95,6 +95,13 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
     RETURN_UNLESS_OK(write_map(mover));
     mover->failures = 0;
     return VARVE_OK;
+}
+
+/* Shows the other nodes that the driver is at work while a page arrives. They would otherwise take
+ * the move over, and each of them would begin that page again. */
+static enum varve_status save_while_page_arrives(struct copier *copier)
+{
+    return save_if_due(container_of(copier, struct mover, copier), /* has_copied */ false);
 }
 
 static void forget_position(struct slot_move *move)
@@ -425,6 +432,7 @@ static void attempt_move(struct mover *mover)
     copier->db = node->db;
     copier->client = mover->client;
     copier->move = &mover->map.move;
+    copier->on_progress = save_while_page_arrives;
     copier->map_revision = placement_revision(mover->placement);
     if (phase == SLOT_IMPORTING)
         status = import_slots(mover);

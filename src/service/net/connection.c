@@ -242,6 +242,21 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
     return bytes_per_s > 0 && age_ms > grace_ms + bytes * 1000 / bytes_per_s;
 }
 
+/* Returns whether a body may take longer than request_timeout, as a large one does on a slow link.
+ * It may while it keeps arriving at response_min_rate, and no request waits for its memory. A body
+ * that holds no memory is small, or is being discarded. */
+static bool body_may_take_longer(const struct connection *connection,
+                                 const struct service_config *config, uint64_t age_ms,
+                                 bool is_awaited)
+{
+    const struct reservation *held = connection->held;
+    const bool holds_memory =
+        held != NULL && held[RESOURCE_BODIES].amount + held[RESOURCE_FORWARDED].amount > 0;
+    return holds_memory && !is_awaited && config->response_min_rate > 0 &&
+           !is_too_slow(age_ms, 0, connection->body_bytes, config->response_min_rate) &&
+           read_tcp_state(connection, age_ms).quiet_ms < config->request_timeout_ms;
+}
+
 /* Checks a connection that receives a body, against request_timeout and the minimum rate. A higher
  * rate applies if another request waits for the body's memory (`is_awaited`). `age_ms` is the age
  * of its phase. */
@@ -264,7 +279,9 @@ static enum connection_action check_body(struct connection *connection,
     const bool is_slow =
         is_too_slow(taken_ms, config->header_timeout_ms, bytes, config->body_min_rate) ||
         (is_awaited && is_too_slow(taken_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate));
-    if (age_ms > config->request_timeout_ms || is_slow)
+    const bool is_late = age_ms > config->request_timeout_ms &&
+                         !body_may_take_longer(connection, config, age_ms, is_awaited);
+    if (is_late || is_slow)
         return request_overdue_if(connection, /* overdue */ true);
     if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
         return CONNECTION_STAYS;

@@ -146,10 +146,12 @@ static void give_up_if_silent(struct exchange *exchange, struct forward_part *pa
     }
 
     /* The node is unhealthy. Give up at the timeout, or earlier if another node can safely serve
-     * the request, or if other requests wait for the memory that this one holds. */
+     * the request, or if other requests wait for the memory that this one holds. A large body may
+     * have used up the request's time on a slow link, so only silence counts for that. */
     const bool has_no_response = call->http_status == 0;
-    const bool is_timed_out = silent_ms >= timeout_ms_of(exchange) ||
-                              (has_no_response && forward_is_out_of_time(exchange));
+    const bool is_timed_out =
+        silent_ms >= timeout_ms_of(exchange) ||
+        (has_no_response && !call->has_large_body && forward_is_out_of_time(exchange));
     const bool can_go_elsewhere = has_no_response && !forward_is_in_doubt(forward, part) &&
                                   (shard.healthy_count > 0 || has_new_owner(exchange, part));
     if (is_timed_out || can_go_elsewhere ||

@@ -7,6 +7,8 @@
 #include <assert.h>
 #include <curl/curl.h>
 #include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
@@ -18,6 +20,7 @@
 #include "os/sync.h"
 
 #define EVENTS_MAX 64
+#define UNSENT_BYTES_MAX (64 << 10) /* in the kernel; a larger body counts as large */
 
 _Static_assert(sizeof(((struct peer_call *)0)->failure) >= CURL_ERROR_SIZE,
                "libcurl writes its reason into `failure`");
@@ -209,6 +212,27 @@ static int on_before_request(void *context, char *to_ip, char *from_ip, int to_p
     return CURL_PREREQFUNC_OK;
 }
 
+/* Keeps the kernel from buffering megabytes of a body, so that what libcurl has sent is nearly what
+ * the node has received (CURLOPT_SOCKOPTFUNCTION). Without that the call only looks silent
+ * sooner. */
+static int on_new_socket(void *context, curl_socket_t fd, curlsocktype purpose)
+{
+    const int bytes = UNSENT_BYTES_MAX;
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
+    return CURL_SOCKOPT_OK;
+}
+
+/* Counts the progress of a large body as a sign of life (CURLOPT_XFERINFOFUNCTION). */
+static int on_progress(void *context, curl_off_t down_total, curl_off_t down, curl_off_t up_total,
+                       curl_off_t up)
+{
+    struct peer_call *call = context;
+    if ((uint64_t)up != call->sent_bytes)
+        call->heard_ms = monotonic_ms();
+    call->sent_bytes = (uint64_t)up;
+    return 0;
+}
+
 /* Records the status and length of a response whose header is complete, and wakes the request that
  * waits for the call. */
 static void end_header(struct peer_call *call)
@@ -350,6 +374,7 @@ static bool set_options(struct peer_call *call, const struct peer_request *reque
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, call);
 
+    curl_easy_setopt(curl, CURLOPT_SOCKOPTFUNCTION, on_new_socket);
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
     curl_easy_setopt(curl, CURLOPT_TCP_KEEPALIVE, 1L);
     curl_easy_setopt(curl, CURLOPT_MAXAGE_CONN, (long)(options->idle_ms / 1000));
@@ -361,6 +386,11 @@ static bool set_options(struct peer_call *call, const struct peer_request *reque
     if (request->body.data != NULL) {
         curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)request->body.size);
         curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request->body.data);
+    }
+    if (call->has_large_body) {
+        curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
+        curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
+        curl_easy_setopt(curl, CURLOPT_XFERINFODATA, call);
     }
     if (strcmp(request->method, "HEAD") == 0)
         curl_easy_setopt(curl, CURLOPT_NOBODY, 1L);
@@ -376,6 +406,7 @@ void peer_call_start(struct peer_calls *calls, const struct peer_request *reques
 {
     call->calls = calls;
     call->writes = request->writes;
+    call->has_large_body = request->body.size > UNSENT_BYTES_MAX;
     call->heard_ms = monotonic_ms();
 
     /* The request may carry the client's token. */

@@ -53,7 +53,8 @@ struct peer_call {
     enum { PEER_CALL_RUNS, PEER_CALL_DONE, PEER_CALL_FAILED } state;
     bool is_sent;         /* the node may have received the request */
     bool is_paused;       /* by `body_limit` */
-    uint64_t heard_ms;    /* by monotonic_ms: when it began or continued, or bytes last arrived */
+    bool has_large_body;  /* to send it may take long */
+    uint64_t heard_ms;    /* by monotonic_ms: when it began or continued, or bytes last moved */
     unsigned http_status; /* 0 until the response's header is complete */
     size_t length;        /* Content-Length, or PEER_CALL_LENGTH_UNKNOWN */
     struct buf fields;    /* of the response: name and value in turns, each with a NUL */
@@ -64,6 +65,7 @@ struct peer_call {
     struct peer_calls *calls;
     void *curl, *header_list;
     bool writes;
+    uint64_t sent_bytes; /* of a large body */
 };
 
 /* Starts `request`, which peer_calls_run then sends. Any failure, also an immediate one, shows in
