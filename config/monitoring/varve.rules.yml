@@ -266,6 +266,16 @@ groups:
           summary: '{{ $labels.instance }} is {{ $value }} entries behind etcd''s log'
           description: Its disk or its link is slower than the writes.
           runbook: monitoring.md#varvenodebehind
+      - alert: VarveSlowEtcdDisk
+        expr: |
+          rate(varve_cluster_etcd_sync_seconds_total[5m])
+            / rate(varve_cluster_etcd_syncs_total[5m]) > 0.025
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'etcd on {{ $labels.instance }} needs {{ $value | humanizeDuration }} for a sync'
+          description: Its slow disk can delay the writes of all nodes. Check it (iostat -x 1).
+          runbook: monitoring.md#varveslowetcddisk
       - alert: VarveFetchingLong
         expr: rate(varve_cluster_fetched_bytes_total[15m]) > 0
         for: 1h

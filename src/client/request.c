@@ -434,6 +434,10 @@ static bool set_options(struct attempt *attempt, struct curl_slist *headers, uin
     /* nodes_add admits only http:// and https://, and no redirect is followed. */
     curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->url.data);
     curl_easy_setopt(curl, CURLOPT_CONNECT_TO, client->connect_to);
+    if (client->cert_file != NULL) {
+        curl_easy_setopt(curl, CURLOPT_SSLCERT, client->cert_file);
+        curl_easy_setopt(curl, CURLOPT_SSLKEY, client->key_file);
+    }
     if (client->is_direct || host_is_loopback(strstr(nodes_url(client->nodes), "//") + 2))
         curl_easy_setopt(curl, CURLOPT_PROXY, ""); /* overrides http_proxy and the like */
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);

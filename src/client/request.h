@@ -63,13 +63,14 @@ struct varve_client {
         const char *scope; /* as CURLOPT_AWS_SIGV4 takes it */
         const char *key_id, *secret;
     } signing;
-    bool is_direct;                /* ignores http_proxy and the like, as always for loopback */
-    bool is_confined;              /* its token may go only to the one URL in `named` */
-    struct curl_slist *connect_to; /* borrowed; for CURLOPT_CONNECT_TO, or NULL */
-    struct buf target, body;       /* path with query, and body of the request */
-    struct buf header_lines;       /* of the response, each with a NUL at its end */
-    struct buf response;           /* body of the response; results borrow from it */
-    struct buf bytes;              /* decoded values; results borrow from it */
+    const char *cert_file, *key_file; /* borrowed: a client certificate in PEM; or both NULL */
+    bool is_direct;                   /* ignores http_proxy and the like, as always for loopback */
+    bool is_confined;                 /* its token may go only to the one URL in `named` */
+    struct curl_slist *connect_to;    /* borrowed; for CURLOPT_CONNECT_TO, or NULL */
+    struct buf target, body;          /* path with query, and body of the request */
+    struct buf header_lines;          /* of the response, each with a NUL at its end */
+    struct buf response;              /* body of the response; results borrow from it */
+    struct buf bytes;                 /* decoded values; results borrow from it */
     struct varve_client_failure failure;
 };
 

@@ -567,6 +567,8 @@ static void read_member_stats(struct cluster *cluster, struct cluster_stats *sta
     stats->members_healthy = view.healthy_voters;
     stats->etcd_alarms = (uint64_t)view.has_space_alarm + (uint64_t)view.has_corrupt_alarm;
     stats->etcd_restarts = view.restarts;
+    stats->etcd_syncs = view.syncs;
+    stats->etcd_sync_us = view.sync_us;
     stats->foreign_hosts = view.foreign_count;
 
     /* The cluster needs both a quorum of etcd and one node with the data. The two differ, because a

@@ -178,6 +178,8 @@ tests:
       - {series: 'varve_cluster_nodes_differing{instance="a"}', values: '0x60 1x30'}
       - {series: 'varve_cluster_etcd_alarms{instance="a"}', values: '0x69 1 0x20'}
       - {series: 'varve_cluster_lag_entries{instance="a"}', values: '20x90'}
+      - {series: 'varve_cluster_etcd_syncs_total{instance="a"}', values: '0+100x90'}
+      - {series: 'varve_cluster_etcd_sync_seconds_total{instance="a"}', values: '0+1x90'} # 10 ms
       - {series: 'varve_cluster_fetched_bytes_total{instance="a"}', values: '0+1000x20 20000x70'}
       - {series: 'varve_cluster_log_bytes{instance="a"}', values: '300x90'}
       - {series: 'varve_cluster_log_bytes_limit{instance="a"}', values: '1024x90'}
@@ -196,6 +198,7 @@ tests:
       - {eval_time: 70m, alertname: VarveNoSpareMachine}
       - {eval_time: 70m, alertname: VarveNodeMissing}
       - {eval_time: 70m, alertname: VarveNodeBehind}
+      - {eval_time: 70m, alertname: VarveSlowEtcdDisk}
       - {eval_time: 70m, alertname: VarveFetchingLong}
       - {eval_time: 70m, alertname: VarveLogNotTrimmed}
       - {eval_time: 70m, alertname: VarvePutsRefused}
@@ -228,6 +231,8 @@ tests:
       - {series: 'varve_cluster_nodes{instance="b"}', values: '3x90'}
       - {series: 'varve_cluster_nodes_ready{instance="b"}', values: '0x90'}
       - {series: 'varve_cluster_lag_entries{instance="c"}', values: '5000x90'}
+      - {series: 'varve_cluster_etcd_syncs_total{instance="c"}', values: '0+100x90'}
+      - {series: 'varve_cluster_etcd_sync_seconds_total{instance="c"}', values: '0+5x90'} # 50 ms
       - {series: 'varve_cluster_fetched_bytes_total{instance="c"}', values: '0+1000x90'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -242,6 +247,7 @@ tests:
           - {labels: '{alertname="VarveNoSpareMachine"}', value: 1}
           - {labels: '{alertname="VarveNodeMissing"}', value: 1}
           - {labels: '{alertname="VarveNodeBehind"}', value: 1}
+          - {labels: '{alertname="VarveSlowEtcdDisk"}', value: 1}
           - {labels: '{alertname="VarveFetchingLong"}', value: 1}
           - {labels: '{alertname="VarveLogNotTrimmed"}', value: 1}
           - {labels: '{alertname="VarvePutsRefused"}', value: 1}

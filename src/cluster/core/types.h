@@ -71,11 +71,12 @@ struct cluster_stats {
     uint64_t members, members_healthy;   /* now: voters of etcd; those in a quorum */
     uint64_t etcd_alarms, foreign_hosts; /* now; see struct members_view */
     uint64_t etcd_restarts;
-    uint64_t log_bytes;       /* now: in use in etcd */
-    uint64_t log_bytes_limit; /* puts are refused above it */
-    uint64_t puts_refused;    /* now: 1 if etcd or the disks are nearly full */
-    uint64_t headroom_bytes;  /* now: the disk space that this node has for puts */
-    uint64_t needs_resync;    /* now: 1 if it would replace its store if it could */
+    uint64_t etcd_syncs, etcd_sync_us; /* since the start of the node's own etcd */
+    uint64_t log_bytes;                /* now: in use in etcd */
+    uint64_t log_bytes_limit;          /* puts are refused above it */
+    uint64_t puts_refused;             /* now: 1 if etcd or the disks are nearly full */
+    uint64_t headroom_bytes;           /* now: the disk space that this node has for puts */
+    uint64_t needs_resync;             /* now: 1 if it would replace its store if it could */
     uint64_t entries_proposed, entries_applied, batches_applied, bytes_applied, barriers;
     uint64_t follower_reads;          /* barriers that have needed no entry */
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */

@@ -3,7 +3,9 @@
  * 1. It reads past revisions until it is near the head, beginning with the entry at its position.
  * 2. It starts a watch at the head, reads what lies before that, and follows the watch.
  * 3. If it falls behind, it ends the watch and begins again.
- * There is no queue between etcd and the store: the connection's flow control is one.
+ * While the node is not ready, it takes what it has missed from its own etcd if it can, because
+ * that has to fetch the same entries anyway. There is no queue between etcd and the store: the
+ * connection's flow control is one.
  *
  * A second thread, the syncer, makes durable what has been applied.
  */
@@ -15,6 +17,7 @@
 #include "base/slice.h"
 #include "cluster/replication/node.h"
 #include "cluster/replication/threads.h"
+#include "cluster/supervision/members.h"
 #include "format/version.h"
 #include "os/sync.h"
 
@@ -42,6 +45,9 @@ struct applier {
     struct varve_position position;
     uint64_t origin_revision;
     uint64_t progress_ms;           /* when it last applied an entry, or began a watch */
+    uint64_t heard_ms;              /* when the watch last brought a part of an entry */
+    bool is_reading_past;           /* in read_to_head */
+    bool has_tried_own_etcd;        /* since that could serve again, or the node was last ready */
     uint64_t head;                  /* the newest revision that it knows of */
     struct buf batches;             /* an array of struct varve_applied, which own their batches */
     enum varve_status event_status; /* of the last entry that the watch has brought */
@@ -445,6 +451,51 @@ static enum varve_status on_entry(void *context, const struct log_entry *entry)
     return status;
 }
 
+/* Choosing the member */
+
+/* Returns whether the applier has to wait for its own etcd, or turn to it, before it reads on. A
+ * node that is ready lacks next to nothing, so it keeps to the member in use. */
+static bool needs_own_etcd(const struct applier *applier)
+{
+    struct cluster *cluster = applier->cluster;
+    if (!cluster->options.runs_etcd || cluster_state(cluster) == CLUSTER_READY)
+        return false;
+    return members_is_catching_up(cluster->options.members) ||
+           (members_has_vote(cluster->options.members) && !applier->has_tried_own_etcd);
+}
+
+/* Takes the place of link_is_interrupted for the applier's link. */
+static bool applier_is_interrupted(void *link)
+{
+    struct applier *applier = container_of(link, struct applier, link);
+    struct cluster *cluster = applier->cluster;
+    if (needs_own_etcd(applier))
+        return true;
+
+    /* Reading the past fills a slow link, so the calls of other threads time out, and move the node
+     * to the next member. To follow them would throw away all responses that are under way. */
+    if (applier->is_reading_past)
+        return node_stop_requested(cluster) ||
+               !members_is_verified(cluster->options.members, applier->link.url);
+    return link_is_interrupted(link);
+}
+
+/* Waits while the node's own etcd catches up, and then moves the node to it. That happens once, so
+ * that the node can still leave an etcd that fails. Returns at once unless needs_own_etcd. */
+static enum varve_status turn_to_own_etcd(struct applier *applier)
+{
+    struct cluster *cluster = applier->cluster;
+    const struct members *members = cluster->options.members;
+    while (needs_own_etcd(applier)) {
+        applier->has_tried_own_etcd = !members_is_catching_up(members) && members_has_vote(members);
+        if (applier->has_tried_own_etcd)
+            node_move_to_nearest(cluster, atomic_load(&cluster->member_index));
+        else if (!node_sleep(cluster, IDLE_MS))
+            return VARVE_CANCELLED;
+    }
+    return VARVE_OK;
+}
+
 /* Following */
 
 /* Returns the revision of etcd up to which the store has applied the log. */
@@ -471,13 +522,14 @@ static enum varve_status on_event(void *context, const struct log_entry *entry)
     return applier->event_status;
 }
 
-/* True if an entry of this node has been in the log for long, and the watch has not brought it. */
+/* True if an entry of this node has been in the log for long, and the watch has brought nothing. */
 static bool is_watch_silent(struct applier *applier)
 {
     struct cluster *cluster = applier->cluster;
+    const uint64_t active_ms = max_u64(applier->progress_ms, applier->heard_ms);
     mutex_lock(&cluster->mu.lock);
     bool is_silent = cluster->mu.committed.revision > applied_revision(applier) &&
-                     monotonic_ms() > max_u64(cluster->mu.committed.at_ms, applier->progress_ms) +
+                     monotonic_ms() > max_u64(cluster->mu.committed.at_ms, active_ms) +
                                           atomic_load(&cluster->wait_ms);
     mutex_unlock(&cluster->mu.lock);
     return is_silent;
@@ -490,6 +542,10 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
     struct grpc_channel *channel = &applier->link.channel;
     applier->progress_ms = monotonic_ms();
     for (;;) {
+        if (cluster_state(applier->cluster) == CLUSTER_READY)
+            applier->has_tried_own_etcd = false;
+
+        const uint64_t before_bytes = channel->received_bytes;
         applier->event_status = VARVE_OK;
         const enum varve_status status =
             log_next(channel, watch, monotonic_ms() + IDLE_MS, on_event, applier);
@@ -499,6 +555,8 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
         const bool is_idle = status == VARVE_BUSY && applier->event_status == VARVE_OK;
         if (!is_idle)
             RETURN_UNLESS_OK(status);
+        else if (channel->received_bytes > before_bytes) /* a large entry is on its way */
+            applier->heard_ms = monotonic_ms();
         else if (is_watch_silent(applier))
             return grpc_fail(channel, VARVE_BUSY, "its watch has stopped sending");
     }
@@ -506,8 +564,11 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
 
 static enum varve_status read_to_head(struct applier *applier)
 {
-    return log_read(&applier->link.channel, applied_revision(applier), applier->head, NODE_CALL_MS,
-                    on_entry, applier);
+    applier->is_reading_past = true;
+    const enum varve_status status = log_read(&applier->link.channel, applied_revision(applier),
+                                              applier->head, NODE_CALL_MS, on_entry, applier);
+    applier->is_reading_past = false;
+    return status;
 }
 
 /* Connects to etcd, and applies its log from the store's position on. Returns only a failure, or
@@ -515,6 +576,7 @@ static enum varve_status read_to_head(struct applier *applier)
 static enum varve_status follow_log(struct applier *applier)
 {
     struct grpc_channel *channel = &applier->link.channel;
+    RETURN_UNLESS_OK(turn_to_own_etcd(applier));
     RETURN_UNLESS_OK(link_connect(&applier->link, NODE_CALL_MS));
     RETURN_UNLESS_OK(log_head(channel, monotonic_ms() + NODE_CALL_MS, &applier->head));
 
@@ -547,6 +609,7 @@ void *applier_main(void *context)
     struct cluster *cluster = context;
     struct applier applier = {.cluster = cluster, .db = atomic_load(&cluster->db)};
     link_init(&applier.link, cluster);
+    applier.link.channel.is_interrupted = applier_is_interrupted;
     varve_replica_position(applier.db, &applier.position, NULL);
 
     /* Wait until the proposer has checked the cluster in etcd, and claimed the node's name. */

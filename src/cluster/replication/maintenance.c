@@ -289,9 +289,8 @@ static void return_to_nearest_if_due(struct maintenance *maintenance)
 {
     struct cluster *cluster = maintenance->cluster;
     struct grpc_channel *channel = &maintenance->link.channel;
-    uint64_t member_index = maintenance->link.member_index, now_ms = monotonic_ms();
-    const size_t count = atomic_load(&cluster->member_count), member = member_index % count;
-    if (member == 0)
+    const uint64_t member_index = maintenance->link.member_index, now_ms = monotonic_ms();
+    if (member_index % atomic_load(&cluster->member_count) == 0)
         maintenance->returned_ms = now_ms;
     if (now_ms < maintenance->returned_ms + RETURN_EVERY_MS)
         return;
@@ -301,11 +300,8 @@ static void return_to_nearest_if_due(struct maintenance *maintenance)
     enum varve_status status = link_connect_to(&maintenance->link, 0, QUEUE_WAIT_MS_MIN);
     if (status == VARVE_OK)
         status = log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &maintenance->nodes);
-
-    /* The index only grows, and each multiple of `count` selects the first member. */
     if (status == VARVE_OK)
-        atomic_compare_exchange_strong(&cluster->member_index, &member_index,
-                                       member_index - member + count);
+        node_move_to_nearest(cluster, member_index);
     grpc_close(channel);
 }
 

@@ -160,9 +160,9 @@ enum varve_status link_follow_nodes_format(struct link *link, const struct log_n
 
 /* Links */
 
-static bool link_is_interrupted(void *context)
+bool link_is_interrupted(void *context)
 {
-    struct link *link = context;
+    const struct link *link = context;
     return node_stop_requested(link->cluster) ||
            link->member_index != atomic_load(&link->cluster->member_index);
 }
@@ -352,6 +352,15 @@ static void move_to_next_member(const struct link *link)
 {
     uint64_t member_index = link->member_index;
     atomic_compare_exchange_strong(&link->cluster->member_index, &member_index, member_index + 1);
+}
+
+void node_move_to_nearest(struct cluster *cluster, uint64_t from_index)
+{
+    /* The index only grows, and each multiple of `count` selects the first member. */
+    const size_t count = atomic_load(&cluster->member_count), member = from_index % count;
+    if (member != 0)
+        atomic_compare_exchange_strong(&cluster->member_index, &from_index,
+                                       from_index - member + count);
 }
 
 bool link_confirm_objection(struct link *link)

@@ -166,6 +166,10 @@ void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 
  * node stops. */
 bool node_wait_for_members(struct cluster *cluster);
 
+/* Makes the node use the nearest member of etcd, the first in its list. Does nothing if its
+ * `member_index` is no longer `from_index`. */
+void node_move_to_nearest(struct cluster *cluster, uint64_t from_index);
+
 /* True if the node may begin the log with its store. */
 bool node_may_create(struct cluster *cluster);
 
@@ -185,6 +189,8 @@ struct link {
     unsigned objectors; /* a bit for each member that has stopped the link's work since then */
 };
 void link_init(struct link *link, struct cluster *cluster);
+/* What interrupts the calls of a link, unless its owner replaces `channel.is_interrupted`. */
+bool link_is_interrupted(void *link);
 /* Connects, unless the link is connected to the member in use, and makes sure that the member has
  * the log that the store follows. Each step gets `wait_ms`. */
 MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);

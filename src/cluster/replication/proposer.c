@@ -198,13 +198,15 @@ static void set_entry_time(struct cluster *cluster, const struct varve_position 
     }
 }
 
-/* Notes whether the node has applied or downloaded anything since the last call. Returns true while
- * it fetches or catches up, unless it has been stuck for PROGRESS_MS. */
+/* Notes whether the node has applied or downloaded anything since the last call, or waits for its
+ * own etcd to do so. Returns true while it fetches or catches up, unless it has been stuck for
+ * PROGRESS_MS. */
 static bool track_progress(struct proposer *proposer, uint64_t version)
 {
     const enum cluster_state state = cluster_state(proposer->cluster);
     const uint64_t progress = version + atomic_load(&proposer->cluster->transferred_bytes);
-    if (progress != proposer->progress || proposer->progress_ms == 0) {
+    if (progress != proposer->progress || proposer->progress_ms == 0 ||
+        members_is_catching_up(proposer->cluster->options.members)) {
         proposer->progress = progress;
         proposer->progress_ms = monotonic_ms();
     }

@@ -155,10 +155,11 @@ static enum child_failure classify_fatal_line(const char *line)
                                                "not permitted",
                                                "read-only file system",
                                                "already locked",
-                                               "downgrade",
                                                "cannot be executed"};
     if (strstr(line, "no space left") != NULL || strstr(line, "quota exceeded") != NULL)
         return CHILD_LACKS_SPACE;
+    if (strstr(line, "downgrade") != NULL || strstr(line, "incompatible with current") != NULL)
+        return CHILD_TOO_OLD;
     for (size_t i = 0; i < ARRAY_COUNT(other_causes); i++) {
         if (strstr(line, other_causes[i]) != NULL)
             return CHILD_CANNOT_RUN;
@@ -349,6 +350,23 @@ enum varve_status child_start(struct child *child, const struct child_options *o
 bool child_has_exited(struct child *child)
 {
     return child->pid != 0 && atomic_load(&child->has_closed);
+}
+
+uint64_t child_read_bytes(const struct child *child)
+{
+    char path[32];
+    snprintf(path, sizeof path, "/proc/%d/io", (int)child->pid);
+    FILE *file = fopen(path, "re");
+    if (file == NULL)
+        return 0;
+
+    /* rchar counts calls of read. etcd maps its database, which shows only in read_bytes. */
+    uint64_t by_calls = 0, from_disk = 0;
+    const int count =
+        fscanf(file, "rchar: %" SCNu64 " wchar: %*u syscr: %*u syscw: %*u read_bytes: %" SCNu64,
+               &by_calls, &from_disk);
+    fclose(file);
+    return count == 2 ? by_calls + from_disk : 0;
 }
 
 void child_stop(struct child *child)

@@ -16,7 +16,13 @@
 #define CHILD_WORDS_BYTES 320u
 
 /* What etcd's first fatal line says. One that is killed or removed writes none. */
-enum child_failure { CHILD_NO_FAILURE, CHILD_LACKS_SPACE, CHILD_CANNOT_RUN, CHILD_DAMAGED };
+enum child_failure {
+    CHILD_NO_FAILURE,
+    CHILD_LACKS_SPACE,
+    CHILD_TOO_OLD,
+    CHILD_CANNOT_RUN,
+    CHILD_DAMAGED
+};
 
 /* Zero it, and set `log`. */
 struct child {
@@ -55,6 +61,10 @@ MUST_CHECK enum varve_status child_start(struct child *child, const struct child
 
 /* True if there is a process, and it has exited. Call child_stop then. */
 bool child_has_exited(struct child *child);
+
+/* Returns how many bytes the process has read so far, from the network and from files. Returns 0 if
+ * the kernel does not say. */
+uint64_t child_read_bytes(const struct child *child);
 
 /* Asks etcd to stop, kills it after a few seconds, and waits for it. `last_words` and `failure` can
  * be read afterwards. Does nothing without a process. */

@@ -2,11 +2,16 @@
 #include "cluster/supervision/round.h"
 
 #include <stdio.h>
+#include <stdlib.h>
+
+#include "client/request.h"
 
 #define LEARNER_TIMEOUTS 12u /* times cluster_timeout, so a minute by default */
 #define FOREIGN_TIMEOUTS 2u
 #define DEFRAGMENT_MS 120000u
 #define DEFRAGMENT_PAUSE_MS 5000u
+#define SYNCS_EVERY_MS 15000u /* as often as Prometheus usually scrapes */
+#define SYNCS_METRIC "\netcd_disk_wal_fsync_duration_seconds"
 
 /* Removes a learner (a member of etcd that is joining) whose machine has been silent for long. etcd
  * takes one learner at a time, so a dead one blocks all joins. `source` is a member with a
@@ -123,6 +128,44 @@ static void find_foreign_hosts(struct members *members)
             view->foreign_url, members->options.name);
 }
 
+/* Returns the number that follows `name` in the `text` of etcd's metrics, or 0. */
+static double find_metric(const char *text, const char *name)
+{
+    const char *line = strstr(text, name);
+    const double value = line != NULL ? strtod(line + strlen(name), NULL) : 0;
+    return value > 0 && value < 1e12 ? value : 0;
+}
+
+/* Copies how often and how long the child has synced its WAL from its metrics into the view. Writes
+ * at all nodes wait for the syncs of etcd's leader, and only etcd knows whose disk is slow. The
+ * operator cannot scrape it without the cluster's secret. A failure leaves the last figures. */
+static void read_sync_times(struct members *members)
+{
+    if (monotonic_ms() < members->syncs_due_ms)
+        return;
+    members->syncs_due_ms = monotonic_ms() + SYNCS_EVERY_MS;
+
+    const struct varve_client_options options = {
+        .url = members->nearest[0], .ca_file = members->tls_files.ca, .timeout_ms = ROUND_CALL_MS};
+    struct varve_client *client = NULL;
+    if (varve_client_open(&options, &client, NULL) != VARVE_OK)
+        return;
+    client->cert_file = members->tls_files.cert;
+    client->key_file = members->tls_files.key;
+    client->is_direct = true; /* ignore http_proxy */
+    client->stop_requested = &members->stop_requested;
+
+    struct request request = {.method = "GET", .headers = {"Accept: text/plain"}};
+    if (target_begin(client, "/metrics") == VARVE_OK &&
+        request_perform(client, &request) == VARVE_OK &&
+        buf_append_byte(&client->response, '\0') == VARVE_OK) {
+        const char *text = (const char *)client->response.data;
+        members->view.syncs = (uint64_t)find_metric(text, SYNCS_METRIC "_count ");
+        members->view.sync_us = (uint64_t)(1e6 * find_metric(text, SYNCS_METRIC "_sum "));
+    }
+    varve_client_close(client);
+}
+
 void maintain_etcd(struct members *members, struct contact *source)
 {
     if (members->view.cluster_id != 0)
@@ -131,6 +174,7 @@ void maintain_etcd(struct members *members, struct contact *source)
     /* The rest is for voters. A learner would take itself for a dead one. */
     if (!atomic_load(&members->has_vote))
         return;
+    read_sync_times(members);
     clear_space_alarm(members);
     if (source != NULL)
         remove_dead_learner(members, source);

@@ -41,11 +41,14 @@ static const char waits_for_space[] =
     "this node cannot join, because its disk is too full; make room, and it continues by itself";
 static const char etcd_lacks_space[] =
     "the disk of this node's etcd is full; make room on that disk, and etcd continues by itself";
+static const char etcd_is_too_old[] =
+    "this machine's etcd is too old for the cluster; install the release of etcd that the other "
+    "machines have";
 static const char waits_for_learner[] = "another machine is joining, and etcd takes one at a time; "
                                         "wait, or stop that one if it is stuck";
 static const char waits_for_vote[] =
-    "this node's etcd does not vote, because it starts, hangs or does not reach the others; wait, "
-    "since the node restarts it if that lasts";
+    "this node's etcd does not vote, because it starts, hangs or does not reach the others' peer "
+    "port (7270 by default); the node restarts it if that lasts";
 static const char waits_for_replacement[] =
     "the data of this node's etcd is damaged; the node replaces it once the others have a quorum "
     "without it, so see that they run";
@@ -61,6 +64,9 @@ static const char waits_to_be_reached[] =
     "the other nodes do not reach this one's etcd yet; check its peer_url, and that the two ports "
     "100 and 200 above that one's are open";
 static const char waits_to_catch_up[] = "this node's etcd receives the log; wait";
+#define CLOSED_PORT_FORMAT                                                                         \
+    "etcd runs at another machine, but this node cannot connect to its port %u; open that port "   \
+    "between the machines in the firewall"
 static const char waits_for_child[] = "this node's etcd does not run; its server log says why";
 static const char is_not_listed[] =
     "another machine does not list this one as a member; either this node was removed, or that "
@@ -105,6 +111,42 @@ static void report_contact_failure(struct members *members, const char *reason,
                                    const struct contact *contact)
 {
     report_waiting(members, reason, "%s: %s", contact->url, contact->channel.error);
+}
+
+/* Returns whether the varved at `host` says that its own etcd works. */
+static bool runs_working_etcd(struct members *members, const struct host *host)
+{
+    struct host_answer answer;
+    if (host_ask(&members->options, host, &members->stop_requested, &answer, NULL) != VARVE_OK)
+        return false;
+    const char *state = host_answer_member_state(&answer, answer.member_id);
+    const bool works = state != NULL && (strcmp(state, member_state_name(MEMBER_FOLLOWER)) == 0 ||
+                                         strcmp(state, member_state_name(MEMBER_LEADER)) == 0);
+    json_decref(answer.view);
+    return works;
+}
+
+/* Looks for another machine whose etcd works, but whose client port this one cannot connect to.
+ * Reports that and returns true if there is one. */
+static bool report_closed_port(struct members *members)
+{
+    struct hosts hosts;
+    probe_other_hosts(members, &hosts);
+    for (const struct host *host = hosts.at; host < hosts.at + hosts.count; host++) {
+        char url[CLUSTER_URL_BYTES];
+        struct contact *contact = contact_open(members, host_url(host, HOST_ETCD_CLIENT, url));
+        if (contact_is_open(contact) || host_error_is_distrust(contact->channel.error) ||
+            !runs_working_etcd(members, host))
+            continue;
+
+        /* Other threads read a reason without a lock, so its text never changes. */
+        if (members->closed_port_reason[0] == '\0')
+            snprintf(members->closed_port_reason, sizeof members->closed_port_reason,
+                     CLOSED_PORT_FORMAT, host->port + HOST_ETCD_CLIENT);
+        report_contact_failure(members, members->closed_port_reason, contact);
+        return true;
+    }
+    return false;
 }
 
 static void report_not_waiting(struct members *members)
@@ -205,6 +247,8 @@ static void reap_child(struct members *members)
     const char *reason = waits_for_child;
     if (failure == CHILD_LACKS_SPACE)
         reason = etcd_lacks_space;
+    else if (failure == CHILD_TOO_OLD)
+        reason = etcd_is_too_old;
     else if (members->damaged_exits >= JOIN_DAMAGED_EXITS_MIN)
         reason = waits_for_replacement;
     report_waiting(members, reason, "%s: %s", members->folder.path, members->child.last_words);
@@ -331,6 +375,8 @@ static struct contact *find_cluster(struct members *members, struct member_list 
 
     if (reason == waits_for_cluster && hosts_know_no_cluster(members, &hosts))
         reason = waits_for_creation;
+    if (reason == waits_for_cluster && report_closed_port(members))
+        return NULL;
     if (failed == NULL)
         report_waiting(members, reason, "cluster_join names no other host");
     else if (reason == waits_for_quorum) /* this machine's vote may be lost permanently */
@@ -650,8 +696,10 @@ static void give_node_endpoints(struct members *members, const struct member_lis
 static void report_unreached(struct members *members, const struct member_list *list)
 {
     /* The others cannot reach an etcd that is still starting, whatever the firewall does. */
+    const uint64_t now_ms = monotonic_ms();
     const bool is_starting = probe_own_state(members) != MEMBER_LEARNER &&
-                             monotonic_ms() < members->started_ms + members->options.timeout_ms;
+                             (now_ms < members->started_ms + members->options.timeout_ms ||
+                              join_child_makes_progress(members, now_ms));
     report_waiting(members, is_starting ? waits_to_catch_up : waits_to_be_reached, "%s",
                    member_list_find(list, members->membership.own_id)->peer_url);
 }
@@ -661,8 +709,13 @@ static void report_unreached(struct members *members, const struct member_list *
  * failure. */
 static void remove_failed_learner(struct members *members, struct contact *source)
 {
-    contact_call_ok(source, admin_remove(&source->channel, members->membership.own_id,
-                                         monotonic_ms() + ROUND_CALL_MS));
+    const bool is_removed =
+        contact_call_ok(source, admin_remove(&source->channel, members->membership.own_id,
+                                             monotonic_ms() + ROUND_CALL_MS));
+
+    /* Further attempts would fail too, and each would keep other machines from joining. */
+    if (is_removed && members->child.pid == 0 && members->child.failure == CHILD_TOO_OLD)
+        stop_node(members, VARVE_INVALID, "%s (%s)", etcd_is_too_old, members->program);
 }
 
 /* Lets the node connect to etcd and download a peer's store while its member is still a learner.
@@ -703,8 +756,11 @@ static void note_unresponsive_etcd(struct members *members, const struct member_
         atomic_store(&members->has_vote, false);
 
     /* The reason for a recent exit of the child stays on show, since this one would mislead. */
-    if (!atomic_load(&members->has_vote) && !join_child_is_failing(members, monotonic_ms()))
-        report_waiting(members, waits_for_vote, "%s", members->nearest[0]);
+    if (atomic_load(&members->has_vote) || join_child_is_failing(members, monotonic_ms()))
+        return;
+    const bool is_catching_up = atomic_load(&members->is_catching_up);
+    report_waiting(members, is_catching_up ? waits_to_catch_up : waits_for_vote, "%s",
+                   members->nearest[0]);
 }
 
 /* Lets the node become ready, because this machine's etcd is a healthy voter: it has given the list
@@ -749,8 +805,12 @@ static void withhold_readiness(struct members *members, const struct member_list
                         /* is_voter */ true); /* it can serve through the other members */
     members->missed_lists = 0;
     atomic_store(&members->has_vote, false);
-    report_waiting(members, is_disputed ? waits_for_third_opinion : waits_for_vote, "%s",
-                   members->nearest[0]);
+
+    /* The comparison needs the others' client port, although the vote does not. */
+    if (is_disputed)
+        report_waiting(members, waits_for_third_opinion, "%s", members->nearest[0]);
+    else if (!report_closed_port(members))
+        report_waiting(members, waits_for_vote, "%s", members->nearest[0]);
 
     /* A leader sends its database to a member that is far behind, and the damage would then have
      * the majority. A restart hands the lead to another member. */
@@ -930,6 +990,12 @@ struct contact *join_run_round(struct members *members)
     if (members->child.pid == 0 && members->membership.own_id == 0)
         return NULL;
     found.source = probe_list(members, &found.list);
-    take_steps(members, accept_list(members, &found), &found);
+    const enum join_state state = accept_list(members, &found);
+
+    /* The node must know this before it gets etcd's addresses, or it would turn to the others. */
+    const bool is_silent = state == JOIN_UNRESPONSIVE || state == JOIN_WITHOUT_LIST;
+    atomic_store(&members->is_catching_up, is_silent && join_was_voter(members) &&
+                                               join_child_makes_progress(members, monotonic_ms()));
+    take_steps(members, state, &found);
     return found.source;
 }

@@ -8,7 +8,8 @@
 #define START_PAUSE_MS_MIN 250u
 /* Comparisons in a row, because a single one may have met a deposed leader's stale read. */
 #define DIVERGED_ROUNDS_MIN 2u
-#define WATCH_TIMEOUTS 2u /* times cluster_timeout, so 10 s by default */
+#define PROGRESS_PAUSE_MS 4000u /* two checks of the watchdog */
+#define WATCH_TIMEOUTS 2u       /* times cluster_timeout, so 10 s by default */
 
 /* Reading a list */
 
@@ -186,6 +187,15 @@ bool join_child_is_failing(const struct members *members, uint64_t now_ms)
 {
     return members->child.pid == 0 ||
            (members->has_exited && now_ms < members->started_ms + members->options.timeout_ms);
+}
+
+bool join_child_makes_progress(const struct members *members, uint64_t now_ms)
+{
+    /* A child that has just started gets the benefit of the doubt. The time is that of the
+     * watchdog's last check, because a round may take seconds. */
+    const uint64_t progress_ms = max_u64(members->watchdog.progress_ms, members->started_ms);
+    return !join_child_is_failing(members, now_ms) &&
+           members->watchdog.sample.at_ms < progress_ms + PROGRESS_PAUSE_MS;
 }
 
 bool join_namesake_watch_is_over(const struct members *members,

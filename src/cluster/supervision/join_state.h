@@ -91,6 +91,8 @@ void join_pause_starts(struct members *members, uint64_t now_ms);
 void join_count_exit(struct members *members, enum child_failure failure, uint64_t now_ms);
 /* True if no child runs, or the present one follows an exit and has run only briefly. */
 bool join_child_is_failing(const struct members *members, uint64_t now_ms);
+/* True if the child has just started, or the watchdog has lately found it catching up. */
+bool join_child_makes_progress(const struct members *members, uint64_t now_ms);
 /* True if the namesake has been watched for long enough to be removed. */
 bool join_namesake_watch_is_over(const struct members *members,
                                  const struct cluster_member *namesake, uint64_t now_ms);

@@ -7,6 +7,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/supervision/round.h"
+#include "cluster/supervision/space.h"
 #include "cluster/supervision/watchdog.h"
 
 #define ROUND_MS 1000u
@@ -283,6 +284,11 @@ bool members_has_vote(const struct members *members)
     return !members->options.runs_etcd || atomic_load(&members->has_vote);
 }
 
+bool members_is_catching_up(const struct members *members)
+{
+    return atomic_load(&members->is_catching_up);
+}
+
 bool members_is_verified(struct members *members, const char *url)
 {
     return agreement_is_verified(members, url);
@@ -369,6 +375,7 @@ enum varve_status members_bootstrap(struct members *members, struct varve_error 
     enum varve_status status = check_may_create_locked(members, ret_error);
     mutex_unlock(&members->mu.lock);
     RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(space_check_for_etcd(members->options.data_dir, ret_error));
     RETURN_UNLESS_OK(check_hosts(members, ret_error));
 
     /* Ask the supervising thread to start etcd, and wait until it has cleared the flag. This thread

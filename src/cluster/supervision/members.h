@@ -43,7 +43,8 @@ size_t members_view_spare_votes(const struct members_view *view);
 uint64_t members_own_id(struct members *members);
 /* True if a member has its data on the disk of the store. May wait for that disk. */
 bool members_share_disk(const struct members *members);
-/* Returns what the own member waits for, as a static text without names and addresses, or NULL. */
+/* Returns what the own member waits for, as a text without names and addresses, or NULL. The
+ * text lives as long as `members`. */
 const char *members_why_waiting(struct members *members);
 
 /* For the node, if etcd is its child. */
@@ -58,6 +59,9 @@ void members_set_fit(struct members *members, bool is_fit);
 /* False while the own member is a learner, does not run or does not serve. True if etcd is the
  * operator's. */
 bool members_has_vote(const struct members *members);
+/* True while the own member is a voter that does not serve yet, but makes progress in catching up.
+ * False if etcd is the operator's. */
+bool members_is_catching_up(const struct members *members);
 /* True if the member at `url`, one of members_endpoints, has been found to have the same data as
  * the other voters. The node must use no other. Always true if etcd is the operator's. */
 bool members_is_verified(struct members *members, const char *url);
@@ -75,7 +79,8 @@ size_t members_endpoints(struct members *members,
 /* For the operator. These wait for other machines. */
 
 /* Creates a cluster whose only member is this machine's. VARVE_EXISTS: the machine is a member
- * already. VARVE_CONFLICT: it must not create one. VARVE_BUSY: it cannot yet. */
+ * already. VARVE_CONFLICT: it must not create one. VARVE_NO_SPACE: its disk is too small for etcd.
+ * VARVE_BUSY: it cannot yet. */
 MUST_CHECK enum varve_status members_bootstrap(struct members *members,
                                                struct varve_error *ret_error);
 

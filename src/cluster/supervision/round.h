@@ -57,13 +57,24 @@ enum admission {
     ADMITTED_AS_VOTER,   /* also while a learner replaces that voter */
 };
 
+/* The figures that show whether the child is catching up, at one of the watchdog's checks. */
+struct progress_sample {
+    uint64_t at_ms;
+    uint64_t snapshot_bytes; /* of the snapshot that it is receiving */
+    uint64_t read_bytes;     /* see child_read_bytes */
+    uint64_t own_index;      /* that it has committed in Raft's log; 0: it does not respond */
+    uint64_t others_index;   /* the highest that another member has committed */
+};
+
 /* What watchdog.c remembers between its checks of the child. */
 struct watchdog {
-    uint64_t started_ms; /* of the child that the next three concern */
+    uint64_t started_ms; /* of the child that all but `doublings` concern */
     bool has_responded;
-    uint64_t failing_ms; /* since when all checks have failed; 0: the last one has not */
-    uint64_t due_ms;     /* of the next check */
-    unsigned doublings;  /* of the time until a restart; kept from one child to the next */
+    uint64_t failing_ms;  /* since when all checks have failed; 0: the last one has not */
+    uint64_t progress_ms; /* of the last check that has found it catching up; 0: none has */
+    struct progress_sample sample; /* of the last check */
+    uint64_t due_ms;               /* of the next check */
+    unsigned doublings; /* of the time until a restart; kept from one child to the next */
 };
 
 struct members {
@@ -81,9 +92,10 @@ struct members {
     pthread_t thread;
     bool thread_runs;
     atomic_bool stop_requested;
-    atomic_bool has_vote;    /* see members_has_vote */
-    atomic_bool is_node_fit; /* see members_set_fit */
-    _Atomic int admission;   /* enum admission */
+    atomic_bool has_vote;       /* see members_has_vote */
+    atomic_bool is_catching_up; /* see members_is_catching_up */
+    atomic_bool is_node_fit;    /* see members_set_fit */
+    _Atomic int admission;      /* enum admission */
 
     struct membership membership;
     struct contact contacts[ROUND_CONTACTS];
@@ -101,6 +113,7 @@ struct members {
     unsigned diverged_rounds; /* comparisons in a row in which a majority has had other data */
     bool has_yielded_lead;    /* the child has been restarted in the present dispute */
     struct suspect namesake;
+    char closed_port_reason[192]; /* written once, before /health may show it */
     const char *logged_reason;
     uint64_t logged_ms;
 
@@ -109,7 +122,7 @@ struct members {
 
     /* etcd_maintenance.c */
     struct suspect learner;
-    uint64_t foreign_due_ms, defragment_due_ms;
+    uint64_t foreign_due_ms, defragment_due_ms, syncs_due_ms;
 
     struct watchdog watchdog; /* watchdog.c */
 
@@ -117,7 +130,7 @@ struct members {
         struct mutex lock;
         struct cond changed;
         struct members_view view;
-        const char *reason; /* static; the beginning of `view.problem` */
+        const char *reason; /* never changes; the beginning of `view.problem` */
         struct varve_error end;
         enum members_store store;
         uint64_t history; /* of the store */
@@ -173,6 +186,8 @@ enum member_state probe_own_state(const struct members *members);
 
 /* True if etcd's disk has no room for the next file of its WAL. */
 bool space_is_short(const struct members *members);
+/* Returns how much of a snapshot the child has received so far, if it is receiving one. */
+uint64_t space_incoming_snapshot_bytes(const struct members *members);
 /* Checks that this machine's disks have room for a new member of etcd, as large as `source`, and
  * with `needs_store` also for a copy of the store on that machine. VARVE_NO_SPACE; the error has
  * the folder and the figures. */

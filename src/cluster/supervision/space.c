@@ -2,11 +2,15 @@
  * Whether a member fits on this machine's disks. A figure that cannot be read counts in favour of
  * joining: the attempt then reports its own error, and a learner that fails harms nobody.
  */
-#include "cluster/supervision/round.h"
+#include "cluster/supervision/space.h"
 
+#include <libgen.h>
 #include <stdio.h>
+#include <string.h>
+#include <unistd.h>
 
 #include "base/minmax.h"
+#include "cluster/supervision/round.h"
 #include "os/env.h"
 
 #define WAL_FILE_BYTES ((uint64_t)64 << 20) /* etcd preallocates two of these */
@@ -27,6 +31,7 @@ bool space_is_short(const struct members *members)
 
 struct folder_size {
     const char *path;
+    const char *prefix; /* of the names of the files that count */
     uint64_t bytes;
 };
 
@@ -36,9 +41,25 @@ static enum varve_status add_file_size(void *context, const char *name)
     struct env_file_info info = {0};
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/%s", size->path, name);
-    if (env_info(env_posix(), path, &info) == VARVE_OK)
+    if (strncmp(name, size->prefix, strlen(size->prefix)) == 0 &&
+        env_info(env_posix(), path, &info) == VARVE_OK)
         size->bytes += info.size_bytes;
     return VARVE_OK;
+}
+
+/* Returns the size of the files in the folder `path` whose names begin with `prefix`. Returns 0 if
+ * there is no such folder yet. */
+static uint64_t sum_file_sizes(const char *path, const char *prefix)
+{
+    struct folder_size size = {path, prefix};
+    return env_list(env_posix(), path, add_file_size, &size) == VARVE_OK ? size.bytes : 0;
+}
+
+uint64_t space_incoming_snapshot_bytes(const struct members *members)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/data/member/snap", members->folder.path);
+    return sum_file_sizes(path, "tmp");
 }
 
 /* Returns how much more disk space a copy of the store on the machine of `source` would need here.
@@ -57,10 +78,7 @@ static uint64_t store_bytes_needed(struct members *members, const struct contact
     json_decref(answer.view);
 
     /* The files of an interrupted snapshot transfer are kept or replaced. */
-    struct folder_size present = {members->options.data_dir};
-    if (env_list(env_posix(), present.path, add_file_size, &present) != VARVE_OK)
-        present.bytes = 0; /* there is no folder yet */
-    return left_of(bytes + bytes / SPARE_DIVISOR, present.bytes);
+    return left_of(bytes + bytes / SPARE_DIVISOR, sum_file_sizes(members->options.data_dir, ""));
 }
 
 static enum varve_status check_disk(const char *path, uint64_t bytes, struct varve_error *ret_error)
@@ -70,7 +88,21 @@ static enum varve_status check_disk(const char *path, uint64_t bytes, struct var
         return VARVE_OK;
     return error_set_path(ret_error, VARVE_NO_SPACE, path,
                           "%" PRIu64 " MiB are needed, and %" PRIu64 " MiB are free",
-                          (bytes >> 20) + 1, free_bytes >> 20);
+                          (bytes + (1u << 20) - 1) >> 20, free_bytes >> 20);
+}
+
+enum varve_status space_check_for_etcd(const char *data_dir, struct varve_error *ret_error)
+{
+    struct folder folder;
+    struct varve_error shortage = {0};
+    folder_locate(&folder, data_dir);
+
+    /* A folder that does not exist yet is going to be on the disk of its parent. */
+    const char *path = access(folder.path, F_OK) == 0 ? folder.path : dirname(folder.path);
+    if (check_disk(path, 2 * WAL_FILE_BYTES, &shortage) == VARVE_OK)
+        return VARVE_OK;
+    return error_set(ret_error, VARVE_NO_SPACE, "the disk of %s has too little space for etcd: %s",
+                     shortage.path, shortage.text);
 }
 
 enum varve_status space_check(struct members *members, struct contact *source, bool needs_store,

@@ -49,6 +49,7 @@ struct members_view {
     size_t foreign_count;                /* hosts that are in another cluster of the same name */
     char foreign_url[CLUSTER_URL_BYTES]; /* one of them */
     uint64_t restarts;                   /* of the child */
+    uint64_t syncs, sync_us;             /* of the present child's WAL; up to 15 s old */
     /* The earliest expiry of each kind of certificate, in unix seconds; 0: none is in use. */
     uint64_t expires_at[CERTIFICATE_COUNT];
     char problem[MEMBERS_PROBLEM_BYTES]; /* what the own member waits for; "": nothing */

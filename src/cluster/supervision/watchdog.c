@@ -9,6 +9,9 @@
 #define DOUBLINGS_MAX 2u
 #define STARTING_DOUBLINGS_MAX 8u /* a child that has never responded may be loading a snapshot */
 #define BLOCKED_PAUSE_MS 5000u
+#define BUSY_BYTES_PER_MS                                                                          \
+    16u /* heartbeats and probes alone make etcd read about a quarter of it                        \
+         */
 
 /* Deciding */
 
@@ -17,6 +20,7 @@ bool watchdog_begin_check(struct watchdog *watchdog, uint64_t started_ms, bool c
 {
     if (watchdog->started_ms != started_ms)
         *watchdog = (struct watchdog){.started_ms = started_ms,
+                                      .sample = {.at_ms = started_ms},
                                       .due_ms = now_ms + CHECK_EVERY_MS,
                                       .doublings = watchdog->doublings};
     if (!child_runs || now_ms < watchdog->due_ms)
@@ -30,6 +34,21 @@ bool watchdog_sees_hang(const struct watchdog *watchdog, bool is_down, unsigned 
     /* A starting etcd serves no client until it has found a quorum. So silence counts only if it
      * has responded before, or if the others have a quorum: one has given the list in its place. */
     return (is_down && watchdog->has_responded) || missed_lists > 0;
+}
+
+void watchdog_record_sample(struct watchdog *watchdog, const struct progress_sample *sample)
+{
+    const struct progress_sample *last = &watchdog->sample;
+    const bool receives_snapshot = sample->snapshot_bytes > last->snapshot_bytes;
+    const bool reads_much = left_of(sample->read_bytes, last->read_bytes) >
+                            (sample->at_ms - last->at_ms) * BUSY_BYTES_PER_MS;
+
+    /* An etcd that hangs may still receive all new entries. So reading counts only while it starts,
+     * or while it lacks entries that the others had at the last check already. */
+    const bool is_behind = sample->own_index != 0 && sample->own_index < last->others_index;
+    if (receives_snapshot || (reads_much && (!watchdog->has_responded || is_behind)))
+        watchdog->progress_ms = sample->at_ms;
+    watchdog->sample = *sample;
 }
 
 uint64_t watchdog_limit_ms(const struct watchdog *watchdog, uint64_t timeout_ms)
@@ -52,7 +71,10 @@ bool watchdog_record_check(struct watchdog *watchdog, bool has_failed, uint64_t 
 
     if (watchdog->failing_ms == 0)
         watchdog->failing_ms = now_ms;
-    return now_ms >= watchdog->failing_ms + watchdog_limit_ms(watchdog, timeout_ms);
+
+    /* A child that catches up serves nothing, and a restart would throw its progress away. */
+    const uint64_t since_ms = max_u64(watchdog->failing_ms, watchdog->progress_ms);
+    return now_ms >= since_ms + watchdog_limit_ms(watchdog, timeout_ms);
 }
 
 void watchdog_record_restart(struct watchdog *watchdog)
@@ -62,6 +84,24 @@ void watchdog_record_restart(struct watchdog *watchdog)
 }
 
 /* Probing and restarting */
+
+/* Measures the child's progress. The indexes are those of this round's probes. */
+static struct progress_sample take_sample(struct members *members, uint64_t now_ms)
+{
+    const struct members_view *view = &members->view;
+    struct progress_sample sample = {.at_ms = now_ms,
+                                     .snapshot_bytes = space_incoming_snapshot_bytes(members),
+                                     .read_bytes = child_read_bytes(&members->child)};
+    for (const struct member_view *one = view->at; one < view->at + view->count; one++) {
+        const struct contact *contact = contact_open_member(members, &one->listed);
+        const uint64_t index = contact->failures == 0 ? contact->status.committed_index : 0;
+        if (one->listed.id == view->own_id)
+            sample.own_index = index;
+        else
+            sample.others_index = max_u64(sample.others_index, index);
+    }
+    return sample;
+}
 
 /* Probes the child. Returns what is wrong with it, as a text for the log, or NULL. */
 static const char *find_fault(struct members *members)
@@ -121,6 +161,8 @@ void watchdog_check(struct members *members, bool has_list)
     if (!watchdog_begin_check(watchdog, members->started_ms, members->child.pid != 0, now_ms))
         return;
 
+    const struct progress_sample sample = take_sample(members, now_ms);
+    watchdog_record_sample(watchdog, &sample);
     const char *fault = find_fault(members);
     const bool needs_restart = watchdog_record_check(watchdog, fault != NULL, timeout_ms, now_ms);
     if (!needs_restart)

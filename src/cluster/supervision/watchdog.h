@@ -21,10 +21,13 @@ bool watchdog_begin_check(struct watchdog *watchdog, uint64_t started_ms, bool c
                           uint64_t now_ms);
 /* True if the child hangs. `is_down`: it does not respond to probes. */
 bool watchdog_sees_hang(const struct watchdog *watchdog, bool is_down, unsigned missed_lists);
+/* Compares `sample` with the last one, and sets `progress_ms` if the child has been catching up in
+ * between: it has received a part of a snapshot, or has read its WAL or entries that it lacks. */
+void watchdog_record_sample(struct watchdog *watchdog, const struct progress_sample *sample);
 /* Returns for how long a child may fail its checks. `timeout_ms` is cluster_timeout. */
 uint64_t watchdog_limit_ms(const struct watchdog *watchdog, uint64_t timeout_ms);
 /* Records the result of a health check of the child. Returns true if it needs a restart, because
- * all checks have failed for the time of watchdog_limit_ms. */
+ * all checks have failed, and it has made no progress, for the time of watchdog_limit_ms. */
 bool watchdog_record_check(struct watchdog *watchdog, bool has_failed, uint64_t timeout_ms,
                            uint64_t now_ms);
 /* Doubles the limit after a restart, so that an etcd which is only slow gets its time in the

@@ -14,12 +14,14 @@
 #include "client/request.h"
 #include "cluster/etcd/log.h"
 #include "cluster/replication/checkpoints.h"
+#include "cluster/supervision/space.h"
 #include "format/filename.h"
 #include "format/replica.h"
 #include "os/env.h"
 #include "os/sync.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/address.h"
+#include "programs/tool/etcd_release.h"
 #include "programs/tool/machine.h"
 #include "programs/tool/recovery.h"
 #include "secret/credentials.h"
@@ -241,6 +243,15 @@ static enum varve_status prepare_job(struct job *job, bool is_joining)
 static enum varve_status check_address_is_served(struct job *job)
 {
     return address_check_served(&job->machine, &job->settings.own, !job->is_single, &job->error);
+}
+
+/* Refuses a machine that cannot run a member of etcd. `view` is as in etcd_release_check. */
+static enum varve_status check_etcd_can_run(struct job *job, const json_t *view)
+{
+    const bool needs_new_member = GIVEN(job, AGAIN) || !folder_has_data(&job->machine.folder);
+    if (needs_new_member)
+        RETURN_UNLESS_OK(space_check_for_etcd(job->machine.config.data_dir, &job->error));
+    return etcd_release_check(view, &job->error);
 }
 
 /* Waiting */
@@ -739,6 +750,7 @@ static enum varve_status create_cluster(struct job *job)
     struct node_settings *settings = &job->settings;
     RETURN_UNLESS_OK(prepare_job(job, /* is_joining */ false));
     RETURN_UNLESS_OK(check_address_is_served(job));
+    RETURN_UNLESS_OK(check_etcd_can_run(job, NULL));
     if (!hosts_parse(&settings->hosts, job->machine.config.cluster_join))
         return REFUSE(job, "the setting cluster_join is malformed");
     if (GIVEN(job, AGAIN))
@@ -926,6 +938,8 @@ static enum varve_status join_cluster(struct job *job, const char *host_text)
     struct host host;
     struct host_answer answer = {0};
     enum varve_status status = discover_cluster(job, host_text, &host, &answer);
+    if (status == VARVE_OK)
+        status = check_etcd_can_run(job, answer.view);
     if (status == VARVE_OK)
         status = put_data_aside_if_needed(job, &host, &answer);
     json_decref(answer.view);

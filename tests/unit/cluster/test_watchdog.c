@@ -67,6 +67,61 @@ TEST(one_good_check_begins_the_time_anew)
     ck_assert(fail_check(&watchdog, STARTED_MS + 32000));
 }
 
+#define MEGABYTE 1000000u
+
+/* Gives the watchdog two samples, 2 s apart. Returns whether it has seen progress in between. */
+static bool sees_progress(struct watchdog watchdog, struct progress_sample first,
+                          struct progress_sample second)
+{
+    first.at_ms = STARTED_MS;
+    second.at_ms = STARTED_MS + 2000;
+    watchdog.sample = first;
+    watchdog_record_sample(&watchdog, &second);
+    return watchdog.progress_ms == second.at_ms;
+}
+
+static const struct watchdog is_starting = {0}, has_served = {.has_responded = true};
+
+TEST(a_snapshot_is_progress_however_slowly_it_grows)
+{
+    const struct progress_sample before = {.snapshot_bytes = MEGABYTE};
+    const struct progress_sample after = {.snapshot_bytes = MEGABYTE + 1};
+
+    ck_assert(sees_progress(has_served, before, after));
+    ck_assert(!sees_progress(has_served, before, before));
+}
+
+TEST(reading_is_progress_while_a_child_starts)
+{
+    const struct progress_sample nothing = {0}, wal = {.read_bytes = MEGABYTE};
+    const struct progress_sample heartbeats = {.read_bytes = 10000};
+
+    ck_assert(sees_progress(is_starting, nothing, wal));
+    ck_assert(!sees_progress(is_starting, nothing, heartbeats));
+}
+
+TEST(reading_is_progress_for_a_running_child_only_while_it_is_behind)
+{
+    const struct progress_sample before = {.others_index = 500};
+    const struct progress_sample behind = {.read_bytes = MEGABYTE, .own_index = 499};
+    const struct progress_sample keeps_up = {.read_bytes = MEGABYTE, .own_index = 500};
+    const struct progress_sample silent = {.read_bytes = MEGABYTE};
+
+    ck_assert(sees_progress(has_served, before, behind));
+    ck_assert(!sees_progress(has_served, before, keeps_up));
+    ck_assert(!sees_progress(has_served, before, silent));
+}
+
+TEST(the_time_until_a_restart_counts_from_the_last_progress)
+{
+    struct watchdog watchdog = {.started_ms = STARTED_MS};
+    fail_check(&watchdog, STARTED_MS);
+    watchdog.progress_ms = STARTED_MS + 60000;
+
+    ck_assert(!fail_check(&watchdog, watchdog.progress_ms + 3 * TIMEOUT_MS - 1));
+    ck_assert(fail_check(&watchdog, watchdog.progress_ms + 3 * TIMEOUT_MS));
+}
+
 TEST(the_limit_grows_further_for_a_child_that_has_never_responded)
 {
     struct watchdog responded = {.has_responded = true}, starting = {0};

@@ -1,0 +1,133 @@
+"""On a slow link, catching up costs what was missed, and no deadline throws progress away."""
+
+import contextlib
+import os
+import random
+import time
+import unittest
+
+import pytest
+
+from cluster import PATIENT, open_site, shard, slot_of, start_groups, varve
+from harness import make_request, require
+from membership import SHORT, MembersCase, get, put, reason
+
+pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
+
+MEGABYTE = 1000000
+
+
+def bits_per_s(size, seconds):
+    """The rate of a link that takes this long for `size` bytes."""
+    return 8 * size // seconds
+
+
+class ReturningMachine(MembersCase):
+    def start_three(self, **settings):
+        """Returns a machine that does not have etcd's leader, and the two others."""
+        machines = self.make_group(3, isolates=True, **settings).start().machines
+        return sorted(machines, key=lambda machine: machine.member.is_leader())
+
+    def write_backlog(self, node):
+        """Returns its size."""
+        for number in range(250):
+            put(node, "missed/%d" % number, random.randbytes(MEGABYTE // 5))
+        return 50 * MEGABYTE
+
+    def assert_catches_up_once(self, machine, missed_bytes, come_back):
+        """Its etcd needs all that it has missed, and gets its first megabyte up to 25 times, since
+        etcd's leader repeats that until it is confirmed. A second copy would double the bytes."""
+        before = machine.received_bytes()
+        with machine.slow_link(40 * MEGABYTE):
+            come_back()
+            machine.node.wait_ready()
+        self.assertLess(machine.received_bytes() - before, 1.7 * missed_bytes)
+
+    def test_after_a_restart_it_receives_what_it_has_missed_only_once(self):
+        away, _, leader = self.start_three(etcd_entry_bytes="256KiB")
+        away.node.stop()
+        missed_bytes = self.write_backlog(leader.node)
+
+        self.assert_catches_up_once(away, missed_bytes, away.start)
+
+    def test_after_a_partition_it_receives_what_it_has_missed_only_once(self):
+        away, *others = self.start_three(etcd_entry_bytes="256KiB")
+        with contextlib.ExitStack() as partition:
+            partition.enter_context(self.group.site.cut([(other, away) for other in others]))
+            missed_bytes = self.write_backlog(others[-1].node)
+            away.node.until(lambda: away.node.state() == "cut_off")
+
+            self.assert_catches_up_once(away, missed_bytes, partition.close)
+
+    def test_etcd_is_not_restarted_while_it_receives_a_snapshot(self):
+        away, *others = self.start_three(**SHORT)
+        away.node.stop()
+        snapshot_bytes = self.group.outrun_etcds_log(others)
+
+        # With the short timeout, an etcd that hangs is restarted after 10 s.
+        with away.slow_link(bits_per_s(snapshot_bytes, 20)):
+            away.start()
+            away.node.until(away.member.receives_snapshot)
+            away.node.until(lambda: "receives the log" in reason(away.node))
+            away.node.wait_ready()
+
+        self.assertEqual(away.node.figures()["etcd_restarts"], 0)
+
+
+class Shards(unittest.TestCase):
+    """The group west has the slot of KEY. The link to the other machines is up to the test."""
+
+    KEY = "a"
+
+    def start(self, east_nodes, **settings):
+        site = open_site(self, isolates=True)
+        require(site.has_links, "no network namespace can be set up")
+        self.east, self.west = start_groups([site.group("east", east_nodes, **settings),
+                                             site.group("west", 1, **settings)])
+        shard(east=self.east.nodes[0], west=self.west.nodes[0])
+        self.assertGreaterEqual(slot_of(self.KEY), 8192)
+
+    def test_a_forwarded_put_may_take_longer_than_all_timeouts(self):
+        self.start(east_nodes=1, request_timeout="3s", **SHORT)
+        put(self.east.nodes[0], self.KEY)
+        value = random.randbytes(4 * MEGABYTE)
+
+        # The link's long queue also makes the health checks of west fail.
+        with self.west.machines[0].slow_link(bits_per_s(len(value), 12), queue_ms=2000):
+            answer = self.east.nodes[0].request("PUT", "/raw/" + self.KEY, value)
+
+        self.assertEqual(answer.status, 200, answer)
+        self.assertEqual(get(self.west.nodes[0], self.KEY), value)
+
+    def test_a_move_is_not_taken_over_while_a_page_arrives(self):
+        self.start(east_nodes=3)
+        value = random.randbytes(4 * MEGABYTE)
+        put(self.west.nodes[0], self.KEY, value)
+        source = self.west.machines[0]
+        before = source.sent_bytes()
+
+        # Another node takes a move over if its driver has saved nothing for 30 s.
+        with source.slow_link(bits_per_s(len(value), 40)):
+            varve(self.east, "cluster", "move", str(slot_of(self.KEY)), "--to", "east")
+
+        self.assertLess(source.sent_bytes() - before, 1.5 * len(value))
+        self.assertEqual(get(self.east.nodes[0], self.KEY), value)
+
+
+class Checkpoints(unittest.TestCase):
+    def test_a_checkpoint_stays_while_one_of_its_files_is_being_sent(self):
+        node = open_site(self).group("n", 1, **PATIENT).start().nodes[0]
+        for number in range(40):  # far more than the buffers of a connection hold
+            put(node, "k%d" % number, random.randbytes(MEGABYTE))
+        used, unused = (node.request("POST", "/admin/cluster/checkpoint").json() for _ in range(2))
+        largest = max(used["files"], key=lambda file: file["bytes"])
+        folder = "/admin/cluster/checkpoint/%s/" % used["id"]
+
+        # Read so slowly that the file outlasts the newer checkpoint, which expires after a minute.
+        with node.connect() as conn:
+            conn.send(make_request("GET", folder + largest["name"]))
+            while unused["id"] in os.listdir(node.data_dir + "/checkpoints"):
+                conn.read_exactly(largest["bytes"] // 150)
+                time.sleep(1)
+
+        self.assertEqual(node.request("GET", folder + "CURRENT").status, 200)
