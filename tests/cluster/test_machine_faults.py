@@ -1,5 +1,6 @@
 """A cluster of three machines keeps its promise, whatever cluster_faults.py does to them: histories
-are linearizable, no acknowledged write is lost, and all stores end equal.
+are linearizable, no acknowledged write is lost, and all stores end equal. Some clients are behind
+the guide's HAProxy, and keep their connections.
 
 By default each kind of fault strikes once. MACHINES_FAULTS or VARVE_BUDGET=long asks for a number
 of random ones, and MACHINES_KINDS selects their kinds, separated by commas. With MACHINES_PLAIN=1
@@ -17,7 +18,7 @@ import unittest
 
 import pytest
 
-from cluster import open_site
+from cluster import Balancer, KeepAliveWriters, open_site
 from cluster_faults import KINDS, ClusterFaults
 from harness import SEED, budget_choose, require, require_built, until
 from linear import Violation
@@ -63,6 +64,7 @@ class Histories(unittest.TestCase):
     def live(self, name, faults):
         run = Run(self.group.nodes, name, self.random.random())
         self.addCleanup(run.stop)
+        balanced = self.faults.balanced = KeepAliveWriters(self.balancer, "balanced/" + name, 3)
         for kind in faults:
             # Often the cluster gets time for some requests before the next fault.
             mark, end = len(run.ops) + 50, time.monotonic() + self.random.choice((0.1, 1, 3))
@@ -72,12 +74,16 @@ class Histories(unittest.TestCase):
                 raise run.errors[0]
             self.faults.strike(kind)
         self.faults.heal()
+        balanced.wait_all_served()
+        balanced.stop()
         run.finish()
         self.figures.update(run.check(self.order), histories=1, faults=len(faults))
         self.figures["follower reads since the nodes started"] = sum(
             node.figures()["follower_reads"] for node in self.group.nodes)
         self.figures["members outvoted"] = sum(self.faults.outvoted.values())
-        self.kept |= run.kept
+        self.figures["writes through the load balancer"] += len(balanced.revisions)
+        self.kept |= run.kept | {key: Kept(revision, sent_s=None)
+                                 for key, revision in balanced.revisions.items()}
         check_stores(self.group.nodes, self.kept)
         self.faults.check_logs()
 
@@ -94,7 +100,7 @@ class Histories(unittest.TestCase):
             self.seed, self.site.has_links, self.site.has_disks,
             dict(collections.Counter(faults))), flush=True)
         try:
-            self.group.start()
+            self.balancer = Balancer(self.group.start())
             for first in range(0, len(faults), FAULTS_PER_HISTORY):
                 self.live("h%d" % first, faults[first:first + FAULTS_PER_HISTORY])
                 print(", ".join("%d %s" % (n, what) for what, n in self.figures.items()),

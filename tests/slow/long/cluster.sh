@@ -1,5 +1,5 @@
 #!/bin/sh
-# Three machines keep their promise under faults that overlap: links are cut one way and both,
+# Three machines keep their promise under faults that overlap: links are slow or cut,
 # programs are killed and paused, disks fill up, tables are damaged, the power of one or of all
 # fails, clocks are set or wrong at a start, fetches are interrupted, and machines are suspended,
 # replaced and restarted in turn. Each varved runs its own etcd, and the power also fails in each
@@ -7,9 +7,9 @@
 #
 #   tests/slow/long/cluster.sh [FAULTS [SEED]]
 #
-# The default is 500 faults, which take about a quarter of an hour. It needs etcd, and root for its
-# own network namespaces and loop devices. MACHINES_KINDS=power_cut,full_disk,… selects kinds of
-# faults, which tests/support/python/cluster_faults.py lists.
+# The default is 500 faults, which take about a quarter of an hour. It needs etcd and haproxy, and
+# root for its own network namespaces and loop devices. MACHINES_KINDS=power_cut,full_disk,… selects
+# kinds of faults, which tests/support/python/cluster_faults.py lists.
 title="a cluster under faults"
 . "$(dirname "$0")/../../support/script.sh"
 

@@ -31,10 +31,12 @@ EXIT_FAILURE, EXIT_REMOVED = 1, 2
 SLOW_SYNC_S = 0.1  # as in faults.c
 BULK_FREE_BYTES, BULK_VALUE_BYTES = 20 << 20, 200000  # 12.8 MiB of the former are the margin
 EVERYTHING = "node etcd disk"
+SLOW_BITS_PER_S = (2000000, 20000000)  # the clients' large values need more than the first
 
 # Kind: (relative frequency, what it holds of its machine; of all, if that begins with "all").
 KINDS = {
     "cut_both_ways": (6, ""), "cut_one_way": (6, ""), "cut_one_link": (4, ""),
+    "slow_link": (5, "link"), "cut_behind_balancer": (3, "all %s copies link" % EVERYTHING),
     "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
     "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
     "failing_disk": (3, "node disk"), "set_clock": (4, "all clock"), "power_cut": (5, EVERYTHING),
@@ -73,6 +75,7 @@ class ClusterFaults:
         self.errors = []
         self.events = []
         self.victim = self.machines[0]
+        self.balanced = None  # the KeepAliveWriters of the present history
         self.joins = source.randrange(len(JOIN_STEPS))
         # Always the same one: a node stores how wrong its clock is, so two could agree later.
         self.wrong_clock = source.choice(self.machines)
@@ -82,7 +85,7 @@ class ClusterFaults:
     def kinds(self):
         """Those that this site allows."""
         return [kind for kind in KINDS
-                if (self.site.has_links or not kind.startswith("cut")) and
+                if (self.site.has_links or not kind.startswith(("cut", "slow_link"))) and
                 (self.site.has_disks or kind != "all_disks_fill_up")]
 
     def strike(self, kind):
@@ -184,6 +187,19 @@ class ClusterFaults:
 
     def cut_one_link(self, machine):
         self._cut(self.random.sample(self._links(machine), self.random.randint(1, 2)))
+
+    def slow_link(self, machine):
+        with machine.slow_link(self.random.choice(SLOW_BITS_PER_S)):
+            self._last()
+            self._last()
+
+    def cut_behind_balancer(self, machine):
+        """The partition lasts until all clients of the load balancer have left that machine."""
+        self._wait_for_copies()
+        with self.site.cut(self._links(machine)):
+            self._until(lambda: machine.node.state() == "cut_off", "it is cut off")
+            since = time.monotonic()
+            self._until(lambda: self.balanced.are_served_since(since), "its clients are served")
 
     # Processes.
 
