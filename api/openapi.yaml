@@ -118,6 +118,9 @@ info:
     limit. Bodies and responses of up to 64 KiB never wait. A stream that has begun may pause until
     there is memory for its next large value.
 
+    If the disk has taken no write for 5 s, new writes get a 503 (`busy`), and write nothing. Reads
+    continue. A node of a cluster that cannot serve closes the connection after its 503.
+
     **Access.** A server without tokens allows everything. On a server with tokens, every request
     needs a bearer token (RFC 6750), even a malformed request or one for an unknown path. Only
     `/health` and `/ui` need none. A token has one or more scopes:
