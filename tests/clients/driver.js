@@ -155,7 +155,8 @@ export async function perform(line) {
     const { message, code, revision } = error;
     const isMistake = error instanceof TypeError || error instanceof RangeError;
     const kind = isMistake ? "Mistake" : error.name.replace(/Error$/, "");
-    return JSON.stringify({ error: { kind, message, code, revision } });
+    const key = error.keyBytes && binary(error.keyBytes);
+    return JSON.stringify({ error: { kind, message, code, revision, key } });
   } finally {
     clearTimeout(timer);
   }

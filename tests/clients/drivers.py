@@ -32,9 +32,9 @@ logging.getLogger("varve").setLevel(logging.ERROR)  # the tests cause its warnin
 class Failure(Exception):
     """An error of a client. `kind` is the name of its class in Python."""
 
-    def __init__(self, kind, message, code=None, revision=None):
+    def __init__(self, kind, message, code=None, revision=None, key=None):
         super().__init__("%s: %s" % (kind, message))
-        self.kind, self.code, self.revision = kind, code, revision
+        self.kind, self.code, self.revision, self.key = kind, code, revision, key
 
 
 def binary(data):
@@ -97,8 +97,8 @@ class PythonDriver:
                 return plain(getattr(self, name)(*args, **options))
             return plain(invoke(self.db, name, args, options))
         except varve.VarveError as error:
-            raise Failure(type(error).__name__, error, error.code,
-                          getattr(error, "revision", None)) from error
+            raise Failure(type(error).__name__, error, error.code, getattr(error, "revision", None),
+                          binary(getattr(error, "key", None))) from error
         except (TypeError, ValueError, RuntimeError) as error:
             raise Failure("Mistake", error) from error
 

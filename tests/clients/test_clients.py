@@ -102,6 +102,20 @@ class Scenarios:
         self.call("delete", key, if_revision=second)
         self.assertEqual(self.fails("Conflict", "put", key, "4", if_revision=second).revision, 0)
 
+    def test_a_conflict_names_its_key(self):
+        taken, absent = self.p + "taken\xff\n", self.p + "absent"  # the first is not UTF-8
+        self.call("put", taken, "v")
+        second_check_fails = [op("put", self.p + "other", "two\nlines"),
+                              op("check", absent, revision=0), op("check", taken, revision=0)]
+
+        failures = [self.fails("Conflict", "put", taken, "w", if_absent=True),
+                    self.fails("Conflict", "batch", second_check_fails),
+                    self.fails("Conflict", "delete", absent, if_revision=1),
+                    self.fails("Conflict", "touch", absent, ttl=1)]
+
+        self.assertEqual([failure.key for failure in failures], [taken, taken, absent, absent])
+        self.assertIn(absent, str(failures[-1]))
+
     def test_expiry(self):
         key = self.p + "k"
         self.call("put", key, "v", ttl=9000.5)

@@ -1,5 +1,7 @@
 // Each class says what has happened to a write.
 
+import { toText } from "./encoding.js";
+
 /** The base of all errors of this package. */
 export class VarveError extends Error {
   name = "VarveError";
@@ -37,6 +39,19 @@ export class OutcomeUnknownError extends VarveError {
 /** A condition does not hold. Nothing was written. */
 export class ConflictError extends VarveError {
   name = "ConflictError";
+
+  /**
+   * @param {Uint8Array} keyBytes
+   * @param {ConstructorParameters<typeof VarveError>[1]} [options]
+   */
+  constructor(keyBytes, options) {
+    const key = toText(keyBytes);
+    super(`The condition on the key "${key}" does not hold; nothing was written`, options);
+    /** The key whose condition has failed. In a batch, it is the first such key. */
+    this.key = key;
+    /** The exact key, for keys that are not UTF-8. */
+    this.keyBytes = keyBytes;
+  }
 
   /**
    * The present revision of the key whose condition has failed; 0 if it is absent.

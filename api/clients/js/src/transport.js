@@ -1,5 +1,6 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
+import { decodeKey } from "./encoding.js";
 import {
   ConflictError,
   OutcomeUnknownError,
@@ -414,9 +415,20 @@ function errorOf(request, { status, headers }, problem = {}) {
   } else if (headers.has("Retry-After")) {
     Kind = UnavailableError;
   } else if (status === 412) {
-    Kind = ConflictError;
+    return new ConflictError(findFailedKey(request, problem), { status, problem });
   }
   return new Kind(problem.detail ?? `HTTP status ${status}`, { status, problem });
+}
+
+/**
+ * Returns the key whose condition has failed. The server does not repeat it, so it is looked up in
+ * the request: in the line of a batch's first failed operation, or else in the query.
+ * @param {Request} request
+ * @param {Record<string, any>} problem
+ */
+function findFailedKey({ params, body }, { failed_ops: failedOps }) {
+  const line = failedOps && String(body).split("\n")[failedOps[0].index];
+  return decodeKey(line ? JSON.parse(line) : params);
 }
 
 /**

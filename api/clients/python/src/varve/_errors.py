@@ -37,7 +37,13 @@ class OutcomeUnknown(VarveError):
 
 
 class Conflict(VarveError):
-    """A condition does not hold. Nothing was written."""
+    """A condition does not hold. Nothing was written.
+
+    Attributes:
+        key: The key whose condition has failed. In a batch, it is the first such key.
+    """
+
+    key: str = ""
 
     @property
     def revision(self) -> int:

@@ -17,6 +17,7 @@ from typing import Any, Protocol, TypeVar
 from urllib.parse import urlencode
 
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
+from ._models import decode_key
 from ._settings import Settings
 from ._turns import Turns
 
@@ -265,5 +266,19 @@ def _error_of(request: Request, reply: Reply, problem: Mapping[str, Any]) -> Var
     elif "Retry-After" in reply.headers:
         kind = Unavailable
     elif status == 412:
-        kind = Conflict
+        return _conflict_of(request, problem)
     return kind(problem.get("detail", f"HTTP status {status}"), status=status, problem=problem)
+
+
+def _conflict_of(request: Request, problem: Mapping[str, Any]) -> Conflict:
+    """Returns the error for a 412. The server does not repeat the key, so it is looked up in the
+    request: in the line of a batch's first failed operation, or else in the query."""
+    if failed_ops := problem.get("failed_ops"):
+        key = decode_key(json.loads((request.body or b"").splitlines()[failed_ops[0]["index"]]))
+    else:
+        key = decode_key(request.params)
+
+    message = f"the condition on the key {key!r} does not hold; nothing was written"
+    conflict = Conflict(message, status=412, problem=problem)
+    conflict.key = key
+    return conflict
