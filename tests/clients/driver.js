@@ -33,6 +33,7 @@ async function plain(result) {
       modified_at: result.modifiedAt / 1000,
       expires_at: result.expiresAt && result.expiresAt / 1000 };
   }
+  if (result instanceof varve.Folder) return { folder: binary(result.keyBytes) };
   if (Array.isArray(result)) return Promise.all(result.map(plain));
   if (result?.type === "put") return plain(result.item);
   if (result?.type === "delete") return { deleted: binary(result.keyBytes) };

@@ -50,6 +50,8 @@ def plain(result):
             return {"key": binary(result.key) or "", "value": binary(result.value) or "",
                     "revision": result.revision, "modified_at": result.modified_at.timestamp(),
                     "expires_at": result.expires_at and result.expires_at.timestamp()}
+        case varve.Folder():
+            return {"folder": binary(result.key)}
         case varve.Deleted():
             return {"deleted": binary(result.key)}
         case varve.DeletedRange():

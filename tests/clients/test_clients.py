@@ -144,9 +144,9 @@ class Scenarios:
         keys = listings.keys_under(self.p)
         self.call("batch", [op("put", key, "") for key in keys])
 
-        for listing in listings.draw(self.p, budget_choose(20, 60, 600), delimiters=[]):
+        for listing in listings.draw(self.p, budget_choose(20, 60, 600)):
             self.assertEqual(self.call("keys", **listing.given()), listing.expected(keys), listing)
-            forward = listing.but(reverse=False)
+            forward = listing.but(reverse=False, delimiter=None)  # a count has no folders
             self.assertEqual(self.call("count", **forward.given()), len(forward.expected(keys)))
 
     def test_long_keys_are_listed_beyond_the_first_page(self):
@@ -155,6 +155,40 @@ class Scenarios:
         self.call("batch", [op("put", key, "") for key in keys])
 
         self.assertTrue(self.call("keys", prefix) == keys)
+
+    def test_a_range_with_a_delimiter_has_items_and_folders(self):
+        names = ["a", "b/1", "b/2/3", "c\xff/1", "c\xff2"]
+        self.call("batch", [op("put", self.p + name, "v") for name in names])
+        items = {name: self.call("get", self.p + name) for name in names}
+
+        by_slash = self.call("range", self.p, delimiter="/")
+        by_byte = self.call("range", self.p + "c", delimiter="\xff")
+
+        self.assertEqual(by_slash, [items["a"], {"folder": self.p + "b/"},
+                                    {"folder": self.p + "c\xff/"}, items["c\xff2"]])
+        self.assertEqual(by_byte, [{"folder": self.p + "c\xff"}])
+        self.fails("Refused", "range", self.p, delimiter="")
+
+    def test_long_folders_are_listed_beyond_the_first_page(self):
+        prefix = self.p + "p" * 4000  # a request has room for two such keys, but not for three
+        folders = ["%s%04d/" % (prefix, i) for i in range(1003)]  # a page has 1,000
+        self.call("batch", [op("put", folder + name, "") for folder in folders for name in "ab"])
+
+        forward = self.call("keys", prefix, delimiter="/", start=folders[1])
+        backward = self.call("keys", prefix, delimiter="/", end=folders[-1], reverse=True)
+
+        self.assertTrue(forward == folders[1:])
+        self.assertTrue(backward == folders[-2::-1])
+
+    def test_later_pages_of_folders_keep_the_bounds_and_the_limit(self):
+        # A page has 1,000 names. Forward it ends with a key, and backward with a folder.
+        names = ["%04d%s" % (i, "/" if i % 2 else "") for i in range(1010)]
+        self.call("batch", [op("put", self.p + name, "") for name in names])
+        bounds = {"delimiter": "/", "start": self.p + "0003", "end": self.p + "1007"}
+
+        self.assertEqual(self.names(self.p, **bounds), names[3:1007])
+        self.assertEqual(self.names(self.p, **bounds, reverse=True), names[1006:2:-1])
+        self.assertEqual(self.names(self.p, **bounds, limit=1001), names[3:1004])
 
     def test_an_empty_after_gives_the_first_page(self):
         self.call("batch", [op("put", self.p + name, "") for name in "ab"])

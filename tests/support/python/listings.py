@@ -68,11 +68,11 @@ class Listing:
 
 def draw(base, count, delimiters=("/", "a/")):
     """Returns listings that stay among the keys that begin with `base`. Half of them have one of
-    the delimiters, if there are any."""
+    the delimiters."""
     chance = random.Random(SEED)
 
     def sometimes(choices):
-        return chance.choice(choices) if choices and chance.random() < 0.5 else None
+        return chance.choice(choices) if chance.random() < 0.5 else None
 
     inside = [base + word for word in WORDS]
     anywhere = ["!", BEYOND, *inside]  # "!" sorts before any base

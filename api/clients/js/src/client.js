@@ -3,7 +3,7 @@ import {
   BOUNDS,
   checkOptions,
   checkRevision,
-  decodeKey,
+  decodeListedKey,
   encodeBounds,
   encodeKey,
   encodeTtl,
@@ -13,7 +13,7 @@ import {
 } from "./encoding.js";
 import { env, findToken, IS_BROWSER, requireUsableCa } from "./environment.js";
 import { ConflictError, OutcomeUnknownError, RefusedError, UnavailableError } from "./errors.js";
-import { Item } from "./item.js";
+import { Folder, Item } from "./item.js";
 import { acquire, hold } from "./lock.js";
 import { Mirror } from "./mirror.js";
 import { backoff, ignoreNotFound, sleep, Transport } from "./transport.js";
@@ -58,6 +58,12 @@ import { watch } from "./watch.js";
  * For the next page, pass the last key as `after`.
  * @typedef {Bounds & { after?: Data, reverse?: boolean, limit?: number, signal?: AbortSignal }
  * } RangeOptions
+ */
+
+/**
+ * With a `delimiter` such as "/", one level is listed, like a directory: the keys that have the
+ * delimiter somewhere behind `prefix` come as one folder for each name.
+ * @typedef {RangeOptions & { delimiter?: Data }} ListOptions
  */
 
 const PAGE_ITEMS = 1000;
@@ -259,18 +265,32 @@ export class Client {
   /**
    * Iterates over the items of a range, in order. They are fetched in pages, and each page shows
    * the store as it is at that time.
-   * @param {RangeOptions} [options]
+   * @overload
+   * @param {RangeOptions & { delimiter?: undefined }} [options]
+   * @returns {AsyncGenerator<Item, void, undefined>}
    */
+  /**
+   * Iterates over the items and the folders of one level, in order.
+   * @overload
+   * @param {ListOptions} options
+   * @returns {AsyncGenerator<Item | Folder, void, undefined>}
+   */
+  /** @param {ListOptions} [options] */
   async *range(options = {}) {
-    for await (const document of this.#scan(options, false)) yield new Item(document);
+    for await (const document of this.#scan(options, false)) {
+      yield "value" in document ? new Item(document) : new Folder(decodeListedKey(document));
+    }
   }
 
   /**
-   * Like `range`, without fetching the values. Throws a `TypeError` at a key that is not UTF-8.
-   * @param {RangeOptions} [options]
+   * Like `range`, without fetching the values. A folder is its `key`. Throws a `TypeError` at a key
+   * that is not UTF-8.
+   * @param {ListOptions} [options]
    */
   async *keys(options = {}) {
-    for await (const document of this.#scan(options, true)) yield toExactText(decodeKey(document));
+    for await (const document of this.#scan(options, true)) {
+      yield toExactText(decodeListedKey(document));
+    }
   }
 
   /**
@@ -395,30 +415,37 @@ export class Client {
   }
 
   /**
-   * @param {RangeOptions} options
+   * @param {ListOptions} options
    * @param {boolean} keysOnly
    * @returns {AsyncGenerator<Record<string, any>, void, undefined>}
    */
   async *#scan(options, keysOnly) {
-    checkOptions(options, ...BOUNDS, "after", "reverse", "limit", "signal");
-    const bounds = encodeBounds(options);
+    checkOptions(options, ...BOUNDS, "after", "delimiter", "reverse", "limit", "signal");
     const { reverse, signal } = options;
+    const delimiter = options.delimiter === undefined ? undefined : toBytes(options.delimiter);
     let left = options.limit ?? Infinity;
     if (!(left >= 0)) throw new RangeError("limit must not be negative");
 
-    /** @type {string | undefined} */
-    let cursor;
+    /** The parameters that select the next page. @type {Request["params"]} */
+    let position = encodeBounds(options);
     while (left > 0) {
       const limit = Math.min(left, PAGE_ITEMS);
-      // A cursor contains the bounds, and with long keys there is no room for both.
-      const params = { ...(cursor ? { cursor } : bounds), reverse, keys_only: keysOnly, limit };
+      const params = { ...position, delimiter, reverse, keys_only: keysOnly, limit };
       const { document: page } = await this.#transport.send(
         { method: "GET", path: "/kv/range", params, signal },
       );
       yield* page.items;
       if (!page.next_cursor) return;
-      cursor = page.next_cursor;
       left -= page.items.length;
+
+      // A request has room for only two long keys, so send as few as possible.
+      if (delimiter === undefined) {
+        position = { cursor: page.next_cursor }; // it contains the bounds
+      } else {
+        // A cursor of folders would need all bounds beside it. `after` replaces one of them.
+        const after64 = encodeKey(decodeListedKey(page.items.at(-1)));
+        position = { ...position, [reverse ? "end64" : "start64"]: undefined, after64 };
+      }
     }
   }
 }

@@ -116,6 +116,28 @@ export function decodeKey(document, name = "key") {
 }
 
 /**
+ * Returns the key of an item or a folder in a page.
+ * @param {Record<string, any>} document
+ */
+export function decodeListedKey(document) {
+  return decodeKey(document, "key" in document || "key64" in document ? "key" : "prefix");
+}
+
+/**
+ * Returns the query of a URL, without the parameters that are undefined.
+ * @param {Record<string, Data | number | boolean | undefined>} params
+ */
+export function encodeQuery(params) {
+  // URLSearchParams takes only text, but a delimiter may be any bytes.
+  const escapeByte = (/** @type {number} */ byte) => `%${byte.toString(16).padStart(2, "0")}`;
+  return Object.entries(params).flatMap(([name, value]) => {
+    if (value === undefined) return [];
+    if (value instanceof Uint8Array) return `${name}=${Array.from(value, escapeByte).join("")}`;
+    return `${name}=${encodeURIComponent(value)}`;
+  }).join("&");
+}
+
+/**
  * Returns `options` if that is an object with no other members than `names`. Otherwise a key with
  * `ttl` for `ttlMs` would never expire, and `count(["a/"])` would count all keys.
  * @template {object} T

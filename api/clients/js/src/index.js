@@ -14,12 +14,13 @@
 export { Batch } from "./batch.js";
 export { Client, connect } from "./client.js";
 export * from "./errors.js";
-export { Item } from "./item.js";
+export { Folder, Item } from "./item.js";
 export { Lock } from "./lock.js";
 export { Mirror } from "./mirror.js";
 
 /** @typedef {import("./batch.js").BatchResult} BatchResult */
 /** @typedef {import("./client.js").ConnectOptions} ConnectOptions */
+/** @typedef {import("./client.js").ListOptions} ListOptions */
 /** @typedef {import("./client.js").PutOptions} PutOptions */
 /** @typedef {import("./client.js").RangeOptions} RangeOptions */
 /** @typedef {import("./client.js").UpdateOptions} UpdateOptions */

@@ -30,3 +30,14 @@ export class Item {
     return JSON.parse(this.text());
   }
 }
+
+/** In a listing, stands for all keys that begin with `key`, which ends in the delimiter. */
+export class Folder {
+  /** @param {Uint8Array} keyBytes */
+  constructor(keyBytes) {
+    /** The exact key, for keys that are not UTF-8. @readonly */
+    this.keyBytes = keyBytes;
+    /** @readonly */
+    this.key = toText(keyBytes);
+  }
+}

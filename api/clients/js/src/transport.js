@@ -1,6 +1,6 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
-import { decodeKey } from "./encoding.js";
+import { decodeKey, encodeQuery } from "./encoding.js";
 import {
   ConflictError,
   OutcomeUnknownError,
@@ -13,7 +13,7 @@ import {
  * @typedef {object} Request
  * @property {"GET" | "PUT" | "POST" | "DELETE"} method
  * @property {string} path
- * @property {Record<string, string | number | boolean | undefined>} params
+ * @property {Record<string, string | Uint8Array | number | boolean | undefined>} params
  * @property {Record<string, string>} [headers]
  * @property {string | Uint8Array} [body]
  * @property {number} [timeoutMs] In place of the client's.
@@ -297,11 +297,7 @@ export class Transport {
    */
   async #exchange(url, request, timeoutMs) {
     request.signal?.throwIfAborted();
-    const query = new URLSearchParams();
-    for (const [name, value] of Object.entries(request.params)) {
-      if (value !== undefined) query.set(name, String(value));
-    }
-
+    const query = encodeQuery(request.params);
     const signal = request.isShielded ? undefined : request.signal;
     const guard = new Guard(timeoutMs + (request.waitMs ?? 0), signal);
     let response, document;

@@ -20,7 +20,7 @@ from ._errors import (
     Unavailable,
     VarveError,
 )
-from ._models import Change, Commit, Deleted, DeletedRange, Duration, Item, Key, Value
+from ._models import Change, Commit, Deleted, DeletedRange, Duration, Folder, Item, Key, Value
 
 __all__ = [
     "Batch",
@@ -32,6 +32,7 @@ __all__ = [
     "Deleted",
     "DeletedRange",
     "Duration",
+    "Folder",
     "Item",
     "Key",
     "Lock",

@@ -9,15 +9,15 @@ import ssl
 import threading
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
-from typing import Any
+from typing import Any, overload
 from weakref import WeakValueDictionary
 
 from ._batch import BatchBase, BatchResult
 from ._errors import VarveError
 from ._lock import Lease, Waiter
 from ._mirror import MirrorBase
-from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key, encode_bounds
-from ._models import to_json, uptime
+from ._models import Commit, Duration, Folder, Item, Key, Value, decode_listed, decode_listed_key
+from ._models import encode_bounds, to_json, uptime
 from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
 from ._transport import T, Transport
@@ -163,6 +163,7 @@ class Client:
         """Return an empty batch."""
         return Batch(self._transport.send, sync)
 
+    @overload
     def range(
         self,
         prefix: Key = "",
@@ -170,16 +171,45 @@ class Client:
         start: Key | None = None,
         end: Key | None = None,
         after: Key | None = None,
+        delimiter: None = None,
         reverse: bool = False,
         limit: int | None = None,
-    ) -> Iterator[Item]:
+    ) -> Iterator[Item]: ...
+
+    @overload
+    def range(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
+        delimiter: Key | None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> Iterator[Item | Folder]: ...
+
+    def range(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
+        delimiter: Key | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> Iterator[Item | Folder]:
         """Iterate in order over the items with `prefix` that lie from `start` up to `end`.
 
         They are fetched in pages, and each page shows the store as it is at that time. For the
         next page of your own, pass the last key as `after`, also with `reverse`.
+
+        With a `delimiter` such as "/", it lists one level, like a directory: the keys that have the
+        delimiter somewhere behind `prefix` come as one Folder for each name.
         """
         bounds = encode_bounds(prefix, start, end, after, reverse)
-        return _iterate(Scan(self._transport, bounds, limit, reverse=reverse), decode_item)
+        return _iterate(Scan(self._transport, bounds, limit, delimiter, reverse), decode_listed)
 
     def keys(
         self,
@@ -188,13 +218,14 @@ class Client:
         start: Key | None = None,
         end: Key | None = None,
         after: Key | None = None,
+        delimiter: Key | None = None,
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[str]:
-        """Like `range`, without fetching the values."""
+        """Like `range`, without fetching the values. A folder is its `key`."""
         bounds = encode_bounds(prefix, start, end, after, reverse)
-        scan = Scan(self._transport, bounds, limit, reverse=reverse, keys_only=True)
-        return _iterate(scan, decode_key)
+        scan = Scan(self._transport, bounds, limit, delimiter, reverse, keys_only=True)
+        return _iterate(scan, decode_listed_key)
 
     def count(
         self,

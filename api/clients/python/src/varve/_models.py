@@ -46,6 +46,13 @@ class Item:
 
 
 @dataclass(frozen=True, slots=True)
+class Folder:
+    """In a listing, stands for all keys that begin with `key`, which ends in the delimiter."""
+
+    key: str
+
+
+@dataclass(frozen=True, slots=True)
 class Deleted:
     """The deletion of a key, which may have been absent before."""
 
@@ -155,6 +162,11 @@ def decode_key(document: Mapping[str, Any], name: str = "key") -> str:
     return base64.urlsafe_b64decode(encoded + "==").decode(errors="surrogateescape")
 
 
+def decode_listed_key(document: Mapping[str, Any]) -> str:
+    """Returns the key of an item or a folder in a page."""
+    return decode_key(document) or decode_key(document, "prefix")
+
+
 def _decode_time(ms: int) -> datetime:
     return _EPOCH + timedelta(milliseconds=min(ms, _LAST_MS))
 
@@ -173,3 +185,8 @@ def decode_item(document: Mapping[str, Any]) -> Item:
         modified_at=_decode_time(document["modified_at_ms"]),
         expires_at=_decode_time(expires_ms) if expires_ms else None,
     )
+
+
+def decode_listed(document: Mapping[str, Any]) -> Item | Folder:
+    folder = decode_key(document, "prefix")
+    return Folder(folder) if folder else decode_item(document)

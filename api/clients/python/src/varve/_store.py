@@ -10,8 +10,9 @@ from typing import Any
 
 from ._batch import batch_request
 from ._errors import Conflict, Refused, Unavailable
-from ._models import Duration, Item, Key, Value, check_revision, decode_item, encode_bounds
-from ._models import encode_key, encode_ttl, encode_value, expiry_ms, to_bytes, to_seconds
+from ._models import Duration, Item, Key, Value, check_revision, decode_item, decode_listed_key
+from ._models import encode_bounds, encode_key, encode_ttl, encode_value, expiry_ms, to_bytes
+from ._models import to_seconds
 from ._transport import Request, Transport, backoff
 
 _PAGE_ITEMS = 1000
@@ -140,26 +141,46 @@ class Scan:
     """The pages of a range."""
 
     def __init__(
-        self, transport: Transport, bounds: dict[str, str], limit: int | None, **options: bool
+        self,
+        transport: Transport,
+        bounds: dict[str, str],
+        limit: int | None,
+        delimiter: Key | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
     ) -> None:
         if limit is not None and limit < 0:
             raise ValueError("limit must not be negative")
         self._transport = transport
-        self._options = options
-        self._position = bounds  # later the cursor, which contains them
+        self._options = {"reverse": reverse, "keys_only": keys_only}
+        self._delimiter = None if delimiter is None else to_bytes(delimiter)
+        self._position: dict[str, Any] = bounds  # the parameters that select the next page
         self._left = math.inf if limit is None else limit
 
     async def next_page(self) -> list[Any]:
-        """Returns the documents of the next items, or none at the end."""
-        items: list[Any] = []
-        while self._left > 0 and not items:
-            limit = min(self._left, _PAGE_ITEMS)
-            params: dict[str, Any] = {**self._position, **self._options, "limit": limit}
-            page = (await self._transport.send(Request("GET", "/kv/range", params))).document
-            items = page["items"]
-            self._position = {"cursor": page.get("next_cursor")}
-            self._left = self._left - len(items) if "next_cursor" in page else 0
-        return items
+        """Returns the documents of the next items and folders, or none at the end."""
+        if self._left <= 0:
+            return []
+        params = self._position | self._options
+        params.update(delimiter=self._delimiter, limit=min(self._left, _PAGE_ITEMS))
+        page = (await self._transport.send(Request("GET", "/kv/range", params))).document
+
+        if "next_cursor" in page:
+            self._position = self._position_behind(page)
+            self._left -= len(page["items"])
+        else:
+            self._left = 0
+        return list(page["items"])
+
+    def _position_behind(self, page: Any) -> dict[str, Any]:
+        """Returns the parameters of the next page. A request has room for only two long keys."""
+        if self._delimiter is None:
+            return {"cursor": page["next_cursor"]}  # it contains the bounds
+
+        # A cursor of folders would need all bounds beside it. `after` replaces one of them.
+        passed_bound = "end64" if self._options["reverse"] else "start64"
+        after = encode_key(decode_listed_key(page["items"][-1]), "after")
+        return {**self._position, passed_bound: None, **after}
 
 
 def put_request(

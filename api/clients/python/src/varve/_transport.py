@@ -35,7 +35,7 @@ _LATE_SHARE_SECONDS = 1  # what a node gets to respond, if the request's deadlin
 class Request:
     method: str
     path: str
-    params: Mapping[str, str | int | bool | None] = field(default_factory=dict)
+    params: Mapping[str, str | bytes | int | bool | None] = field(default_factory=dict)
     headers: Mapping[str, str] = field(default_factory=dict)
     body: bytes | None = None
     timeout: float | None = None  # None: the client's

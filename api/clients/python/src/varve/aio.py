@@ -15,14 +15,14 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import closing
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 from ._aiohttp import AsyncNetwork, stop_tasks
 from ._batch import BatchBase, BatchResult
 from ._lock import Lease, Waiter
 from ._mirror import MirrorBase
-from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key, encode_bounds
-from ._models import to_json
+from ._models import Commit, Duration, Folder, Item, Key, Value, decode_listed, decode_listed_key
+from ._models import encode_bounds, to_json
 from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
 from ._transport import T, Transport
@@ -145,6 +145,7 @@ class Client:
         """Return an empty batch."""
         return Batch(self._transport.send, sync)
 
+    @overload
     def range(
         self,
         prefix: Key = "",
@@ -152,12 +153,38 @@ class Client:
         start: Key | None = None,
         end: Key | None = None,
         after: Key | None = None,
+        delimiter: None = None,
         reverse: bool = False,
         limit: int | None = None,
-    ) -> AsyncIterator[Item]:
+    ) -> AsyncIterator[Item]: ...
+
+    @overload
+    def range(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
+        delimiter: Key | None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncIterator[Item | Folder]: ...
+
+    def range(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
+        delimiter: Key | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncIterator[Item | Folder]:
         """Iterate in order over the items with `prefix` that lie from `start` up to `end`."""
         bounds = encode_bounds(prefix, start, end, after, reverse)
-        return _iterate(Scan(self._transport, bounds, limit, reverse=reverse), decode_item)
+        return _iterate(Scan(self._transport, bounds, limit, delimiter, reverse), decode_listed)
 
     def keys(
         self,
@@ -166,13 +193,14 @@ class Client:
         start: Key | None = None,
         end: Key | None = None,
         after: Key | None = None,
+        delimiter: Key | None = None,
         reverse: bool = False,
         limit: int | None = None,
     ) -> AsyncIterator[str]:
-        """Like `range`, without fetching the values."""
+        """Like `range`, without fetching the values. A folder is its `key`."""
         bounds = encode_bounds(prefix, start, end, after, reverse)
-        scan = Scan(self._transport, bounds, limit, reverse=reverse, keys_only=True)
-        return _iterate(scan, decode_key)
+        scan = Scan(self._transport, bounds, limit, delimiter, reverse, keys_only=True)
+        return _iterate(scan, decode_listed_key)
 
     async def count(
         self,
