@@ -4,7 +4,7 @@ import * as varve from "../../api/clients/js/src/index.js";
 
 const TIMEOUT_MS = 80_000;
 const locks = {};
-let db, feed, ending, copy, calls, seen, slow, held;
+let db, feed, ending, copy, calls, seen, slow, held, lastTx, attempts;
 
 const binary = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 const convert = (one) =>
@@ -85,6 +85,29 @@ const commands = {
     await Promise.all(Array.from({ length: callers }, () => db.update(key, increment)));
     return tries;
   },
+  transaction([steps], options) {
+    async function performStep(tx, name, args, options) {
+      if (name === "throw") throw new RangeError("thrown by the function");
+      if (name !== "once" && name !== "each_time") return invoke(tx, name, args, options);
+      if (name === "each_time" || attempts === 1) await call(args[0], args.slice(1), options);
+    }
+
+    attempts = 0;
+    return db.transaction(async (tx) => {
+      lastTx = tx;
+      attempts++;
+      const results = [];
+      for (const step of steps) results.push(await performStep(tx, ...step));
+      return results;
+    }, { ...translate(options), signal: ending.signal });
+  },
+  attempts: () => attempts,
+  async await_absence([key]) {
+    while (await db.get(key)) await new Promise((resolve) => setTimeout(resolve, 20));
+  },
+  use_last_transaction: ([name, ...args]) => invoke(lastTx, name, args, {}),
+  get_at_once: ([keys]) => db.transaction((tx) => Promise.all(keys.map((key) => tx.get(key)))),
+  forget_await: ([key]) => db.transaction((tx) => tx.put(key, tx.get(key) ? "found" : "absent")),
   async mirror([prefix]) {
     const onChange = (mirror) => seen = { stale: mirror.stale, keys: [...mirror.keys()].sort() };
     copy = await db.mirror(prefix, { onChange, signal: ending.signal });

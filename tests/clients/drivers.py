@@ -18,12 +18,14 @@ import subprocess
 import threading
 
 from chromium import Browser, Tab
-from harness import TOP, WAIT_TIMEOUT_S, clean_env, client_context, require_module, require_program
+from harness import (TOP, WAIT_TIMEOUT_S, clean_env, client_context, require_module,
+                     require_program, until)
 
 require_module("urllib3")
 varve = require_module("varve")
 
 HERE = pathlib.Path(__file__).parent
+ALL_BYTES = bytes(range(256)).decode("latin-1")
 
 
 logging.getLogger("varve").setLevel(logging.ERROR)  # the tests cause its warnings
@@ -35,6 +37,11 @@ class Failure(Exception):
     def __init__(self, kind, message, code=None, revision=None, key=None):
         super().__init__("%s: %s" % (kind, message))
         self.kind, self.code, self.revision, self.key = kind, code, revision, key
+
+
+def op(name, *args, **options):
+    """One call in a batch or a transaction."""
+    return name, args, options
 
 
 def binary(data):
@@ -83,7 +90,8 @@ class PythonDriver:
         self.db, self.feed, self.locks = None, None, {}
         self.pool = concurrent.futures.ThreadPoolExecutor(16)
         self.blocks, self.copy, self.calls = contextlib.ExitStack(), None, []
-        self.seen = self.slow = self.may_end = self.held = None
+        self.seen = self.slow = self.may_end = self.held = self.tx = None
+        self.attempt_count = 0
 
     def close(self):
         self.disconnect()
@@ -149,6 +157,43 @@ class PythonDriver:
         with concurrent.futures.ThreadPoolExecutor(callers) as pool:
             list(pool.map(lambda _: self.db.update(key, increment), range(callers)))
         return len(tries)
+
+    def transaction(self, steps, **options):
+        """Runs a transaction whose function calls these methods, and returns their results. There
+        are three further steps: "once" and "each_time" make a call outside of the transaction,
+        in its first attempt or in all, and "throw" raises a ValueError."""
+        def perform(tx, name, args, options):
+            if name == "throw":
+                raise ValueError("thrown by the function")
+            if name not in ("once", "each_time"):
+                return invoke(tx, name, args, options)
+            if name == "each_time" or self.attempt_count == 1:
+                self.call(*args, **options)
+            return None
+
+        def attempt(tx):
+            self.tx, self.attempt_count = tx, self.attempt_count + 1
+            return [perform(tx, *step) for step in steps]
+
+        self.attempt_count = 0
+        return self.db.transaction(self.as_function(attempt), **options)
+
+    def as_function(self, attempt):
+        return attempt
+
+    def attempts(self):
+        """How often the function of the last transaction has run."""
+        return self.attempt_count
+
+    def await_absence(self, key):
+        until(lambda: self.db.get(key) is None)
+
+    def use_last_transaction(self, name, *args):
+        return invoke(self.tx, name, args, {})
+
+    def get_at_once(self, keys):
+        """Gets these keys in one transaction, without waiting for one before the next."""
+        return self.db.transaction(self.as_function(lambda tx: list(self.pool.map(tx.get, keys))))
 
     def mirror(self, prefix):
         def on_change(mirror):
@@ -273,6 +318,9 @@ class AsyncioDriver(PythonDriver):
 
     def open_client(self, urls, **options):
         return Blocking(varve.aio.connect(urls, **options), self.loop)
+
+    def as_function(self, attempt):
+        return lambda tx: asyncio.to_thread(attempt, Blocking(tx, self.loop))
 
     async def block_until(self, event, result):
         return await asyncio.to_thread(super().block_until, event, result)

@@ -121,6 +121,61 @@ class Tasks(Case):
         self.run_with_client(scenario)
 
     @pytest.mark.gate
+    def test_a_cancelled_transaction_writes_nothing_and_sends_no_checks(self):
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+
+        async def scenario(db):
+            async def write_and_block(tx):
+                await tx.get(self.prefix)
+                tx.put(self.prefix, "v")
+                has_written.set()
+                await asyncio.Event().wait()
+
+            has_written = asyncio.Event()
+            task = asyncio.create_task(db.transaction(write_and_block))
+            await has_written.wait()
+
+            task.cancel()
+            await asyncio.wait([task])
+
+            self.assertTrue(task.cancelled())
+            self.assertNotIn(b"POST", b"".join(proxy.sent))
+
+        self.run_with_client(scenario, proxy.url)
+
+    def test_a_get_continues_if_another_of_the_same_key_is_cancelled(self):
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+        proxy.hold(b"GET /kv?")
+
+        async def get_twice(tx):
+            fetching, waiting = [asyncio.create_task(tx.get(self.prefix)) for _ in range(2)]
+            await asyncio.to_thread(until, lambda: proxy.held)
+            fetching.cancel()
+            proxy.released.set()
+            return await waiting
+
+        async def scenario(db):
+            self.assertIsNone(await db.transaction(get_twice))
+
+        self.run_with_client(scenario, proxy.url)
+
+    @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+    def test_a_plain_function_may_write_in_a_transaction_but_not_read(self):
+        def lacks_await(tx):
+            tx.put(self.prefix, "found" if tx.get(self.prefix) else "absent")
+
+        async def scenario(db):
+            await db.transaction(lambda tx: tx.put(self.prefix, "v"))
+            with self.assertRaisesRegex(TypeError, "without awaiting a get"):
+                await db.transaction(lacks_await)
+
+            self.assertEqual((await db.get(self.prefix)).text, "v")
+            await db.delete(self.prefix)
+
+        self.run_with_client(scenario)
+        gc.collect()  # so that Python warns of the get now, and not in a later test
+
+    @pytest.mark.gate
     def test_mirrors_and_locks_with_and_without_a_block(self):
         async def scenario(db):
             async def on_change(mirror):

@@ -71,6 +71,12 @@ class PythonObjects(BlockingCase):
 
         self.assertRaises(TypeError, self.db.mirror, "k", on_change=on_change)
 
+    def test_a_transaction_refuses_a_function_that_nobody_would_await(self):
+        async def overwrite(tx):
+            tx.put("k", "new")
+
+        self.assertRaisesRegex(TypeError, "varve.aio", self.db.transaction, overwrite)
+
     def test_update_gives_up_on_a_key_that_keeps_changing(self):
         def change(_):
             self.db.put("k", "other")

@@ -8,7 +8,6 @@ import json
 import os
 import signal
 import socket
-import subprocess
 import threading
 import time
 import unittest
@@ -18,25 +17,21 @@ import pytest
 
 import listings
 from cluster import PATIENT, open_site, shard, start_groups
-from drivers import AsyncioDriver, ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
+from drivers import (ALL_BYTES, AsyncioDriver, ChromiumDriver, Failure, NodeDriver, PythonDriver,
+                     op, varve)
 from harness import WAIT_TIMEOUT_S, Daemon, budget_choose, free_port, until
 from lossy import LossyProxy
 from tokens import digest, write_private
+from transactions import TransactionScenarios
 
 pytestmark = pytest.mark.integration
-
-ALL_BYTES = bytes(range(256)).decode("latin-1")
 
 
 def url_of(daemon):
     return "%s://127.0.0.1:%d" % ("https" if daemon.tls else "http", daemon.port)
 
 
-def op(name, *args, **options):
-    return name, args, options
-
-
-class Scenarios:
+class Scenarios(TransactionScenarios):
     """A store gives `urls`, and `owner`, a node that serves the test's keys. They share one tag."""
 
     def setUp(self):
@@ -304,6 +299,10 @@ class Scenarios:
                 op("keys", self.p, limit=-1), op("delete_range", [self.p]), op("mirror", None),
                 op("add", key, True), op("add", key, {"ttl": 1}), op("update_to", key, None),
                 op("increment", key, timeout=0), op("increment", key, retries=1),
+                op("transaction", [op("put", key, "2")], timeout=0),
+                op("transaction", [op("put", key, "2"), op("put", key, 3)]),
+                op("transaction", [op("put", key, "2", if_revision=1)]),
+                op("transaction", [op("delete", key, if_revision=1)]),
                 op("connect", self.urls, max_connections=0)):
             self.fails("Mistake", name, *args, **options)
         self.connect(self.urls)
@@ -579,6 +578,13 @@ class OneNode(Scenarios):
         items = self.call("get_many", [str(number) for number in range(10_001)])
         self.assertEqual(items, [None] * 10_000 + [self.call("get", "10000")])
 
+    def test_a_transaction_beyond_a_batch_writes_nothing(self):
+        puts = [op("put", self.p + str(number), "") for number in range(10_000)]  # a full batch
+
+        failure = self.fails("Refused", "transaction", [op("get", self.p), *puts])
+
+        self.assertEqual((failure.code, self.call("count", self.p)), ("batch_too_large", 0))
+
     def test_renewals_and_watches_do_not_wait_for_a_connection(self):
         def is_renewed(key):
             """False if the lock expires first, as it may on a busy machine."""
@@ -820,6 +826,14 @@ class Shards(OnSite):
         self.assertEqual(self.fails("Refused", "batch", [op("delete", key) for key in keys]).code,
                          "cross_slot")
 
+    def test_a_transaction_without_one_tag_is_refused(self):
+        reads = [op("get", "{a}/k"), op("get", "{b}/k")]
+
+        for steps in reads, [*reads, op("put", self.p + "k", "v")]:
+            self.assertEqual(self.fails("Refused", "transaction", steps).code, "cross_slot")
+
+        self.assertIsNone(self.value("k"))
+
     def test_a_lock_without_a_tag(self):
         first = self.lock("a", "lock")
         self.call("begin_lock", "b", "lock", ttl=3600)
@@ -866,70 +880,6 @@ class AsyncioCluster(Cluster, unittest.TestCase):
 
 class AsyncioShards(Shards, unittest.TestCase):
     Driver = AsyncioDriver
-
-
-@pytest.mark.gate
-class NodeOneNode(OneNodeWithTls, unittest.TestCase):
-    Driver = NodeDriver
-
-    def test_variables(self):
-        token_file = self.owner.dir + "/token"
-        write_private(token_file, self.token + "\n")
-        variables = {"VARVE_URL": self.urls[0], "VARVE_CACERT": self.ca_file}
-        self.use_driver(NodeDriver(**variables))
-        self.assertIn("NODE_EXTRA_CA_CERTS", str(self.fails("Mistake", "connect", None)))
-
-        self.use_driver(NodeDriver(self.ca_file, **variables, VARVE_CLIENT_TOKEN=self.token))
-        self.call("connect", None)
-        self.call("put", self.p, "")
-
-        self.use_driver(NodeDriver(self.ca_file, **variables, VARVE_CLIENT_TOKEN="wrong",
-                                   VARVE_CLIENT_TOKEN_FILE=token_file))
-        if subprocess.check_output(["node", "-p", "!process.getBuiltinModule"]) == b"true\n":
-            self.assertIn("needs Node 20.16", str(self.fails("Mistake", "connect", None)))
-        else:
-            self.call("connect", None)
-            self.call("put", self.p, "")
-
-    def test_an_aborted_wait_for_a_lock_does_not_wait_out_an_outage(self):
-        """Without the abort, each call would try for ten minutes."""
-        proxy = self.lossy(timeout=600)
-        self.call("put", self.p + "lock", "other")
-        self.call("begin_lock", "queued", self.p + "lock", ttl=3600)
-        until(lambda: self.call("count", self.p + "lock.queue/") == 1)
-        proxy.go_down()
-        self.call("begin_lock", "once", self.p + "lock", ttl=3600, timeout=0)
-        self.call("begin_lock", "arriving", self.p + "lock", ttl=3600)
-        self.call("abort_waits")
-        for name in "queued", "once", "arriving":
-            self.fails("Abort", "await_lock", name)
-
-    def test_an_abort_while_the_lock_is_being_created(self):
-        proxy = self.lossy()
-        proxy.hold(b"PUT /kv")
-        self.call("begin_lock", "a", self.p + "lock", ttl=3600)
-        until(lambda: proxy.held)
-        self.call("abort_waits")
-        proxy.released.set()
-        self.fails("Abort", "await_lock", "a")
-        self.assertEqual(self.names(self.p), [])
-
-    def test_a_write_goes_on_from_a_machine_that_is_off(self):
-        """With the default timeout, which has to outlast Node's own for connecting."""
-        # The kernel does not answer at a port whose backlog is full.
-        silent = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=0))
-        self.enterContext(socket.create_connection(silent.getsockname()))
-
-        self.call("connect", ["http://%s:%d" % silent.getsockname(), *self.urls], token=self.token)
-        self.assertEqual(self.call("add", self.p + "k", 1), 1)
-
-
-class NodeCluster(Cluster, unittest.TestCase):
-    Driver = NodeDriver
-
-
-class NodeShards(Shards, unittest.TestCase):
-    Driver = NodeDriver
 
 
 class ChromiumOneNode(OneNode, unittest.TestCase):

@@ -11,12 +11,15 @@ import socket
 import subprocess
 import sys
 import tempfile
+import types
+import unittest.mock
 
 import pytest
 
 from chromium import Browser, Tab
 from drivers import TOP, Site
 from harness import WAIT_TIMEOUT_S, require_module, require_program, until
+from lossy import LossyProxy
 from programs import varve_path
 from recipes import RecipeCase
 
@@ -168,6 +171,87 @@ class Applications(RecipeCase):
         self.daemon.until(lambda: self.count("leader/scheduler.queue/") == 1)
         first.send_signal(signal.SIGINT)
         self.assertGreater(int(second.stdout.readline()), token)
+
+    def load(self, heading, token, url=None):
+        """Runs a recipe in this process, and returns what it defines."""
+        program = self.recipe(heading, token)[0]
+        variables = {"VARVE_URL": url or self.env["VARVE_URL"], "VARVE_CLIENT_TOKEN": token}
+        names = {}
+        with unittest.mock.patch.dict(os.environ, variables):
+            exec(program.replace("connect()", "connect(timeout=%d)" % WAIT_TIMEOUT_S), names)
+        self.addCleanup(names["db"].close)
+        self.addCleanup(self.shell, "varve del --prefix %s/ --yes" % token)
+        return types.SimpleNamespace(**names)
+
+    def test_an_index_follows_its_record(self):
+        recipe = self.load("A secondary index", "users")
+        recipe.save_user("1", {"email": "old"})
+        recipe.save_user("2", {"email": "gone"})
+
+        recipe.save_user("1", {"email": "new"})
+        recipe.save_user("1", {"email": "new", "name": "Ada"})
+        recipe.save_user("2", None)
+
+        self.assertEqual([recipe.find_user(email) for email in ("old", "gone", "new")],
+                         [None, None, {"email": "new", "name": "Ada"}])
+        self.assertRaisesRegex(ValueError, "another user", recipe.save_user, "3", {"email": "new"})
+        self.assertEqual(list(recipe.db.keys("users/")), ["users/by-email/new", "users/by-id/1"])
+
+    def test_an_index_stays_exact_while_users_compete_for_addresses(self):
+        def change_and_find(_):
+            email = random.choice("abcd")
+            with contextlib.suppress(ValueError):  # the address is taken
+                recipe.save_user(random.choice("123"), random.choice([None, {"email": email}]))
+            self.assertIn(recipe.find_user(email), (None, {"email": email}))
+
+        recipe = self.load("A secondary index", "users")
+
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            list(pool.map(change_and_find, range(200)))
+
+        index = [(item.key, item.text) for item in recipe.db.range("users/by-email/")]
+        self.assertCountEqual(index, [("users/by-email/" + item.json()["email"], item.key[-1])
+                                      for item in recipe.db.range("users/by-id/")])
+
+    def test_transfers_never_overdraw_a_balance(self):
+        recipe = self.load("A transfer between two balances", "bank")
+        recipe.db.put("bank/balances/ada", "100")
+
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            transfers = [pool.submit(recipe.transfer, "ada", "grace", 30) for _ in range(8)]
+        recipe.transfer("ada", "ada", 10)
+
+        # 100 is enough for three times 30.
+        self.assertCountEqual([type(transfer.exception()) for transfer in transfers],
+                              [type(None)] * 3 + [ValueError] * 5)
+        self.assertEqual((recipe.total("ada"), recipe.total("ada", "grace")), (10, 100))
+
+    def test_a_write_with_a_marker_happens_once_although_its_response_is_lost(self):
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+        bank = self.load("A transfer between two balances", "bank")
+        recipe = self.load("A write that is safe to repeat", "bank", proxy.url)
+        bank.db.put("bank/balances/ada", "100")
+        proxy.lose_next(b"POST /kv/batch")
+
+        for _ in range(2):
+            recipe.run_once("order-17", lambda tx: bank.move(tx, "ada", "grace", 30))
+
+        self.assertEqual((proxy.lost, bank.total("grace")), (1, 30))
+        self.assertIsNotNone(bank.db.get("bank/done/order-17").expires_at)
+
+    def test_a_batch_with_a_marker_happens_once_although_curl_repeats_it(self):
+        require_program("curl")
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+        bank = self.load("A transfer between two balances", "bank")
+        command = self.recipe("A write that is safe to repeat", "bank")[1]
+        proxy.lose_next(b"POST /kv/batch")
+
+        after_a_loss = self.shell(command.replace(self.env["VARVE_URL"], proxy.url))
+        with_another_id = self.shell(command.replace("deposit-18", "deposit-19"))
+
+        self.assertEqual((after_a_loss, with_another_id), ("412\n", "200\n"))
+        self.assertEqual(bank.total("ada"), 200)  # each of the two ids deposits 100
+        self.assertIsNotNone(bank.db.get("bank/done/deposit-18").expires_at)
 
     def test_job_queue(self):
         """The first worker dies in the middle of a job."""

@@ -1,5 +1,6 @@
 """A TCP proxy on loopback that can lose a response after the server has done the request,
-hold requests back, forget its connections like a NAT, or be a slow link with large buffers."""
+hold requests back or refuse them, forget its connections like a NAT, or be a slow link with large
+buffers."""
 
 import contextlib
 import random
@@ -9,6 +10,10 @@ import threading
 import time
 
 from harness import SharedTlsSocket
+
+BUSY = (b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\n"
+        b"Access-Control-Allow-Origin: *\r\nAccess-Control-Expose-Headers: Retry-After\r\n"
+        b'Content-Type: application/problem+json\r\nContent-Length: 15\r\n\r\n{"code":"busy"}')
 
 
 class LossyProxy:
@@ -21,6 +26,8 @@ class LossyProxy:
         self.loses_all, self.streams = False, []
         self.bytes_per_second = None
         self.share_to_lose = 0
+        self.sent = []  # all that it has passed to the server, in pieces
+        self.marks_to_refuse = []
         self.clients, self.forgotten = [], {}
         self.hold_mark, self.held, self.released = None, [], threading.Event()
         self.listener = socket.create_server(("127.0.0.1", 0))
@@ -44,6 +51,10 @@ class LossyProxy:
     def lose_next(self, mark, count=1):
         """Closes the connection in place of the response to the next requests with these bytes."""
         self.mark, self.count = mark.lower(), self.lost + count
+
+    def refuse_next(self, mark, count=1):
+        """Responds to the next requests with these bytes like a server that is too busy."""
+        self.marks_to_refuse = [mark] * count
 
     def lose_all(self):
         self.loses_all = True
@@ -102,6 +113,11 @@ class LossyProxy:
                     break
                 if client in self.forgotten:
                     continue
+                if self.marks_to_refuse and self.marks_to_refuse[0] in data:
+                    self.marks_to_refuse.pop()
+                    self.forgotten[client] = "silence"  # drops the rest of the request
+                    client.sendall(BUSY)
+                    continue
                 if self.hold_mark and self.hold_mark in data:
                     self.held.append(data)
                     self.released.wait()
@@ -112,5 +128,6 @@ class LossyProxy:
                     loses.set()
                 if data.startswith(b"GET /changes"):
                     self.streams.append(loses)
+                self.sent.append(data)
                 self._send(server, data)
             server.shutdown(socket.SHUT_RDWR)

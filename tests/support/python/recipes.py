@@ -19,7 +19,7 @@ class RecipeCase(unittest.TestCase):
     """Each program has a token for its own prefix, which is also the token's text."""
 
     prefixes = ("files", "ccache", "gradle", "bazel", "nix", "tofu", "rate", "leader", "jobs",
-                "flags", "cron", "shop")
+                "flags", "cron", "shop", "users", "bank")
     has_tokens = False
     args = ()
 

@@ -11,18 +11,20 @@ import {
   toBytes,
   toExactText,
 } from "./encoding.js";
-import { env, findToken, IS_BROWSER, requireUsableCa } from "./environment.js";
-import { ConflictError, OutcomeUnknownError, RefusedError, UnavailableError } from "./errors.js";
+import { env, findToken, requireUsableCa } from "./environment.js";
+import { RefusedError } from "./errors.js";
 import { Folder, Item } from "./item.js";
 import { acquire, hold } from "./lock.js";
 import { Mirror } from "./mirror.js";
-import { backoff, ignoreNotFound, sleep, Transport } from "./transport.js";
+import { runTransaction, Transaction } from "./transaction.js";
+import { Transport } from "./transport.js";
 import { Turns } from "./turns.js";
 import { watch } from "./watch.js";
 
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Lock, LockOptions } from "./lock.js" */
 /** @import { MirrorOptions } from "./mirror.js" */
+/** @import { Attempt } from "./transaction.js" */
 /** @import { Request } from "./transport.js" */
 /** @import { WatchOptions } from "./watch.js" */
 
@@ -52,6 +54,13 @@ import { watch } from "./watch.js";
  * @property {number} [timeoutMs] How long to wait for a turn and to try again; by default that of
  *   the client. Then the call rejects with an `UnavailableError`, and nothing was written.
  * @property {AbortSignal} [signal] Ends the call, unless its write is in flight.
+ */
+
+/**
+ * @typedef {object} TransactionOptions
+ * @property {number} [timeoutMs] How long to try again; by default that of the client. Then the
+ *   call rejects with an `UnavailableError`, and nothing was written.
+ * @property {AbortSignal} [signal] Ends the call, unless its writes are in flight.
  */
 
 /**
@@ -111,7 +120,8 @@ export class Client {
    */
   async get(key, options = {}) {
     const { signal } = checkOptions(options, "signal");
-    return this.#read(encodeKey(key), { signal });
+    const document = await this.#transport.readKey(encodeKey(key), { signal });
+    return document ? new Item(document) : null;
   }
 
   /**
@@ -184,28 +194,54 @@ export class Client {
    * @returns {Promise<number>}
    */
   async update(key, fn, options = {}) {
-    const { ttlMs, timeoutMs = this.#transport.timeoutMs, signal } =
-      checkOptions(options, "ttlMs", "timeoutMs", "signal");
-    if (typeof timeoutMs !== "number" || !(timeoutMs > 0)) {
-      throw new RangeError("timeoutMs must be a positive number");
-    }
+    const { ttlMs, signal } = checkOptions(options, "ttlMs", "timeoutMs", "signal");
+    const timeoutMs = this.#chooseTimeout(options.timeoutMs);
+    const limits = { deadline: performance.now() + timeoutMs, signal };
     const key64 = encodeKey(key);
-    const deadline = performance.now() + timeoutMs;
+
+    /** @param {Attempt} attempt */
+    async function replaceValue(attempt) {
+      const item = await attempt.get(key64);
+      const expiry = ttlMs === undefined
+        ? { expires_at_ms: item?.expiresAt?.getTime() }
+        : encodeTtl(ttlMs);
+
+      // A line without "op" is a put, in the only form that takes a point in time.
+      attempt.write({ key64, value: encodeValue(await fn(item)), ...expiry });
+    }
 
     // Of the callers that read the same revision, only one can win. So they take turns.
-    return this.#turns.take(key64, timeoutMs, signal, async () => {
-      const nextPauseMs = backoff();
-      while (true) {
-        const revision = await this.#tryUpdate(key64, fn, ttlMs, { deadline, signal });
-        if (revision !== null) return revision;
+    const run = () => runTransaction(this.#transport, replaceValue, limits);
+    return (await this.#turns.take(key64, timeoutMs, signal, run)).revision;
+  }
 
-        const pauseMs = nextPauseMs();
-        if (performance.now() + pauseMs >= deadline) {
-          throw new UnavailableError("Others have kept changing this key until the timeout");
-        }
-        await sleep(pauseMs, signal);
-      }
-    });
+  /**
+   * Calls `fn(tx)`, commits what it has written through `tx`, and resolves to its result.
+   *
+   * Transactions are serializable. The commit is one batch, which checks that no key that `fn` has
+   * read has changed, appeared or expired meanwhile. Otherwise `fn` is called again, so it should
+   * have no other effects. That also holds if `fn` only reads, or throws: its result or error
+   * reaches you only if all that it has read was true at one time. If it throws, nothing is
+   * written.
+   *
+   * There are no ranges inside a transaction, because a batch can check only single keys. It would
+   * not notice a key that somebody adds to the range. Keep such a list in one key, or let all who
+   * change the range also write one key that you read.
+   *
+   * After an `OutcomeUnknownError` the commit may have happened, and it is never repeated. In a
+   * browser, the conflict of a commit that writes is such an error too. A `RefusedError` comes if
+   * the keys that were read and the writes exceed a batch (10,000 together, 32 MiB), or lack a
+   * common tag in a sharded store.
+   * @template T
+   * @param {(tx: Transaction) => T | Promise<T>} fn
+   * @param {TransactionOptions} [options]
+   * @returns {Promise<T>}
+   */
+  async transaction(fn, options = {}) {
+    const { timeoutMs, signal } = checkOptions(options, "timeoutMs", "signal");
+    const limits = { deadline: performance.now() + this.#chooseTimeout(timeoutMs), signal };
+    const call = (/** @type {Attempt} */ attempt) => fn(new Transaction(attempt));
+    return (await runTransaction(this.#transport, call, limits)).result;
   }
 
   /**
@@ -374,44 +410,12 @@ export class Client {
   }
 
   /**
-   * @param {string} key64
-   * @param {Pick<Request, "deadline" | "signal">} limits
+   * Returns a call's own timeout, or else the client's.
+   * @param {number} [timeoutMs]
    */
-  async #read(key64, limits) {
-    const reply = await this.#transport
-      .send({ method: "GET", path: "/kv", params: { key64 }, ...limits })
-      .catch(ignoreNotFound);
-    return reply && new Item(reply.document);
-  }
-
-  /**
-   * Resolves to the new revision, or to null if somebody else has written the key meanwhile.
-   * @param {string} key64
-   * @param {(item: Item | null) => Data | Promise<Data>} fn
-   * @param {number | undefined} ttlMs
-   * @param {Pick<Request, "deadline" | "signal">} limits
-   */
-  async #tryUpdate(key64, fn, ttlMs, limits) {
-    // A line without "op" is a put, in the only form that takes a point in time.
-    const item = await this.#read(key64, limits);
-    const check = { op: "check", key64, revision: item?.revision ?? 0 };
-    const expiry = ttlMs === undefined
-      ? { expires_at_ms: item?.expiresAt?.getTime() }
-      : encodeTtl(ttlMs);
-    const put = { key64, value: encodeValue(await fn(item)), ...expiry };
-
-    try {
-      const request = batchRequest([check, put].map((op) => JSON.stringify(op)));
-      return (await this.#transport.send({ ...request, ...limits, isShielded: true })).revision;
-    } catch (cause) {
-      if (!(cause instanceof ConflictError)) throw cause;
-
-      // A browser repeats a request whose connection has broken, and does not say so.
-      if (IS_BROWSER) {
-        throw new OutcomeUnknownError("The key has changed, perhaps by this update", { cause });
-      }
-      return null;
-    }
+  #chooseTimeout(timeoutMs = this.#transport.timeoutMs) {
+    if (typeof timeoutMs === "number" && timeoutMs > 0) return timeoutMs;
+    throw new RangeError("timeoutMs must be a positive number");
   }
 
   /**

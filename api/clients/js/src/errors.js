@@ -26,7 +26,10 @@ export class RefusedError extends VarveError {
   name = "RefusedError";
 }
 
-/** No node could serve the request for now, or `update` ran out of time. Nothing was written. */
+/**
+ * No node could serve the request for now, or `update` or `transaction` ran out of time. Nothing
+ * was written.
+ */
 export class UnavailableError extends VarveError {
   name = "UnavailableError";
 }

@@ -17,12 +17,14 @@ export * from "./errors.js";
 export { Folder, Item } from "./item.js";
 export { Lock } from "./lock.js";
 export { Mirror } from "./mirror.js";
+export { Transaction } from "./transaction.js";
 
 /** @typedef {import("./batch.js").BatchResult} BatchResult */
 /** @typedef {import("./client.js").ConnectOptions} ConnectOptions */
 /** @typedef {import("./client.js").ListOptions} ListOptions */
 /** @typedef {import("./client.js").PutOptions} PutOptions */
 /** @typedef {import("./client.js").RangeOptions} RangeOptions */
+/** @typedef {import("./client.js").TransactionOptions} TransactionOptions */
 /** @typedef {import("./client.js").UpdateOptions} UpdateOptions */
 /** @typedef {import("./encoding.js").Bounds} Bounds */
 /** @typedef {import("./encoding.js").Data} Data */

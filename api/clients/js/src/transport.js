@@ -214,6 +214,17 @@ export class Transport {
     }
   }
 
+  /**
+   * Resolves to the document of an item, or to null if there is no such key.
+   * @param {string} key64
+   * @param {Pick<Request, "deadline" | "signal">} limits
+   */
+  async readKey(key64, limits) {
+    const reply = await this.send({ method: "GET", path: "/kv", params: { key64 }, ...limits })
+      .catch(ignoreNotFound);
+    return reply && reply.document;
+  }
+
   /** Until a request has been served, a failure may well be a wrong URL. */
   get hasServed() {
     return this.#servedAt > 0;

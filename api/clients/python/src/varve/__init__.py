@@ -10,7 +10,7 @@
 """
 
 from ._batch import BatchResult
-from ._client import Batch, Client, Lock, Mirror, connect
+from ._client import Batch, Client, Lock, Mirror, Transaction, connect
 from ._errors import (
     Conflict,
     LockLost,
@@ -41,6 +41,7 @@ __all__ = [
     "Mirror",
     "OutcomeUnknown",
     "Refused",
+    "Transaction",
     "Unavailable",
     "Value",
     "VarveError",

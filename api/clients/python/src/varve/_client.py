@@ -20,6 +20,7 @@ from ._models import Commit, Duration, Folder, Item, Key, Value, decode_listed, 
 from ._models import encode_bounds, to_json, uptime
 from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
+from ._transaction import TransactionBase
 from ._transport import T, Transport
 from ._urllib3 import BlockingNetwork, run
 from ._watch import Watch
@@ -138,6 +139,38 @@ class Client:
             return fn(item)
 
         return run(self._store.update(key, change, ttl, timeout))
+
+    def transaction(self, fn: Callable[[Transaction], T], *, timeout: Duration | None = None) -> T:
+        """Call `fn(tx)`, commit what it has written through `tx`, and return its result.
+
+        Transactions are serializable. The commit is one batch, which checks that no key that `fn`
+        has read has changed, appeared or expired meanwhile. Otherwise `fn` is called again, so it
+        should have no other effects. That also holds if `fn` only reads, or raises: its result or
+        exception reaches you only if all that it has read was true at one time. If it raises,
+        nothing is written.
+
+        There are no ranges inside a transaction, because a batch can check only single keys. It
+        would not notice a key that somebody adds to the range. Keep such a list in one key, or
+        let all who change the range also write one key that you read.
+
+        Args:
+            timeout: How long to try again; by default that of the client. Then it raises
+                Unavailable, and nothing was written.
+
+        Raises:
+            OutcomeUnknown: The commit may have happened. It is never repeated.
+            Refused: The keys that were read and the writes exceed a batch (10,000 together,
+                32 MiB), or lack a common tag in a sharded store. Nothing was written.
+        """
+
+        async def call(tx: Transaction) -> T:
+            result = fn(tx)
+            if inspect.iscoroutine(result):  # it has not run, so nothing would be committed
+                result.close()
+                raise TypeError("fn must be a plain function; for async def, use varve.aio")
+            return result
+
+        return run(self._store.transaction(Transaction, call, timeout))
 
     def delete(
         self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None
@@ -305,6 +338,17 @@ class Batch(BatchBase):
     def commit(self) -> BatchResult:
         """Send the batch. Raises Conflict if a check fails. An empty batch has the revision 0."""
         return run(self._commit())
+
+
+class Transaction(TransactionBase):
+    """What the function of `Client.transaction` gets. It works only until that function ends."""
+
+    def get(self, key: Key) -> Item | None:
+        """Return the item, or None if there is no such key. Each key is fetched only once.
+
+        It sees this transaction's own writes. Such an item has the revision 0.
+        """
+        return run(self._get(key))
 
 
 class Lock:

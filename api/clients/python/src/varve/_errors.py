@@ -29,7 +29,10 @@ class Refused(VarveError):
 
 
 class Unavailable(VarveError):
-    """No node could serve the request for now, or `update` ran out of time. Nothing was written."""
+    """No node could serve the request for now, or `update` or `transaction` ran out of time.
+
+    Nothing was written.
+    """
 
 
 class OutcomeUnknown(VarveError):

@@ -5,15 +5,14 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import replace
 from typing import Any
 
 from ._batch import batch_request
-from ._errors import Conflict, Refused, Unavailable
+from ._errors import Refused
 from ._models import Duration, Item, Key, Value, check_revision, decode_item, decode_listed_key
-from ._models import encode_bounds, encode_key, encode_ttl, encode_value, expiry_ms, to_bytes
-from ._models import to_seconds
-from ._transport import Request, Transport, backoff
+from ._models import encode_bounds, encode_key, encode_ttl, to_bytes, to_seconds
+from ._transaction import TransactionBase, Tx, run_transaction
+from ._transport import Request, T, Transport
 
 _PAGE_ITEMS = 1000
 _COUNT_WAIT = 3600  # a count takes as long as its range is large
@@ -28,7 +27,7 @@ class Store:
         self.transport = transport
 
     async def get(self, key: Key) -> Item | None:
-        document = await self._read(key)
+        document = await self.transport.read_key(key)
         return None if document is None else decode_item(document)
 
     async def get_many(self, keys: Iterable[Key]) -> list[Item | None]:
@@ -64,6 +63,13 @@ class Store:
         request = put_request(key, value, ttl, if_absent, if_revision, sync)
         return (await self.transport.send(request)).revision
 
+    async def transaction(
+        self, kind: type[Tx], fn: Callable[[Tx], Awaitable[T]], timeout: Duration | None
+    ) -> T:
+        deadline = time.monotonic() + self._seconds_of(timeout)
+        result, _ = await run_transaction(kind, self.transport, fn, deadline)
+        return result
+
     async def update(
         self,
         key: Key,
@@ -71,42 +77,22 @@ class Store:
         ttl: Duration | None,
         timeout: Duration | None,
     ) -> int:
-        seconds = self.transport.timeout if timeout is None else to_seconds(timeout)
-        if not seconds > 0:
-            raise ValueError("timeout must be a positive number")
-        deadline, pauses = time.monotonic() + seconds, backoff()
+        async def replace_value(tx: TransactionBase) -> None:
+            value = await change(await tx._get(key))
+            if ttl is None:
+                tx._put_keeping_expiry(key, value)
+            else:
+                tx.put(key, value, ttl=ttl)
+
+        seconds = self._seconds_of(timeout)
+        deadline = time.monotonic() + seconds
 
         # Of the callers that read the same revision, only one can win. So they take turns.
         async with self.transport.network.turns().take(to_bytes(key), seconds):
-            while (revision := await self._try_update(key, change, ttl, deadline)) is None:
-                pause = next(pauses)
-                if time.monotonic() + pause >= deadline:
-                    raise Unavailable("others have kept changing this key until the timeout")
-                await self.transport.network.sleep(pause)
+            _, revision = await run_transaction(
+                TransactionBase, self.transport, replace_value, deadline
+            )
         return revision
-
-    async def _try_update(
-        self,
-        key: Key,
-        change: Callable[[Item | None], Awaitable[Value]],
-        ttl: Duration | None,
-        deadline: float,
-    ) -> int | None:
-        """Returns the new revision, or None if somebody else has written the key meanwhile."""
-        old = await self._read(key, deadline)
-        value = await change(None if old is None else decode_item(old))
-
-        # A line without "op" is a put, in the only form that takes a point in time.
-        check = {"op": "check", **encode_key(key), "revision": old["revision"] if old else 0}
-        put: dict[str, Any] = {**encode_key(key), "value": encode_value(value), **encode_ttl(ttl)}
-        if ttl is None and old is not None and expiry_ms(old):
-            put["expires_at_ms"] = expiry_ms(old)
-
-        try:
-            request = replace(batch_request([check, put]), deadline=deadline)
-            return (await self.transport.send(request)).revision
-        except Conflict:
-            return None
 
     async def delete(
         self, key: Key, if_revision: int = NO_CONDITION, sync: bool | None = None
@@ -127,14 +113,11 @@ class Store:
         request = Request("GET", "/kv/range", bounds | {"count_only": True}, wait=_COUNT_WAIT)
         return int((await self.transport.send(request)).document["count"])
 
-    async def _read(self, key: Key, deadline: float = math.inf) -> Any:
-        request = Request("GET", "/kv", encode_key(key), deadline=deadline)
-        try:
-            return (await self.transport.send(request)).document
-        except Refused as error:
-            if error.code == "not_found":
-                return None
-            raise
+    def _seconds_of(self, timeout: Duration | None) -> float:
+        seconds = self.transport.timeout if timeout is None else to_seconds(timeout)
+        if not seconds > 0:
+            raise ValueError("timeout must be a positive number")
+        return seconds
 
 
 class Scan:

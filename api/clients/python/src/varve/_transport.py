@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar
 from urllib.parse import urlencode
 
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
-from ._models import decode_key
+from ._models import Key, decode_key, encode_key
 from ._settings import Settings
 from ._turns import Turns
 
@@ -171,6 +171,16 @@ class Transport:
             if time.monotonic() >= deadline:
                 raise Unavailable("the requests before this one have got no response")
             return await self._retry(request, timeout, deadline)
+
+    async def read_key(self, key: Key, deadline: float = math.inf) -> Any:
+        """Returns the document of an item, or None if there is no such key."""
+        request = Request("GET", "/kv", encode_key(key), deadline=deadline)
+        try:
+            return (await self.send(request)).document
+        except Refused as error:
+            if error.code == "not_found":
+                return None
+            raise
 
     async def _retry(self, request: Request, timeout: float, deadline: float) -> Response:
         # A dead connection or node shows only by its silence. So the first round leaves time for

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import asynccontextmanager
 from typing import Protocol
 
@@ -27,10 +27,10 @@ class Turns:
     def __init__(self, make_signal: Callable[[], Signal]) -> None:
         self._make_signal = make_signal
         self._mutex = threading.Lock()  # guards _queues; never held while waiting
-        self._queues: dict[bytes, deque[Signal]] = {}  # the first of each has the turn
+        self._queues: dict[Hashable, deque[Signal]] = {}  # the first of each has the turn
 
     @asynccontextmanager
-    async def take(self, key: bytes, timeout: float) -> AsyncIterator[None]:
+    async def take(self, key: Hashable, timeout: float) -> AsyncIterator[None]:
         """Has the turn for a block. Raises Unavailable if it has not come within `timeout`."""
         signal = self._make_signal()
         with self._mutex:

@@ -11,6 +11,7 @@ It has the interface of `varve.Client`, which documents the details, and the sam
 from __future__ import annotations
 
 import asyncio
+import inspect
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
 from collections.abc import Generator, Iterable, Sequence
@@ -25,10 +26,11 @@ from ._models import Commit, Duration, Folder, Item, Key, Value, decode_listed, 
 from ._models import encode_bounds, to_json
 from ._settings import Settings
 from ._store import NO_CONDITION, Scan, Store
+from ._transaction import TransactionBase
 from ._transport import T, Transport
 from ._watch import Watch
 
-__all__ = ["Batch", "Client", "Lock", "Mirror", "connect"]
+__all__ = ["Batch", "Client", "Lock", "Mirror", "Transaction", "connect"]
 
 R = TypeVar("R", "Mirror", "Lock")
 
@@ -120,6 +122,37 @@ class Client:
             return await value if isinstance(value, Awaitable) else value
 
         return await self._store.update(key, change, ttl, timeout)
+
+    @overload
+    async def transaction(
+        self, fn: Callable[[Transaction], Awaitable[T]], *, timeout: Duration | None = None
+    ) -> T: ...
+
+    @overload
+    async def transaction(
+        self, fn: Callable[[Transaction], T], *, timeout: Duration | None = None
+    ) -> T: ...
+
+    async def transaction(
+        self, fn: Callable[[Transaction], Any], *, timeout: Duration | None = None
+    ) -> Any:
+        """Call `fn(tx)`, commit what it has written through `tx`, and return its result.
+
+        `fn` is an `async def`, or a plain function if it only writes. After a conflict it is called
+        again. There are no ranges inside, because the commit can check only single keys, and would
+        not notice a key that somebody adds to a range.
+
+        If the task is cancelled while `fn` runs, nothing is written. If it is cancelled during the
+        commit, that may or may not happen.
+        """
+
+        async def call(tx: Transaction) -> Any:
+            returned = fn(tx)
+            result = await returned if isinstance(returned, Awaitable) else returned
+            tx._require_finished_gets()
+            return result
+
+        return await self._store.transaction(Transaction, call, timeout)
 
     async def delete(
         self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None
@@ -335,6 +368,24 @@ class Batch(BatchBase):
     async def commit(self) -> BatchResult:
         """Send the batch. Raises Conflict if a check fails. An empty batch has the revision 0."""
         return await self._commit()
+
+
+class Transaction(TransactionBase):
+    """Like `varve.Transaction`. Only `get` is awaited, and several may run at once."""
+
+    def __init__(self, transport: Transport, deadline: float) -> None:
+        super().__init__(transport, deadline)
+        self._gets: list[Coroutine[Any, Any, Item | None]] = []
+
+    def get(self, key: Key) -> Coroutine[Any, Any, Item | None]:
+        """Return the item, or None if there is no such key. Each key is fetched only once."""
+        self._gets.append(self._get(key))
+        return self._gets[-1]
+
+    def _require_finished_gets(self) -> None:
+        """Keeps a function that lacks an `await` from committing only a part of its work."""
+        if any(inspect.getcoroutinestate(get) != inspect.CORO_CLOSED for get in self._gets):
+            raise TypeError("the transaction's function has returned without awaiting a get")
 
 
 class Lock:

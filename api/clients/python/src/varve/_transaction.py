@@ -1,0 +1,132 @@
+"""Transactions over several keys, for both clients. `Client.transaction` documents them.
+
+They are optimistic: reads take no locks, and writes wait in memory. One batch then checks that all
+keys that were read still have their revisions, and applies the writes. So the function has seen
+exactly what the store held at the time of that batch, which makes the transactions serializable.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Any, TypeVar
+
+from ._batch import batch_request
+from ._errors import Conflict, Unavailable
+from ._models import Duration, Item, Key, Value, decode_item, encode_key, encode_ttl, encode_value
+from ._models import expiry_ms, to_bytes, to_json
+from ._transport import T, Transport, backoff
+
+Tx = TypeVar("Tx", bound="TransactionBase")
+
+
+class TransactionBase:
+    """One attempt of a transaction. Each client adds its own `get`."""
+
+    def __init__(self, transport: Transport, deadline: float) -> None:
+        self._transport, self._deadline = transport, deadline
+        self._reads: dict[bytes, Any] = {}  # the server's document, or None for an absent key
+        self._writes: dict[bytes, dict[str, Any]] = {}  # the last operation on each key
+        self._has_ended = False
+
+    def put(self, key: Key, value: Value, *, ttl: Duration | None = None) -> None:
+        """Write a key at the commit. Without `ttl` it never expires, even if it did before."""
+        self._write(key, op="put", value=encode_value(value), **encode_ttl(ttl))
+
+    def put_json(self, key: Key, value: object, *, ttl: Duration | None = None) -> None:
+        """Like `put`, with the value written as JSON."""
+        self.put(key, to_json(value), ttl=ttl)
+
+    def delete(self, key: Key) -> None:
+        """Delete a key at the commit, if it is there."""
+        self._write(key, op="delete")
+
+    def _put_keeping_expiry(self, key: Key, value: Value) -> None:
+        """Writes a key that this attempt has read. `get` must not be called for it afterwards."""
+        expires_at_ms = expiry_ms(self._reads[to_bytes(key)] or {})
+        expiry = {"expires_at_ms": expires_at_ms} if expires_at_ms else {}
+
+        # A line without "op" is a put, in the only form that takes a point in time.
+        self._write(key, value=encode_value(value), **expiry)
+
+    def _write(self, key: Key, **op: object) -> None:
+        self._require_open()
+        self._writes[to_bytes(key)] = {**op, **encode_key(key)}
+
+    async def _get(self, key: Key) -> Item | None:
+        self._require_open()
+        key = to_bytes(key)
+        if key in self._writes:
+            return _item_after(self._writes[key])
+
+        # Threads or tasks that get the same key take turns, so that only the first fetches it.
+        async with self._transport.network.turns().take((self, key), math.inf):
+            if key not in self._reads:
+                self._reads[key] = await self._transport.read_key(key, self._deadline)
+        return None if self._reads[key] is None else decode_item(self._reads[key])
+
+    async def _commit(self) -> int | Conflict:
+        """Sends the checks and the writes. Returns the revision, or the failure of a check."""
+        checks = [
+            {"op": "check", **encode_key(key), "revision": read["revision"] if read else 0}
+            for key, read in self._reads.copy().items()  # another thread may still be reading
+        ]
+        if not checks and not self._writes:
+            return 0
+
+        request = batch_request([*checks, *self._writes.values()], is_read_only=not self._writes)
+        try:
+            return (await self._transport.send(replace(request, deadline=self._deadline))).revision
+        except Conflict as conflict:
+            return conflict
+
+    def _require_open(self) -> None:
+        if self._has_ended:
+            raise RuntimeError("a transaction works only until its function ends")
+
+
+def _item_after(op: dict[str, Any]) -> Item | None:
+    """Returns what a put or a delete will leave. The revision is 0, as it is not known yet."""
+    if op["op"] == "delete":
+        return None
+    now_ms = int(time.time() * 1000)
+    expires_at_ms = now_ms + op["ttl_ms"] if "ttl_ms" in op else 0
+    return decode_item(dict(op, revision=0, modified_at_ms=now_ms, expires_at_ms=expires_at_ms))
+
+
+async def run_transaction(
+    kind: type[Tx], transport: Transport, fn: Callable[[Tx], Awaitable[T]], deadline: float
+) -> tuple[T, int]:
+    """Calls `fn` until an attempt has no conflict. Returns its result and the revision."""
+    pauses = backoff()
+    while True:
+        tx = kind(transport, deadline)
+        try:
+            result = await _call_once(fn, tx)
+        except Exception:
+            # The exception may come from values that never existed together. So it counts only if
+            # the checks hold.
+            tx._writes.clear()
+            outcome = await tx._commit()
+            if not isinstance(outcome, Conflict):
+                raise
+        else:
+            outcome = await tx._commit()
+            if not isinstance(outcome, Conflict):
+                return result, outcome
+
+        pause = next(pauses)
+        if time.monotonic() + pause >= deadline:
+            message = f"others have kept changing keys such as {outcome.key!r} until the timeout"
+            raise Unavailable(message) from outcome
+        await transport.network.sleep(pause)
+
+
+async def _call_once(fn: Callable[[Tx], Awaitable[T]], tx: Tx) -> T:
+    """Calls `fn`, and then refuses further use of `tx`, whose writes would be lost in silence."""
+    try:
+        return await fn(tx)
+    finally:
+        tx._has_ended = True
