@@ -1,6 +1,6 @@
 """The bugs that seeded_bugs.py puts into the sources, one at a time."""
 
-# name, file, original text (occurs once), replacement, test program
+# name, file (from src), original text (occurs once), replacement, test program
 BUGS = [
     ("segment-name-not-synced", "engine/wal/wal.c",
      "        status = env_sync_dir(wal->core->env, wal->core->dir);", "        status = VARVE_OK;",
@@ -770,4 +770,14 @@ BUGS = [
     ("forwarded-write-sent-twice", "service/proxy/peer_call.c",
      "if (call->is_sent && call->writes)", "if (call->is_paused && call->writes)",
      "cluster/test_forward.py::Forwarding::test_a_write_without_a_response_is_not_sent_again"),
+    ("python-checks-only-written-keys", "../api/clients/python/src/varve/_transaction.py",
+     "in self._reads.copy().items()", "in self._reads.copy().items() if key in self._writes",
+     "clients/test_transfers.py::OneServer"),
+    ("js-checks-only-written-keys", "../api/clients/js/src/transaction.js",
+     "[...this.#checks,", "[...this.#checks.filter(({ key64 }) => this.#writes.has(key64)),",
+     "clients/test_transfers.py::OneServer"),
+    ("python-allows-write-skew", "../api/clients/python/src/varve/_transaction.py",
+     "in self._reads.copy().items()",
+     "in self._reads.copy().items() if key in self._writes or not self._writes",
+     "clients/test_transfers.py::OneServer"),
 ]

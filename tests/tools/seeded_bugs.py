@@ -3,7 +3,8 @@
 
 A bug is one edit of one source file. The file is compiled with the edit by the build's own command,
 and the test program is linked with it in front of the engine's library. The bug is caught if its
-test passes without it, and fails or hangs with it.
+test passes without it, and fails or hangs with it. A bug of a client for Python or JavaScript goes
+into a copy of api/clients, which the test finds in the variable CLIENTS.
 
     seeded_bugs.py BUILD_ROOT [--all | --some N] [--tests-in c|python] [--by TEST] [--list]
                    [NAME ...]
@@ -22,6 +23,7 @@ import pathlib
 import random
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -30,6 +32,7 @@ import time
 from bug_list import BUGS
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
+CLIENTS = "../api/clients"  # from src, like the file of a bug
 # With its bug, a test in C counts as hung after this multiple of its time without the bug.
 HANG_FACTOR, HANG_SECONDS_MIN = 5, 60
 PYTEST_TESTS_FAILED = 1  # its other statuses mean that no test has run
@@ -104,13 +107,23 @@ def mutant_program(build, bug, program, folder):
     return executable
 
 
+def mutant_clients(bug, folder):
+    """Copies the clients with the bug, and returns their path in `folder`."""
+    _, file, old, new, _ = bug
+    copy = shutil.copytree(TOP / "src" / CLIENTS, folder / "clients", copy_function=shutil.copyfile,
+                           ignore=shutil.ignore_patterns("node_modules", "__pycache__"))
+    mutant = copy / pathlib.Path(file).relative_to(CLIENTS)
+    mutant.write_text(mutant.read_text().replace(old, new))
+    return copy
+
+
 def is_in_python(test):
     return ".py" in test
 
 
 def run_test(build, test, programs, timeout=None):
     """Runs a test with the programs of the build, and returns the completed process. `programs`
-    maps the paths of some of them in the build to replacements."""
+    maps the paths of some of them in the build, or CLIENTS, to replacements."""
     def program(path):
         return str(programs.get(path, build / path))
 
@@ -125,7 +138,8 @@ def run_test(build, test, programs, timeout=None):
         environment |= {"VARVED": program("src/programs/varved"),
                         "VARVE": program("src/programs/varve"),
                         "VARVE_TOOL": program("src/programs/varve-tool"),
-                        "FAULTS": program("tests/support/c/faults.so")}
+                        "FAULTS": program("tests/support/c/faults.so"),
+                        "CLIENTS": str(programs.get(CLIENTS, TOP / "api/clients"))}
         return run(["sh", TOP / "tests/tools/pytest.sh", "--exitfirst", TOP / "tests" / test],
                    folder, env=environment)
 
@@ -159,11 +173,14 @@ def why_not_caught(build, bug, test):
     if seconds is None:
         return "it fails without the bug too"
 
-    program = program_with(bug, test)
     with tempfile.TemporaryDirectory(prefix="varve-bug-") as folder:
-        mutant = mutant_program(build, bug, program, pathlib.Path(folder))
+        if bug[1].startswith(CLIENTS):
+            mutants = {CLIENTS: mutant_clients(bug, pathlib.Path(folder))}
+        else:
+            program = program_with(bug, test)
+            mutants = {program: mutant_program(build, bug, program, pathlib.Path(folder))}
         try:
-            done = run_test(build, test, {program: mutant},
+            done = run_test(build, test, mutants,
                             timeout=max(HANG_FACTOR * seconds, HANG_SECONDS_MIN))
         except subprocess.TimeoutExpired:
             return None  # the bug makes it hang

@@ -1,0 +1,160 @@
+"""Transactions are serializable: sixteen workers in all three clients make random transfers between
+twenty balances, and add them all up, while servers fail. teller.py describes a transfer.
+
+The variable CLIENTS names another copy of api/clients for the workers, such as one with a bug."""
+
+import collections
+import os
+import pathlib
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import unittest
+
+import pytest
+
+from cluster import PATIENT, open_site
+from drivers import HERE, TOP, varve
+from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, clean_env, require_module,
+                     require_program, until)
+
+pytestmark = pytest.mark.integration
+
+CLIENTS = os.environ.get("CLIENTS", str(TOP / "api/clients"))
+WORKERS = {"python": 5, "asyncio": 5, "js": 6}
+ACCOUNTS, OPENING_BALANCE = 20, 1000
+TOTAL = ACCOUNTS * OPENING_BALANCE
+
+# What each client must complete before and after each fault.
+TRANSFERS_PER_ROUND, AUDITS_PER_ROUND = 20, 3
+
+
+class Bank(unittest.TestCase):
+    def open_bank(self, db, variables):
+        """Writes the opening balances, and starts the workers with these variables."""
+        require_program("node")
+        require_module("aiohttp")
+        self.db = self.enterContext(db)
+        self.beginning = next(db.watch("bank/")).position
+        with db.batch() as batch:
+            for account in range(ACCOUNTS):
+                batch.put_json("bank/balances/%02d" % account, OPENING_BALANCE)
+
+        self.journal = pathlib.Path(self.enterContext(tempfile.NamedTemporaryFile()).name)
+        variables = {"CLIENTS": CLIENTS, "PYTHONPATH": CLIENTS + "/python/src", **variables}
+        self.tellers = {kind: self.start_teller(kind, variables) for kind in WORKERS}
+
+    def start_teller(self, kind, variables):
+        program = [sys.executable, HERE / "teller.py"]
+        if kind == "js":
+            program = ["node", "--no-warnings", HERE / "teller.js"]
+        env = clean_env({"TELLER_SEED": str(random.getrandbits(32)), **variables})
+        teller = self.enterContext(subprocess.Popen(
+            [*program, kind, str(WORKERS[kind]), self.journal], env=env, stdin=subprocess.DEVNULL))
+        self.addCleanup(teller.kill)
+        return teller
+
+    def lines(self):
+        return [line.split() for line in self.journal.read_text().split("\n")[:-1]]
+
+    def await_round(self):
+        """Waits until each client has done its share."""
+        def has_done_its_share(kind, lines):
+            transfers = sum(line[0] == kind and line[-1] == "done" for line in lines)
+            audits = sum(line[:2] == [kind, "audit"] for line in lines)
+            return transfers >= TRANSFERS_PER_ROUND and audits >= AUDITS_PER_ROUND
+
+        def have_all_done_their_share():
+            lines = self.lines()[begun:]
+            for kind, teller in self.tellers.items():
+                self.assertIsNone(teller.poll(), kind + " has exited")
+
+            # The transfers of a fast client could make all audits of a slow one conflict.
+            ahead = [kind for kind in WORKERS if has_done_its_share(kind, lines)]
+            for kind in ahead:
+                self.tellers[kind].send_signal(signal.SIGSTOP)
+            return len(ahead) == len(WORKERS)
+
+        begun = len(self.lines())
+        until(have_all_done_their_share, "each client completes transfers and audits")
+        for teller in self.tellers.values():
+            teller.send_signal(signal.SIGCONT)
+
+    def close_bank(self):
+        """Stops the workers, and returns each commit since the opening."""
+        self.await_round()
+        for teller in self.tellers.values():
+            teller.kill()
+            teller.wait()
+
+        last_revision = self.db.put("bank/closed", "")
+        commits = []
+        for commit in self.db.watch("bank/", since=self.beginning):
+            self.assertFalse(commit.reset)
+            if commit.revision == last_revision:
+                return commits
+            commits.append(commit)
+
+    def assert_serializable(self, commits):
+        totals = [(kind, int(rest[0])) for kind, what, *rest in self.lines() if what == "audit"]
+        self.assertEqual([one for one in totals if one[1] != TOTAL], [], "audits saw a mixed state")
+
+        balances, receipts = [0] * ACCOUNTS, collections.Counter()
+        for commit in commits:
+            for change in commit.changes:
+                _, folder, name = change.key.split("/")
+                if folder == "balances":
+                    balances[int(name)] = change.json()
+                else:
+                    receipts[name] += 1
+            self.assertEqual(sum(balances), TOTAL, commit)
+            of_partners = map(sum, zip(balances[::2], balances[1::2]))
+            self.assertGreaterEqual(min(of_partners), 0, ("write skew", commit))
+
+        # A transfer has happened as often as its client has said.
+        allowed_receipts = {"done": [1], "unknown": [0, 1], "refused": [0]}
+        transfers = [rest for _, what, *rest in self.lines() if what == "transfer"]
+        for name, outcome in transfers:
+            self.assertIn(receipts[name], allowed_receipts[outcome], (name, outcome))
+        print(len(totals), "audits; transfers:", dict(collections.Counter(o for _, o in transfers)))
+
+
+class OneServer(Bank):
+    @pytest.mark.gate
+    def test_transfers_are_serializable_through_restarts(self):
+        daemon = Daemon(["--changes-keep=1d"])  # the changes of the whole run are read at its end
+        self.addCleanup(daemon.remove)
+        url = "http://127.0.0.1:%d" % daemon.start().port
+        self.open_bank(varve.connect(url, timeout=WAIT_TIMEOUT_S), {"VARVE_URL": url})
+
+        for end_server in [daemon.kill, daemon.stop] * budget_choose(1, 1, 100):
+            self.await_round()
+            end_server()
+            daemon.start()
+
+        self.assert_serializable(self.close_bank())
+
+
+class ThreeNodes(Bank):
+    def test_transfers_are_serializable_through_kills_of_the_leader(self):
+        def find_leader():
+            return next((machine for machine in group.machines if machine.member.is_leader()), None)
+
+        site = open_site(self)
+        group = site.group("bank", http_threads=1, changes_keep="1d", **PATIENT).start()
+        urls = [node.address_url for node in group.nodes]
+        db = varve.connect(urls, token=site.token, ssl_context=site.tls, timeout=WAIT_TIMEOUT_S)
+        self.open_bank(db, {"VARVE_URL": ",".join(urls), "VARVE_CLIENT_TOKEN": site.token,
+                            "VARVE_CACERT": site.ca_file, "NODE_EXTRA_CA_CERTS": site.ca_file})
+
+        for _ in range(budget_choose(1, 3, 50)):
+            self.await_round()
+            leader = until(find_leader, "etcd has a leader")
+            leader.kill()
+            self.await_round()
+            leader.start()
+            leader.node.wait_ready()
+
+        self.assert_serializable(self.close_bank())
