@@ -106,8 +106,22 @@ install_node_tools() {
         cp "$top/tests/tools/package.json" "$top/tests/tools/package-lock.json" build-tools/npm &&
         npm ci --prefix build-tools/npm --ignore-scripts --no-audit --no-fund --loglevel=error \
             </dev/null &&
+        link_runtimes &&
         cp "$top/tests/tools/package-lock.json" build-tools/npm/installed-lock.json
 }
+
+# Puts Deno and Bun into the path. Their main packages need a script for that, which is not run. So
+# package.json names the packages for each processor, of which npm installs those that fit.
+link_runtimes() (
+    cd build-tools/npm/node_modules/.bin || exit 1
+    for program in ../@deno/*/deno ../@oven/*/bin/bun; do
+        if [ ! -x "$program" ]; then
+            echo "npm has not installed ${program##*/} for this machine" >&2
+            exit 1
+        fi
+        ln -sf "$program" . || exit 1
+    done
+)
 
 # Runs a command as one test. Its output is written to a file, and to the log if the command fails.
 # If the time limit ends the command, run_part finds the file.

@@ -1,4 +1,4 @@
-// The twin of PythonDriver in drivers.py, for Node and for browsers.
+// The twin of PythonDriver in drivers.py, for Node, Deno, Bun and browsers.
 
 import * as varve from "../../api/clients/js/src/index.js";
 

@@ -1,4 +1,4 @@
-"""Lets one test call the clients for Python, and the one for JavaScript in Node or in Chromium.
+"""Lets one test call the clients for Python, and the one for JavaScript in any runtime.
 
 `driver.call(NAME, ARGUMENT..., OPTION=...)` calls the method NAME of PythonDriver, or its twin in
 driver.js. Keys and values are strings with a character for each byte, and times are in seconds.
@@ -13,6 +13,7 @@ import http.server
 import inspect
 import json
 import logging
+import os
 import pathlib
 import subprocess
 import threading
@@ -26,6 +27,9 @@ varve = require_module("varve")
 
 HERE = pathlib.Path(__file__).parent
 ALL_BYTES = bytes(range(256)).decode("latin-1")
+# Deno and Bun must not contact their makers, or keep caches.
+QUIET_RUNTIMES = {"DENO_NO_UPDATE_CHECK": "1", "DENO_DIR": os.devnull, "DO_NOT_TRACK": "1",
+                  "BUN_RUNTIME_TRANSPILER_CACHE_PATH": "0", "NO_COLOR": "1"}
 
 
 logging.getLogger("varve").setLevel(logging.ERROR)  # the tests cause its warnings
@@ -338,17 +342,14 @@ class JavaScriptDriver:
 
 
 class NodeDriver(JavaScriptDriver):
-    SCRIPT = """
-        import { createInterface } from "node:readline";
-        import { perform } from "./driver.js";
-        for await (const line of createInterface(process.stdin)) console.log(await perform(line));
-        process.exit();"""
+    COMMAND = ["node", "--no-warnings"]
+    CA_VARIABLE = "NODE_EXTRA_CA_CERTS"
 
     def __init__(self, ca_file=None, **variables):
-        require_program("node")
+        require_program(self.COMMAND[0])
         self.process = subprocess.Popen(
-            ["node", "--no-warnings", "--input-type=module", "-e", self.SCRIPT], cwd=HERE,
-            env=clean_env({"NODE_EXTRA_CA_CERTS": ca_file, **variables}),
+            [*self.COMMAND, HERE / "pipe.js"],
+            env=clean_env({**QUIET_RUNTIMES, self.CA_VARIABLE: ca_file, **variables}),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
 
     def close(self):
@@ -357,6 +358,15 @@ class NodeDriver(JavaScriptDriver):
     def perform(self, command):
         print(command, file=self.process.stdin, flush=True)
         return self.process.stdout.readline()
+
+
+class DenoDriver(NodeDriver):
+    COMMAND = ["deno", "run", "--allow-all"]
+    CA_VARIABLE = "DENO_CERT"
+
+
+class BunDriver(NodeDriver):
+    COMMAND = ["bun", "run"]
 
 
 class Site(http.server.ThreadingHTTPServer):

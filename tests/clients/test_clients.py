@@ -475,7 +475,7 @@ class Scenarios(TransactionScenarios):
         item = self.call("get", self.p + "lock")
         self.assertEqual(lock, {"id": item["value"], "revision": item["revision"], "lost": False})
         if self.Driver is not ChromiumDriver:
-            pid = self.driver.process.pid if self.Driver is NodeDriver else os.getpid()
+            pid = self.driver.process.pid if isinstance(self.driver, NodeDriver) else os.getpid()
             self.assertEqual(lock["id"].split(":")[:-1], [socket.gethostname(), str(pid)])
         self.call("batch", [op("put", self.p + "result", "1")], lock="a")
         self.fails("Conflict", "batch", [op("check", self.p + "result", revision=0)], lock="a")
@@ -663,7 +663,7 @@ class OneNodeWithTls(OneNode):
 
     @classmethod
     def start_driver(cls):
-        cls.owner.use_tls()
+        cls.owner.use_tls(is_ca=False)  # Deno refuses the certificate of a CA from a server
         cls.ca_file = cls.owner.dir + "/server.pem"
         return cls.Driver(cls.ca_file)
 

@@ -1,4 +1,6 @@
-"""The client for JavaScript outside of browsers: the scenarios of test_clients.py, and its own."""
+"""The client for JavaScript in Node, Deno and Bun.
+
+The gate runs `Differences` in each of them, and the scenarios of test_clients.py only in Node."""
 
 import socket
 import subprocess
@@ -6,32 +8,119 @@ import unittest
 
 import pytest
 
-from drivers import NodeDriver, op
-from harness import until
-from test_clients import Cluster, OneNodeWithTls, Shards
+from drivers import QUIET_RUNTIMES, TOP, BunDriver, DenoDriver, Failure, NodeDriver, op
+from harness import WAIT_TIMEOUT_S, Case, clean_env, free_port, until
+from lossy import LossyProxy
+from test_clients import Cluster, OneNodeWithTls, Shards, url_of
 from tokens import write_private
 
 pytestmark = pytest.mark.integration
 
+CLIENT = (TOP / "api/clients/js/src/index.js").as_uri()
+
+
+class Differences:
+    """What the `fetch` or the event loop of a runtime does in its own way."""
+
+    def setUp(self):
+        super().setUp()
+        self.url = url_of(self.daemon)
+        driver = self.Driver()
+        self.addCleanup(driver.close)
+        self.call = driver.call
+
+    def test_no_kind_of_write_is_sent_twice_when_its_connection_breaks(self):
+        key = self.prefix + "k"
+        writes = [(b"PUT /kv", "put", key, "1"), (b"PUT /kv", "put", key + "-empty", ""),
+                  (b"POST /kv", "add", key, 1), (b"POST /kv", "increment", key),
+                  (b"POST /kv", "transaction", [op("get", key), op("put", key, "")]),
+                  (b"DELETE /kv", "delete", key), (b"DELETE /kv", "delete_range", key)]
+
+        for mark, *write in writes:
+            with self.subTest(write), LossyProxy(self.daemon.port) as proxy:
+                self.call("connect", proxy.url, timeout=WAIT_TIMEOUT_S)
+                self.call("get", key)  # a runtime may repeat only on a connection that it has used
+                proxy.lose_next(mark, 100)
+
+                self.assertRaisesRegex(Failure, "^OutcomeUnknown", self.call, *write)
+
+                self.assertEqual(proxy.lost, 1)
+
+    def assert_write_passes_over(self, first_url, timeout=WAIT_TIMEOUT_S):
+        self.call("connect", [first_url, self.url], timeout=timeout)
+        self.assertEqual(self.call("add", self.prefix + "k", 1), 1)
+
+    def test_a_write_passes_over_a_node_that_refuses_connections(self):
+        self.assert_write_passes_over("http://127.0.0.1:%d" % free_port())
+
+    @pytest.mark.races_timer
+    def test_a_write_to_the_only_server_is_unavailable_if_that_refuses_connections(self):
+        """No probe comes before this write, so the client must understand the error of `fetch`."""
+        self.call("connect", "http://127.0.0.1:%d" % free_port(), timeout=0.5)
+
+        self.assertRaisesRegex(Failure, "^Unavailable", self.call, "add", self.prefix + "k", 1)
+
+    def test_a_write_passes_over_a_node_that_is_busy(self):
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+        proxy.refuse_next(b"POST /kv/batch", 100)
+
+        self.assert_write_passes_over(proxy.url)
+
+    @pytest.mark.races_timer
+    def test_a_write_passes_over_a_machine_that_is_off(self):
+        # The kernel does not answer at a port whose backlog is full.
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=0))
+        self.enterContext(socket.create_connection(silent.getsockname()))
+
+        # This is less than the ten seconds after which Node gives up connecting by itself.
+        self.assert_write_passes_over("http://%s:%d" % silent.getsockname(), timeout=6)
+
 
 @pytest.mark.gate
-class NodeOneNode(OneNodeWithTls, unittest.TestCase):
+class NodeDifferences(Differences, Case):
     Driver = NodeDriver
+
+
+@pytest.mark.gate
+class DenoDifferences(Differences, Case):
+    Driver = DenoDriver
+
+    def test_the_permission_for_the_network_is_enough(self):
+        script = """import { connect } from "%s";
+            const lock = await connect("%s").lock("%slock");
+            await lock.release();
+            console.log(lock.id);""" % (CLIENT, self.url, self.prefix)
+
+        done = subprocess.run(["deno", "run", "--allow-net", "--no-prompt", "-"], input=script,
+                              env=clean_env(QUIET_RUNTIMES), capture_output=True, text=True,
+                              timeout=WAIT_TIMEOUT_S, check=False)
+
+        self.assertRegex(done.stdout, r"^deno:\d+:", done.stderr)
+
+
+@pytest.mark.gate
+class BunDifferences(Differences, Case):
+    Driver = BunDriver
+
+
+class RuntimeOneNode(OneNodeWithTls):
+    """Adds the scenarios that only the client for JavaScript has."""
 
     def test_variables(self):
         token_file = self.owner.dir + "/token"
         write_private(token_file, self.token + "\n")
         variables = {"VARVE_URL": self.urls[0], "VARVE_CACERT": self.ca_file}
-        self.use_driver(NodeDriver(**variables))
-        self.assertIn("NODE_EXTRA_CA_CERTS", str(self.fails("Mistake", "connect", None)))
+        self.use_driver(self.Driver(**variables))
+        self.assertIn(self.Driver.CA_VARIABLE, str(self.fails("Mistake", "connect", None)))
 
-        self.use_driver(NodeDriver(self.ca_file, **variables, VARVE_CLIENT_TOKEN=self.token))
+        self.use_driver(self.Driver(self.ca_file, **variables, VARVE_CLIENT_TOKEN=self.token))
         self.call("connect", None)
         self.call("put", self.p, "")
 
-        self.use_driver(NodeDriver(self.ca_file, **variables, VARVE_CLIENT_TOKEN="wrong",
-                                   VARVE_CLIENT_TOKEN_FILE=token_file))
-        if subprocess.check_output(["node", "-p", "!process.getBuiltinModule"]) == b"true\n":
+        self.use_driver(self.Driver(self.ca_file, **variables, VARVE_CLIENT_TOKEN="wrong",
+                                    VARVE_CLIENT_TOKEN_FILE=token_file))
+        lacks_modules = ["node", "-p", "!process.getBuiltinModule"]
+        if self.Driver is NodeDriver and subprocess.check_output(lacks_modules) == b"true\n":
             self.assertIn("needs Node 20.16", str(self.fails("Mistake", "connect", None)))
         else:
             self.call("connect", None)
@@ -70,14 +159,10 @@ class NodeOneNode(OneNodeWithTls, unittest.TestCase):
         self.fails("Abort", "await_lock", "a")
         self.assertEqual(self.names(self.p), [])
 
-    def test_a_write_goes_on_from_a_machine_that_is_off(self):
-        """With the default timeout, which has to outlast Node's own for connecting."""
-        # The kernel does not answer at a port whose backlog is full.
-        silent = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=0))
-        self.enterContext(socket.create_connection(silent.getsockname()))
 
-        self.call("connect", ["http://%s:%d" % silent.getsockname(), *self.urls], token=self.token)
-        self.assertEqual(self.call("add", self.p + "k", 1), 1)
+@pytest.mark.gate
+class NodeOneNode(RuntimeOneNode, unittest.TestCase):
+    Driver = NodeDriver
 
 
 class NodeCluster(Cluster, unittest.TestCase):
@@ -86,3 +171,19 @@ class NodeCluster(Cluster, unittest.TestCase):
 
 class NodeShards(Shards, unittest.TestCase):
     Driver = NodeDriver
+
+
+class DenoOneNode(RuntimeOneNode, unittest.TestCase):
+    Driver = DenoDriver
+
+
+class DenoCluster(Cluster, unittest.TestCase):
+    Driver = DenoDriver
+
+
+class BunOneNode(RuntimeOneNode, unittest.TestCase):
+    Driver = BunDriver
+
+
+class BunCluster(Cluster, unittest.TestCase):
+    Driver = BunDriver

@@ -271,14 +271,15 @@ def run_varved(*args, env=None, timeout=30):
                           timeout=timeout, check=False)
 
 
-def make_certificate(folder, name="server", hosts=()):
+def make_certificate(folder, name="server", hosts=(), is_ca=True):
     """Creates a self-signed certificate for 127.0.0.1 and `hosts`, and its key. Returns their
-    paths."""
+    paths. It is marked as a CA by default, like any that `openssl req` makes."""
     require_program("openssl")
+    marks = [] if is_ca else ["-addext", "basicConstraints=critical,CA:FALSE"]
     paths = [os.path.join(folder, name + ending) for ending in (".pem", ".key")]
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
                     "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=" + name, "-addext",
-                    ",DNS:".join(["subjectAltName=IP:127.0.0.1", *hosts]), "-days", "30",
+                    ",DNS:".join(["subjectAltName=IP:127.0.0.1", *hosts]), "-days", "30", *marks,
                     "-out", paths[0], "-keyout", paths[1]], check=True, capture_output=True)
     return paths
 
@@ -355,8 +356,8 @@ class Daemon:
         if os.environ.get("VARVED_TLS") == "1":
             self.use_tls()
 
-    def use_tls(self):
-        self.certificate, key = make_certificate(self.dir)
+    def use_tls(self, is_ca=True):
+        self.certificate, key = make_certificate(self.dir, is_ca=is_ca)
         self.args += ["--tls-cert-file", self.certificate, "--tls-key-file", key]
         self.tls = client_context(self.certificate)
 

@@ -30,8 +30,8 @@ import { watch } from "./watch.js";
 
 /**
  * @typedef {object} ConnectOptions
- * @property {string} [token] In Node, by default the first line of `$VARVE_CLIENT_TOKEN_FILE`, or
- *   `$VARVE_CLIENT_TOKEN`.
+ * @property {string} [token] Outside of browsers, by default the first line of
+ *   `$VARVE_CLIENT_TOKEN_FILE`, or `$VARVE_CLIENT_TOKEN`.
  * @property {number} [timeoutMs] How long a call waits for a server that is down, busy or silent.
  *   The default is 15,000. For slow links it grows by 1,000 for each 32 KB that are sent.
  * @property {boolean} [insecure] Allow the token to go to another machine over http://.

@@ -1,36 +1,92 @@
-// What the client takes from Node. It imports no module of Node's, so that a page can load it.
+// What the client takes from Node, Deno or Bun. It imports none of their modules, so that a page
+// can load it.
+
+import { toBytes } from "./encoding.js";
 
 const process = Reflect.get(globalThis, "process");
+const Deno = Reflect.get(globalThis, "Deno");
+const Bun = Reflect.get(globalThis, "Bun");
 
 export const IS_BROWSER = process?.versions?.node === undefined;
 
 /** @type {Record<string, string | undefined>} */
 export const env = process?.env ?? {};
 
+/**
+ * Returns false if Deno would ask the user for this permission, or throw. Others need none.
+ * @param {object} permission
+ */
+function isPermitted(permission) {
+  return !Deno || Deno.permissions.querySync(permission).state === "granted";
+}
+
+/**
+ * Reads a variable that a program can do without. So Deno needs no more than `--allow-net`.
+ * @param {string} variable
+ */
+function readOptional(variable) {
+  return isPermitted({ name: "env", variable }) ? env[variable] : undefined;
+}
+
 /** @returns {string | undefined} */
 export function findToken() {
-  if (env.VARVE_CLIENT_TOKEN_FILE === undefined) return env.VARVE_CLIENT_TOKEN;
+  const file = readOptional("VARVE_CLIENT_TOKEN_FILE");
+  if (file === undefined) return readOptional("VARVE_CLIENT_TOKEN");
 
   const fs = process.getBuiltinModule?.("node:fs");
   if (!fs) {
     throw new TypeError("VARVE_CLIENT_TOKEN_FILE needs Node 20.16 or 22.3; pass the option token");
   }
-  return fs.readFileSync(env.VARVE_CLIENT_TOKEN_FILE, "utf8").split("\n")[0].trim();
+  return fs.readFileSync(file, "utf8").split("\n")[0].trim();
 }
 
-/** Node's `fetch` takes a CA only from a variable that is set when Node starts. */
+/** `fetch` takes a CA only from this variable, and only if it is set when the program starts. */
+export const CA_VARIABLE = Deno ? "DENO_CERT" : "NODE_EXTRA_CA_CERTS";
+
 export function requireUsableCa() {
-  if (env.VARVE_CACERT !== undefined && !env.NODE_EXTRA_CA_CERTS) {
+  if (readOptional("VARVE_CACERT") !== undefined && !env[CA_VARIABLE]) {
     throw new TypeError(
-      "Node's fetch cannot use VARVE_CACERT. Start Node with NODE_EXTRA_CA_CERTS set to that " +
-        "file, which keeps the public CAs too, or pass a fetch that trusts only your CA",
+      `fetch cannot use VARVE_CACERT. Start the program with ${CA_VARIABLE} set to that file, ` +
+        "which keeps the public CAs too, or pass a fetch that trusts only your CA",
     );
   }
+}
+
+/** An older connection is not used again, because a NAT may have forgotten it. */
+export const IDLE_MS = 4000;
+
+// Node and Bun take such a limit from the server's header Keep-Alive, but Deno does not.
+const denoClient = Deno?.createHttpClient?.({ poolIdleTimeout: IDLE_MS });
+
+/** @type {typeof fetch} */
+export const defaultFetch = (url, init) =>
+  fetch(url, { ...init, ...(denoClient && { client: denoClient }) });
+
+/**
+ * Returns the options with which `fetch` sends a write at most once. In Deno and Bun, it would
+ * otherwise repeat a request whose connection breaks, and not say so. A browser cannot be kept from
+ * that.
+ * @param {string | Uint8Array} [body]
+ */
+export function sendOnce(body = "") {
+  // Older versions of Bun repeat even a stream, but nothing on a new connection.
+  if (Bun && Bun.semver.order(Bun.version, "1.5.0") < 0) return { keepalive: false };
+  if (!Bun && !Deno) return {};
+
+  // A stream can be read only once. If it had its bytes before `pull`, Bun would copy them.
+  const bytes = toBytes(body);
+  /** @param {ReadableStreamDefaultController} controller */
+  function pull(controller) {
+    if (bytes.length > 0) controller.enqueue(bytes);
+    controller.close();
+  }
+  return { body: new ReadableStream({ pull }, { highWaterMark: 0 }), duplex: "half" };
 }
 
 /** Returns host and process, for the value of a lock. */
 export async function describeProcess() {
   if (IS_BROWSER) return `${globalThis.location?.hostname}:browser`;
+  if (!isPermitted({ name: "sys", kind: "hostname" })) return `deno:${process.pid}`;
 
   const name = "node:os"; // in a variable, so that bundlers leave it alone
   const os = process.getBuiltinModule?.(name) ??

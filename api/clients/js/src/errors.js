@@ -43,17 +43,12 @@ export class OutcomeUnknownError extends VarveError {
 export class ConflictError extends VarveError {
   name = "ConflictError";
 
-  /**
-   * @param {Uint8Array} keyBytes
-   * @param {ConstructorParameters<typeof VarveError>[1]} [options]
-   */
-  constructor(keyBytes, options) {
-    const key = toText(keyBytes);
-    super(`The condition on the key "${key}" does not hold; nothing was written`, options);
-    /** The key whose condition has failed. In a batch, it is the first such key. */
-    this.key = key;
-    /** The exact key, for keys that are not UTF-8. */
-    this.keyBytes = keyBytes;
+  /** The exact key whose condition has failed. In a batch, it is the first such key. */
+  keyBytes = /** @type {Uint8Array} */ (new Uint8Array());
+
+  /** That key as text. */
+  get key() {
+    return toText(this.keyBytes);
   }
 
   /**

@@ -49,7 +49,7 @@ function randomId() {
 
 /**
  * Returns a function for `catch` that throws all errors again but those of these classes.
- * @param {...new (...args: any[]) => VarveError} kinds
+ * @param {...typeof VarveError} kinds
  */
 function ignore(...kinds) {
   return (/** @type {unknown} */ error) => {

@@ -1,6 +1,7 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
-import { decodeKey, encodeQuery } from "./encoding.js";
+import { decodeKey, encodeQuery, toText } from "./encoding.js";
+import { CA_VARIABLE, defaultFetch, IDLE_MS, IS_BROWSER, sendOnce } from "./environment.js";
 import {
   ConflictError,
   OutcomeUnknownError,
@@ -37,16 +38,18 @@ const MAX_CONNECTIONS = 32;
 const SLOW_LINK_BYTES_PER_MS = 32;
 /** What a node gets to respond to a read, if the request's deadline leaves less. */
 const LATE_SHARE_MS = 1000;
-
-/**
- * Longer than the ten seconds after which Node's `fetch` gives up connecting. Only its failure
- * shows that nothing was sent, so that a write can go on to the next node.
- */
 const TIMEOUT_MS = 15_000;
+/** @type {Request} */
+const PROBE = { method: "GET", path: "/health/live", params: {} };
 
-/** Failures of Node's `fetch` before anything is sent. A browser tells no such reason. */
-const NOT_SENT = /^(getaddrinfo|connect|ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT)$|before secure TLS/;
-const UNTRUSTED = /CERT|^UNABLE_TO_VERIFY/;
+/** How `fetch` tells that it has failed before anything was sent. A browser tells no reason. */
+const NOT_SENT = [
+  /^(getaddrinfo|connect|ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT)$|before secure TLS/, // Node, Bun
+  /^ConnectionRefused$/, // older versions of Bun
+  /client error \(Connect\)/, // Deno
+];
+const UNTRUSTED_CODE = /CERT|^UNABLE_TO_VERIFY/; // Node, Bun
+const UNTRUSTED_MESSAGE = /invalid peer certificate/; // Deno
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 
 /**
@@ -170,6 +173,8 @@ export class Transport {
   #fetch;
   /** @type {Map<string, number>} */
   #failedAt = new Map();
+  /** @type {Map<string, number>} */
+  #respondedAt = new Map();
   #servedAt = 0;
   #slots;
 
@@ -178,7 +183,7 @@ export class Transport {
    * @param {import("./client.js").ConnectOptions} options
    */
   constructor(urls, options) {
-    const { token, timeoutMs = TIMEOUT_MS, insecure = false, fetch = globalThis.fetch } = options;
+    const { token, timeoutMs = TIMEOUT_MS, insecure = false, fetch = defaultFetch } = options;
     const { maxConnections = MAX_CONNECTIONS } = options;
     if (!(Number.isFinite(timeoutMs) && timeoutMs > 0 && maxConnections >= 1)) {
       throw new RangeError("timeoutMs and maxConnections must be positive numbers");
@@ -237,14 +242,14 @@ export class Transport {
    */
   async #retry(request, timeoutMs, deadline) {
     // A dead connection or node shows only by its silence. So the first round of a read leaves time
-    // for a second one. A write gets the whole timeout, since it has no second try once it is sent.
+    // for a second one.
     const nextPauseMs = backoff();
     let shareMs = timeoutMs / (this.#urls.length + 1);
     const { deadline: ownDeadline = Infinity } = request;
     while (true) {
       shareMs = Math.min(shareMs, Math.max(ownDeadline - performance.now(), LATE_SHARE_MS));
       try {
-        return await this.#tryNodes(request, isWrite(request) ? timeoutMs : shareMs);
+        return await this.#tryNodes(request, timeoutMs, shareMs);
       } catch (error) {
         const pauseMs = nextPauseMs();
         if (!(error instanceof UnavailableError)) throw error;
@@ -271,15 +276,19 @@ export class Transport {
   }
 
   /**
-   * Tries each node once, beginning with the one that has not failed for longest.
+   * Tries each node once, for `shareMs`, beginning with the one that has not failed for longest. A
+   * write gets the whole timeout once it is sent, since it has no second try.
    * @param {Request} request
    * @param {number} timeoutMs
+   * @param {number} shareMs
    */
-  async #tryNodes(request, timeoutMs) {
+  async #tryNodes(request, timeoutMs, shareMs) {
     const failedAt = (/** @type {string} */ url) => this.#failedAt.get(url) ?? 0;
     const errors = [];
     for (const url of [...this.#urls].sort((a, b) => failedAt(a) - failedAt(b))) {
       try {
+        if (!isWrite(request)) return await this.#exchange(url, request, shareMs);
+        await this.#probeIfQuiet(url, shareMs, request.signal);
         return await this.#exchange(url, request, timeoutMs);
       } catch (error) {
         if (!(error instanceof VarveError)) throw error;
@@ -298,6 +307,28 @@ export class Transport {
     // One node's refusal says more than another's absence.
     const rank = (/** @type {VarveError} */ error) => error.status ?? (error.code ? 1 : 0);
     throw errors.sort((a, b) => rank(b) - rank(a))[0];
+  }
+
+  /**
+   * Rejects with an `UnavailableError` if a node has not responded lately, and does not now.
+   *
+   * When `fetch` times out, it does not tell whether it had a connection. So a write to a machine
+   * that is off would have an unknown outcome, and could not go on to the next node.
+   * @param {string} url
+   * @param {number} timeoutMs
+   * @param {AbortSignal} [signal]
+   */
+  async #probeIfQuiet(url, timeoutMs, signal) {
+    // With one node there is none to go on to. In a page, each probe would need a preflight too.
+    if (this.#urls.length === 1 || IS_BROWSER) return;
+    if (performance.now() < (this.#respondedAt.get(url) ?? -Infinity) + IDLE_MS) return;
+
+    try {
+      await this.#exchange(url, { ...PROBE, signal }, timeoutMs);
+    } catch (error) {
+      // A refusal is a response too, such as that of a proxy which passes only /kv.
+      if (!(error instanceof RefusedError && error.status)) throw error;
+    }
   }
 
   /**
@@ -320,11 +351,13 @@ export class Transport {
         cache: "no-store",
         redirect: "manual",
         signal: guard.signal,
+        ...(isWrite(request) && sendOnce(request.body)),
       });
 
       // `fetch` shows no progress while a slow link carries the body.
       const sendingMs = (request.body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS;
       response = await guard.limit(this.#fetch(`${url}${request.path}?${query}`, init), sendingMs);
+      this.#respondedAt.set(url, performance.now());
       if (response.status < 500 && !response.headers.has("Retry-After")) {
         this.#servedAt = performance.now();
       }
@@ -394,15 +427,15 @@ function isWrite({ method, isReadOnly }) {
  */
 function errorOfFetch(request, url, cause) {
   const { syscall, code, message } = Object(Object(cause).cause ?? cause);
-  if (UNTRUSTED.test(code)) {
+  if (UNTRUSTED_CODE.test(code) || UNTRUSTED_MESSAGE.test(message)) {
     return new RefusedError(
-      `The certificate of ${url} is not trusted; see NODE_EXTRA_CA_CERTS, and the server's ` +
+      `The certificate of ${url} is not trusted; see ${CA_VARIABLE}, and the server's ` +
         `server_names: ${message}`,
       { cause, problem: { code: "untrusted_certificate" } },
     );
   }
 
-  const isSent = ![syscall, code, message].some((reason) => NOT_SENT.test(reason));
+  const isSent = !NOT_SENT.some((sign) => [syscall, code, message].some((one) => sign.test(one)));
   const Kind = isWrite(request) && isSent ? OutcomeUnknownError : UnavailableError;
   return new Kind(`No response from ${url}: ${message || code}`, { cause });
 }
@@ -422,20 +455,24 @@ function errorOf(request, { status, headers }, problem = {}) {
   } else if (headers.has("Retry-After")) {
     Kind = UnavailableError;
   } else if (status === 412) {
-    return new ConflictError(findFailedKey(request, problem), { status, problem });
+    return conflictOf(request, problem);
   }
   return new Kind(problem.detail ?? `HTTP status ${status}`, { status, problem });
 }
 
 /**
- * Returns the key whose condition has failed. The server does not repeat it, so it is looked up in
- * the request: in the line of a batch's first failed operation, or else in the query.
+ * Returns the error for a 412. The server does not repeat the key, so it is looked up in the
+ * request: in the line of a batch's first failed operation, or else in the query.
  * @param {Request} request
  * @param {Record<string, any>} problem
  */
-function findFailedKey({ params, body }, { failed_ops: failedOps }) {
-  const line = failedOps && String(body).split("\n")[failedOps[0].index];
-  return decodeKey(line ? JSON.parse(line) : params);
+function conflictOf({ params, body }, problem) {
+  const line = problem.failed_ops && String(body).split("\n")[problem.failed_ops[0].index];
+  const keyBytes = decodeKey(line ? JSON.parse(line) : params);
+
+  const key = toText(keyBytes);
+  const message = `The condition on the key "${key}" does not hold; nothing was written`;
+  return Object.assign(new ConflictError(message, { status: 412, problem }), { keyBytes });
 }
 
 /**
