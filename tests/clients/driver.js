@@ -4,7 +4,7 @@ import * as varve from "../../api/clients/js/src/index.js";
 
 const TIMEOUT_MS = 80_000;
 const locks = {};
-let db, feed, ending, copy, calls, seen, slow, held, lastTx, attempts;
+let db, feed, ending, copy, calls, seen, slow, held, lastTx, attempts, logged;
 
 const binary = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 const convert = (one) =>
@@ -48,7 +48,7 @@ async function plain(result) {
     for await (const one of result) all.push(await plain(one));
     return all;
   }
-  return typeof result === "bigint" ? Number(result) : result;
+  return result;
 }
 
 const commands = {
@@ -112,6 +112,25 @@ const commands = {
     const onChange = (mirror) => seen = { stale: mirror.stale, keys: [...mirror.keys()].sort() };
     copy = await db.mirror(prefix, { onChange, signal: ending.signal });
   },
+  /** The callback parses the prefix's key, at once or in a promise. */
+  async parsing_mirror([prefix, isAsync]) {
+    const parse = (mirror) => seen = mirror.get(prefix).json();
+    logged = [];
+    console.error = (...parts) => logged.push(parts.join(" "));
+    const onChange = isAsync ? async (mirror) => parse(mirror) : parse;
+    copy = await db.mirror({ prefix, onChange, signal: ending.signal });
+  },
+  logged: () => logged,
+  /** Makes a call, and returns what `JSON.stringify` makes of its result. */
+  async stringified([name, ...args], options) {
+    const result = await call(name, args, options);
+    if (!result[Symbol.asyncIterator]) return JSON.stringify(result);
+    const all = [];
+    for await (const one of result) all.push(one);
+    return JSON.stringify(all);
+  },
+  the_mirror: () => copy,
+  describe_sum: ([key, by]) => db.add(key, by).then((sum) => `${typeof sum} ${sum}`),
   close_mirror: () => copy.close(),
   last_callback: () => seen,
   read_mirror: () => ({
@@ -131,6 +150,9 @@ const commands = {
   },
   watch([prefix], options) {
     feed = db.watch(prefix, { ...options, signal: ending.signal });
+  },
+  watch_like_range(_, options) {
+    feed = db.watch({ ...translate(options), signal: ending.signal });
   },
   next_commit: async () => (await feed.next()).value,
   begin_lock([name, key], options) {

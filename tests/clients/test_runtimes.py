@@ -2,14 +2,16 @@
 
 The gate runs `Differences` in each of them, and the scenarios of test_clients.py only in Node."""
 
+import json
 import socket
 import subprocess
 import unittest
+import unittest.mock
 
 import pytest
 
 from drivers import QUIET_RUNTIMES, TOP, BunDriver, DenoDriver, Failure, NodeDriver, op
-from harness import WAIT_TIMEOUT_S, Case, clean_env, free_port, until
+from harness import WAIT_TIMEOUT_S, Case, clean_env, free_port, until, url64
 from lossy import LossyProxy
 from test_clients import Cluster, OneNodeWithTls, Shards, url_of
 from tokens import write_private
@@ -75,6 +77,19 @@ class Differences:
         # This is less than the ten seconds after which Node gives up connecting by itself.
         self.assert_write_passes_over("http://%s:%d" % silent.getsockname(), timeout=6)
 
+    def test_an_exception_in_the_callback_of_a_mirror_is_logged_and_ends_nothing(self):
+        for is_async in False, True:
+            self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)
+            self.call("put", self.prefix, "1")
+            self.call("parsing_mirror", self.prefix, is_async)
+
+            self.call("put", self.prefix, "no JSON")
+            logged = until(lambda: self.call("logged"))
+            self.call("put", self.prefix, "2")
+
+            self.assertIn("SyntaxError", logged[0])
+            until(lambda: self.call("last_callback") == 2)
+
 
 @pytest.mark.gate
 class NodeDifferences(Differences, Case):
@@ -138,6 +153,55 @@ class RuntimeOneNode(OneNodeWithTls):
         self.call("abort_waits")
         for name in "queued", "once", "arriving":
             self.fails("Abort", "await_lock", name)
+
+    def stringified(self, *call, **options):
+        return json.loads(self.call("stringified", *call, **options))
+
+    def test_items_and_folders_survive_stringify(self):
+        text, binary = self.p + "a", self.p + "b\xff"
+        revision = self.call("batch", [op("put", text, "Ada"), op("put", binary, "\xff"),
+                                       op("put", self.p + "c/1", "")])["revision"]
+        stamp = {"revision": revision, "modifiedAt": unittest.mock.ANY, "expiresAt": None}
+
+        listed = self.stringified("range", self.p, delimiter="/")
+
+        self.assertEqual(listed, [
+            {"key": text, "value": "Ada", "encoding": "utf8", **stamp},
+            {"key64": url64(binary.encode("latin-1")), "value": "/w==", "encoding": "base64",
+             **stamp},
+            {"key": self.p + "c/"}])
+
+    def test_commits_and_mirrors_survive_stringify(self):
+        self.call("watch", self.p)
+        self.call("next_commit")
+        self.call("batch", [op("put", self.p + "a", "1"), op("delete", self.p + "b")])
+        item = self.stringified("get", self.p + "a")
+        self.call("mirror", self.p)
+
+        self.assertEqual(self.stringified("the_mirror"), [item])
+        self.assertCountEqual(self.stringified("next_commit")["changes"],
+                              [{"type": "put", "key": self.p + "a", "item": item},
+                               {"type": "delete", "key": self.p + "b"}])
+
+    def test_a_counter_is_a_number_until_that_would_round_it(self):
+        for sign in 1, -1:
+            key, largest = self.p + str(sign), sign * (2**53 - 1)
+
+            self.assertEqual(self.stringified("add", key, largest), largest)
+            self.assertEqual(self.call("describe_sum", key, 2 * sign),
+                             "bigint %d" % (largest + 2 * sign))
+
+    def test_watch_takes_its_prefix_as_range_does(self):
+        self.call("batch", [op("put", self.p + name, "") for name in ("a/1", "b/1")])
+
+        self.call("watch_like_range", prefix=self.p + "a/", initial=True)
+
+        self.assertEqual(self.call("next_commit")["changes"], self.call("range", self.p + "a/"))
+
+    def test_watch_does_not_take_a_wrong_prefix_for_all_keys(self):
+        for options in {"prefix": None}, {"prefx": self.p}, {"start": self.p}:
+            self.call("watch_like_range", **options)
+            self.fails("Mistake", "next_commit")
 
     def test_a_transaction_that_forgets_an_await_writes_nothing(self):
         self.fails("Mistake", "forget_await", self.p + "k")

@@ -71,7 +71,7 @@ class Packages(Case):
         self.shell("npm install --offline --no-audit ./varve-%s.tgz" % self.version)
         script = 'import { connect } from "varve"; console.log(await connect().add("j"))'
         self.assertEqual(self.shell("node --no-warnings --input-type=module -e '%s'" % script),
-                         "1n\n")
+                         "1\n")
 
         # The older resolution, which many projects still have, does not read "exports".
         (self.dir / "older.ts").write_text('import { connect } from "varve";\nconnect();\n')

@@ -12,9 +12,14 @@ import {
 /** @import { Reply, Request } from "./transport.js" */
 
 /**
+ * A counter's value. It is a bigint only beyond ±(2^53 - 1), where a number would be rounded.
+ * @typedef {number | bigint} Sum
+ */
+
+/**
  * @typedef {object} BatchResult
  * @property {number} revision That of the commit.
- * @property {bigint[]} sums The sum of each `add`, in their order.
+ * @property {Sum[]} sums The sum of each `add`, in their order.
  */
 
 /**
@@ -132,7 +137,7 @@ export class Batch {
 
     /** @type {{ op: string, value: string }[]} */
     const results = document.results;
-    const sums = results.filter(({ op }) => op === "add").map(({ value }) => BigInt(value));
+    const sums = results.filter(({ op }) => op === "add").map(({ value }) => decodeSum(value));
     return { revision, sums };
   }
 
@@ -155,6 +160,14 @@ export class Batch {
   #requireOpen() {
     if (this.#isCommitted) throw new TypeError("The batch is committed already");
   }
+}
+
+/**
+ * @param {string} digits
+ * @returns {Sum}
+ */
+function decodeSum(digits) {
+  return Number.isSafeInteger(Number(digits)) ? Number(digits) : BigInt(digits);
 }
 
 /**

@@ -8,6 +8,7 @@ import {
   encodeKey,
   encodeTtl,
   encodeValue,
+  separatePrefix,
   toBytes,
   toExactText,
 } from "./encoding.js";
@@ -21,6 +22,7 @@ import { Transport } from "./transport.js";
 import { Turns } from "./turns.js";
 import { watch } from "./watch.js";
 
+/** @import { Sum } from "./batch.js" */
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Lock, LockOptions } from "./lock.js" */
 /** @import { MirrorOptions } from "./mirror.js" */
@@ -270,14 +272,15 @@ export class Client {
   }
 
   /**
-   * Adds to a counter of 64 bits, and resolves to the sum. `ttlMs` applies only to a new counter.
+   * Adds to a counter of 64 bits, and resolves to the sum: a number, or a bigint if a number would
+   * be rounded. `ttlMs` applies only to a new counter.
    * @param {Data} key
    * @param {number | bigint} [by]
    * @param {{ ttlMs?: number }} [options]
    */
   async add(key, by, options) {
     const { sums } = await this.batch().add(key, by, options).commit();
-    return /** @type {bigint} */ (sums[0]);
+    return /** @type {Sum} */ (sums[0]);
   }
 
   /**
@@ -356,20 +359,22 @@ export class Client {
    * Without `since`, the first commit has `reset` set; with `initial`, it has the present keys.
    * Once the feed has begun, it resumes by itself after any outage. If the store no longer has the
    * changes since then, another such commit comes. Expiry is no commit.
-   * @param {Data} [prefix]
+   * @param {Data | WatchOptions & { prefix?: Data }} [prefix] Or, as for `range`, one object with
+   *   the prefix and the options.
    * @param {WatchOptions} [options]
    */
   watch(prefix = "", options = {}) {
-    return watch(this.#transport, prefix, options);
+    return watch(this.#transport, ...separatePrefix(prefix, options));
   }
 
   /**
    * Loads all items with `prefix`, and keeps that copy current until it is closed.
-   * @param {Data} prefix
+   * @param {Data | MirrorOptions & { prefix?: Data }} prefix Or, as for `range`, one object with
+   *   the prefix and the options.
    * @param {MirrorOptions} [options]
    */
-  mirror(prefix, options = {}) {
-    return Mirror.open(this.#transport, prefix, options);
+  async mirror(prefix, options = {}) {
+    return Mirror.open(this.#transport, ...separatePrefix(prefix, options));
   }
 
   /**

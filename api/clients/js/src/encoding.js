@@ -39,10 +39,20 @@ export function toText(bytes) {
  * @param {Uint8Array} key
  */
 export function toExactText(key) {
+  const text = toTextIfExact(key);
+  if (text !== undefined) return text;
+  throw new TypeError(`The key "${toText(key)}" is not UTF-8; use range and keyBytes`);
+}
+
+/**
+ * Returns undefined if the bytes are not UTF-8.
+ * @param {Uint8Array} bytes
+ */
+export function toTextIfExact(bytes) {
   try {
-    return exactDecoder.decode(key);
-  } catch (cause) {
-    throw new TypeError(`The key "${toText(key)}" is not UTF-8; use range and keyBytes`, { cause });
+    return exactDecoder.decode(bytes);
+  } catch {
+    return undefined;
   }
 }
 
@@ -138,6 +148,35 @@ export function encodeQuery(params) {
 }
 
 /**
+ * Returns a key as the member "key" if it is UTF-8, and otherwise as "key64", as the server does.
+ * @param {Uint8Array} key
+ */
+export function keyToJson(key) {
+  const text = toTextIfExact(key);
+  return text === undefined ? { key64: encodeKey(key) } : { key: text };
+}
+
+/** @param {unknown} value */
+function isOptions(value) {
+  return Object.prototype.toString.call(value) === "[object Object]";
+}
+
+/**
+ * Lets a call take `(prefix, options)` or `({ prefix, ...options })`. Returns the first form.
+ * @template {object} T
+ * @param {Data | T & { prefix?: Data }} first
+ * @param {T} options
+ * @returns {[Data, T]}
+ */
+export function separatePrefix(first, options) {
+  if (!isOptions(first)) return [/** @type {Data} */ (first), options];
+
+  // A prefix that is undefined replaces the default, and is then refused like any wrong key.
+  const { prefix, ...others } = { prefix: "", .../** @type {T} */ (first) };
+  return [prefix, { ...others, ...options }];
+}
+
+/**
  * Returns `options` if that is an object with no other members than `names`. Otherwise a key with
  * `ttl` for `ttlMs` would never expire, and `count(["a/"])` would count all keys.
  * @template {object} T
@@ -145,7 +184,7 @@ export function encodeQuery(params) {
  * @param {...string} names
  */
 export function checkOptions(options, ...names) {
-  if (Object.prototype.toString.call(options) !== "[object Object]") {
+  if (!isOptions(options)) {
     throw new TypeError(`Expected an object with the options ${names.join(", ")}`);
   }
   const unknown = Object.keys(options).find((name) => !names.includes(name));

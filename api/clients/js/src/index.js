@@ -20,6 +20,7 @@ export { Mirror } from "./mirror.js";
 export { Transaction } from "./transaction.js";
 
 /** @typedef {import("./batch.js").BatchResult} BatchResult */
+/** @typedef {import("./batch.js").Sum} Sum */
 /** @typedef {import("./client.js").ConnectOptions} ConnectOptions */
 /** @typedef {import("./client.js").ListOptions} ListOptions */
 /** @typedef {import("./client.js").PutOptions} PutOptions */

@@ -1,4 +1,11 @@
-import { decodeKey, decodeValue, toText } from "./encoding.js";
+import {
+  decodeKey,
+  decodeValue,
+  encodeValue,
+  keyToJson,
+  toText,
+  toTextIfExact,
+} from "./encoding.js";
 
 /** A key with its value. */
 export class Item {
@@ -29,6 +36,19 @@ export class Item {
   json() {
     return JSON.parse(this.text());
   }
+
+  /**
+   * Gives `JSON.stringify` the item without loss. As in the server's responses, a value that is not
+   * UTF-8 is in base64, which `encoding` tells, and such a key is `key64`.
+   */
+  toJSON() {
+    const { revision, modifiedAt, expiresAt } = this;
+    const text = toTextIfExact(this.value);
+    const value = text === undefined
+      ? { value: encodeValue(this.value), encoding: "base64" }
+      : { value: text, encoding: "utf8" };
+    return { ...keyToJson(this.keyBytes), ...value, revision, modifiedAt, expiresAt };
+  }
 }
 
 /** In a listing, stands for all keys that begin with `key`, which ends in the delimiter. */
@@ -39,5 +59,10 @@ export class Folder {
     this.keyBytes = keyBytes;
     /** @readonly */
     this.key = toText(keyBytes);
+  }
+
+  /** Gives `JSON.stringify` the key, as `Item.toJSON` does. */
+  toJSON() {
+    return keyToJson(this.keyBytes);
   }
 }

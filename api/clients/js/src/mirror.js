@@ -12,7 +12,8 @@ import { HEARTBEAT_S, subscribe } from "./watch.js";
 /**
  * @typedef {object} MirrorOptions
  * @property {(mirror: Mirror) => void} [onChange] Called when the keys are loaded, after each
- *   commit or expiry, and when the connection is lost.
+ *   commit or expiry, and when the connection is lost. If it throws or rejects, the error goes to
+ *   `console.error`, and the mirror continues.
  * @property {AbortSignal} [signal] Closes the mirror.
  */
 
@@ -97,6 +98,11 @@ export class Mirror {
     return this.entries();
   }
 
+  /** Gives `JSON.stringify` an array of the items. */
+  toJSON() {
+    return [...this.values()];
+  }
+
   /** Stops following. Until then, the mirror keeps Node from exiting. */
   close() {
     this.#closing.abort();
@@ -161,8 +167,10 @@ export class Mirror {
     for (const [key, item] of this.#items) if (isGone(item)) this.#items.delete(key);
   }
 
-  /** As with a listener for events, an exception in the callback does not stop the mirror. */
+  /** Calls the callback soon. An error is logged, since one that is uncaught would end Node. */
   #notify() {
-    queueMicrotask(() => this.#onChange?.(this));
+    Promise.resolve()
+      .then(() => this.#onChange?.(this))
+      .catch((error) => console.error("The onChange of a varve mirror has failed:", error));
   }
 }

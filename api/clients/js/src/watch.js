@@ -1,6 +1,6 @@
 // The change feed, as whole commits.
 
-import { checkOptions, decodeKey, encodeKey, toBinary, toText } from "./encoding.js";
+import { checkOptions, decodeKey, encodeKey, keyToJson, toBinary, toText } from "./encoding.js";
 import { RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
 import { backoff, sleep } from "./transport.js";
@@ -121,7 +121,11 @@ function decodeChange(line) {
     }
     case "delete": {
       const keyBytes = decodeKey(line);
-      return { type: "delete", key: toText(keyBytes), keyBytes };
+      const change = { type: /** @type {const} */ ("delete"), key: toText(keyBytes), keyBytes };
+
+      // JSON.stringify would write the bytes as an object with a member for each.
+      const toJSON = () => ({ type: "delete", ...keyToJson(keyBytes) });
+      return Object.defineProperty(change, "toJSON", { value: toJSON });
     }
     case "delete_range": {
       const start = decodeKey(line, "start");
