@@ -53,6 +53,12 @@ process_open_fds process_max_fds process_start_time_seconds
 """.split()
 
 
+def dashboard_panels():
+    """Returns all rows and panels, also those that a collapsed row contains."""
+    return [panel for outer in read_json(DASHBOARD)["panels"]
+            for panel in (outer, *outer.get("panels", []))]
+
+
 class MetricsCase(Case):
     @classmethod
     def setUpClass(cls):
@@ -160,8 +166,7 @@ class Metrics(MetricsCase):
         self.check_names("\n".join(rule["expr"] for rule in rules))
 
     def test_dashboard_uses_metrics_that_exist(self):
-        targets = [target for panel in read_json(DASHBOARD)["panels"]
-                   for target in panel.get("targets", [])]
+        targets = [target for panel in dashboard_panels() for target in panel.get("targets", [])]
         self.check_names("\n".join(target["expr"] for target in targets))
 
 
@@ -199,14 +204,24 @@ class Config(unittest.TestCase):
                              "monitoring.md#" + rule["alert"].lower())
 
     def test_dashboard_panels_are_complete(self):
-        dashboard = read_json(DASHBOARD)
-        panels = [panel for panel in dashboard["panels"] if panel["type"] != "row"]
-        ids = [panel["id"] for panel in dashboard["panels"]]
+        panels = [panel for panel in dashboard_panels() if panel["type"] != "row"]
+        ids = [panel["id"] for panel in dashboard_panels()]
         self.assertEqual(len(ids), len(set(ids)))
         for panel in panels:
             with self.subTest(panel=panel["title"]):
                 self.assertTrue(panel["targets"])
                 self.assertTrue(panel["fieldConfig"]["defaults"]["unit"])
+
+    def test_dashboard_hides_the_panels_for_clusters_in_a_collapsed_row(self):
+        """They are empty for a single server. Grafana hides only the panels inside the row."""
+        visible = read_json(DASHBOARD)["panels"]
+
+        collapsed = [panel for panel in visible if panel.get("collapsed")]
+
+        self.assertEqual([row["title"] for row in collapsed], ["Cluster"])
+        self.assertIn("varve_cluster_", json.dumps(collapsed[0]["panels"]))
+        self.assertEqual([panel["title"] for panel in visible
+                          if "varve_cluster_" in json.dumps(panel.get("targets"))], [])
 
 
 class Prometheus(MetricsCase):
@@ -290,7 +305,7 @@ class Prometheus(MetricsCase):
     def test_expressions_of_the_dashboard(self):
         """Prometheus must accept each expression, with its variables replaced."""
         self.wait_for('up{job="varve"} == 1')
-        for panel in read_json(DASHBOARD)["panels"]:
+        for panel in dashboard_panels():
             for target in panel.get("targets", []):
                 with self.subTest(panel=panel["title"], expression=target["expr"]):
                     self.query(target["expr"].replace("$instance", ".*")
