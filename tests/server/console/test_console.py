@@ -12,13 +12,12 @@ import signal
 import subprocess
 import threading
 import time
-import unittest
 
 import pytest
 
-from chromium import Browser, Tab
 from cluster import PATIENT, open_site, shard, start_groups
-from harness import Case, Daemon, free_port, percent, require_built, require_program
+from console_case import ROWS, ConsoleCase, origin_of
+from harness import free_port, percent, require_built, require_program
 from nemesis import ALWAYS, fault_switches
 from tokens import digest, write_private
 
@@ -28,7 +27,6 @@ RAW = [("Content-Type", "application/octet-stream")]
 ROOT = [("Authorization", "Bearer root-secret")]
 ATTACKS = ['<img src=x onerror="window.attacked=1">', "<script>window.attacked=1</script>",
            '"><svg onload=window.attacked=1>', "javascript:window.attacked=1", "${attacked=1}"]
-ROWS = "tbody td:first-child"
 CHANGED_KEYS = "tbody td:nth-child(3)"
 
 browser = tab = None
@@ -36,64 +34,8 @@ browser = tab = None
 
 def setUpModule():
     global browser, tab
-    browser = Browser()
-    unittest.addModuleCleanup(browser.close)
-    tab = Tab(browser)
-
-
-def origin_of(port, host="127.0.0.1"):
-    return "http://%s:%d" % (host, port)
-
-
-class ConsoleCase(Case):
-    def setUp(self):
-        super().setUp()
-        self.prefix = self.id().rpartition(".test_")[2] + "/"
-        self.origins, self.provokes_faults = [], False
-
-    def tearDown(self):
-        try:
-            self.assertIsNone(tab.run("window.attacked"))
-            self.assertEqual([] if self.provokes_faults else tab.faults, [])
-            allowed = ("about:", "data:", "blob:", *(origin + "/" for origin in self.origins))
-            self.assertEqual([url for _, url in tab.requests if not url.startswith(allowed)], [])
-        finally:
-            tab.open("about:blank")
-            tab.faults, tab.requests = [], []
-
-    def own_daemon(self, *args):
-        self.daemon = Daemon(args)
-        self.addCleanup(self.daemon.remove)
-        return self.daemon
-
-    def open(self, fragment="", port=None, path="/ui"):
-        self.origins.append(origin_of(port or self.daemon.port))
-        tab.open(self.origins[-1] + path + fragment)
-
-    def show(self, key):
-        """Shows a value in the page that is open."""
-        tab.go("#value?key=" + percent(key))
-        tab.see("revision", "main p")
-
-    def edit(self, key):
-        self.show(key)
-        tab.click("Edit")
-        tab.see("Save")
-
-    def save(self):
-        tab.click("Save")
-        tab.see("Edit", "button")
-
-    def item(self, key):
-        return self.request("GET", "/kv/" + percent(key)).json()
-
-    def wait_for(self, selector, texts):
-        tab.until("JSON.stringify([...document.querySelectorAll(%s)].map((e) => e.textContent))"
-                  " == JSON.stringify(%s)" % (json.dumps(selector), json.dumps(texts)))
-
-    def writes(self):
-        tab.run("0")  # receives the events so far
-        return [url for method, url in tab.requests if method != "GET"]
+    tab = ConsoleCase.open_tab()
+    browser = tab.browser
 
 
 @pytest.mark.gate

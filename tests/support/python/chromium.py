@@ -14,13 +14,19 @@ import time
 from harness import require_program
 
 TIMEOUT_S = 90
+# A name for 127.0.0.1 that the browser does not trust as it trusts localhost.
+INSECURE_HOST = "store.example"
 FLAGS = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-quic",
          "--no-first-run", "--disable-background-networking", "--disable-component-update",
          "--disable-sync", "--disable-extensions", "--disable-dev-shm-usage", "--no-proxy-server",
          "--disable-breakpad", "--password-store=basic", "--hide-scrollbars",
          "--disable-features=BackForwardCache,SpareRendererForSitePerProcess,RenderDocument",
-         "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"]
-KEY_CODES = {"Tab": 9, "Enter": 13, "Escape": 27}
+         "--disable-ipc-flooding-protection",  # tests follow over 200 links in ten seconds
+         "--host-resolver-rules=MAP %s 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, "
+         "EXCLUDE localhost" % INSECURE_HOST]
+# The code of each key, and the text that it types.
+KEYS = {"Tab": (9, ""), "Enter": (13, "\r"), "Escape": (27, ""), "/": (191, "/")}
+MODIFIERS = {"": 0, "Control": 2, "Meta": 4}
 
 
 class BrowserError(AssertionError):
@@ -188,10 +194,23 @@ class Tab:
         self.until("((e) => (e.focus(), e.select(), true))(%s)" % self.finder(selector, ""))
         self.call("Input.insertText", text=text)
 
-    def press(self, key):
+    def press(self, keys, is_held=False):
+        """Presses a key such as "Escape" or "Control+Enter". A key that is held repeats."""
+        modifier, _, key = keys.rpartition("+")
+        code, text = KEYS[key]
         for kind in ("keyDown", "keyUp"):
-            self.call("Input.dispatchKeyEvent", type=kind, key=key, code=key,
-                      windowsVirtualKeyCode=KEY_CODES[key], text="\r" if key == "Enter" else "")
+            self.call("Input.dispatchKeyEvent", type=kind, key=key, code=key, autoRepeat=is_held,
+                      modifiers=MODIFIERS[modifier], windowsVirtualKeyCode=code,
+                      text="" if modifier else text)
+
+    def paste(self):
+        """Returns the text in the clipboard, without changing the page."""
+        self.run("""window.pasted = new Promise((resolve) => addEventListener("paste", (event) => {
+            event.preventDefault();
+            resolve(event.clipboardData.getData("text/plain"));
+        }, {once: true})), true""")
+        self.call("Input.dispatchKeyEvent", type="keyDown", commands=["paste"])
+        return self.run("window.pasted")
 
     def choose_file(self, path):
         self.see("", "input[type=file]")
