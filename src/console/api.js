@@ -4,6 +4,7 @@ import {from64, to64, toBytes} from "./text.js";
 
 const BASE = new URL("..", import.meta.url);
 const TOKEN_NAME = `varve token ${BASE.pathname}`; // behind a proxy, stores may share an origin
+const SHORT_KEY_BYTES = 2048;
 
 // What the token allows.
 export const session = {name: "", scopes: [], prefix: ""};
@@ -45,6 +46,18 @@ export async function request(path, query = {}, {headers, ...options} = {}) {
 }
 
 export const json = async (response) => parse(await (await response).text());
+
+// A range that begins with the key. If it has no other, a sharded store asks only the key's group.
+// A long key does not fit twice into a URL.
+const rangeOf = (key) =>
+  key.length <= SHORT_KEY_BYTES ? {start64: key, end64: key + "\0"} : {prefix64: key};
+
+// Returns what a listing says about a key, or undefined if the key does not exist.
+export async function readItem(key, signal) {
+  const query = {...rangeOf(key), limit: 1, keys_only: true};
+  const [item] = (await json(request("kv/range", query, {signal}))).items;
+  return item && bytesOf(item, "key") === key ? item : undefined;
+}
 
 export async function signIn(text) {
   token = toBytes(text.trim());

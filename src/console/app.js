@@ -1,9 +1,13 @@
 // Shows the screen that the fragment names. Leaving a screen aborts its signal.
 
 import {keepToken, keptToken, may, session, signIn} from "./api.js";
+import {copyButton} from "./clipboard.js";
 import {showKeys} from "./keys.js";
 import {showLive} from "./live.js";
-import {$, action, address, ask, button, el, empty, fill, readAddress, report} from "./page.js";
+import {$, action, address, ask, button, el, empty, fill, mayDiscardDraft, readAddress, report}
+  from "./page.js";
+import {noteArrival} from "./places.js";
+import {handleShortcut} from "./shortcuts.js";
 import {showStatus} from "./status.js";
 import {showTokens} from "./tokens.js";
 import {showNew, showValue} from "./value.js";
@@ -16,6 +20,7 @@ const SCREENS = new Map([
   ["live", {title: "Live", show: showLive, scope: "read"}],
   ["tokens", {title: "Tokens", show: showTokens, scope: "admin"}],
 ]);
+const TOKEN_COMMAND = "sudo varve token create NAME --scopes read,write";
 
 const main = $("main");
 let visit = new AbortController();
@@ -55,11 +60,20 @@ function askForToken() {
     visit.abort();
     fill(main, empty("This store needs a token", button("Sign in", askForToken, "primary")));
   }
-  const input = el("input", {type: "password", required: true, ariaLabel: "Token"});
-  const advice = el("p", "Paste a token. It stays in this tab until you sign out or close it.");
-  ask("Sign in", [advice, input],
+  const input = el("input",
+    {type: "password", required: true, ariaLabel: "Token", placeholder: "Token"});
+  const intro = el("p", "Paste a token. You stay signed in until you close this tab.");
+  // A line must not break between the two hyphens of an option.
+  const command = el("code", TOKEN_COMMAND.split(" ").flatMap((word) => [el("span", word), " "]));
+  const advice = el("div.advice",
+    el("p", el("b", "No token yet? "), "Ask an administrator, or run this on the server:"),
+    el("div.command", command, copyButton("command", () => TOKEN_COMMAND)),
+    el("p", "To manage tokens here, add the scope ", el("code", "admin"),
+      ". See “Manage tokens” in access.md."));
+  ask("Sign in", [intro, input, advice],
     el("button.primary", "Sign in"), () => enter(input.value).catch((error) => {
-      throw error.status === 401 ? new Error("This token is unknown.") : error;
+      if (error.status !== 401) throw error;
+      throw new Error("This token is unknown. It may be incomplete, or it has been revoked.");
     }));
 }
 
@@ -68,11 +82,16 @@ $("#who").onclick = action(() => {
   location.reload();
 });
 addEventListener("hashchange", ({oldURL}) => {
-  if ($(".draft") && !confirm("Discard your changes?")) return history.pushState(null, "", oldURL);
+  if (!mayDiscardDraft()) return history.pushState({from: location.hash}, "", oldURL);
+  visit.abort(); // before the scrolling, because a list notes its place when it is left
+  noteArrival(new URL(oldURL).hash);
   main.focus({preventScroll: true});
   scrollTo(0, 0);
   navigate();
 });
+addEventListener("keydown", handleShortcut);
 addEventListener("beforeunload", (event) => $(".draft") && event.preventDefault());
 addEventListener("unauthorized", askForToken);
+history.scrollRestoration = "manual"; // the browser would scroll before a list has been read
+noteArrival();
 enter(keptToken()).catch(report);

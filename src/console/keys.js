@@ -1,43 +1,53 @@
-// Keys: a page of a range. The server lists and searches, so no key seems absent that is not.
+// Keys: a page of a range. The server lists the keys, so no key seems absent that is not.
 
 import {bytesOf, json, may, request} from "./api.js";
-import {$, action, address, ask, button, changed, crumbs, el, empty, expiry, fill, keyInput,
-  keyLink, report, row, table} from "./page.js";
+import {copyKeyButton} from "./clipboard.js";
+import {Listing, findPreviousPage, nameOf} from "./listing.js";
+import {$, action, address, ask, button, changed, el, empty, expiry, fill, keyInput, keyLink,
+  report, row, table} from "./page.js";
+import {crumbs, placeAt, rememberPlace} from "./places.js";
 import {showPreviews} from "./preview.js";
+import {startSearch} from "./search.js";
+import {withShortcut} from "./shortcuts.js";
 import {plural, readKey, showKey, size} from "./text.js";
 
 const COLUMNS = ["Key", "Value", "Size", "Revision", "Changed", "Expires"];
-const PAGE_KEYS = 100;
-const FILTERED_KEYS = 20000; // that one page of a filter looks at
+const TYPING_PAUSE_MS = 200;
 
-const lowerCase = (key) => key.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
 const usage = ({count, bytes}) => `${plural(count, "key")} · ${size(bytes)}`;
 
-export async function showKeys(main, {prefix, by, has, cursor}, signal) {
+export async function showKeys(main, {prefix, by, has, reverse, after}, signal) {
   if (![":", "none"].includes(by)) by = undefined;
+  reverse = reverse === "true";
   const input = keyInput("Prefix", prefix, "Keys that begin with…");
-  const filter = keyInput("Filter", has ?? "", "Name contains…");
+  const filter = withShortcut("/", keyInput("Filter", has ?? "", "Name contains…"));
   const separator = el("select", {ariaLabel: "Folders"}, new Option("Folders at /", ""),
     new Option("Folders at :", ":"), new Option("No folders", "none"));
+  const reverser = button("Reverse", reverseOrder);
   const create = may("write") && el("a.button.primary", "New key");
   const list = el("div");
-  let typing, loading;
+  let shownAt = location.hash;
+  let awaitedPlace = placeAt(shownAt); // where the user was, until the list has returned there
+  let listing, opened, typing, loading;
 
-  const here = (changes) => address("keys", {prefix, by, has, ...changes});
-  const read = (query, stop = signal) =>
-    json(request("kv/range", {prefix64: prefix, ...query}, {signal: stop}));
-  const count = (prefix64, stop) => read({prefix64, count_only: true}, stop);
+  const view = () => ({prefix, by, has, reverse, after});
+  const here = (changes) => address("keys", {...view(), after: undefined, ...changes});
+  const count = (prefix64, stop = signal) =>
+    json(request("kv/range", {prefix64, count_only: true}, {signal: stop}));
 
   function drawItem(item) {
     const from = by === "none" ? 0 : prefix.lastIndexOf(by ?? "/") + 1;
-    const key = bytesOf(item, "key");
-    if (key) {
-      return row(keyLink(key, from, by), "", size(item.size), item.revision, changed(item),
-        expiry(item));
-    }
-    const folder = bytesOf(item, "prefix");
-    const name = showKey(folder.slice(from), 200);
-    return row(el("a.folder", {href: here({prefix: folder})}, name), "", "", "", "", "");
+    const name = nameOf(item);
+    const isKey = Boolean(bytesOf(item, "key"));
+    const link = isKey ? keyLink(name, from, by)
+      : el("a.folder", {href: here({prefix: name})}, showKey(name.slice(from), 200));
+    link.onclick = () => opened = name;
+    if (!isKey) return row(link, "", "", "", "", "");
+
+    // Tab goes from key to key. For the keyboard, the key's own screen has this button too.
+    const copier = Object.assign(copyKeyButton(name), {tabIndex: -1});
+    return row(el("div.name", link, copier), "", size(item.size), item.revision, changed(item),
+      expiry(item));
   }
 
   // One folder after the other, because the server reads each of their keys.
@@ -60,7 +70,7 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
       " will be deleted permanently. Type this prefix to confirm.");
     ask(`Delete ${keys}?`, [question, typed], submit, async () => {
       await request("kv", {prefix64: doomed}, {method: "DELETE"});
-      search();
+      applyForm();
     });
   }
 
@@ -74,69 +84,122 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
       prefix && may("write") && button("Delete all…", askToDelete, "risky"));
   }
 
-  function drawNothing(page) {
-    if (has) return empty(page.truncated ? "No match so far" : "No match");
-    if (prefix) return empty("No key begins with this", el("p", el("code", showKey(prefix, 200))));
-    return empty("No keys yet", may("write") && el("p", "Make one with “New key”, or with ",
+  function drawNothing() {
+    if (after) return empty("No more keys");
+    if (prefix) {
+      return empty("No key begins with this prefix", el("p", el("code", showKey(prefix, 200))));
+    }
+    return empty("No keys yet", may("write") && el("p", "Create one with “New key”, or with ",
       el("code", "varve put hello world")));
   }
 
-  async function readPage(stop) {
-    const query = {delimiter: by !== "none" && (by ?? "/"), keys_only: true, limit: PAGE_KEYS};
-    return read({...query, cursor}, stop);
+  // A filter has no previous page, because finding its beginning would be another search.
+  function drawPageLinks(stop) {
+    const goBack = async () => location.assign(here({after: await findPreviousPage(view(), stop)}));
+    return [after && el("a.button", {href: here()}, "First page"),
+      after && !has && button("Previous page", goBack),
+      listing.following &&
+        el("a.button", {href: here({after: nameOf(listing.page.at(-1))})}, "Next page")];
   }
 
-  // The server finds only beginnings, so the page reads names, in all folders, and compares them.
-  async function readMatches(stop) {
-    const matches = (item) => lowerCase(bytesOf(item, "key")).includes(lowerCase(has));
-    let [page, items, searched] = [{next_cursor: cursor}, [], 0];
-    do {
-      page = await read({keys_only: true, limit: 1000, cursor: page.next_cursor}, stop);
-      items.push(...page.items.filter(matches));
-      searched += page.count;
-    } while (page.truncated && items.length < PAGE_KEYS && searched < FILTERED_KEYS);
-    return {...page, items, searched};
+  function drawList(tools, body, pageLinks) {
+    fill(list, el("section.card.list", el("div.tabs", crumbs(prefix, by), tools), body), pageLinks);
+    list.classList.remove("stale");
   }
 
-  async function load() {
+  // Scrolls to where the user was, and focuses the row that they opened. If that has been deleted,
+  // its neighbour takes its place.
+  function returnToPlace() {
+    if (!awaitedPlace) return;
+    const {scroll, opened: name} = awaitedPlace;
+    const reaches = (item) => reverse ? nameOf(item) <= name : nameOf(item) >= name;
+    const at = name ? listing.page.findIndex(reaches) : -1;
+    // A search may still find that row.
+    if (at < 0 && !listing.isComplete && !listing.isStopped) return;
+    awaitedPlace = undefined;
+    // The user has begun something else meanwhile.
+    if (document.activeElement.matches("main *")) return;
+    scrollTo(0, scroll);
+    // With an index of -1, that row was the last one, and so is its neighbour now.
+    if (name) [...list.querySelectorAll("td a")].at(at)?.focus();
+  }
+
+  async function showPage(stop) {
+    while (!listing.isComplete) await listing.readMore(stop);
+    const items = listing.page;
+    const rows = items.map(drawItem);
+    const hasFolders = items.some((item) => bytesOf(item, "prefix"));
+    drawList(rows.length > 0 && drawTools(hasFolders && (() => showSizes(items, rows, stop))),
+      rows.length ? table("keys", COLUMNS, rows) : drawNothing(),
+      el("div.bar.end", drawPageLinks(stop)));
+    returnToPlace();
+    showPreviews(items, rows, true, stop).catch(report);
+  }
+
+  // The usual tools act on the whole prefix, so they would mislead beside a filter.
+  async function showMatches(stop) {
+    if (awaitedPlace?.listing) {
+      listing = awaitedPlace.listing;
+      await listing.refresh(awaitedPlace.opened, stop);
+    }
+    const [matches, pageLinks] = [table("keys", COLUMNS, []), el("div.bar.end")];
+    const onProgress = () => {
+      if (listing.isComplete) fill(pageLinks, drawPageLinks(stop));
+      returnToPlace();
+    };
+    const {tools, nothing} = startSearch(listing, {table: matches, drawItem, onProgress}, stop);
+    drawList(tools, [matches, nothing], fill(pageLinks, drawPageLinks(stop)));
+    returnToPlace();
+  }
+
+  function load() {
     loading?.abort();
     loading = new AbortController();
+    listing = new Listing(view());
+    reverser.ariaPressed = reverse;
     if (create) create.href = address("new", {prefix, by});
     list.classList.add("stale");
     const stop = AbortSignal.any([signal, loading.signal]);
-    const page = await (has ? readMatches(stop) : readPage(stop));
-    const rows = page.items.map(drawItem);
-
-    // The tools act on the whole prefix, so they would mislead beside a filter.
-    const hasFolders = page.items.some((item) => bytesOf(item, "prefix"));
-    const tools = has
-      ? el("small", `${plural(page.searched, "key")} searched`, page.truncated && "; more follow")
-      : rows.length > 0 && drawTools(hasFolders && (() => showSizes(page.items, rows, stop)));
-    const head = el("div.tabs", crumbs(prefix, by), tools);
-    const body = rows.length ? table("keys", COLUMNS, rows) : drawNothing(page);
-    fill(list, el("section.card.list", head, body), el("div.bar.end",
-      cursor && el("a.button", {href: here()}, "First page"),
-      page.truncated && el("a.button", {href: here({cursor: page.next_cursor})}, "Next page")));
-    list.classList.remove("stale");
-    showPreviews(page.items, rows, !has, stop).catch(report);
+    return has ? showMatches(stop) : showPage(stop);
   }
 
-  function search() {
+  // Shows what the form asks for, from the first page, or from the page after `start`.
+  function applyForm(start) {
     clearTimeout(typing);
     if (signal.aborted) return;
-    [prefix, by, cursor] = [readKey(input.value), separator.value || undefined, undefined];
+    [prefix, by, after] = [readKey(input.value), separator.value || undefined, start];
     has = readKey(filter.value);
-    history.replaceState(null, "", here());
+    history.replaceState(history.state, "", here({after}));
+    shownAt = location.hash;
+    awaitedPlace = opened = undefined;
     $("#problem").hidden = true;
-    load().catch(report);
+    return load().catch(report);
   }
 
+  // The first page turns into the other end of the list. A later page keeps its keys: it
+  // then begins after the item that has followed it so far.
+  function reverseOrder() {
+    reverse = !reverse;
+    return applyForm(after && listing.following);
+  }
+
+  function notePlace() {
+    // The user has left before the list could return to their place, so that place still holds.
+    if (awaitedPlace && !opened) return;
+    const matches = has && opened ? listing : undefined;
+    rememberPlace(shownAt, {prefix, by, scroll: scrollY, opened, listing: matches});
+  }
+
+  signal.addEventListener("abort", notePlace);
+  filter.type = "search";
   separator.value = by ?? "";
-  separator.onchange = search;
+  separator.onchange = () => applyForm();
   input.oninput = filter.oninput = () => {
     clearTimeout(typing);
-    typing = setTimeout(search, 200);
+    typing = setTimeout(applyForm, TYPING_PAUSE_MS);
   };
-  fill(main, el("form.bar", {onsubmit: action(search)}, input, filter, separator, create), list);
+  // A form with two fields reacts to Enter only if it has a submit button.
+  fill(main, el("form.bar", {onsubmit: action(applyForm)}, input, filter, separator, reverser,
+    create, el("input", {type: "submit", hidden: true})), list);
   await load();
 }

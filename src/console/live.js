@@ -3,6 +3,7 @@
 import {bytesOf, parse, request} from "./api.js";
 import {action, address, el, empty, fill, keyInput, keyLink, report, rest, row, table}
   from "./page.js";
+import {withShortcut} from "./shortcuts.js";
 import {plural, readKey, showKey, size} from "./text.js";
 
 const LINES = 500;
@@ -12,17 +13,17 @@ function drawLine(line) {
   const time = line.time.toTimeString().slice(0, 8);
   if (line.op === "lost") {
     return el("tr", el("td", time), el("td.lost", {colSpan: 4},
-      "History was lost: changes before this line may be missing."));
+      "History was lost here. Some earlier changes may be missing from this list."));
   }
   const bound = (name) => showKey(bytesOf(line, name), 100) || "…";
   const key = bytesOf(line, "key");
   return row(time, el("span." + (line.op === "put" ? "good" : "bad"), line.op.split("_")[0]),
-    key ? keyLink(key) : `all from ${bound("start")} up to ${bound("end")}`,
+    key ? keyLink(key) : `all keys from ${bound("start")} up to ${bound("end")}`,
     "size" in line && size(line.size), line.revision);
 }
 
 export async function showLive(main, {prefix}, signal) {
-  const input = keyInput("Prefix", prefix, "Keys that begin with…");
+  const input = withShortcut("/", keyInput("Prefix", prefix, "Keys that begin with…"));
   const toggle = el("button.primary", "Start");
   const [state, note, list] = [el("p", {role: "status"}), el("div"), el("section.card.list")];
   const counter = el("span.muted");
@@ -54,8 +55,8 @@ export async function showLive(main, {prefix}, signal) {
     return request("changes", query, {signal: stop}).catch((error) => {
       if (error.code !== "needs_group" || group) throw error;
       group = error.group;
-      fill(note, el("p.notice", "The store is sharded. Without a {tag} in the prefix, " +
-        `this shows only the keys of this node's group, ${group}.`));
+      fill(note, el("p.notice", "The store is sharded, so you see only the keys of this node's " +
+        `group, ${group}. To follow keys of another group, put their {tag} into the prefix.`));
       return openStream(stop);
     });
   }
@@ -126,12 +127,12 @@ export async function showLive(main, {prefix}, signal) {
     fill(feed.tBodies[0]);
     fill(counter);
     fill(list, empty("See changes as they are committed",
-      el("p", "While anybody follows, the store keeps its log a little longer.")));
+      el("p", "Press Start. While you follow, the store uses a little more disk space.")));
   }
 
   input.oninput = () => {
     reset();
-    history.replaceState(null, "", address("live", {prefix}));
+    history.replaceState(history.state, "", address("live", {prefix}));
   };
   reset();
   fill(main, el("form.bar", {onsubmit: action(() => running ? pause() : start())}, input, toggle),

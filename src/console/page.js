@@ -1,6 +1,6 @@
 // What the screens share. Data reaches the page only as text nodes and as values of inputs.
 
-import {now, session} from "./api.js";
+import {now} from "./api.js";
 import {duration, fromPercent, showKey, toPercent} from "./text.js";
 
 export const $ = (selector) => document.querySelector(selector);
@@ -37,7 +37,7 @@ export const changed = ({modified_at_ms: ms}) => el("time",
 // The view is in the fragment: #keys?prefix=user/
 export function address(screen, view = {}) {
   const pairs = Object.entries(view).filter(([, value]) => value);
-  const query = pairs.map(([name, value]) => `${name}=${toPercent(value)}`).join("&");
+  const query = pairs.map(([name, value]) => `${name}=${toPercent(String(value))}`).join("&");
   return `#${screen}${query && "?"}${query}`;
 }
 
@@ -53,18 +53,6 @@ export const consoleLink = (url, text) =>
   /^https?:\/\//.test(url) ? el("a", {href: `${url}/ui`}, text) : text;
 export const keyInput = (label, key, placeholder) => el("input.key",
   {value: showKey(key), ariaLabel: label, placeholder, spellcheck: false, autocapitalize: "off"});
-
-// Links to the folders above a key or a prefix.
-export function crumbs(key, by) {
-  const link = (prefix, text) => el("a", {href: address("keys", {prefix, by})}, text);
-  const links = [link(session.prefix, showKey(session.prefix, 40) || "All keys")];
-  for (let from = session.prefix.length, to; links.length < 12; from = to) {
-    to = key.indexOf(by || "/", from) + 1;
-    if (!to) break;
-    links.push(link(key.slice(0, to), showKey(key.slice(from, to), 40)));
-  }
-  return el("div.crumbs", links);
-}
 
 export function report(error) {
   if (error.name === "AbortError") return;
@@ -99,6 +87,9 @@ export function ask(title, body, submit, run) {
   fill(dialog, el("form", {onsubmit}, el("h2", {id: "question"}, title), body, failure,
     el("div.bar.end", button("Cancel", close), submit))).showModal();
 }
+
+// Returns whether the user may leave the editor. If they have changed anything, it asks them.
+export const mayDiscardDraft = () => !$(".draft") || confirm("Discard your changes?");
 
 // Waits for `ms`, and then for as long as the tab is hidden.
 export async function rest(ms) {

@@ -26,7 +26,7 @@ function findRanges(items, rows, areAdjacent) {
 
 export async function showPreviews(items, rows, areAdjacent, signal) {
   for (const cells of findRanges(items, rows, areAdjacent)) {
-    const keys = [...cells.keys()];
+    const keys = [...cells.keys()].sort(); // the list may be reversed
     const query = {start64: keys[0], end64: keys.at(-1) + "\0", limit: keys.length};
     const page = await json(request("kv/range", query, {signal}));
     for (const item of page.items) {

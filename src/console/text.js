@@ -25,6 +25,8 @@ export function decode(bytes, cut = false) {
   }
 }
 
+export const decodeKey = (key) => decode(Uint8Array.from(key, (c) => c.charCodeAt(0)));
+
 function escape(text) {
   const codes = Array.from(text, (c) => c.codePointAt(0));
   return codes.map((code) => (code < 128 ? `\\x${hex(code)}` : `\\u{${hex(code)}}`)).join("");
@@ -33,9 +35,8 @@ function escape(text) {
 // A key for people, with escapes for what they could not see or type. readKey reverses it.
 export function showKey(key, length = Infinity) {
   const shown = key.slice(0, length).replaceAll("\\", "\\\\").replace(SEQUENCE, (sequence) => {
-    const bytes = Uint8Array.from(sequence, (c) => c.charCodeAt(0));
-    const text = decode(bytes);
-    if (!text) return Array.from(bytes, (byte) => `\\x${hex(byte)}`).join("");
+    const text = decodeKey(sequence);
+    if (!text) return Array.from(sequence, (c) => `\\x${hex(c.charCodeAt(0))}`).join("");
     return /[\p{C}\p{Z}]/u.test(text) ? escape(text) : text;
   });
   return key.length > length ? shown + "…" : shown;
@@ -49,24 +50,36 @@ export function readKey(text) {
     });
 }
 
+// Whether the text is a JSON object or array. If it is `cut`, only its beginning can tell.
+export function isJson(text, cut = false) {
+  try {
+    return /^\s*[{[]/.test(text) && (cut || Boolean(JSON.parse(text)));
+  } catch {
+    return false;
+  }
+}
+
+// Returns the JSON as a list of [text, class]. It changes only the white space between the tokens,
+// whereas JSON.parse would round numbers, resolve escapes, and drop or reorder members.
+export function indentJson(text) {
+  const tokens = text.match(JSON_TOKEN) ?? [];
+  let depth = 0;
+  const newLine = (step) => "\n" + "  ".repeat(Math.max(0, Math.min(depth += step, 24)));
+  return tokens.map((token, at) => {
+    if (token === "{" || token === "[") return [token + newLine(1)];
+    if (token === "}" || token === "]") return [newLine(-1) + token];
+    if (token === ",") return [token + newLine(0)];
+    if (token === ":") return [": "];
+    return [token, tokens[at + 1] === ":" ? "" : token[0] === '"' ? "string" : "number"];
+  });
+}
+
 // The three views of a value are lists of [text, class].
 
 export const asText = (text, kind) => !INVISIBLE.test(text) ? [[text, kind]]
   : text.split(INVISIBLE).map((part, at) => (at % 2 ? [escape(part), "escape"] : [part, kind]));
 
-// Indents the tokens. JSON.parse would round numbers and drop repeated members.
-export function asJson(text) {
-  const tokens = text.match(JSON_TOKEN) ?? [];
-  let depth = 0;
-  const newLine = (step) => "\n" + "  ".repeat(Math.max(0, Math.min(depth += step, 24)));
-  return tokens.flatMap((token, at) => {
-    if (token === "{" || token === "[") return [[token + newLine(1)]];
-    if (token === "}" || token === "]") return [[newLine(-1) + token]];
-    if (token === ",") return [[token + newLine(0)]];
-    if (token === ":") return [[": "]];
-    return asText(token, tokens[at + 1] === ":" ? "" : token[0] === '"' ? "string" : "number");
-  });
-}
+export const asJson = (text) => indentJson(text).flatMap(([token, kind]) => asText(token, kind));
 
 export function asHex(bytes) {
   const lines = [];

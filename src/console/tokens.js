@@ -1,6 +1,7 @@
 // The list of tokens, and creating and revoking them. A new token is only ever in this page.
 
 import {json, request} from "./api.js";
+import {copyButton} from "./clipboard.js";
 import {ask, button, el, fill, keyInput, row, table} from "./page.js";
 import {from64, readKey, showKey, to64} from "./text.js";
 
@@ -8,8 +9,8 @@ const SCOPES = ["read", "write", "admin", "backup", "metrics"];
 
 // Says why a listed token does not work everywhere, or nothing.
 function describeLimits({shadowed, groups}) {
-  return (shadowed ? " shadowed by the token_file" : "") +
-    (groups ? ` only in ${groups.join(", ")}` : "");
+  return (shadowed ? " disabled by an entry in the token_file" : "") +
+    (groups ? ` valid only in ${groups.join(", ")}` : "");
 }
 
 export async function showTokens(main, view, signal) {
@@ -29,21 +30,21 @@ export async function showTokens(main, view, signal) {
   async function change(path, options) {
     const {token, unconfirmed} = await json(request(path, {}, options));
     fill(news,
-      token && el("p.notice.good", "Copy the token now. It is not shown again: ",
-        el("code", token)),
+      token && el("div.notice.good.token", el("p", "Copy the token now. It is not shown again."),
+        el("div.command", el("code", token), copyButton("token", () => token, "Copy"))),
       unconfirmed.length && el("p.notice.warn", `No response from ${unconfirmed.join(", ")}. ` +
-        "Such a node gets the change before its next write."));
+        "Each of these nodes will apply the change before its next write."));
     await load();
   }
 
   function askToRevoke(name) {
-    ask(`Revoke ${name}?`, el("p", "Every client that uses it is refused from now on."),
+    ask(`Revoke ${name}?`, el("p", "Clients that use this token will lose their access."),
       el("button.danger", "Revoke"), () => change(`admin/tokens/${name}`, {method: "DELETE"}));
   }
 
   function askToCreate() {
     const name = el("input", {required: true, ariaLabel: "Name", placeholder: "Name"});
-    const prefix = keyInput("Prefix", "", "Prefix, such as shop/; empty for all keys");
+    const prefix = keyInput("Prefix", "", "Optional prefix, like shop/");
     const boxes = SCOPES.map((value) =>
       el("input", {type: "checkbox", value, checked: value === "read"}));
     const body = () => JSON.stringify({
@@ -53,8 +54,9 @@ export async function showTokens(main, view, signal) {
     });
 
     const headers = {"Content-Type": "application/json"};
-    ask("New token", [name, prefix, el("div.bar", boxes.map((box) => el("label", box, box.value)))],
-      el("button.primary", "Create"),
+    const fields = el("div", {oninput: () => fields.className = "draft"}, name, prefix,
+      el("div.bar", boxes.map((box) => el("label", box, box.value))));
+    ask("New token", fields, el("button.primary", "Create"),
       async () => change("admin/tokens", {method: "POST", headers, body: body()}));
   }
 

@@ -1,17 +1,20 @@
 // Value: shows, edits and deletes one key. Every write checks the revision that was seen.
 
-import {bytesOf, json, may, request} from "./api.js";
-import {action, address, ask, button, changed, crumbs, el, empty, expiry, fill, keyInput,
+import {bytesOf, may, readItem, request} from "./api.js";
+import {copyButton, copyKeyButton} from "./clipboard.js";
+import {makeEditable} from "./editable.js";
+import {action, address, ask, button, changed, el, empty, expiry, fill, keyInput, mayDiscardDraft,
   report} from "./page.js";
-import {asHex, asJson, asText, decode, readDuration, readKey, showKey, size, to64} from "./text.js";
+import {crumbs, returnToList} from "./places.js";
+import {withShortcut} from "./shortcuts.js";
+import {asHex, asJson, asText, decode, isJson, readDuration, readKey, showKey, size, to64}
+  from "./text.js";
 
-const SHORT_KEY_BYTES = 2048;
 const VIEW_BYTES = 64 << 10;
 const EDIT_BYTES = 1 << 20;
 const UPLOAD_BYTES = 64 << 20;
 const PIECE_BYTES = 3 << 18;
 const COLOURED_PARTS = 3000;
-const BOM = "\ufeff";
 const ABSENT = {revision: "0"};
 const LIFETIMES_MS = {Never: 0, "In a minute": 60e3, "In an hour": 3600e3, "In a day": 86400e3};
 
@@ -23,10 +26,7 @@ const IMAGES = {
   "image/webp": /^RIFF[^]{4}WEBP/,
 };
 
-// A range that begins with the key. If it has no other, a sharded store asks only the key's group.
-// A long key does not fit twice into a URL.
-const rangeOf = (key) =>
-  key.length <= SHORT_KEY_BYTES ? {start64: key, end64: key + "\0"} : {prefix64: key};
+const readWhole = async (key) => (await request("kv?raw", {key64: key})).blob();
 
 // Reads at most `limit` bytes of a value. `text` is undefined unless they are UTF-8.
 async function read(key, limit, signal) {
@@ -42,9 +42,8 @@ async function read(key, limit, signal) {
   await reader.cancel();
   const bytes = new Uint8Array(await new Blob(chunks).slice(0, limit).arrayBuffer());
   // Only a listing has the expiry. If it is of a later revision, a save fails its check anyway.
-  const query = {...rangeOf(key), limit: 1, keys_only: true};
-  const [item] = (await json(request("kv/range", query, {signal}))).items;
-  if (!item || bytesOf(item, "key") !== key) return ABSENT;
+  const item = await readItem(key, signal);
+  if (!item) return ABSENT;
   const cut = length > limit;
   return {...item, bytes, cut, text: decode(bytes, cut), size: cut ? item.size : length,
     revision: response.headers.get("X-Varve-Revision")};
@@ -74,23 +73,28 @@ async function write(key, content, {revision, expires_at, expires_at_ms}, ttlMs)
 }
 
 async function download(key) {
-  const bytes = await (await request("kv?raw", {key64: key})).blob();
+  const bytes = await readWhole(key);
   const href = URL.createObjectURL(new Blob([bytes], {type: "application/octet-stream"}));
   el("a", {href, download: showKey(key.split("/").at(-1), 100) || "value"}).click();
   setTimeout(() => URL.revokeObjectURL(href), 60000);
 }
 
-function isJson({text, cut}) {
-  try {
-    return /^\s*[{[]/.test(text) && (cut || Boolean(JSON.parse(text)));
-  } catch {
-    return false;
-  }
+// Copies the value as it is stored: all of it, and not indented. A clipboard takes only text, so
+// other bytes are copied as base64.
+function copyValueButton(key, {cut, text}) {
+  const readBase64 = async () => new Blob(await toBase64(await readWhole(key))).text();
+  if (text === undefined) return copyButton("value as base64", readBase64, "Copy");
+
+  return copyButton("value", async () => {
+    const whole = cut ? decode(await (await readWhole(key)).arrayBuffer()) : text;
+    if (whole === undefined) throw new Error("A part of this value is not text. Download it.");
+    return whole;
+  }, "Copy");
 }
 
-// Returns why the text is not JSON, if it seems meant to be.
-function findJsonMistake(key, base, text) {
-  const isMeant = base === ABSENT ? key.endsWith(".json") || /^\s*{/.test(text) : isJson(base);
+// Returns why the text is not JSON, if it seems meant to be: it replaces JSON, or looks like it.
+function findJsonMistake(key, text, isNew, replacesJson) {
+  const isMeant = isNew ? key.endsWith(".json") || /^\s*{/.test(text) : replacesJson;
   try {
     if (isMeant) JSON.parse(text);
   } catch (error) {
@@ -107,8 +111,7 @@ function imageType({bytes}) {
 function drawImage(value, giveUp) {
   const image = el("img", {alt: "The value as an image"});
   const load = async () => {
-    const query = {key64: bytesOf(value, "key")};
-    const bytes = value.cut ? await (await request("kv?raw", query)).blob() : value.bytes;
+    const bytes = value.cut ? await readWhole(bytesOf(value, "key")) : value.bytes;
     image.src = URL.createObjectURL(new Blob([bytes], {type: imageType(value)}));
     await image.decode().catch(giveUp);
     URL.revokeObjectURL(image.src);
@@ -120,7 +123,7 @@ function drawImage(value, giveUp) {
 function drawContent(value) {
   const views = {
     Image: imageType(value),
-    JSON: isJson(value) && (() => asJson(value.text)),
+    JSON: isJson(value.text, value.cut) && (() => asJson(value.text)),
     Text: value.text !== undefined && (() => asText(value.text)),
     Hex: () => asHex(value.bytes),
   };
@@ -142,7 +145,7 @@ function drawContent(value) {
   };
   const tabs = Object.keys(views).filter((name) => views[name])
     .map((name) => button(name, () => choose(name)));
-  const note = el("small", `the first ${size(VIEW_BYTES)}; a download has all`);
+  const note = el("small", `Only the first ${size(VIEW_BYTES)} are shown.`);
   choose(tabs[0].textContent);
   return el("section.card.list", el("div.tabs", tabs, note), pre);
 }
@@ -151,66 +154,82 @@ const drawFacts = (value) => el("p.muted", el("b", size(value.size)),
   ` · revision ${value.revision} · changed `, changed(value), " · ",
   value.expires_at ? `expires ${expiry(value)}` : "no expiry");
 
-// `name` gives the key. `base` is the value that the draft replaces.
-function drawEditor(name, base, done, cancel) {
-  const text = base === ABSENT ? "" : base.text;
-  // A textarea would turn CR into LF.
-  const editable = !base.cut && text !== undefined && !text.includes("\r");
-  const bom = editable && text.startsWith(BOM) ? BOM : "";
-  const obstacle = base.cut ? `over ${size(EDIT_BYTES)}` : "not UTF-8, or has carriage returns";
+// Says why a value cannot be edited as text.
+function explainObstacle({cut, text}) {
+  const obstacle = cut ? `is larger than ${size(EDIT_BYTES)}`
+    : text === undefined ? "is not UTF-8 text" : "has line ends that an edit would change";
+  return `This value cannot be edited here, because it ${obstacle}. ` +
+    "You can replace it with a file, or change when it expires.";
+}
+
+// `name` gives the key. `original` is the value with which the draft begins.
+function drawEditor(name, original, done, cancel) {
+  const text = original === ABSENT ? "" : original.text;
+  const editable = original.cut || text === undefined ? undefined : makeEditable(text);
   const area = el("textarea", {ariaLabel: "Value", spellcheck: false, disabled: !editable,
-    value: editable ? text.slice(bom.length) : "",
-    placeholder: editable ? "Type the value, or choose a file"
-      : `Only a file can replace this value, because it is ${obstacle}.`});
-  const file = el("input", {type: "file", ariaLabel: "File", required: !editable});
+    value: editable ? editable.shown : "", selectionEnd: 0,
+    placeholder: editable ? "Type the value, or choose a file" : explainObstacle(original)});
+  const oneLine = el("input", {type: "checkbox", checked: editable?.isOneLineJson});
+  const file = el("input", {type: "file", ariaLabel: "File"});
   file.onchange = () => area.disabled = !editable || file.files.length > 0;
   const keep = new Option("", "keep");
-  const nameExpiry = () => keep.text = `As it is: ${expiry(base) || "never"}`;
+  const nameExpiry = () => keep.text = `Unchanged (${expiry(base) || "never"})`;
   const ttl = el("select", keep,
     Object.entries(LIFETIMES_MS).map(([label, ms]) => new Option(label, ms)),
-    new Option("After…", "other"));
+    new Option("Another time…", "other"));
   const otherTtl =
     el("input.ttl", {ariaLabel: "Time to live", placeholder: "90s, 1h30m, 2w", hidden: true});
   ttl.onchange = () => {
     otherTtl.hidden = ttl.value !== "other";
     otherTtl.focus();
   };
-  const submit = el("button.primary", "Save");
+  const submit = withShortcut("Control+Enter", el("button.primary", "Save"));
   const conflict = el("div");
-  let baseKey = name(), warnedOf;
+  // What a save replaces. After a conflict, that is what somebody else has written.
+  let [base, baseKey] = [original, name()];
+  let warnedOf;
   nameExpiry();
   if (base === ABSENT) keep.remove();
 
+  // Returns what a save writes, unless a file has been chosen.
+  function readDraft(key) {
+    if (editable) return editable.toValue(area.value, oneLine.checked);
+    return original.cut ? readWhole(key) : original.bytes;
+  }
+
+  function warn(...text) {
+    fill(submit, "Save anyway");
+    fill(conflict, el("p.notice.warn", {role: "alert"}, ...text));
+    conflict.scrollIntoView({block: "nearest"});
+  }
+
   async function save() {
     const [key, upload] = [name(), file.files[0]];
-    if (upload?.size > UPLOAD_BYTES) throw new Error(`The file is over ${size(UPLOAD_BYTES)}.`);
+    if (upload?.size > UPLOAD_BYTES) throw new Error(`The file exceeds ${size(UPLOAD_BYTES)}.`);
     const ttlMs = ttl.value === "other" ? readDuration(otherTtl.value) : ttl.value;
     if (ttl.value === "other" && !(ttlMs > 0 && Number.isSafeInteger(ttlMs))) {
       throw new Error("Give the time to live with units, such as 90s, 1h30m or 2w.");
     }
 
-    const mistake = !upload && area.value !== warnedOf && findJsonMistake(key, base, area.value);
+    const mistake = !upload && area.value !== warnedOf &&
+      findJsonMistake(key, area.value, original === ABSENT, editable?.isJson);
     if (mistake) {
       warnedOf = area.value;
-      fill(submit, "Save anyway");
       area.addEventListener("input", () => fill(submit, "Save"), {once: true});
-      return fill(conflict, el("p.notice.warn", {role: "alert"},
-        "Not saved, because this is not valid JSON: ", mistake));
+      return warn("Not saved, because this is not valid JSON: ", mistake);
     }
 
+    const content = upload ?? await readDraft(key);
     try {
-      await write(key, upload ?? bom + area.value, key === baseKey ? base : ABSENT, ttlMs);
+      await write(key, content, key === baseKey ? base : ABSENT, ttlMs);
     } catch (error) {
       if (error.status !== 412) throw error;
-      if (!may("read")) throw new Error("Not saved: this key exists already.");
+      if (!may("read")) throw new Error("Not saved, because this key already exists.");
       [base, baseKey] = [await read(key, VIEW_BYTES), key];
-      const why = base === ABSENT ? "the key is gone meanwhile."
-        : "somebody else has written this key. It now holds:";
-      fill(submit, "Save anyway");
       nameExpiry();
-      fill(conflict, el("p.notice.warn", {role: "alert"}, "Not saved, because ", why),
-        base !== ABSENT && [drawFacts(base), drawContent(base)]);
-      return conflict.firstChild.scrollIntoView({block: "nearest"});
+      if (base === ABSENT) return warn("Not saved, because the key was deleted or has expired.");
+      warn("Not saved, because somebody else has written this key. This is its value now:");
+      return conflict.append(drawFacts(base), drawContent(base));
     }
     await leave(done, key);
   }
@@ -220,16 +239,22 @@ function drawEditor(name, base, done, cancel) {
     return form.isConnected && next(key);
   }
 
-  const form = el("form", {onsubmit: action(save), oninput: () => form.className = "draft"}, area,
+  const canceller = withShortcut("Escape",
+    button("Cancel", () => mayDiscardDraft() && leave(cancel)));
+  const form = el("form", {onsubmit: action(save), oninput: () => form.className = "draft"},
+    editable?.isTooLong && el("p.notice", "This JSON is too long to be shown indented."), area,
     el("div.bar", el("label", "Expires", ttl), otherTtl, file,
-      el("div.group", button("Cancel", () => leave(cancel)), submit)), conflict);
+      oneLine.checked && el("label", oneLine, "Save on one line"),
+      el("div.group", canceller, submit)), conflict);
   return form;
 }
 
 export async function showValue(main, {key, by}, signal) {
   if (!key) return location.replace(address("keys"));
-  const title = [crumbs(key, by), el("h1.key", showKey(key))];
-  const folder = key.slice(0, key.lastIndexOf(by || "/") + 1);
+  const goBack = () => returnToList(key.slice(0, key.lastIndexOf(by || "/") + 1), by);
+  const title = [
+    el("div.trail", withShortcut("Escape", button("Back", goBack, "back")), crumbs(key, by)),
+    el("div.name", el("h1.key", showKey(key)), copyKeyButton(key))];
 
   async function edit() {
     const value = await read(key, EDIT_BYTES, signal);
@@ -246,9 +271,9 @@ export async function showValue(main, {key, by}, signal) {
         await request("kv", {key64: key}, {method: "DELETE", headers}).catch(async (error) => {
           if (error.status !== 412) throw error;
           await view();
-          throw new Error("Not deleted: the key has changed meanwhile. Look at it again.");
+          throw new Error("Not deleted, because the key has changed. Check its new value first.");
         });
-        location.replace(address("keys", {prefix: folder, by}));
+        if (!signal.aborted) goBack();
       });
   }
 
@@ -259,7 +284,8 @@ export async function showValue(main, {key, by}, signal) {
       return;
     }
     fill(main, title, el("div.bar", drawFacts(value), el("div.group",
-      may("write") && button("Edit", edit, "primary"), button("Download", () => download(key)),
+      may("write") && button("Edit", edit, "primary"), copyValueButton(key, value),
+      button("Download", () => download(key)),
       may("write") && button("Delete…", () => askToDelete(value), "risky"))), drawContent(value));
     if (!main.contains(document.activeElement)) main.focus({preventScroll: true});
   }
@@ -269,13 +295,13 @@ export async function showValue(main, {key, by}, signal) {
 }
 
 export async function showNew(main, {prefix, by}) {
-  const input = keyInput("Key", prefix, "The key; \\x00 stands for a byte");
+  const input = keyInput("Key", prefix, "Key (write any byte like \\x00)");
   const saved = el("p.notice", {role: "status", hidden: true});
   const done = (key) => {
     if (may("read")) location.replace(address("value", {key, by}));
     else fill(saved, "Saved ", el("code", showKey(key, 200))).hidden = false;
   };
-  const cancel = () => location.replace(address("keys", {prefix, by}));
+  const cancel = () => returnToList(prefix, by);
   const editor = drawEditor(() => readKey(input.value), ABSENT, done, cancel);
   input.required = true;
   editor.prepend(el("div.bar", input));

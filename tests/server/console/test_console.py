@@ -1,5 +1,5 @@
-"""The console in a real Chromium. All tests share one tab. Each fails on an exception in the page,
-a violation of its policy, or a request to another server."""
+"""The screens of the console, in a real Chromium. test_daily_work.py has those tests that need a
+large store."""
 
 import base64
 import contextlib
@@ -55,7 +55,8 @@ class Keys(ConsoleCase):
             self.assertEqual((tab.text("h1"), json.loads(tab.text("pre"))), (key, {key: key}))
         for attack in map(percent, map(str.encode, ATTACKS)):
             for fragment, text in (("keys?prefix=%s&by=%s" % (attack, attack), "No key begins"),
-                                   ("keys?cursor=" + attack, "cursor"), (attack, "Ready")):
+                                   ("keys?prefix=~&after=" + attack, "No more keys"),
+                                   (attack, "Ready")):
                 tab.go("#" + fragment)
                 tab.see(text)
         for fragment, text in (("__proto__", "Ready"), ("value?key=%&__proto__=1", "no such key")):
@@ -135,20 +136,6 @@ class Keys(ConsoleCase):
             if target := re.search("/(kv|raw).*", url):
                 self.assertRegex(target[0], r"^/kv/range\?")
                 self.assertLess(len(self.request("GET", target[0]).body), 10_000)
-
-    def test_the_filter_says_how_far_it_has_searched(self):
-        for first in range(0, 21000, 7000):
-            self.batch([self.put_op("%05d" % i, b"") for i in range(first, first + 7000)])
-        self.batch([self.put_op("z/deep/Needle.txt", b"")])
-        self.open("#keys?prefix=" + self.prefix)
-        tab.type("[aria-label=Filter]", "needle")
-        tab.see("No match so far")
-        tab.see("20,000 keys searched; more follow")
-        tab.click("Next page")
-        self.wait_for(ROWS, ["z/deep/Needle.txt"])
-        self.assertNotIn("Delete", tab.text("main"))
-        tab.type("[aria-label=Filter]", "1234")
-        self.wait_for(ROWS, ["01234", "11234", *map(str, range(12340, 12350))])
 
     def test_deleting_a_folder_wants_its_prefix(self):
         self.batch([self.put_op(name, b"") for name in ("a", "a/1", "a/b/2", "a0")])
@@ -248,12 +235,11 @@ class Values(ConsoleCase):
         with open(path, "wb") as file:
             file.write(content)
         self.open()
-        for name, value in (("cr", b"a\r\nb"), ("bytes", b"\xff"), ("big", b"a" * (2 ** 20 + 1))):
+        for name, value in (("cr", b"a\r\n\n"), ("bytes", b"\xff"), ("big", b"a" * (2 ** 20 + 1))):
             self.put(self.key(name), value, "?ttl=86400")
             before = self.item(self.key(name))
             self.edit(self.key(name))
             tab.see("", "textarea:disabled")
-            tab.click("Save")
             tab.choose_file(path)
             self.save()
             self.assertEqual(self.get(self.key(name)), content)
@@ -407,9 +393,9 @@ class Tokens(ConsoleCase):
         tab.see("unknown", "dialog")
         self.sign_in("reader")
         tab.see("stored", "pre")
-        self.assertEqual(tab.texts("main .bar button"), ["Download"])
+        self.assertEqual(tab.texts("main .bar button"), ["Copy", "Download"])
         tab.go("#keys?prefix=shop/")
-        self.wait_for("main .button, main button", ["Count", "Follow"])
+        self.wait_for("main .button, main button:not(.copy)", ["Reverse", "Count", "Follow"])
         self.assertEqual(tab.run("[document.cookie, localStorage.length, sessionStorage.length, "
                                  "document.querySelectorAll('[type=password]').length]"),
                          ["", 0, 1, 0])
@@ -646,6 +632,10 @@ class Clusters(ConsoleCase):
         self.save()
         tab.go("#keys?prefix=x/")
         self.wait_for(ROWS, ["{bar}", "{foo}"])
+        tab.click("Reverse")
+        self.wait_for(ROWS, ["{foo}", "{bar}"])
+        tab.go("#keys?prefix=x/&reverse=true&after=" + percent(other))
+        self.wait_for(ROWS, ["{bar}"])
         tab.go("#value?key=" + percent(other))
         tab.see("far", "pre")
         tab.go("#keys?prefix=x/")

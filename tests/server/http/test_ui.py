@@ -52,8 +52,8 @@ class Files(Case):
 
     def test_they_stay_small(self):
         everything = b"".join(data for _, data in sources())
-        self.assertLessEqual(everything.count(b"\n"), 1800)
-        self.assertLessEqual(len(everything), 76000)
+        self.assertLessEqual(everything.count(b"\n"), 2350)
+        self.assertLessEqual(len(everything), 102000)
 
     def test_both_paths_of_the_page_lead_to_its_files(self):
         for page in ("/ui", "/ui/"):
