@@ -9,13 +9,13 @@ export const SLOTS = 16384;
 export const STATES = {
   ok: ["good", "Ready", "Reads and writes are served."],
   recovering: ["warn", "Starting", "Wait until it is ready."],
-  draining: ["warn", "Shutting down", "Requests in flight are being finished."],
+  draining: ["warn", "Shutting down", "The server is finishing its last requests."],
   damaged: ["warn", "Damaged", "See “The store is damaged” in troubleshooting.md."],
-  stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
+  stalled: ["bad", "Stalled", "Compaction cannot keep up. Check the disk and compaction_workers."],
   cut_off: ["bad", "No quorum", "See “Troubleshooting” in cluster.md."],
   failed: ["bad", "Store closed", "See “Replace a damaged store” in cluster.md."],
-  read_only: ["bad", "Read-only", "Look at the disk (dmesg), then restart varved."],
-  no_space: ["bad", "Disk full", "Delete keys or make room; writes resume by themselves."],
+  read_only: ["bad", "Read-only", "Check dmesg for disk errors, then restart varved."],
+  no_space: ["bad", "Disk full", "Delete keys or free disk space. Writes then resume."],
 };
 
 const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}. `;
@@ -32,11 +32,11 @@ function troubleOfNode({health, cluster, m}) {
   }
   if (m?.cluster_puts_refused) {
     return ["bad", "Puts are refused" + where, "A disk is nearly full, or too few nodes keep up. " +
-      "Delete keys, or start the other nodes; the server log says which."];
+      "The server log says which. Delete keys, or start the missing nodes."];
   }
   if (m?.disk_free_bytes < m?.disk_size_bytes / 10) {
     return ["warn", "Ready, with little disk space" + where,
-      `${size(m.disk_free_bytes)} are free. Delete keys or make room, before writes are refused.`];
+      `Only ${size(m.disk_free_bytes)} are free. Delete keys or free disk space soon.`];
   }
 }
 
@@ -46,11 +46,11 @@ function troubleOfGroups({cluster, map}) {
   if (!down?.length) return;
   const slots = map?.slots.filter(([, , owner]) => down.includes(owner))
     .reduce((sum, [first, last]) => sum + last + 1 - first, 0);
-  const step = `Start the nodes of ${down.join(", ")}, or look at their etcd.`;
+  const step = `Start the nodes of ${down.join(", ")}, or check their etcd.`;
   if (slots === 0) return ["warn", `Ready, without ${listed("group", down)}`, step];
   const keys = slots ? `About ${number((100 * slots) / SLOTS)} % of the keys` : "Some keys";
   const title = down.length > 1 ? `Groups ${down.join(", ")} are down` : `Group ${down} is down`;
-  return ["bad", title, `${keys} can be neither read nor written. ${step}`];
+  return ["bad", title, `${keys} cannot be read or written. ${step}`];
 }
 
 function troubleOfSlots({health}) {
@@ -66,7 +66,7 @@ function troubleOfPeers({cluster, nodes}) {
   const states = missing.map((peer) => `${peer.name} is ${peer.state}`).join(", ");
   const step = missing.some((peer) => peer.state === "silent")
     ? "Start varved there, or see “Replace a machine” in cluster.md."
-    : "If that lasts, its server log says why.";
+    : "If this continues, read that node's server log.";
   return ["warn", `Ready, without ${listed("node", missing.map((peer) => peer.name))}`,
     `Node ${states}. ${step}`];
 }
@@ -84,15 +84,16 @@ function troubleOfEtcd({cluster, nodes}) {
     (member) => ["down", "no_leader"].includes(member.state) && !isSilent(member));
   if (!down?.length) return;
   return ["warn", `Ready, without ${listed("etcd member", down.map(({name}) => name))}`,
-    "The server log of its machine says why."];
+    "To find out why, read the server log on that machine."];
 }
 
 function troubleOfSettings({cluster, nodes}) {
   const others = cluster && nodes.filter((peer) => peer.differs_in);
   if (!others?.length) return;
   const what = others.map((peer) => `from ${peer.name} in ${peer.differs_in.join(", ")}`);
-  return ["warn", "Ready, but the nodes differ", `Node ${cluster.node} differs ${what.join("; ")}` +
-    ". See “Keep the settings alike” in cluster.md."];
+  return ["warn", "Ready, but the nodes' settings differ",
+    `Node ${cluster.node} differs ${what.join("; ")}. ` +
+    "See “Keep the settings alike” in cluster.md."];
 }
 
 // `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.

@@ -62,7 +62,7 @@ function drawTraffic() {
   };
   const rate = (from, to) => (to.requests - from.requests) / (to.time - from.time);
   return card("Traffic", `over the last ${duration(last.time - first.time)}`, el("div.tiles",
-    tile("Requests a second", rate, number),
+    tile("Requests per second", rate, number),
     tile("Server errors", (from, to) => to.errors - from.errors, number),
     tile("HTTP latency, p50", (from, to) => quantile(0.5, from, to), latency),
     tile("HTTP latency, p99", (from, to) => quantile(0.99, from, to), latency)));
@@ -89,7 +89,7 @@ function timeUntilFull() {
   if (last.time - first.time < 60 || middle === last) return "measuring…";
   const rate = (from, to) => Math.max(from.free - to.free, 0) / (to.time - from.time);
   const seconds = last.free && last.free / Math.min(rate(first, middle), rate(middle, last));
-  if (seconds > 365 * 86400) return "not in a year";
+  if (seconds > 365 * 86400) return "in over a year";
   return seconds < 86400 ? badge("warn", `in ${duration(seconds)}`) : `in ${duration(seconds)}`;
 }
 
@@ -100,7 +100,8 @@ function drawDisk(m) {
   return card("Disk", size(whole),
     gauge(["own", used / whole], ["other", (whole - free - used) / whole]),
     facts(["This store", size(used)],
-      ["Live data", `about ${size(m.live_bytes_estimate)} of ${size(m.table_bytes)} in tables`],
+      ["Table files", size(m.table_bytes)],
+      ["Live data in them", `about ${size(m.live_bytes_estimate)}`],
       ["Free", free < whole / 10 ? badge("warn", size(free)) : size(free)],
       ["Full at this rate", timeUntilFull()],
       ["Last backup", ago(m.last_backup_timestamp_seconds)],
@@ -110,13 +111,13 @@ function drawDisk(m) {
 function drawWrites(m, {status}) {
   if (status === "stalled") return badge("bad", "stalled");
   if (status === "no_space" || (status === "ok" && m.cluster_puts_refused)) {
-    return badge("bad", "only deletes");
+    return badge("bad", "only deletes work");
   }
   if (["cut_off", "failed", "read_only", "recovering"].includes(status)) {
     return badge("bad", "refused");
   }
   const stall = ["slowed", "stopped"].find((state) => m[`write_stall{state="${state}"}`]);
-  return stall ? badge("warn", stall) : "flowing";
+  return stall ? badge("warn", stall) : "accepted";
 }
 
 const CENTURY_S = 100 * 365 * 86400;
@@ -131,7 +132,7 @@ function drawWork(m, health) {
     ["Write stalls", number(m.stalls_total)],
     ["Compaction debt", `${number(100 * m.debt_ratio)} %`],
     ["Connections", number(m.http_connections)],
-    ["Followers", number(m.changes_followers)],
+    ["Change subscribers", number(m.changes_followers)],
     left < CENTURY_S && ["Certificate", left < 14 * 86400 ? badge("warn", expiry) : expiry]));
 }
 
@@ -142,7 +143,7 @@ function drawStore(m, health) {
       ["bytes", "entries", "tables"].map((name) => m[`level_${name}{level="${level}"}`]);
     if (tables) levels.push({level, bytes, entries, tables});
   }
-  const note = levels.length ? "compaction moves data into ever deeper levels"
+  const note = levels.length ? "compaction moves older data to deeper levels"
     : "no table files yet; writes are in memory and in the WAL";
   const memory = {bytes: m.memtable_entries && m.memtable_bytes, entries: m.memtable_entries};
   return el("div.store", card("Layers", note, drawLayers(memory, levels)), drawDisk(m),
@@ -181,7 +182,8 @@ function drawNodes({cluster, node, can_lose: canLose, etcd}, nodes) {
   const newest = Math.max(...nodes.map((peer) => peer.version));
   const ready = nodes.filter((peer) => peer.state === "ready").length;
   const note = `${ready} of ${plural(nodes.length, "node")} ready; ` +
-    `it can lose ${plural(canLose, "machine")}`;
+    (canLose ? `it survives the loss of ${plural(canLose, "machine")}`
+      : "it cannot survive the loss of a machine");
   const titles = ["Node", "State", "Address", "Behind", "Seen", "Version", "etcd"];
   return card(`Cluster ${cluster}`, note,
     table("nodes", titles, nodes.map((peer) => row(
@@ -223,8 +225,8 @@ export async function showStatus(main, view, signal) {
       error.body?.status in STATES ? error.body : Promise.reject(error));
     if (!may("read") || session.prefix) {
       fill(head, drawHeadline(findTroubles({health})));
-      return fill(body, el("p.notice", "Figures need a token that may read all keys. ",
-        "So does the state of other nodes and groups."));
+      return fill(body, el("p.notice", "To see statistics, and the state of other nodes and ",
+        "groups, sign in with a token that may read all keys."));
     }
     const text = await (await get("metrics")).text();
     const m = readMetrics(text);

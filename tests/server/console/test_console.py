@@ -423,7 +423,7 @@ class Tokens(ConsoleCase):
         tab.click("Start")
         tab.see("Following")
         tab.click("Status")
-        tab.see("Figures need")
+        tab.see("To see statistics")
         self.assertIn("Ready", tab.text("h1"))
         self.assertFalse([url for _, url in tab.requests if "/metrics" in url])
 
@@ -534,7 +534,7 @@ class Status(ConsoleCase):
         self.assertIn("Ready", tab.text("h1"))
         self.assertIn(self.request("GET", "/version").json()["version"], tab.text(".state"))
         self.assertNotRegex(tab.text("main"), "NaN|undefined|null|Infinity")
-        self.assertRegex(tab.text("main"), r"Live data\s*about \d+ B of \d+ B in tables")
+        self.assertRegex(tab.text("main"), r"Table files\d+ BLive data in themabout \d+ B")
         history = self.request("GET", "/changes?wait=0").json()["history"]
         self.request("POST", "/offsite?history=%s&age_ms=%d" % (history, 3 * 86400 * 1000 + 60000))
         tab.until(r"/Offsite backup\s*3 d/.test(document.querySelector('main').innerText)")
@@ -577,7 +577,7 @@ class Status(ConsoleCase):
         self.assertEqual(titles, ["Slots are disputed", "Groups y, z are down",
                                   "Ready, with little disk space on node a",
                                   "Ready, without node b", "Ready, without etcd member a",
-                                  "Ready, but the nodes differ"])
+                                  "Ready, but the nodes' settings differ"])
 
     def test_traffic_is_the_difference_of_samples(self):
         """The page gets metrics whose counts are known."""
@@ -664,7 +664,7 @@ class Clusters(ConsoleCase):
         self.sign_in_at(self.daemon)
         tab.see("No quorum on node n0", "h1.bad")
         self.assertIn("refused", tab.texts("dd"))
-        self.assertNotIn("flowing", tab.text("main"))
+        self.assertNotIn("accepted", tab.texts("dd"))
 
 
 class Surroundings(ConsoleCase):
