@@ -108,6 +108,20 @@ const commands = {
   use_last_transaction: ([name, ...args]) => invoke(lastTx, name, args, {}),
   get_at_once: ([keys]) => db.transaction((tx) => Promise.all(keys.map((key) => tx.get(key)))),
   forget_await: ([key]) => db.transaction((tx) => tx.put(key, tx.get(key) ? "found" : "absent")),
+  /** The helper's key has been fetched before, so no request is under way at the end. */
+  forget_helper: ([key]) => db.transaction(async (tx) => {
+    async function credit() {
+      for (let reads = 0; reads < 20; reads++) await tx.get(key); // outlasts a few microtasks
+      tx.put(key, "credit");
+    }
+
+    await tx.get(key);
+    tx.put(key, "debit");
+    credit().catch(() => {}); // an unhandled rejection would end the process
+  }),
+  pass_generator: ([key, isAsync]) => db.transaction(isAsync
+    ? async function* (tx) { yield tx.put(key, ""); }
+    : function* (tx) { yield tx.put(key, ""); }),
   async mirror([prefix]) {
     const onChange = (mirror) => seen = { stale: mirror.stale, keys: [...mirror.keys()].sort() };
     copy = await db.mirror(prefix, { onChange, signal: ending.signal });

@@ -166,7 +166,7 @@ class Tasks(Case):
 
         async def scenario(db):
             await db.transaction(lambda tx: tx.put(self.prefix, "v"))
-            with self.assertRaisesRegex(TypeError, "without awaiting a get"):
+            with self.assertRaisesRegex(TypeError, "without awaiting"):
                 await db.transaction(lacks_await)
 
             self.assertEqual((await db.get(self.prefix)).text, "v")
@@ -174,6 +174,32 @@ class Tasks(Case):
 
         self.run_with_client(scenario)
         gc.collect()  # so that Python warns of the get now, and not in a later test
+
+    def test_a_transaction_that_leaves_work_for_later_writes_nothing(self):
+        async def credit(tx):
+            await tx.get(self.prefix + "credit")
+            tx.put(self.prefix + "credit", "30")
+
+        async def forgets_a_task(tx):
+            tx.put(self.prefix + "debit", "30")
+            tasks.append(asyncio.create_task(credit(tx)))
+
+        async def returns_a_coroutine(tx):
+            return credit(tx)
+
+        async def is_a_generator(tx):
+            yield await credit(tx)
+
+        async def scenario(db):
+            for fn in forgets_a_task, returns_a_coroutine, is_a_generator:
+                with self.assertRaises(TypeError, msg=fn.__name__):
+                    await db.transaction(fn)
+
+            self.assertIsInstance(tasks[0].exception(), RuntimeError)
+            self.assertEqual(await db.count(self.prefix), 0)
+
+        tasks = []
+        self.run_with_client(scenario)
 
     @pytest.mark.gate
     def test_mirrors_and_locks_with_and_without_a_block(self):

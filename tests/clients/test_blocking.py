@@ -77,6 +77,12 @@ class PythonObjects(BlockingCase):
 
         self.assertRaisesRegex(TypeError, "varve.aio", self.db.transaction, overwrite)
 
+    def test_a_transaction_refuses_a_generator_that_nobody_would_run(self):
+        def overwrite(tx):
+            yield tx.put("k", "new")
+
+        self.assertRaisesRegex(TypeError, "generator", self.db.transaction, overwrite)
+
     def test_update_gives_up_on_a_key_that_keeps_changing(self):
         def change(_):
             self.db.put("k", "other")

@@ -77,6 +77,17 @@ class Differences:
         # This is less than the ten seconds after which Node gives up connecting by itself.
         self.assert_write_passes_over("http://%s:%d" % silent.getsockname(), timeout=6)
 
+    def test_a_transaction_that_leaves_work_for_later_writes_nothing(self):
+        self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)
+
+        with self.assertRaisesRegex(Failure, "without awaiting"):
+            self.call("forget_helper", self.prefix)
+        for is_async in False, True:
+            with self.assertRaisesRegex(Failure, "generator"):
+                self.call("pass_generator", self.prefix, is_async)
+
+        self.assertIsNone(self.call("get", self.prefix))
+
     def test_an_exception_in_the_callback_of_a_mirror_is_logged_and_ends_nothing(self):
         for is_async in False, True:
             self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)

@@ -17,7 +17,7 @@ import { RefusedError } from "./errors.js";
 import { Folder, Item } from "./item.js";
 import { acquire, hold } from "./lock.js";
 import { Mirror } from "./mirror.js";
-import { runTransaction, Transaction } from "./transaction.js";
+import { runTransaction } from "./transaction.js";
 import { Transport } from "./transport.js";
 import { Turns } from "./turns.js";
 import { watch } from "./watch.js";
@@ -26,7 +26,7 @@ import { watch } from "./watch.js";
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Lock, LockOptions } from "./lock.js" */
 /** @import { MirrorOptions } from "./mirror.js" */
-/** @import { Attempt } from "./transaction.js" */
+/** @import { Attempt, Transaction } from "./transaction.js" */
 /** @import { Request } from "./transport.js" */
 /** @import { WatchOptions } from "./watch.js" */
 
@@ -242,7 +242,7 @@ export class Client {
   async transaction(fn, options = {}) {
     const { timeoutMs, signal } = checkOptions(options, "timeoutMs", "signal");
     const limits = { deadline: performance.now() + this.#chooseTimeout(timeoutMs), signal };
-    const call = (/** @type {Attempt} */ attempt) => fn(new Transaction(attempt));
+    const call = (/** @type {Attempt} */ attempt) => attempt.callToCompletion(fn);
     return (await runTransaction(this.#transport, call, limits)).result;
   }
 

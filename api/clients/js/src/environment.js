@@ -83,6 +83,19 @@ export function sendOnce(body = "") {
   return { body: new ReadableStream({ pull }, { highWaterMark: 0 }), duplex: "half" };
 }
 
+/**
+ * Resolves when all promises that wait for no timer and no I/O have run. It uses a message, because
+ * a timer takes at least a millisecond, and far longer in a hidden tab.
+ */
+export async function nextTask() {
+  const { port1, port2 } = new MessageChannel();
+  await new Promise((resolve) => {
+    port1.onmessage = resolve;
+    port2.postMessage(null);
+  });
+  port1.close();
+}
+
 /** Returns host and process, for the value of a lock. */
 export async function describeProcess() {
   if (IS_BROWSER) return `${globalThis.location?.hostname}:browser`;

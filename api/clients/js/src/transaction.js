@@ -6,7 +6,7 @@
 
 import { batchRequest } from "./batch.js";
 import { checkOptions, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
-import { IS_BROWSER } from "./environment.js";
+import { IS_BROWSER, nextTask } from "./environment.js";
 import { ConflictError, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
 import { backoff, sleep } from "./transport.js";
@@ -81,6 +81,7 @@ export class Attempt {
   /** The last operation on each key. @type {Map<string, Record<string, any>>} */
   #writes = new Map();
   #hasEnded = false;
+  #wasUsedAfterEnd = false;
 
   /**
    * @param {Transport} transport
@@ -109,6 +110,27 @@ export class Attempt {
   }
 
   /**
+   * Calls the user's function, and rejects if that has left work for later. A function that lacks
+   * an `await` would otherwise commit only a part of its writes.
+   * @template T
+   * @param {(tx: Transaction) => T | Promise<T>} fn
+   */
+  async callToCompletion(fn) {
+    const result = await fn(new Transaction(this));
+    if (/Generator$/.test(Object(result)[Symbol.toStringTag])) {
+      throw new TypeError("The transaction's function has returned a generator, which has not run");
+    }
+
+    this.#hasEnded = true;
+    const isFetching = this.#checks.length < this.#fetches.size;
+    await nextTask(); // a helper that nobody awaits shows itself by its next use of the transaction
+    if (isFetching || this.#wasUsedAfterEnd) {
+      throw new TypeError("The transaction's function has returned without awaiting all its work");
+    }
+    return result;
+  }
+
+  /**
    * Calls `fn`, and commits. Resolves to the failure of a check, or else to the result of `fn` and
    * the revision. Rejects with the error of `fn` only if the checks hold.
    * @template T
@@ -118,11 +140,6 @@ export class Attempt {
     let result;
     try {
       result = await fn(this);
-
-      // A function that lacks an `await` must not commit only a part of its work.
-      if (this.#checks.length < this.#fetches.size) {
-        throw new TypeError("The transaction's function has returned without awaiting a get");
-      }
     } catch (error) {
       // The error may come from values that never existed together.
       this.#writes.clear();
@@ -171,7 +188,9 @@ export class Attempt {
   }
 
   #requireOpen() {
-    if (this.#hasEnded) throw new TypeError("A transaction works only until its function ends");
+    if (!this.#hasEnded) return;
+    this.#wasUsedAfterEnd = true;
+    throw new TypeError("A transaction works only until its function ends");
   }
 }
 

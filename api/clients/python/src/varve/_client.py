@@ -164,11 +164,7 @@ class Client:
         """
 
         async def call(tx: Transaction) -> T:
-            result = fn(tx)
-            if inspect.iscoroutine(result):  # it has not run, so nothing would be committed
-                result.close()
-                raise TypeError("fn must be a plain function; for async def, use varve.aio")
-            return result
+            return fn(tx)
 
         return run(self._store.transaction(Transaction, call, timeout))
 

@@ -7,6 +7,7 @@ exactly what the store held at the time of that batch, which makes the transacti
 
 from __future__ import annotations
 
+import inspect
 import math
 import time
 from collections.abc import Awaitable, Callable
@@ -30,6 +31,7 @@ class TransactionBase:
         self._reads: dict[bytes, Any] = {}  # the server's document, or None for an absent key
         self._writes: dict[bytes, dict[str, Any]] = {}  # the last operation on each key
         self._has_ended = False
+        self._was_used_after_end = False
 
     def put(self, key: Key, value: Value, *, ttl: Duration | None = None) -> None:
         """Write a key at the commit. Without `ttl` it never expires, even if it did before."""
@@ -84,6 +86,7 @@ class TransactionBase:
 
     def _require_open(self) -> None:
         if self._has_ended:
+            self._was_used_after_end = True
             raise RuntimeError("a transaction works only until its function ends")
 
 
@@ -127,6 +130,14 @@ async def run_transaction(
 async def _call_once(fn: Callable[[Tx], Awaitable[T]], tx: Tx) -> T:
     """Calls `fn`, and then refuses further use of `tx`, whose writes would be lost in silence."""
     try:
-        return await fn(tx)
+        result = await fn(tx)
     finally:
         tx._has_ended = True
+
+    # The code of these has not run yet, so the commit would lack its writes.
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("fn has returned a coroutine; await it, in an async def with varve.aio")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("fn has returned a generator, which has not run; return a list instead")
+    return result

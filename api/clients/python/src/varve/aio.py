@@ -149,7 +149,7 @@ class Client:
         async def call(tx: Transaction) -> Any:
             returned = fn(tx)
             result = await returned if isinstance(returned, Awaitable) else returned
-            tx._require_finished_gets()
+            await tx._require_finished_work()
             return result
 
         return await self._store.transaction(Transaction, call, timeout)
@@ -379,13 +379,17 @@ class Transaction(TransactionBase):
 
     def get(self, key: Key) -> Coroutine[Any, Any, Item | None]:
         """Return the item, or None if there is no such key. Each key is fetched only once."""
+        self._require_open()
         self._gets.append(self._get(key))
         return self._gets[-1]
 
-    def _require_finished_gets(self) -> None:
+    async def _require_finished_work(self) -> None:
         """Keeps a function that lacks an `await` from committing only a part of its work."""
-        if any(inspect.getcoroutinestate(get) != inspect.CORO_CLOSED for get in self._gets):
-            raise TypeError("the transaction's function has returned without awaiting a get")
+        self._has_ended = True
+        is_getting = any(inspect.getcoroutinestate(g) != inspect.CORO_CLOSED for g in self._gets)
+        await asyncio.sleep(0)  # a task that nobody awaits shows itself by using the transaction
+        if is_getting or self._was_used_after_end:
+            raise TypeError("the transaction's function has returned without awaiting all its work")
 
 
 class Lock:
