@@ -172,7 +172,10 @@ class PythonDriver:
             if name not in ("once", "each_time"):
                 return invoke(tx, name, args, options)
             if name == "each_time" or self.attempt_count == 1:
-                self.call(*args, **options)
+                try:
+                    self.call(*args, **options)
+                except Failure as failure:  # the transaction must see the client's own exception
+                    raise failure.__cause__ from None
             return None
 
         def attempt(tx):

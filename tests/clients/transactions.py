@@ -127,6 +127,16 @@ class TransactionScenarios:
         if self.Driver is not ChromiumDriver:  # it sends again by itself, as the README warns
             self.assertEqual(proxy.lost, 1)
 
+    def test_an_unknown_outcome_inside_the_function_is_reported_despite_a_conflict(self):
+        proxy = self.lossy()
+        proxy.lose_next(b"PUT /kv", 100)  # more than a browser repeats by itself
+
+        # The put takes effect, so the check of the key would fail.
+        self.fails("OutcomeUnknown", "transaction", [op("get", self.p + "k"),
+                                                     op("once", "put", self.p + "k", "v")])
+
+        self.assertEqual((self.call("attempts"), self.value("k")), (1, "v"))
+
     def test_checks_without_a_response_are_sent_again(self):
         proxy = self.lossy()
         proxy.lose_next(b"POST /kv/batch", 3)  # more than a runtime repeats by itself

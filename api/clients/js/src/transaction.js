@@ -141,6 +141,11 @@ export class Attempt {
     try {
       result = await fn(this);
     } catch (error) {
+      this.#hasEnded = true;
+
+      // Another attempt would repeat the write that `fn` has made by itself.
+      if (error instanceof OutcomeUnknownError) throw error;
+
       // The error may come from values that never existed together.
       this.#writes.clear();
       const outcome = await this.#commit();
@@ -166,7 +171,6 @@ export class Attempt {
 
   /** Sends the checks and the writes. Resolves to the revision, or to the failure of a check. */
   async #commit() {
-    this.#hasEnded = true;
     const lines = [...this.#checks, ...this.#writes.values()].map((op) => JSON.stringify(op));
     if (lines.length === 0) return 0;
 

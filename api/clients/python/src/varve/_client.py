@@ -149,6 +149,9 @@ class Client:
         exception reaches you only if all that it has read was true at one time. If it raises,
         nothing is written.
 
+        Calls on the client inside `fn`, also nested transactions, are not part of the transaction,
+        and are repeated with `fn`. If one raises OutcomeUnknown, that is passed on at once.
+
         There are no ranges inside a transaction, because a batch can check only single keys. It
         would not notice a key that somebody adds to the range. Keep such a list in one key, or
         let all who change the range also write one key that you read.

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from ._batch import batch_request
-from ._errors import Conflict, Unavailable
+from ._errors import Conflict, OutcomeUnknown, Unavailable
 from ._models import Duration, Item, Key, Value, decode_item, encode_key, encode_ttl, encode_value
 from ._models import expiry_ms, to_bytes, to_json
 from ._transport import T, Transport, backoff
@@ -108,6 +108,8 @@ async def run_transaction(
         tx = kind(transport, deadline)
         try:
             result = await _call_once(fn, tx)
+        except OutcomeUnknown:
+            raise  # of a write that `fn` has made by itself, which another attempt would repeat
         except Exception:
             # The exception may come from values that never existed together. So it counts only if
             # the checks hold.

@@ -140,7 +140,8 @@ class Client:
 
         `fn` is an `async def`, or a plain function if it only writes. After a conflict it is called
         again. There are no ranges inside, because the commit can check only single keys, and would
-        not notice a key that somebody adds to a range.
+        not notice a key that somebody adds to a range. Calls on the client inside `fn`, also nested
+        transactions, are not part of the transaction, and are repeated with `fn`.
 
         If the task is cancelled while `fn` runs, nothing is written. If it is cancelled during the
         commit, that may or may not happen.
