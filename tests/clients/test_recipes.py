@@ -253,6 +253,18 @@ class Applications(RecipeCase):
         self.assertEqual(bank.total("ada"), 200)  # each of the two ids deposits 100
         self.assertIsNotNone(bank.db.get("bank/done/deposit-18").expires_at)
 
+    def test_curl_repeats_a_batch_with_a_marker_after_a_503_with_a_body(self):
+        require_program("curl")
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+        bank = self.load("A transfer between two balances", "bank")
+        command = self.recipe("A write that is safe to repeat", "bank")[1]
+        proxy.refuse_next(b"POST /kv/batch")
+
+        printed = self.shell(command.replace(self.env["VARVE_URL"], proxy.url))
+
+        self.assertEqual((printed, proxy.marks_to_refuse), ("200\n", []))
+        self.assertEqual(bank.total("ada"), 100)  # the recipe's deposit
+
     def test_job_queue(self):
         """The first worker dies in the middle of a job."""
         program = self.recipe("A job queue", "jobs")[0].replace("ttl=15", "ttl=2")
