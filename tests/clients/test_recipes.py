@@ -239,6 +239,16 @@ class Applications(RecipeCase):
         self.assertEqual((proxy.lost, bank.total("grace")), (1, 30))
         self.assertIsNotNone(bank.db.get("bank/done/order-17").expires_at)
 
+    def test_no_marker_is_written_for_a_function_that_nobody_would_await(self):
+        async def pay(tx):
+            tx.put("bank/paid", "")
+
+        recipe = self.load("A write that is safe to repeat", "bank")
+
+        self.assertRaises(TypeError, recipe.run_once, "order-17", pay)
+
+        self.assertEqual(list(recipe.db.keys("bank/")), [])
+
     def test_a_batch_with_a_marker_happens_once_although_curl_repeats_it(self):
         require_program("curl")
         proxy = self.enterContext(LossyProxy(self.daemon.port))
