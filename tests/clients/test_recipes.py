@@ -197,6 +197,13 @@ class Applications(RecipeCase):
         self.assertRaisesRegex(ValueError, "another user", recipe.save_user, "3", {"email": "new"})
         self.assertEqual(list(recipe.db.keys("users/")), ["users/by-email/new", "users/by-id/1"])
 
+    def test_the_id_of_a_user_may_be_a_number(self):
+        recipe = self.load("A secondary index", "users")
+
+        recipe.save_user(42, {"email": "ada"})
+
+        self.assertEqual(recipe.find_user("ada"), {"email": "ada"})
+
     def test_an_index_stays_exact_while_users_compete_for_addresses(self):
         def change_and_find(_):
             email = random.choice("abcd")
@@ -225,6 +232,14 @@ class Applications(RecipeCase):
         self.assertCountEqual([type(transfer.exception()) for transfer in transfers],
                               [type(None)] * 3 + [ValueError] * 5)
         self.assertEqual((recipe.total("ada"), recipe.total("ada", "grace")), (10, 100))
+
+    def test_a_transfer_refuses_a_fraction(self):
+        recipe = self.load("A transfer between two balances", "bank")
+        recipe.db.put("bank/balances/ada", "100")
+
+        self.assertRaises(TypeError, recipe.transfer, "ada", "grace", 0.5)
+
+        self.assertEqual(recipe.total("ada"), 100)
 
     def test_a_write_with_a_marker_happens_once_although_its_response_is_lost(self):
         proxy = self.enterContext(LossyProxy(self.daemon.port))
