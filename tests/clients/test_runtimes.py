@@ -106,6 +106,18 @@ class Differences:
 class NodeDifferences(Differences, Case):
     Driver = NodeDriver
 
+    def test_many_gets_of_a_transaction_share_its_signal_without_a_warning(self):
+        # Node warns from the eleventh listener on. Before 20.16 the client cannot prevent that.
+        script = """import { connect } from "%s";
+            const getAll = (tx) => Promise.all([..."abcdefghijk"].map((key) => tx.get(key)));
+            const signal = process.getBuiltinModule && new AbortController().signal;
+            await connect("%s").transaction(getAll, { signal });""" % (CLIENT, self.url)
+
+        done = subprocess.run(["node", "--input-type=module"], input=script, env=clean_env({}),
+                              capture_output=True, text=True, timeout=WAIT_TIMEOUT_S, check=True)
+
+        self.assertNotIn("MaxListenersExceededWarning", done.stderr)
+
 
 @pytest.mark.gate
 class DenoDifferences(Differences, Case):

@@ -6,7 +6,7 @@
 
 import { batchRequest } from "./batch.js";
 import { checkOptions, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
-import { IS_BROWSER, nextTask } from "./environment.js";
+import { allowManyListeners, IS_BROWSER, nextTask } from "./environment.js";
 import { ConflictError, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
 import { backoff, sleep } from "./transport.js";
@@ -217,6 +217,7 @@ function itemAfter(op) {
  * @param {Limits} limits
  */
 export async function runTransaction(transport, fn, limits) {
+  allowManyListeners(limits.signal);
   const nextPauseMs = backoff();
   while (true) {
     limits.signal?.throwIfAborted();
