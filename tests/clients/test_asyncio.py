@@ -224,6 +224,44 @@ class Tasks(Case):
 
         self.run_with_client(scenario)
 
+    def test_a_mirror_continues_after_its_callback_has_awaited_a_cancelled_task(self):
+        async def stop_a_worker(mirror):
+            sizes.put_nowait(len(mirror))
+            worker = asyncio.create_task(asyncio.Event().wait())
+            worker.cancel()
+            await worker
+
+        async def scenario(db):
+            async with db.mirror(self.prefix, on_change=stop_a_worker):
+                await db.put(self.prefix, "v")
+                await db.delete(self.prefix)
+
+                self.assertEqual([await sizes.get() for _ in range(3)], [0, 1, 0])
+
+        sizes = asyncio.Queue()
+        with self.assertLogs("varve", "ERROR"):
+            self.run_with_client(scenario)
+
+    def test_a_mirror_whose_own_task_is_cancelled_in_its_callback_stops_with_an_error(self):
+        async def block_on_a_key(mirror):
+            if mirror:
+                tasks.put_nowait(asyncio.current_task())
+                await asyncio.Event().wait()
+
+        async def scenario(db):
+            async with db.mirror(self.prefix, on_change=block_on_a_key) as mirror:
+                await db.put(self.prefix, "v")
+                follower = await tasks.get()
+
+                follower.cancel()
+                await asyncio.wait([follower])
+
+                self.assertIn("has stopped", str(mirror.error))
+            await db.delete(self.prefix)
+
+        tasks = asyncio.Queue()
+        self.run_with_client(scenario)
+
     def test_closing_the_client_ends_its_tasks(self):
         async def main():
             async with self.connect() as db:

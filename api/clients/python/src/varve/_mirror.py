@@ -124,6 +124,7 @@ class MirrorBase(Mapping[str, Item]):
         finally:
             if self._is_open():  # such as when the event loop ends
                 _log.warning("the mirror of %r has stopped without being closed", self._prefix)
+                self.error = VarveError("the mirror has stopped without being closed")
             self._is_stopped = True
             self._subscription.close()
 

@@ -351,9 +351,20 @@ class Mirror(MirrorBase):
     async def _call_on_change(self) -> None:
         async with self._callback_mutex:
             if self._on_change is not None and self._is_open():
-                result = self._on_change(self)
-                if isinstance(result, Coroutine):
-                    await result
+                try:
+                    result = self._on_change(self)
+                    if isinstance(result, Coroutine):
+                        await result
+                except asyncio.CancelledError as error:
+                    if _may_be_cancelling():
+                        raise
+                    raise RuntimeError("on_change has awaited something cancelled") from error
+
+
+def _may_be_cancelling() -> bool:
+    """Returns whether somebody has cancelled the current task. Python 3.10 cannot rule that out."""
+    cancelling = getattr(asyncio.current_task(), "cancelling", None)
+    return cancelling is None or cancelling() > 0
 
 
 class Batch(BatchBase):
