@@ -2,12 +2,21 @@
 // and not by a cursor, so that it can also be found from the other direction.
 
 import {bytesOf, json, readItem, request} from "./api.js";
+import {decodeKey, toBytes} from "./text.js";
 
 export const PAGE_KEYS = 100;
 const SEARCH_STEP_KEYS = 1000; // the most that the server sends at once
 
 export const nameOf = (item) => bytesOf(item, "key") || bytesOf(item, "prefix");
-const lowerCase = (key) => key.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
+
+// In a key that is not UTF-8, only the bytes of ASCII are known to be letters.
+function upperCase(key) {
+  const text = decodeKey(key);
+  return text ? toBytes(text.toUpperCase()) : key.replace(/[a-z]/g, (c) => c.toUpperCase());
+}
+
+// The first test finds bytes that are text in only one of the two, and so change in only one.
+const contains = (name, part) => name.includes(part) || upperCase(name).includes(upperCase(part));
 
 // A filter looks into all folders, so it has no delimiter.
 function readRange({prefix, by, has, reverse, after}, limit, signal) {
@@ -56,8 +65,7 @@ export class Listing {
     const limit = has ? SEARCH_STEP_KEYS : PAGE_KEYS + 1;
     const {items, truncated} = await readRange({...this.#view, after: this.#lastRead}, limit,
       signal);
-    const wanted = lowerCase(has ?? "");
-    this.#items.push(...items.filter((item) => lowerCase(nameOf(item)).includes(wanted)));
+    this.#items.push(...items.filter((item) => contains(nameOf(item), has ?? "")));
     this.searched += items.length;
     this.#isAtEnd = !truncated;
     if (truncated) this.#lastRead = nameOf(items.at(-1));

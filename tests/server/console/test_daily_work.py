@@ -457,6 +457,15 @@ class Filter(LargeStoreCase):
 
         self.wait_for(ROWS, ["user/299/name", "user/199/name", "user/099/name"])
 
+    def test_it_ignores_the_case_of_letters_beyond_ascii(self):
+        for name in "Übung".encode(), "übung".encode() + b"\xff", b"Ubung":
+            self.put(self.key("f/") + name, b"")
+        self.open("#keys?prefix=" + percent(self.key("f/")))
+
+        tab.type(FILTER, "übung")
+
+        self.wait_for(ROWS, ["Übung", r"übung\xff"])
+
     def test_deleting_a_match_returns_to_the_others_without_a_new_search(self):
         self.restore_afterwards(b"order/69999")
         tab.look(height=400)  # so that 19 matches need scrolling
