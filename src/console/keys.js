@@ -4,7 +4,7 @@ import {bytesOf, json, may, request} from "./api.js";
 import {copyKeyButton} from "./clipboard.js";
 import {Listing, findPreviousPage, nameOf} from "./listing.js";
 import {$, action, address, ask, button, changed, el, empty, expiry, fill, keyInput, keyLink,
-  report, row, table} from "./page.js";
+  readAddress, report, row, table} from "./page.js";
 import {crumbs, placeAt, rememberPlace} from "./places.js";
 import {showPreviews} from "./preview.js";
 import {startSearch} from "./search.js";
@@ -186,6 +186,8 @@ export async function showKeys(main, {prefix, by, has, reverse, after}, signal) 
   function notePlace() {
     // The user has left before the list could return to their place, so that place still holds.
     if (awaitedPlace && !opened) return;
+    // The browser's Forward opens a key without a click. The address is already that key's.
+    opened ??= readAddress()[1].key;
     const matches = has && opened ? listing : undefined;
     rememberPlace(shownAt, {prefix, by, scroll: scrollY, opened, listing: matches});
   }

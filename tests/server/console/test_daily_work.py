@@ -480,6 +480,22 @@ class Filter(LargeStoreCase):
         self.expect_place(others, "79999", scroll)
         self.assertEqual((self.field(FILTER), tab.run("steps.length")), ("9999", 100))
 
+    def test_going_back_and_forth_between_a_match_and_the_list_needs_no_new_search(self):
+        self.open_with_slow_searches(allowed=200)  # enough for two searches
+        tab.type(FILTER, "9999")
+        tab.see("100,000 keys searched")
+        self.open_row("69999")
+
+        tab.see("69999", "pre")
+        tab.run("history.back()")
+        tab.see("100,000 keys searched")
+        tab.run("history.forward()")
+        tab.see("69999", "pre")
+        tab.run("history.back()")
+
+        tab.see("100,000 keys searched")
+        self.assertEqual(tab.run("steps.length"), 100)
+
     def test_a_failure_stops_it_and_is_not_taken_for_the_end(self):
         self.open_with_slow_searches(allowed=2)
         tab.type(FILTER, "03333")
