@@ -26,7 +26,8 @@ function search() {
   const keysTab = $("nav [href='#keys']");
   if (!keysTab || $(".draft, .token")) return;
   addEventListener("hashchange", focusSearch, {once: true});
-  keysTab.click();
+  // A key's screen leads back to the list from which the key was opened.
+  ($("main .back") ?? keysTab).click();
 }
 
 // Uses the screen's control if it has one. Otherwise it clears the filter, or leaves the field.

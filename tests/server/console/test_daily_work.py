@@ -639,6 +639,16 @@ class Shortcuts(LargeStoreCase):
                 tab.until("document.activeElement.ariaLabel == 'Filter'")
                 self.assertEqual(self.field(FILTER), "")
 
+    def test_slash_leads_from_a_key_to_the_list_from_which_it_was_opened(self):
+        self.open(Place.MIDDLE)
+        self.open_row("50060")
+        tab.see("50060", "pre")
+
+        tab.press("/")
+
+        self.wait_for(ROWS, Place.MIDDLE_ROWS)
+        self.assertEqual(self.focused(), "Filter")
+
     def test_slash_is_an_ordinary_character_while_somebody_types(self):
         self.open("#keys")
         tab.type("[aria-label=Prefix]", "order")
