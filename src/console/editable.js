@@ -21,6 +21,12 @@ const hasOneLine = (text) => !text.trim().includes("\n");
 const joinLines = (json, gap) =>
   json.replace(STRING_OR_SPACE, (_, string, mark) => string ?? (mark ? mark + gap : ""));
 
+// Returns the `gap` of a text's style, which its first colon or comma outside of strings decides.
+function findGap(json) {
+  const first = [...json.matchAll(STRING_OR_SPACE)].find(([, , mark]) => mark);
+  return first?.[0].length > 1 ? " " : "";
+}
+
 // Prepares a text for a textarea, which knows only LF as the end of a line. Returns undefined if
 // an edit would alter the other lines. Otherwise the result has:
 //
@@ -47,8 +53,7 @@ export function makeEditable(stored) {
   function toValue(edited, onOneLine) {
     if (edited === shown && onOneLine === isOneLineJson) return stored;
     if (onOneLine && !hasOneLine(edited) && isJson(edited)) {
-      const gap = joinLines(text, "") === text.trim() ? "" : " ";
-      edited = changeInside(edited, (json) => joinLines(json, gap));
+      edited = changeInside(edited, (json) => joinLines(json, findGap(text)));
     }
     return bom + edited.replaceAll("\n", lineEnd ?? "\n");
   }

@@ -162,6 +162,15 @@ class Editor(LargeStoreCase):
 
                 self.assertEqual(self.get(key), value.replace(b"7", b"8"))
 
+    def test_a_stray_space_does_not_spread_through_compact_json(self):
+        self.open()
+        key = self.edit_value(b'{"a, b: c":7,"x":[ ],"y": 1}')
+
+        self.replace_in_editor("7", "8")
+        self.save()
+
+        self.assertEqual(self.get(key), b'{"a, b: c":8,"x":[],"y":1}')
+
     def test_json_can_be_saved_as_it_is_shown(self):
         self.open()
         key = self.edit_value(COMPACT)
