@@ -229,14 +229,17 @@ export class Client {
    * Calls on the client inside `fn`, also nested transactions, are not part of the transaction, and
    * are repeated with `fn`. If one throws an `OutcomeUnknownError`, that is passed on at once.
    *
+   * It suits up to about a hundred keys, because each one that it reads is a request. For a
+   * consistent read of more, use `getMany`.
+   *
    * There are no ranges inside a transaction, because a batch can check only single keys. It would
    * not notice a key that somebody adds to the range. Keep such a list in one key, or let all who
    * change the range also write one key that you read.
    *
    * After an `OutcomeUnknownError` the commit may have happened, and it is never repeated. In a
    * browser, the conflict of a commit that writes is such an error too. A `RefusedError` comes if
-   * the keys that were read and the writes exceed a batch (10,000 together, 32 MiB), or lack a
-   * common tag in a sharded store.
+   * the keys that were read and the writes exceed a batch (10,000 together, 32 MiB, which is under
+   * 24 MiB of values), or lack a common tag in a sharded store.
    * @template T
    * @param {(tx: Transaction) => T | Promise<T>} fn
    * @param {TransactionOptions} [options]

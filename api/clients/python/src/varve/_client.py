@@ -152,6 +152,9 @@ class Client:
         Calls on the client inside `fn`, also nested transactions, are not part of the transaction,
         and are repeated with `fn`. If one raises OutcomeUnknown, that is passed on at once.
 
+        It suits up to about a hundred keys, because each one that it reads is a request. For a
+        consistent read of more, use `get_many`.
+
         There are no ranges inside a transaction, because a batch can check only single keys. It
         would not notice a key that somebody adds to the range. Keep such a list in one key, or
         let all who change the range also write one key that you read.
@@ -163,7 +166,8 @@ class Client:
         Raises:
             OutcomeUnknown: The commit may have happened. It is never repeated.
             Refused: The keys that were read and the writes exceed a batch (10,000 together,
-                32 MiB), or lack a common tag in a sharded store. Nothing was written.
+                32 MiB, which is under 24 MiB of values), or lack a common tag in a sharded store.
+                Nothing was written.
         """
 
         async def call(tx: Transaction) -> T:
