@@ -328,7 +328,7 @@ struct varve_client_backup {
     uint64_t history;        /* the store's id: see varve/changes.h */
 };
 /* A backup whose name begins with this prefix is temporary: it is uploaded to another machine, and
- * then removed. It does not postpone the server's scheduled backups, and a token with the scope
+ * then removed. It does not count as the server's newest backup, and a token with the scope
  * `backup` may create it. */
 #define VARVE_CLIENT_OFFSITE_PREFIX "offsite-"
 enum varve_client_backup_flag {

@@ -27,7 +27,7 @@ void reload_run(struct service *service, const struct reload_sources *sources,
 void reload_report_overridden(const struct logger *logger, const struct service_config *config);
 
 /* Logs the number of tokens and the certificate's expiry date. Also warns if the token file is
- * empty, and if backup_interval is very short, or is set without backup_dir. */
+ * empty, and if the obsolete backup_keep is set. */
 void reload_report_files(const struct logger *logger, const struct settings *settings);
 
 #endif

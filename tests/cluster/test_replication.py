@@ -299,15 +299,15 @@ class Three(ClusterCase):
                           for name in (b"CURRENT", b"../../CURRENT", b"CURRENT\0")],
                          [200, 404, 404])
 
-    def test_scheduled_backups_are_plain_stores(self):
+    def test_backups_are_plain_stores(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         self.put(self.a, "saved")
-        node = self.restart(self.c, backup_dir=folder, backup_interval="1s", backup_keep="1")
-        node.log_lines("removed backup")
+        node = self.restart(self.c, backup_dir=folder)
+        node.until(lambda: node.request("POST", "/admin/backup", {"name": "made"}).status == 200)
         node.stop()
         restored = Daemon()
         self.addCleanup(restored.remove)
-        subprocess.run([require_built("VARVE_TOOL"), "restore", max(glob.glob(folder + "/auto-*Z")),
+        subprocess.run([require_built("VARVE_TOOL"), "restore", folder + "/made",
                         restored.data_dir], check=True, capture_output=True)
         self.assertEqual(restored.start().request("GET", "/kv/saved?raw").body, b"text")
         self.put(restored, "saved")

@@ -1,8 +1,4 @@
-/*
- * Only workers access the folder, because it may be on a disk that does not respond. The backup
- * interval counts from this store's newest backup, whether that was scheduled or requested by a
- * client. So a restart neither delays the next backup nor causes one.
- */
+/* Only workers access the folder, because it may be on a disk that does not respond. */
 #include "service/core/backup_folder.h"
 
 #include <dirent.h>
@@ -11,7 +7,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 #include <unistd.h>
 
 #include <varve/client.h>
@@ -24,20 +19,9 @@
 #include "cluster/replication/served_files.h"
 #include "engine/backup/backup.h"
 #include "os/env.h"
-#include "os/sync.h"
-#include "service/config/settings.h"
 #include "service/core/service.h"
 
-#define SCHEDULED_NAME "auto-%Y%m%dT%H%M%SZ" /* names of scheduled backups, in UTC */
-#define BASE_DIGITS 16u                      /* the hexadecimal digits in the name of a base */
-#define RETRY_MS 600000u                     /* time before the next attempt after a failure */
-
-static uint64_t wall_ms(void)
-{
-    struct timespec now = {0};
-    clock_gettime(CLOCK_REALTIME, &now);
-    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
-}
+#define BASE_DIGITS 16u /* the hexadecimal digits in the name of a base */
 
 static void log_failure(const struct service *service, const char *what, const char *name,
                         enum varve_status status, const struct varve_error *error)
@@ -160,92 +144,39 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
         return status;
     }
 
-    /* An offsite backup is removed after its upload, so it must not postpone a scheduled one. */
+    /* An offsite backup is removed after its upload, so it does not count as the newest. */
     if (!backup_name_is_offsite(name))
-        atomic_store(&service->backups.newest_ms, wall_ms());
+        atomic_store(&service->backups.newest_ms, env_wall_ms(env_posix()));
     logger_print(service->logger, VARVE_LOG_INFO,
                  "backup %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes", name,
                  ret_info->revision, ret_info->files, ret_info->bytes);
     return VARVE_OK;
 }
 
-struct scheduled_backup {
-    char name[BACKUP_NAME_BYTES];
-    bool is_foreign; /* its history id differs from the store's, or its revision is higher */
-    bool is_ahead;   /* the timestamp in the name is later than that of the backup just made */
-};
-
-/* What list_backups has found in backup_dir. */
-struct listing {
-    uint64_t history, revision; /* of the open store; set by the caller of list_backups */
-    uint64_t newest_ms;         /* time of the newest backup that is not foreign */
-    struct buf scheduled;       /* the scheduled backups, as struct scheduled_backup */
-};
-
-/* Returns whether `name` has the form of SCHEDULED_NAME. */
-static bool is_scheduled_name(const char *name)
+/* Raises `*newest_ms` to the time of the newest backup of this store in backup_dir. A backup does
+ * not count if it cannot be read, or if it has another history or a higher revision. */
+static enum varve_status find_newest(struct service *service, uint64_t *newest_ms)
 {
-    static const char form[] = "auto-00000000T000000Z"; /* 0 stands for any digit */
-    for (size_t i = 0; i < sizeof form; i++) {          /* including the NUL */
-        const bool is_digit = name[i] >= '0' && name[i] <= '9';
-        const bool matches = form[i] == '0' ? is_digit : name[i] == form[i];
-        if (!matches)
-            return false;
-    }
-    return true;
-}
-
-/* A backup with `is_ahead` was made before the clock was set back, so it sorts as oldest. */
-static int newest_first(const void *a, const void *b)
-{
-    const struct scheduled_backup *x = a, *y = b;
-    if (x->is_ahead != y->is_ahead)
-        return x->is_ahead - y->is_ahead;
-    return strcmp(y->name, x->name);
-}
-
-/* Notes one backup in `listing`: its time if it is the store's newest, and its name if it is a
- * scheduled one. `last` is the name of the backup just made. */
-static enum varve_status listing_add(struct listing *listing, const char *name,
-                                     const struct varve_backup_info *info, const char *last)
-{
-    const bool is_foreign = info->history != listing->history || info->revision > listing->revision;
-    if (!is_foreign && !backup_name_is_offsite(name) && info->store_time_ms > listing->newest_ms)
-        listing->newest_ms = info->store_time_ms;
-    if (!is_scheduled_name(name))
-        return VARVE_OK;
-    struct scheduled_backup scheduled = {.is_foreign = is_foreign,
-                                         .is_ahead = strcmp(name, last) > 0};
-    memcpy(scheduled.name, name, strlen(name) + 1);
-    return buf_append(&listing->scheduled, &scheduled, sizeof scheduled);
-}
-
-/* Reads the metadata of each backup in backup_dir into `listing`. Backups that cannot be read are
- * skipped, with a warning if they are scheduled ones. `last` is the name of the backup just made.
- * The caller frees `listing->scheduled`, even on failure. */
-static enum varve_status list_backups(const struct service *service, const char *last,
-                                      struct listing *listing)
-{
+    struct varve_stats stats = {0};
+    varve_stats_read(service_db(service), &stats);
     DIR *dir = opendir(service->config->backup_dir);
     if (dir == NULL)
         return status_of_errno(errno);
+
     struct buf path = {0};
     enum varve_status status = VARVE_OK;
     for (struct dirent *entry = readdir(dir); status == VARVE_OK && entry != NULL;
          entry = readdir(dir)) {
+        const char *name = entry->d_name;
         struct varve_backup_info info = {0};
-        struct varve_error error = {.offset = STATUS_NO_OFFSET};
-        if (!backup_name_is_valid(varve_slice_str(entry->d_name)))
+        if (!backup_name_is_valid(varve_slice_str(name)) || backup_name_is_offsite(name))
             continue;
-        status = path_make(service, entry->d_name, &path);
-        if (status != VARVE_OK)
-            break;
-        if (varve_backup_read((const char *)path.data, &info, &error) == VARVE_OK)
-            status = listing_add(listing, entry->d_name, &info, last);
-        else if (is_scheduled_name(entry->d_name))
-            logger_print(service->logger, VARVE_LOG_WARNING,
-                         "backup %s cannot be read, so it is neither counted nor removed: %s: %s",
-                         entry->d_name, error.path, error.text);
+        status = path_make(service, name, &path);
+        if (status != VARVE_OK ||
+            varve_backup_read((const char *)path.data, &info, NULL) != VARVE_OK)
+            continue;
+        if (info.history == stats.history && info.revision <= stats.revision)
+            *newest_ms = max_u64(*newest_ms, info.store_time_ms);
     }
     buf_deinit(&path);
     closedir(dir);
@@ -285,114 +216,16 @@ enum varve_status backup_folder_remove(const struct service *service, const char
     return status;
 }
 
-/* Removes all but the `keep` newest scheduled backups of this store. `last` and `made` describe the
- * backup just made. A foreign backup, with another history or a higher revision, is neither removed
- * nor counted: it may be the only copy of a store that was lost, rolled back or is not mounted. */
-static void remove_oldest(const struct service *service, const char *last,
-                          const struct varve_backup_info *made, size_t keep)
-{
-    struct listing listing = {.history = made->history, .revision = made->revision};
-    const enum varve_status status = list_backups(service, last, &listing);
-    if (status != VARVE_OK) {
-        logger_print(service->logger, VARVE_LOG_WARNING, "cannot list the old backups: %s",
-                     status_reason(status));
-        buf_deinit(&listing.scheduled);
-        return;
-    }
-
-    struct scheduled_backup *backups = (void *)listing.scheduled.data;
-    const size_t count = listing.scheduled.size / sizeof *backups;
-    if (count > keep)
-        qsort(backups, count, sizeof *backups, newest_first);
-    for (size_t i = 0, kept = 0; i < count; i++) {
-        if (backups[i].is_foreign)
-            logger_print(service->logger, VARVE_LOG_WARNING,
-                         "backup %s is kept, because it belongs to another store or predates a "
-                         "restore or repair: check data_dir, then restore or remove this backup",
-                         backups[i].name);
-        else if (kept < keep)
-            kept++;
-        else if (backup_folder_remove(service, backups[i].name) == VARVE_OK)
-            logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu",
-                         backups[i].name, keep);
-    }
-    buf_deinit(&listing.scheduled);
-}
-
-static struct service *service_of_job(struct thread_job *job)
-{
-    return container_of(job, struct service, backups.job);
-}
-
-static void submit_job(struct service *service, void (*run)(struct thread_job *job))
-{
-    atomic_store(&service->backups.is_busy, true);
-    service->backups.job = (struct thread_job){.run = run, .priority = THREAD_JOB_LOW};
-    thread_pool_submit(service->workers, &service->backups.job);
-}
-
-/*
- * Locks the folder, because two servers that share it would remove each other's backups. Returns
- * false only if another server holds the lock. The backup itself reports other folder errors.
- */
-static bool try_lock_folder(struct service *service)
-{
-    const char *dir = service->config->backup_dir;
-    if (service->backups.lock != NULL)
-        return true;
-    if (env_lock_file(env_posix(), dir, &service->backups.lock) != VARVE_LOCKED)
-        return true;
-    logger_print(service->logger, VARVE_LOG_WARNING,
-                 "no backup was made: another server has locked backup_dir = %s", dir);
-    return false;
-}
-
-void backup_folder_close(struct service *service)
-{
-    if (service->backups.lock != NULL)
-        env_unlock_file(env_posix(), service->backups.lock);
-}
-
-/* Makes a scheduled backup on a worker, and then removes the oldest ones. After a failure, delays
- * the next attempt. */
-static void run_scheduled_backup(struct thread_job *job)
-{
-    struct service *service = service_of_job(job);
-    struct varve_backup_info info = {0};
-    char name[BACKUP_NAME_BYTES], note[BACKUP_NOTE_BYTES];
-    time_t now = time(NULL);
-    struct tm date = {0};
-    gmtime_r(&now, &date);
-    strftime(name, sizeof name, SCHEDULED_NAME, &date);
-
-    enum varve_status status = VARVE_LOCKED;
-    if (try_lock_folder(service))
-        status = backup_folder_make(service, name, 0, /* is_stale */ false, &info, note);
-    if (status == VARVE_OK) {
-        struct settings *settings = service_get_settings(service);
-        remove_oldest(service, name, &info, settings->config.backup_keep);
-        settings_unref(settings);
-    } else if (status != VARVE_NO_QUORUM) {
-        /* VARVE_NO_QUORUM needs no delay, because backup_folder_tick waits until the node is ready
-         * again. */
-        service->backups.retry_at_ms = monotonic_ms() + RETRY_MS;
-    }
-    atomic_store(&service->backups.is_busy, false);
-}
-
 /* Examines backup_dir once after the start, on a worker: removes incomplete backups, finds the time
  * of the newest backup, and warns if the folder is not usable. */
 static void run_startup_scan(struct thread_job *job)
 {
-    struct service *service = service_of_job(job);
+    struct service *service = container_of(job, struct service, backups.scan);
     const char *dir = service->config->backup_dir;
-    struct varve_stats stats = {0};
-    varve_stats_read(service_db(service), &stats);
-    struct listing listing = {.history = stats.history, .revision = stats.revision};
-    uint64_t removed = 0;
+    uint64_t removed = 0, newest_ms = 0;
     enum varve_status status = varve_backup_clear(dir, &removed);
     if (status == VARVE_OK)
-        status = list_backups(service, "", &listing);
+        status = find_newest(service, &newest_ms);
     if (status == VARVE_OK && access(dir, W_OK | X_OK) != 0)
         status = status_of_errno(errno);
     if (status != VARVE_OK)
@@ -405,9 +238,7 @@ static void run_startup_scan(struct thread_job *job)
 
     /* Set newest_ms only if it is still 0: a client may have made a newer backup meanwhile. */
     uint64_t none = 0;
-    atomic_compare_exchange_strong(&service->backups.newest_ms, &none, listing.newest_ms);
-    buf_deinit(&listing.scheduled);
-    atomic_store(&service->backups.is_busy, false);
+    atomic_compare_exchange_strong(&service->backups.newest_ms, &none, newest_ms);
 }
 
 void backup_folder_clear_bases(const struct service *service)
@@ -420,24 +251,11 @@ void backup_folder_clear_bases(const struct service *service)
 
 void backup_folder_open(struct service *service)
 {
-    if (service->config->backup_dir[0] != '\0')
-        submit_job(service, run_startup_scan);
-}
-
-void backup_folder_tick(struct service *service)
-{
-    uint64_t interval_ms = service->loaded->config.backup_interval_ms;
-    if (interval_ms == 0 || service->config->backup_dir[0] == '\0')
-        return; /* no backups are scheduled */
-    if (atomic_load(&service->backups.is_busy) || monotonic_ms() < service->backups.retry_at_ms)
+    if (service->config->backup_dir[0] == '\0')
         return;
-    if (service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY)
-        return;
-
-    /* A backup is also due if the newest one is dated in the future: the clock was set back. */
-    uint64_t newest_ms = atomic_load(&service->backups.newest_ms), now_ms = wall_ms();
-    if (newest_ms > now_ms || now_ms - newest_ms >= interval_ms)
-        submit_job(service, run_scheduled_backup);
+    service->backups.scan =
+        (struct thread_job){.run = run_startup_scan, .priority = THREAD_JOB_LOW};
+    thread_pool_submit(service->workers, &service->backups.scan);
 }
 
 /* For clients */

@@ -1,7 +1,7 @@
 /*
- * service/core/backup_folder.h: manages the backup_dir folder. Backups are made in it on request
- * and on a schedule, and the oldest scheduled backups are removed. The bases of `varve backup to`
- * are backups too, but are staged in the store's own folder. It does not depend on HTTP.
+ * service/core/backup_folder.h: manages the backup_dir folder. Backups are made in it and removed
+ * from it only on request. The bases of `varve backup to` are backups too, but are staged in the
+ * store's own folder. It does not depend on HTTP.
  */
 #ifndef SERVICE_CORE_BACKUP_FOLDER_H
 #define SERVICE_CORE_BACKUP_FOLDER_H
@@ -67,11 +67,5 @@ void backup_folder_clear_bases(const struct service *service);
  * service is ready.
  */
 void backup_folder_open(struct service *service);
-
-/* Submits a backup job if one is due. Call it on the thread that called backup_folder_open. */
-void backup_folder_tick(struct service *service);
-
-/* Releases the folder's lock. Call it after the workers have exited. */
-void backup_folder_close(struct service *service);
 
 #endif

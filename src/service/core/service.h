@@ -91,11 +91,8 @@ struct service {
     struct disk_space disk_space; /* the main thread refreshes it every few seconds */
 
     struct {
-        struct thread_job job;
-        struct env_lock *lock;      /* owned: locks the folder; NULL until a backup is first due */
-        uint64_t retry_at_ms;       /* earliest retry after a failure (monotonic_ms) */
-        _Atomic bool is_busy;       /* the job is queued or runs, and owns the fields above */
-        _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
+        struct thread_job scan;         /* examines the folder once, after the start */
+        _Atomic uint64_t newest_ms;     /* wall-clock time of the newest backup; 0: there is none */
         _Atomic uint64_t copying_bytes; /* the size of the backups that are being copied */
     } backups;                          /* for backup_folder.c */
     /* Wall-clock time of the newest state that `varve backup to` has reported as restorable; 0: no

@@ -478,17 +478,15 @@ static void add_health(struct text *text, const struct metrics *metrics)
         add_labeled(text, "varve_state", "state", health_state_name(state), health.state == state);
 }
 
-/* Appends the time of the newest backup in backup_dir. A server that neither has backups nor
- * schedules them leaves it out, so that no alert fires on their age. */
+/* Appends the time of the newest backup in backup_dir. A server that has none leaves it out, so
+ * that no alert fires on their age. */
 static void add_last_backup(struct text *text, const struct metrics *metrics)
 {
     static const char name[] = "varve_last_backup_timestamp_seconds";
     const uint64_t backup_ms = atomic_load(&metrics->service->backups.newest_ms);
-    if (metrics->service->config->backup_dir[0] == '\0' ||
-        (backup_ms == 0 && metrics->settings->config.backup_interval_ms == 0))
+    if (backup_ms == 0)
         return;
-    begin_metric(text, name, GAUGE,
-                 "When the newest backup was made, in unix seconds. 0: there is none.");
+    begin_metric(text, name, GAUGE, "When the newest backup was made, in unix seconds.");
     add_uint(text, name, "", backup_ms / 1000);
 }
 

@@ -1,10 +1,8 @@
 """POST /admin/backup, and the content of backups."""
 
-import glob
 import json
 import os
 import re
-import shutil
 import subprocess
 import tempfile
 import time
@@ -13,7 +11,7 @@ import unittest
 import pytest
 
 from disks import SmallDisk
-from harness import RAW, Case, Daemon, b64, clean_env, percent, require_built
+from harness import RAW, Case, Daemon, b64, clean_env, percent, require_built, varved_path
 from programs import run_varve, tool, varve_path
 from tokens import token_lines, write_private
 
@@ -178,9 +176,8 @@ class NoFolder(unittest.TestCase):
             daemon.remove()
 
     def test_without_a_backup_directory(self):
-        answer, log = self.answer({"VARVE_BACKUP_INTERVAL": "24h"})
+        answer, _ = self.answer({})
         self.assertEqual((answer.status, answer.json()["code"]), (409, "no_backup_dir"))
-        self.assertRegex(log, "warning backup_interval .*backup_dir")
         self.assertIn("backup_dir", answer.json()["detail"])
 
     def test_missing_backup_directory(self):
@@ -231,33 +228,52 @@ class DamagedStore(unittest.TestCase):
             self.assertGreater(end["damaged"], 0)
 
 
-class Intervals(unittest.TestCase):
-    def test_automatic_backups_and_their_removal(self):
-        with tempfile.TemporaryDirectory(prefix="varve-backup-") as backups:
-            daemon = Daemon(env={"VARVE_BACKUP_DIR": backups, "VARVE_BACKUP_KEEP": "1"}).start()
-            self.addCleanup(daemon.remove)
-            ahead = "auto-20990101T000000Z"  # from before the clock was set back
-            for name in ("auto-20000101T000000Z", ahead, "auto-mine", "mine"):
-                answer = daemon.request("POST", "/admin/backup", {"name": name})
-                self.assertEqual(answer.status, 200, answer)
-            daemon.stop()
-            os.mkdir(os.path.join(backups, "lost+found"))
-            begin = int(time.time())
-            daemon.args += ["--backup-interval", "1s"]
-            daemon.start()
-            daemon.until(lambda: daemon.log().count("removed backup auto-") >= 2)
-            names = sorted(os.listdir(backups))
-            self.assertRegex(names[0], "^auto-20[0-9]{6}T[0-9]{6}Z$")
-            self.assertEqual(names[1:], ["auto-mine", "lost+found", "mine"])
-            metrics = daemon.request("GET", "/metrics").body.decode()
-            made = re.search("^varve_last_backup_timestamp_seconds ([0-9]+)$", metrics, re.M)
-            self.assertGreaterEqual(int(made[1]), begin)
+@pytest.mark.quick
+class Folder(unittest.TestCase):
+    """What varved does with the backups that it finds at its start."""
 
-            other = Daemon(["--backup-interval", "1s"], {"VARVE_BACKUP_DIR": backups}).start()
-            self.addCleanup(other.remove)
-            other.log_lines("no backup was made: another server")
-            other.stop()
-            daemon.stop()
+    def setUp(self):
+        self.backups = self.enterContext(tempfile.TemporaryDirectory(prefix="varve-backup-"))
+
+    def store_with(self, *names):
+        """Returns a stopped daemon that has made these backups."""
+        daemon = Daemon(["--backup-dir", self.backups]).start()
+        self.addCleanup(daemon.remove)
+        for name in names:
+            self.assertEqual(daemon.request("POST", "/admin/backup", {"name": name}).status, 200)
+        daemon.stop()
+        return daemon
+
+    def test_an_interval_is_refused_and_its_replacement_is_named(self):
+        command = [varved_path(), "--data-dir", self.backups + "/store", "--backup-interval=24h"]
+
+        done = subprocess.run(command, env=clean_env(), capture_output=True, timeout=60)
+
+        self.assertEqual((done.returncode, os.listdir(self.backups)), (2, []))
+        self.assertIn(b"varve backup to FOLDER", done.stderr)
+
+    def test_backup_keep_only_causes_a_warning_and_scheduled_backups_stay(self):
+        names = ["auto-20000101T000000Z", "auto-20000102T000000Z"]
+        daemon = self.store_with(*names)
+
+        daemon.args += ["--backup-keep=1", "--backup-interval=0"]
+        daemon.start().request("POST", "/admin/backup", {"name": "new"})
+        daemon.stop()
+
+        self.assertIn("warning backup_keep has no effect", daemon.log())
+        self.assertEqual(sorted(os.listdir(self.backups)), [*names, "new"])
+
+    def test_the_time_of_the_newest_backup_ignores_those_of_other_stores(self):
+        own = self.store_with("own")
+        made = time.time()
+        own.until(lambda: time.time() > made + 1)  # the metric has whole seconds
+        self.store_with("foreign")
+
+        own.start()
+        found = own.until(lambda: re.search(rb"\nvarve_last_backup_timestamp_seconds (\d+)",
+                                            own.request("GET", "/metrics").body))
+
+        self.assertTrue(0 < int(found[1]) <= made)
 
 
 @pytest.mark.quick
@@ -393,79 +409,6 @@ class SeparateMounts(unittest.TestCase):
         self.assertFalse((self.disk.dir / "store/checkpoints").exists())
         self.assertEqual(self.daemon.request("DELETE", "/admin/backups/" + self.BASE).status, 404)
         self.assertEqual(os.listdir(self.disk.dir / "backups"), ["offsite-may"])
-
-
-class Retention(unittest.TestCase):
-    DAYS = ["auto-2000010%dT000000Z" % day for day in range(1, 6)]
-
-    def setUp(self):
-        self.backups = tempfile.mkdtemp(prefix="varve-backup-")
-        self.addCleanup(shutil.rmtree, self.backups)
-
-    def store(self):
-        daemon = Daemon(env={"VARVE_BACKUP_DIR": self.backups, "VARVE_BACKUP_KEEP": "1"})
-        self.addCleanup(daemon.remove)
-        return daemon
-
-    def back_up(self, daemon, *names):
-        """Makes each backup at a new revision."""
-        daemon.start()
-        for name in names:
-            self.assertEqual(daemon.request("PUT", "/kv/a", {"value": ""}).status, 200)
-            self.assertEqual(daemon.request("POST", "/admin/backup", {"name": name}).status, 200)
-        daemon.stop()
-
-    def days_left(self, daemon):
-        """Returns which of DAYS are left after a scheduled backup."""
-        daemon.args += ["--backup-interval", "1s"]
-        daemon.start()
-        daemon.log_lines("removed backup ")
-        daemon.stop()
-        return [day for day in self.DAYS if day in os.listdir(self.backups)]
-
-    def test_backups_of_other_stores_stay(self):
-        """The store has the highest revision, and was restored from one of the others."""
-        lost, origin, own, damaged, incomplete = self.DAYS
-        self.back_up(self.store(), lost, damaged, incomplete)
-        self.back_up(self.store(), origin)
-        os.truncate(*glob.glob("%s/%s/manifest-*" % (self.backups, damaged)), 40)
-        os.remove(*glob.glob("%s/%s/manifest-*" % (self.backups, incomplete)))
-        daemon = self.store()
-        result = tool("restore", os.path.join(self.backups, origin), daemon.data_dir)
-        self.assertEqual(result.returncode, 0, result)
-        self.back_up(daemon, own)
-        self.assertEqual(self.days_left(daemon), [lost, origin, damaged, incomplete])
-        self.assertIn("backup %s is kept" % lost, daemon.log())
-        for name in (damaged, incomplete):
-            self.assertRegex(daemon.log(), "backup %s cannot be read.*/manifest-" % name)
-
-    def test_only_backups_of_this_store_delay_the_next(self):
-        first, second = self.store(), self.store()
-        self.back_up(first, "recent")
-        for daemon, count in ((first, 1), (second, 2)):
-            daemon.args += ["--backup-interval", "24h"]
-            daemon.start()
-            daemon.until(lambda: b"last_backup_timestamp_seconds 0\n"
-                         not in daemon.request("GET", "/metrics").body)
-            daemon.stop()
-            self.assertEqual(len(os.listdir(self.backups)), count)
-
-    def test_backups_that_stay_do_not_keep_others(self):
-        """The store is rolled back, as by a snapshot of its file system."""
-        old, linked, only_copy, annotated = self.DAYS[:4]
-        lost, earlier = self.store(), self.store()
-        self.back_up(lost, old, "moved", annotated)
-        with open(os.path.join(self.backups, annotated, "notes"), "wb"):
-            pass
-        shutil.copytree(lost.data_dir, earlier.data_dir, ignore=shutil.ignore_patterns("manifest*"))
-        for path in glob.glob(lost.data_dir + "/manifest*"):  # a copied one starts a new history
-            os.link(path, os.path.join(earlier.data_dir, os.path.basename(path)))
-        self.back_up(lost, only_copy)
-        os.symlink("moved", os.path.join(self.backups, linked))
-        self.assertEqual(self.days_left(earlier), [linked, only_copy])
-        self.assertIn("removing backup %s failed" % linked, earlier.log())
-        self.assertIn(annotated + ": cannot be removed: other files remain", earlier.log())
-        self.assertIn("backup %s is kept" % only_copy, earlier.log())
 
 
 @pytest.mark.quick

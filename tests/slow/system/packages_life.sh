@@ -13,14 +13,14 @@ systemctl is-enabled varved
 varve put user/1 Ada
 
 # The next version has other default settings. Those of the operator must stay.
-echo 'backup_interval = 24h' >>$settings
+echo 'changes_keep = 6h' >>$settings
 dpkg-deb -R /packages/varved_*.deb /next
 sed -i 's/^Version: .*/Version: 9/; s/varve (= [^)]*)/varve/' /next/DEBIAN/control
 echo '# new' >>/next$settings
 dpkg-deb -b /next /next.deb
 dpkg --force-confold -i /next.deb
 has_value Ada
-grep '^backup_interval = 24h$' $settings
+grep '^changes_keep = 6h$' $settings
 
 # An error makes the reload fail and changes nothing.
 echo 'max_connections = many' >>$settings

@@ -253,6 +253,7 @@ TEST(contradicting_settings_are_rejected)
     ck_refused(ARGS("--backup-dir=data/", "--data-dir=data"), NULL, "backup_dir");
     ck_refused(ARGS("--backup-dir=./a//b", "--data-dir=a/b/"), NULL, "backup_dir");
     ck_refused(ARGS("--backup-dir=/proc/self/cwd/a", "--data-dir=a"), NULL, "backup_dir");
+    ck_refused(ARGS("--backup-interval=24h"), NULL, "varve backup to");
 }
 
 TEST(flags)
