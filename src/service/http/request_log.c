@@ -61,6 +61,14 @@ static struct varve_slice describe_target(const struct exchange *exchange)
     return varve_slice_str(meter_route_path(route != NULL ? route->meter : METER_OTHER));
 }
 
+struct varve_slice request_log_split_target(const struct exchange *exchange,
+                                            struct varve_slice *ret_key)
+{
+    const struct varve_slice *key = find_key_in_target(exchange);
+    *ret_key = key != NULL ? without_token(*key) : (struct varve_slice){0};
+    return describe_target(exchange);
+}
+
 /* Returns whether the request writes keys, or has tried to. */
 static bool is_write(const struct exchange *exchange)
 {

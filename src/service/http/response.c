@@ -391,15 +391,20 @@ static void audit_response(struct exchange *exchange)
     const bool is_admin = exchange->route != NULL && exchange->route->meter == METER_ADMIN;
     if (!is_admin && !exchange->has_problem)
         return;
-    const struct logger_access line = {
-        .id = varve_slice_of(exchange->id.text, exchange->id.size),
-        .target = target_for_log(buf_slice(&exchange->raw_target)),
-        .method = exchange->method_text,
-        .token = exchange->access.name,
-        .outcome = exchange->has_problem ? problem_code_text(exchange->problem.code) : "ok",
-        .status = exchange->response.status,
-        .revision = exchange->committed_revision,
-    };
+    struct logger_audit line = {
+        .access = {
+            .id = varve_slice_of(exchange->id.text, exchange->id.size),
+            .target = target_for_log(buf_slice(&exchange->raw_target)),
+            .method = exchange->method_text,
+            .token = exchange->access.name,
+            .outcome = exchange->has_problem ? problem_code_text(exchange->problem.code) : "ok",
+            .status = exchange->response.status,
+            .revision = exchange->committed_revision,
+        }};
+
+    /* A client with a revoked token goes on asking for its keys, which may be secrets. */
+    if (exchange->has_problem && !config_logs_keys(&exchange->loop->settings->config))
+        line.access.target = request_log_split_target(exchange, &line.key);
     event_loop_audit(exchange->loop, exchange->peer, find_denial(exchange), is_admin, line);
 }
 

@@ -287,6 +287,8 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
         line_add_number(&line, logger, "ranges", audit->ranges);
         line_add_bytes(&line, logger, "prefix", audit->prefix);
     }
+    if (audit->key.size > 0)
+        line_add_bytes(&line, logger, "key", audit->key);
     line_add_name(&line, logger, "request_id");
     line_add_value(&line, logger, audit->access.id, ID_BYTES_SHOWN);
     line_end(&line, logger, VARVE_LOG_WARNING); /* as important as a warning if the queue is full */

@@ -82,6 +82,7 @@ struct logger_audit {
     bool is_refusal;           /* a refusal is logged as a warning, anything else as info */
     size_t ranges;             /* the number of ranges that the request has deleted; usually 0 */
     struct varve_slice prefix; /* that all keys of these ranges have */
+    struct varve_slice key;    /* what may be shown of a refused request's key; usually empty */
 };
 /* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);

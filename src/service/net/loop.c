@@ -349,6 +349,20 @@ static const char *name_in_log(const char *token)
     return token[0] != '\0' ? token : "-";
 }
 
+/* Returns what the log may show of a key, which could be a secret such as a session id: its first
+ * folder, and then a star. A long folder is left out too, because it may be an id itself. */
+static struct varve_slice hide_key(struct varve_slice key, char ret_text[FOLDER_BYTES_SHOWN + 1])
+{
+    size_t size = 0;
+    for (size_t i = 0; size == 0 && i + 1 < key.size && i < FOLDER_BYTES_SHOWN; i++) {
+        if (key.data[i] == '/' || key.data[i] == ':')
+            size = i + 1;
+    }
+    slice_copy((uint8_t *)ret_text, varve_slice_of(key.data, size));
+    ret_text[size] = '*';
+    return varve_slice_of(ret_text, size + 1);
+}
+
 static void write_audit(struct event_loop *loop, const union connection_address *address,
                         struct logger_audit line)
 {
@@ -362,9 +376,9 @@ static void write_audit(struct event_loop *loop, const union connection_address 
  * refusals, so the rate of their lines is limited, separately for each reason. A refused token may
  * be a mistyped password, so no part of it is logged. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
-                      enum meter_denial denial, bool is_admin, struct logger_access access)
+                      enum meter_denial denial, bool is_admin, struct logger_audit line)
 {
-    const struct logger_audit line = {access, .is_refusal = denial != METER_DENIAL_COUNT};
+    line.is_refusal = denial != METER_DENIAL_COUNT;
     if (line.is_refusal)
         meter_add(&loop->meter.denials[denial], 1);
 
@@ -373,6 +387,10 @@ void event_loop_audit(struct event_loop *loop, const struct connection *connecti
         return;
     if (line.is_refusal && !log_limit_passes(&loop->denials[denial], loop->now_ms))
         return;
+
+    char text[FOLDER_BYTES_SHOWN + 1];
+    if (line.key.size > 0)
+        line.key = hide_key(line.key, text);
     write_audit(loop, &connection->address, line);
 }
 
@@ -415,20 +433,6 @@ void event_loop_audit_deletion(struct event_loop *loop, const union connection_a
 }
 
 /* The log of requests. */
-
-/* Returns what the log may show of a key, which could be a secret such as a session id: its first
- * folder, and then a star. A long folder is left out too, because it may be an id itself. */
-static struct varve_slice hide_key(struct varve_slice key, char ret_text[FOLDER_BYTES_SHOWN + 1])
-{
-    size_t size = 0;
-    for (size_t i = 0; size == 0 && i + 1 < key.size && i < FOLDER_BYTES_SHOWN; i++) {
-        if (key.data[i] == '/' || key.data[i] == ':')
-            size = i + 1;
-    }
-    slice_copy((uint8_t *)ret_text, varve_slice_of(key.data, size));
-    ret_text[size] = '*';
-    return varve_slice_of(ret_text, size + 1);
-}
 
 void event_loop_log_request(struct event_loop *loop, const union connection_address *address,
                             bool is_write, struct logger_request line)

@@ -153,9 +153,9 @@ void event_loop_follow_settings(struct event_loop *loop);
 
 /* Writes an audit line, to which it adds the client's address. `denial` is METER_DENIAL_COUNT if
  * access was granted. Otherwise it is counted, and the rate of its lines is limited. A missing
- * token is only logged for a request that `is_admin`. */
+ * token is only logged for a request that `is_admin`. Hides `line.key` as in the slow log. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
-                      enum meter_denial denial, bool is_admin, struct logger_access access);
+                      enum meter_denial denial, bool is_admin, struct logger_audit line);
 
 /* Writes the audit line of `line.ranges` range deletions, with the client's address and the
  * outcome, unless their commit has written nothing. Call it when that commit has ended with

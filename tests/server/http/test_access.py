@@ -256,11 +256,25 @@ class Audit(AccessCase):
                 lines[0], r" audit method=POST target=/admin/flush token=%s peer=127\.0\.0\.1:\d+ "
                 r"outcome=%s status=%d request_id=" % (name or "-", outcome, status))
 
+    def test_the_audit_line_of_a_refusal_hides_the_key(self):
+        targets = ["/kv/session/8f3a5c", "/raw/session/8f3a5c", "/kv?key=session/8f3a5c",
+                   "/kv/range?start=session/8f3a5c&end=session/8f3a5d", "/session/8f3a5c",
+                   "/admin/compact?start=session/8f3a5c"]
+
+        for number, target in enumerate(targets):
+            self.daemon.request("GET", target, headers=[("Authorization", "Bearer revoked"),
+                                                        ("X-Request-Id", "hidden%d" % number)])
+        lines = [self.daemon.log_lines("request_id=hidden%d" % number)[0]
+                 for number in range(len(targets))]
+
+        self.assertRegex(lines[0], r"target=/kv/:key .*status=401 key=session/\*")
+        self.assertNotIn("8f3a5", "".join(lines))
+
     def test_refused_tokens_are_not_logged(self):
         self.daemon.request("GET", "/kv/a", headers=[("Authorization", "Bearer SECRET-GUESS"),
                                                      ("X-Request-Id", "guess")])
         line = self.daemon.log_lines("request_id=guess")[0]
-        self.assertIn(" warning audit method=GET target=/kv/a token=- ", line)
+        self.assertIn(" warning audit method=GET target=/kv/:key token=- ", line)
         self.assertIn("outcome=invalid_token status=401", line)
         self.request("ops", "GET", "/kv/a", headers=[("X-Request-Id", "lacks")])
         self.assertIn("token=ops", self.daemon.log_lines("request_id=lacks")[0])

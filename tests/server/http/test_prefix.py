@@ -268,7 +268,7 @@ class Operation(PrefixCase):
     def test_refusals_are_audited(self):
         self.session().pipeline([("strlen", "z")])
         self.denied("GET", "/kv/audited")
-        for mark in ("method=strlen", "target=/kv/audited"):
+        for mark in ("method=strlen", "audit method=GET target=/kv/:key token=app"):
             self.assertRegex(self.daemon.log_lines(mark)[0],
                              "token=app .*outcome=insufficient_scope")
 
