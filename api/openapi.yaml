@@ -1752,6 +1752,12 @@ paths:
             The age, in milliseconds, of the newest state that can be restored from the backup.
           schema: {type: integer, format: int64, minimum: 0}
           example: 4000
+        - name: failing
+          in: query
+          description: |
+            Whether full backups or pruning keep failing. The server exposes that as the metric
+            `varve_offsite_backup_failing`.
+          schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':

@@ -58,8 +58,8 @@ groups:
           runbook: monitoring.md#varvediskfillsup
       - alert: VarveServerErrors
         expr: |
-          sum by (instance) (rate(varve_http_requests_total{code=~"5..", route!="/health"}[5m]))
-            / sum by (instance) (rate(varve_http_requests_total{route!="/health"}[5m])) > 0.01
+          sum without (method, route, code) (rate(varve_http_requests_total{code=~"5..", route!="/health"}[5m]))
+            / sum without (method, route, code) (rate(varve_http_requests_total{route!="/health"}[5m])) > 0.01
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -144,7 +144,7 @@ groups:
           description: Raise LimitNOFILE, or lower max_connections or max_open_tables.
           runbook: monitoring.md#varvefilesnearlimit
       - alert: VarveTokensRefused
-        expr: sum by (instance) (rate(varve_http_auth_failures_total[5m])) > 1
+        expr: sum without (reason) (rate(varve_http_auth_failures_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -166,26 +166,68 @@ groups:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Renew it. The label certificate says which one it is.
           runbook: monitoring.md#varvecertificateexpires
-      - alert: VarveBackupOld
-        expr: time() - varve_last_backup_timestamp_seconds > 2 * 24 * 3600
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: '{{ $labels.instance }} has made no backup for two days'
-          description: Run varve backup to see why, and check the setting backup_interval.
-          runbook: monitoring.md#varvebackupold
-      # The nodes of a cluster share a history, and one copy protects them all.
-      - alert: VarveOffsiteBackupOld
+      # Revisions only grow, also through a restore or a repair, which skip more than 2^40 of them. A
+      # store that has started empty may overtake a small one. But its history id gives it away, which
+      # was first seen later than another. A node that has joined others has taken theirs on purpose.
+      - alert: VarveDataLost
         expr: |
-          time() - max by (history) (
-            varve_offsite_backup_timestamp_seconds * on (instance) group_left (history) varve_history_info
-          ) > 5 * 60
+          varve_revision < max_over_time(varve_revision[3d])
+            or (
+              varve_revision < 2 ^ 40
+                and ignoring (history) (
+                  varve_history_info and (
+                    min_over_time(timestamp(varve_history_info)[3d:1m])
+                      > ignoring (history) group_left
+                        min without (history) (min_over_time(timestamp(varve_history_info)[3d:1m]))
+                  )
+                )
+                unless varve_cluster_nodes > 1
+            )
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has lost data: its store has started empty, or was rolled back'
+          description: Stop its clients. Check that its disk is mounted, or else restore a backup.
+          runbook: monitoring.md#varvedatalost
+      # The nodes of a cluster share a history, and one current copy protects them all. So both of
+      # the next alerts leave out each node whose history has one.
+      - alert: VarveBackupOld
+        expr: |
+          time() - varve_last_backup_timestamp_seconds > 2 * 24 * 3600
+            unless ignoring (history) (
+              varve_history_info and on (history) (
+                varve_history_info
+                  and ignoring (history) (time() - varve_offsite_backup_timestamp_seconds <= 5 * 60)
+              )
+            )
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The newest writes of the store {{ $labels.history }} have no copy on another machine
+          summary: '{{ $labels.instance }} has made no backup for two days, and no continuous one is current'
+          description: Run varve backup to see why, or set up a continuous backup.
+          runbook: monitoring.md#varvebackupold
+      - alert: VarveOffsiteBackupOld
+        expr: |
+          varve_history_info and ignoring (history) varve_offsite_backup_timestamp_seconds
+            unless on (history) (
+              varve_history_info
+                and ignoring (history) (time() - varve_offsite_backup_timestamp_seconds <= 5 * 60)
+            )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest writes of {{ $labels.instance }} have no copy on another machine
           description: See journalctl -u varve-backup on the machine that sends the backup.
           runbook: monitoring.md#varveoffsitebackupold
+      # The range bridges a restart, and the reports of a second command that works.
+      - alert: VarveOffsiteBackupFailing
+        expr: max_over_time(varve_offsite_backup_failing[5m]) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The continuous backup of {{ $labels.instance }} keeps failing to send bases, or to prune
+          description: See journalctl -u varve-backup on the machine that sends the backup.
+          runbook: monitoring.md#varveoffsitebackupfailing
       - alert: VarveWalTruncated
         expr: varve_recovery_truncated_frames > 0
         labels: {severity: warning}

@@ -35,7 +35,11 @@ tests:
       - {series: 'varve_last_backup_timestamp_seconds{instance="a"}', values: '-86400x30'}
       - {series: 'varve_offsite_backup_timestamp_seconds{instance="a"}', values: '0+60x30'}
       - {series: 'varve_history_info{instance="a", history="1f"}', values: '1x30'}
-      # Another node of the same cluster, which gets no reports.
+      - {series: 'varve_revision{instance="a"}', values: '0+60x30'}
+      # Bases have failed for a few minutes.
+      - {series: 'varve_offsite_backup_failing{instance="a"}', values: '0x20 1x5 0x5'}
+      # Another node of the same cluster, which gets no reports, and has one old backup by hand.
+      - {series: 'varve_last_backup_timestamp_seconds{instance="b"}', values: '-300000x30'}
       - {series: 'varve_offsite_backup_timestamp_seconds{instance="b"}', values: '0x30'}
       - {series: 'varve_history_info{instance="b", history="1f"}', values: '1x30'}
     alert_rule_test:
@@ -61,6 +65,8 @@ tests:
       - {eval_time: 30m, alertname: VarveWalTruncated}
       - {eval_time: 30m, alertname: VarveBackupOld}
       - {eval_time: 30m, alertname: VarveOffsiteBackupOld}
+      - {eval_time: 30m, alertname: VarveOffsiteBackupFailing}
+      - {eval_time: 30m, alertname: VarveDataLost}
 
   - name: a server of which all is wrong
     interval: 1m
@@ -127,6 +133,58 @@ tests:
           - {labels: '{alertname="VarveTokensRefused"}', value: 1}
           - {labels: '{alertname="VarveWritesSlowed"}', value: 1}
           - {labels: '{alertname="VarveWritesStalled"}', value: 1}
+
+  - name: lost data raises an alert, and a restore, a restart or a join does not
+    interval: 1m
+    input_series:
+      - {series: 'varve_revision{instance="empty", team="t"}', values: '5000x9 stale _x600 0x30'}
+      # It starts empty too, but has passed the old revision at the first scrape.
+      - {series: 'varve_revision{instance="busy", team="t"}', values: '10x609 500x30'}
+      - {series: 'varve_history_info{instance="busy", team="t", history="1"}', values: '1x609 stale'}
+      - {series: 'varve_history_info{instance="busy", team="t", history="2"}', values: '_x610 1x30'}
+      - {series: 'varve_revision{instance="rolled back", team="t"}', values: '5000x609 4000+1x30'}
+      # It has lost its data, and then been restored, which skips at least 2^41 revisions.
+      - {series: 'varve_revision{instance="restored"}', values: '5000x9 0x599 2200000000000x30'}
+      - {series: 'varve_history_info{instance="restored", history="1"}', values: '1x609 stale'}
+      - {series: 'varve_history_info{instance="restored", history="2"}', values: '_x610 1x30'}
+      # It has started without its disk, and has got that back.
+      - {series: 'varve_revision{instance="mounted"}', values: '5000x9 0x599 5000x30'}
+      - {series: 'varve_history_info{instance="mounted", history="1"}', values: '1x9 stale _x599 1x30'}
+      - {series: 'varve_history_info{instance="mounted", history="2"}', values: '_x10 1x599 stale'}
+      # A node that restarts is behind for a moment.
+      - {series: 'varve_revision{instance="restarted"}', values: '5000x627 4990x2 5000x10'}
+      - {series: 'varve_revision{instance="joined"}', values: '0x609 5000x30'}
+      - {series: 'varve_cluster_nodes{instance="joined"}', values: '_x610 3x30'}
+      - {series: 'varve_history_info{instance="joined", history="1"}', values: '1x609 stale'}
+      - {series: 'varve_history_info{instance="joined", history="2"}', values: '_x610 1x30'}
+    promql_expr_test:
+      - expr: count by (alertname, instance, team) (ALERTS{alertstate="firing"})
+        eval_time: 630m
+        exp_samples:
+          - {labels: '{alertname="VarveDataLost", instance="empty", team="t"}', value: 1}
+          - {labels: '{alertname="VarveDataLost", instance="busy", team="t"}', value: 1}
+          - {labels: '{alertname="VarveDataLost", instance="rolled back", team="t"}', value: 1}
+
+  - name: alerts keep the labels of their instance, by which they are routed
+    interval: 1m
+    input_series:
+      - {series: 'varve_history_info{instance="a", team="t", history="1f"}', values: '1x30'}
+      - {series: 'varve_offsite_backup_timestamp_seconds{instance="a", team="t"}', values: '0x30'}
+      - {series: 'varve_last_backup_timestamp_seconds{instance="a", team="t"}', values: '-200000x30'}
+      # A restart of the backup command clears this for a moment.
+      - {series: 'varve_offsite_backup_failing{instance="a", team="t"}', values: '1x20 0 1x9'}
+      - {series: 'varve_http_requests_total{instance="a", team="t", code="503"}', values: '0+100x30'}
+      - series: 'varve_http_auth_failures_total{instance="a", team="t", reason="invalid_token"}'
+        values: '0+120x30'
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", instance="a", team="t"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VarveBackupOld"}', value: 1}
+          - {labels: '{alertname="VarveOffsiteBackupOld"}', value: 1}
+          - {labels: '{alertname="VarveOffsiteBackupFailing"}', value: 1}
+          - {labels: '{alertname="VarveServerErrors"}', value: 1}
+          - {labels: '{alertname="VarveTokensRefused"}', value: 1}
 
   - name: one slow sync a minute is no alert, also if there are only few others
     interval: 1m

@@ -98,6 +98,7 @@ struct service {
     /* Wall-clock time of the newest state that `varve backup to` has reported as restorable; 0: no
      * report since the start. */
     _Atomic uint64_t offsite_ms;
+    _Atomic bool is_offsite_failing; /* by its last report, bases or pruning keep failing */
 
     /* The process's memory limit; 0: unknown. Set it and `connection_files` before calling
      * service_set_settings. */

@@ -23,6 +23,7 @@ static void collect_server(struct service *service, struct metrics *metrics)
      * clock was set back since, it lies in the future and would look fresh, so report none. */
     const uint64_t offsite_at = atomic_load(&service->offsite_ms) / 1000;
     metrics->server.offsite_at = offsite_at <= env_wall_ms(env_posix()) / 1000 ? offsite_at : 0;
+    metrics->server.offsite_failing = atomic_load(&service->is_offsite_failing);
 
     metrics->server.keys_evicted = atomic_load(&service->caches.keys_evicted);
     metrics->server.cache_puts_held = atomic_load(&service->caches.puts_held);

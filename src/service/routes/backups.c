@@ -365,12 +365,14 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
     const struct query *query = &exchange->target.query;
     const struct query_param *given = query_find(query, "history");
     uint64_t age_ms = 0;
+    bool is_failing = false;
     if (given == NULL || query_find(query, "age_ms") == NULL) {
         (void)problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
                           "\"history\" and \"age_ms\" are both needed");
         return exchange_refuse(exchange);
     }
-    if (query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem) != VARVE_OK)
+    if (query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem) != VARVE_OK ||
+        query_get_bool(query, "failing", &is_failing, &exchange->problem) != VARVE_OK)
         return exchange_refuse(exchange);
 
     /* The history is the id of the store that was copied. The copy of another store, such as
@@ -379,15 +381,17 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
     struct varve_history history;
     varve_history_read(exchange->db, &history);
     const bool is_accepted = slice_is(given->value, history_format(history.id, own));
-    if (is_accepted)
-        atomic_store(&exchange->loop->service->offsite_ms,
-                     left_of(env_wall_ms(env_posix()), age_ms));
+    if (is_accepted) {
+        struct service *service = exchange->loop->service;
+        atomic_store(&service->offsite_ms, left_of(env_wall_ms(env_posix()), age_ms));
+        atomic_store(&service->is_offsite_failing, is_failing);
+    }
 
     json_t *body = json_pack("{s:b}", "accepted", is_accepted);
     return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
-static const char *const offsite_params[] = {"history", "age_ms", NULL};
+static const char *const offsite_params[] = {"history", "age_ms", "failing", NULL};
 const struct route offsite_route = {
     .meter = METER_OFFSITE,
     .scopes = TOKEN_ADMIN | TOKEN_BACKUP,
