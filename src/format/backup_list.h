@@ -44,6 +44,21 @@ void backup_list_deinit(struct backup_list *list);
 MUST_CHECK enum varve_status backup_list_add(struct backup_list *list,
                                              const struct backup_file *file);
 
+/* Returns the manifest of a complete list. It precedes CURRENT, which is the last file. */
+static inline const struct backup_file *backup_list_manifest(const struct backup_list *list)
+{
+    return &list->files[list->count - 2];
+}
+
+/* Returns the size of all files. */
+static inline uint64_t backup_list_bytes(const struct backup_list *list)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < list->count; i++)
+        bytes += list->files[i].bytes;
+    return bytes;
+}
+
 /* Returns the table with this id, or NULL. The files must be in the order above. */
 const struct backup_file *backup_list_find_table(const struct backup_list *list, uint64_t id);
 

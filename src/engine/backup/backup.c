@@ -300,6 +300,12 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
     return VARVE_OK;
 }
 
+enum varve_status backup_copy_file(struct env *env, const char *backup_path, const char *dir,
+                                   const struct backup_file *file, struct varve_error *ret_error)
+{
+    return file_check(env, backup_path, dir, file, ret_error);
+}
+
 /* Checks that the files hold the revision recorded in the list, and have no torn tail. */
 static enum varve_status revision_check(const char *path, const struct backup_list *list,
                                         const struct varve_verify_report *report,
@@ -352,7 +358,7 @@ static enum varve_status history_read(struct env *env, const char *dir,
                                       struct varve_error *ret_error)
 {
     char path[FILENAME_BYTES_MAX];
-    const uint64_t id = list->files[list->count - 2].id; /* the manifest precedes CURRENT */
+    const uint64_t id = backup_list_manifest(list)->id;
     uint64_t bad_offset = STATUS_NO_OFFSET;
     bool valid_follows = false;
 

@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "os/env.h"
 
+struct backup_file;
 struct backup_list;
 struct checkpoint_source;
 
@@ -43,6 +44,12 @@ MUST_CHECK enum varve_status backup_restore(const char *backup_path, const char 
 /* Reads a backup's list of files, which the caller frees. Fails like varve_backup_read. */
 MUST_CHECK enum varve_status backup_read_list(struct env *env, const char *dir,
                                               struct backup_list *ret_list,
+                                              struct varve_error *ret_error);
+
+/* Copies a table, a WAL segment or the manifest of a backup into `dir`, and checks it against its
+ * entry in the backup's list. Fails like varve_backup_restore. */
+MUST_CHECK enum varve_status backup_copy_file(struct env *env, const char *backup_path,
+                                              const char *dir, const struct backup_file *file,
                                               struct varve_error *ret_error);
 
 #endif

@@ -274,6 +274,14 @@ static enum varve_status dir_lock(struct store_dir *dir, struct varve_error *ret
     return VARVE_OK;
 }
 
+bool store_dir_is_foreign(struct env *env, const char *path)
+{
+    struct store_dir dir = {.outer = env, .env = env};
+    snprintf(dir.path, sizeof dir.path, "%s", path);
+    const enum varve_status status = refuse_unless_store(&dir, NULL);
+    return status == VARVE_UNSUPPORTED || status == VARVE_INVALID; /* others mean damage */
+}
+
 enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const char *path,
                                  bool create, struct varve_error *ret_error)
 {

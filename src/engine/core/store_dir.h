@@ -55,6 +55,9 @@ MUST_CHECK enum varve_status store_dir_open(struct store_dir *dir, struct env *e
                                             struct varve_error *ret_error);
 void store_dir_close(struct store_dir *dir);
 
+/* Whether the directory is certainly that of another engine, or a backup. Changes nothing. */
+bool store_dir_is_foreign(struct env *env, const char *path);
+
 /* Opens lost/, where recovery saves files, creating it if needed. In *ret_env, `ret_path` resolves
  * to that directory, never through a symbolic link. The caller releases *ret_env with
  * env_release_dir. */

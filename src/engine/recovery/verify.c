@@ -244,6 +244,20 @@ enum varve_status store_verify(struct env *env, const char *dir, varve_verify_fn
     return status;
 }
 
+enum varve_status store_read_revision(struct env *env, const char *dir, uint64_t *ret_revision,
+                                      struct varve_error *ret_error)
+{
+    struct verify verify = {.files = {.env = env, .dir = dir}};
+    const enum varve_status status = manifest_load(&verify, ret_error);
+    if (status == VARVE_OK) {
+        (void)!wal_check(&verify); /* even after a failure it has the last revision that it saw */
+        *ret_revision = verify.report.revision;
+    }
+    manifest_state_deinit(&verify.state);
+    store_scan_deinit(&verify.files.scan);
+    return status;
+}
+
 enum varve_status store_verify_copy(struct core *core, struct table_cache *tables, struct env *env,
                                     const char *dir, bool salvage,
                                     const struct backup_list *verified,

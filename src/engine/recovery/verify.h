@@ -26,6 +26,13 @@ MUST_CHECK enum varve_status store_verify(struct env *env, const char *dir, varv
                                           void *context, struct varve_verify_report *ret_report,
                                           struct varve_error *ret_error);
 
+/* Reads the last revision of the store in `dir` from its manifest and its WAL, and changes nothing.
+ * It reads no table. If the WAL is damaged, the result may lack the commits in it. Fails like
+ * varve_verify if the manifest cannot be read. */
+MUST_CHECK enum varve_status store_read_revision(struct env *env, const char *dir,
+                                                 uint64_t *ret_revision,
+                                                 struct varve_error *ret_error);
+
 /* Verifies a copy that an open store has just written to `dir`. Reports damaged tables to `tables`,
  * that store's table cache. Skips tables in quarantine if `salvage` is set, and those in
  * `verified`, unless they are in quarantine by now. VARVE_CANCELLED: the store was interrupted. */
