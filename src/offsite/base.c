@@ -242,7 +242,7 @@ static enum varve_status base_put(struct upload *upload)
     log_write(upload->request->log, VARVE_LOG_INFO,
               "the base at revision %" PRIu64 " is complete: %zu files, %" PRIu64
               " bytes, of which %" PRIu64 " were sent",
-              list->revision, list->count, base_bytes(&upload->base), upload->sent_bytes);
+              list->revision, list->count, backup_list_bytes(list), upload->sent_bytes);
     return VARVE_OK;
 }
 

@@ -2,11 +2,13 @@
 #include "offsite/catalog.h"
 
 #include <assert.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "engine/core/lineage.h"
 
 #define PROBES_MAX 8u
 
@@ -17,17 +19,45 @@ void catalog_deinit(struct catalog *catalog)
     *catalog = (struct catalog){0};
 }
 
-/* The callback of a listing: appends the entry to the array in `objects`, if its name is
- * varve's. */
-static enum varve_status object_add(void *objects, const struct s3_entry *entry)
+/* A listing while it is read. */
+struct listing {
+    struct changes_window window;
+    struct buf objects; /* an array of struct object */
+};
+
+/* Whether the object has changes that the window leaves out. */
+static bool is_outside(const struct changes_window *window, const struct object *object)
 {
+    if (object->kind != OBJECT_CHANGES || window->history == 0)
+        return false;
+    return object->history != window->history || object->since < window->low ||
+           object->since >= window->high;
+}
+
+/* The callback of a listing: collects the entry, if its name is varve's, and it is wanted. */
+static enum varve_status object_add(void *context, const struct s3_entry *entry)
+{
+    struct listing *listing = context;
     struct object object;
-    if (!object_name_parse(entry->name, &object))
+    if (!object_name_parse(entry->name, &object) || is_outside(&listing->window, &object))
         return VARVE_OK;
     object.bytes = entry->bytes;
     object.modified_ms = entry->modified_ms;
     object.is_archived = entry->is_archived;
-    return buf_append(objects, &object, sizeof object);
+    return buf_append(&listing->objects, &object, sizeof object);
+}
+
+/* The callback at the end of a page. If that ends in changes that are not wanted, lets the listing
+ * continue at the window, or else after all changes of that history. */
+static void changes_skip(void *context, char name[OBJECT_NAME_BYTES])
+{
+    const struct changes_window *window = &((const struct listing *)context)->window;
+    struct object last;
+    if (!object_name_parse(name, &last) || !is_outside(window, &last))
+        return;
+    const bool is_before = last.history == window->history && last.since < window->low;
+    snprintf(name, OBJECT_NAME_BYTES, HISTORY_FORMAT "/changes/%016" PRIu64, last.history,
+             is_before ? window->low : LINEAGE_REVISION_LIMIT);
 }
 
 static int name_compare(const void *a, const void *b)
@@ -86,6 +116,32 @@ static enum varve_status mark_check(const struct bucket *bucket, const char *nam
                        "only " OBJECT_MARK_NAME);
 }
 
+enum varve_status catalog_unpack(const struct catalog *catalog, const struct object *object,
+                                 struct varve_slice packed, struct buf *memory,
+                                 struct varve_slice *ret_content, struct varve_error *ret_error)
+{
+    const enum varve_status status = object_unpack(object->name, packed, memory, ret_content);
+    if (status == VARVE_CORRUPT)
+        return bucket_fail(catalog->bucket, object->name, status, ret_error,
+                           "is damaged: it was truncated, altered or renamed");
+    return status == VARVE_OK ? VARVE_OK : error_no_memory(ret_error);
+}
+
+/* Downloads `object`, and runs catalog_unpack. */
+static enum varve_status object_get(const struct catalog *catalog, const struct object *object,
+                                    struct buf *memory, struct varve_slice *ret_content,
+                                    struct varve_error *ret_error)
+{
+    struct buf packed = {0};
+    enum varve_status status =
+        bucket_get(catalog->bucket, object->name, OBJECT_BYTES_MAX, &packed, ret_error);
+    if (status == VARVE_OK)
+        status =
+            catalog_unpack(catalog, object, buf_slice(&packed), memory, ret_content, ret_error);
+    buf_deinit(&packed);
+    return status;
+}
+
 /* Checks the encryption key of a bucket that has lost its mark (the object that names the key), by
  * reading one of the first history's newest objects. The mark is the oldest object, so a lifecycle
  * rule removes it first. */
@@ -101,7 +157,7 @@ static enum varve_status key_probe(const struct catalog *catalog, struct varve_e
      * bases in the same array. */
     enum varve_status status = VARVE_CORRUPT;
     for (size_t i = 1; status == VARVE_CORRUPT && i <= min_u64(count, PROBES_MAX); i++)
-        status = catalog_get(catalog, &history->bases[count - i], &memory, &content, ret_error);
+        status = object_get(catalog, &history->bases[count - i], &memory, &content, ret_error);
     buf_deinit(&memory);
 
     if (status == VARVE_CORRUPT)
@@ -134,12 +190,18 @@ static enum varve_status histories_find(struct catalog *catalog, struct varve_er
 enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
                                struct varve_error *ret_error)
 {
-    struct buf objects = {0};
+    return catalog_read_window(catalog, bucket, (struct changes_window){0}, ret_error);
+}
+
+enum varve_status catalog_read_window(struct catalog *catalog, struct bucket *bucket,
+                                      struct changes_window window, struct varve_error *ret_error)
+{
+    struct listing listing = {.window = window};
     catalog_deinit(catalog);
-    enum varve_status status = bucket_list(bucket, object_add, &objects, ret_error);
+    enum varve_status status = bucket_list(bucket, object_add, changes_skip, &listing, ret_error);
     *catalog = (struct catalog){.bucket = bucket,
-                                .objects = (void *)objects.data,
-                                .count = objects.size / sizeof *catalog->objects};
+                                .objects = (void *)listing.objects.data,
+                                .count = listing.objects.size / sizeof *catalog->objects};
     if (status == VARVE_OK && catalog->count > 0) {
         qsort(catalog->objects, catalog->count, sizeof *catalog->objects, name_compare);
         status = histories_find(catalog, ret_error);
@@ -184,32 +246,14 @@ enum varve_status catalog_put(struct bucket *bucket, const struct object *object
     return status;
 }
 
-enum varve_status catalog_get(const struct catalog *catalog, const struct object *object,
-                              struct buf *memory, struct varve_slice *ret_content,
-                              struct varve_error *ret_error)
-{
-    struct buf packed = {0};
-    enum varve_status status =
-        bucket_get(catalog->bucket, object->name, OBJECT_BYTES_MAX, &packed, ret_error);
-    if (status == VARVE_OK) {
-        status = object_unpack(object->name, buf_slice(&packed), memory, ret_content);
-        if (status == VARVE_CORRUPT)
-            (void)bucket_fail(catalog->bucket, object->name, status, ret_error,
-                              "is damaged: it was truncated, altered or renamed");
-        else if (status != VARVE_OK)
-            (void)error_no_memory(ret_error);
-    }
-    buf_deinit(&packed);
-    return status;
-}
-
-enum varve_status catalog_get_changes(const struct catalog *catalog, const struct object *object,
-                                      varve_client_change_fn each, void *context,
-                                      struct varve_error *ret_error)
+enum varve_status catalog_decode_changes(const struct catalog *catalog, const struct object *object,
+                                         struct varve_slice packed, varve_client_change_fn each,
+                                         void *context, struct varve_error *ret_error)
 {
     struct buf memory = {0};
     struct varve_slice content = {0};
-    enum varve_status status = catalog_get(catalog, object, &memory, &content, ret_error);
+    enum varve_status status =
+        catalog_unpack(catalog, object, packed, &memory, &content, ret_error);
     if (status == VARVE_OK) {
         status = changes_decode(object, content, each, context);
         if (status_failed(status))
@@ -220,13 +264,27 @@ enum varve_status catalog_get_changes(const struct catalog *catalog, const struc
     return status;
 }
 
+enum varve_status catalog_get_changes(const struct catalog *catalog, const struct object *object,
+                                      varve_client_change_fn each, void *context,
+                                      struct varve_error *ret_error)
+{
+    struct buf packed = {0};
+    enum varve_status status =
+        bucket_get(catalog->bucket, object->name, OBJECT_BYTES_MAX, &packed, ret_error);
+    if (status == VARVE_OK)
+        status =
+            catalog_decode_changes(catalog, object, buf_slice(&packed), each, context, ret_error);
+    buf_deinit(&packed);
+    return status;
+}
+
 enum varve_status catalog_get_base(const struct catalog *catalog, const struct object *object,
                                    struct base *base, struct varve_error *ret_error)
 {
     struct buf memory = {0};
     struct varve_slice content = {0};
     base_deinit(base);
-    enum varve_status status = catalog_get(catalog, object, &memory, &content, ret_error);
+    enum varve_status status = object_get(catalog, object, &memory, &content, ret_error);
     if (status == VARVE_OK) {
         status = base_decode(content, base);
         if (status == VARVE_OK && base->list.revision != object->last) /* it contradicts its name */

@@ -37,6 +37,17 @@ void catalog_deinit(struct catalog *catalog);
 MUST_CHECK enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
                                           struct varve_error *ret_error);
 
+/* Selects the changes of one history whose `since` is at least `low`, and below `high`. */
+struct changes_window {
+    uint64_t history; /* 0: all changes of all histories */
+    uint64_t low, high;
+};
+/* Like catalog_read, but of all changes in the bucket, the catalog has only those in `window`. The
+ * others, which are most of a bucket's objects, cost at most a page or two for each history. */
+MUST_CHECK enum varve_status catalog_read_window(struct catalog *catalog, struct bucket *bucket,
+                                                 struct changes_window window,
+                                                 struct varve_error *ret_error);
+
 /* Both return NULL if there is none. */
 struct object *catalog_find(const struct catalog *catalog, const char *name);
 const struct history *catalog_find_history(const struct catalog *catalog, uint64_t id);
@@ -46,19 +57,26 @@ const struct history *catalog_find_history(const struct catalog *catalog, uint64
 MUST_CHECK enum varve_status catalog_put(struct bucket *bucket, const struct object *object,
                                          struct varve_slice content, struct varve_error *ret_error);
 
-/* Downloads and decompresses `object`, which is a base or has changes. `ret_content` borrows from
- * `memory`. Fails like bucket_get; VARVE_CORRUPT also if it is damaged. */
-MUST_CHECK enum varve_status catalog_get(const struct catalog *catalog, const struct object *object,
-                                         struct buf *memory, struct varve_slice *ret_content,
-                                         struct varve_error *ret_error);
-/* Downloads an object of changes, and calls `each` for every change. Any status of `each` but
- * VARVE_OK ends that, and is returned. Fails like catalog_get and changes_decode. */
+/* Decompresses `packed`, the downloaded bytes of `object`, which is a base or has changes.
+ * `ret_content` borrows from `memory`. VARVE_CORRUPT: it is damaged. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status catalog_unpack(const struct catalog *catalog,
+                                            const struct object *object, struct varve_slice packed,
+                                            struct buf *memory, struct varve_slice *ret_content,
+                                            struct varve_error *ret_error);
+/* Calls `each` for every change in `packed`, the downloaded bytes of `object`. Any status of `each`
+ * but VARVE_OK ends that, and is returned. Fails like catalog_unpack and changes_decode. */
+MUST_CHECK enum varve_status catalog_decode_changes(const struct catalog *catalog,
+                                                    const struct object *object,
+                                                    struct varve_slice packed,
+                                                    varve_client_change_fn each, void *context,
+                                                    struct varve_error *ret_error);
+/* Downloads an object of changes, and runs catalog_decode_changes. Also fails like bucket_get. */
 MUST_CHECK enum varve_status catalog_get_changes(const struct catalog *catalog,
                                                  const struct object *object,
                                                  varve_client_change_fn each, void *context,
                                                  struct varve_error *ret_error);
 /* Downloads the list of files of the base `object`, and replaces `base` by it. After a failure
- * `base` is empty. Fails like catalog_get and base_decode. */
+ * `base` is empty. Fails like bucket_get, catalog_unpack and base_decode. */
 MUST_CHECK enum varve_status catalog_get_base(const struct catalog *catalog,
                                               const struct object *object, struct base *base,
                                               struct varve_error *ret_error);

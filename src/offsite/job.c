@@ -4,6 +4,7 @@
 #include "base/minmax.h"
 
 #define PAUSE_MS_MIN 250u
+#define BASE_HANGS_MS (UINT64_C(24) * 3600 * 1000)
 
 struct job_state job_read(struct job *job)
 {
@@ -11,6 +12,13 @@ struct job_state job_read(struct job *job)
     const struct job_state state = job->mu.state;
     mutex_unlock(&job->mu.lock);
     return state;
+}
+
+bool job_is_failing(struct job *job)
+{
+    const uint64_t begun_ms = atomic_load(&job->base_begun_ms);
+    return atomic_load(&job->base_failures) > 1 || atomic_load(&job->prune_failures) > 1 ||
+           (begun_ms != 0 && monotonic_ms() - begun_ms > BASE_HANGS_MS);
 }
 
 void job_set_span(struct job *job, struct span_id span)

@@ -11,12 +11,13 @@
 #include "os/sync.h"
 
 struct job_options {
-    const char *address;         /* of the bucket */
-    const char *key_file;        /* NULL: it is not encrypted */
-    uint64_t interval_ms;        /* the longest that a commit waits to be sent */
-    uint64_t every_ms;           /* between two bases */
-    uint64_t keep_ms;            /* how far back a restore stays possible */
-    struct log log;              /* called by all threads */
+    const char *address;  /* of the bucket */
+    const char *key_file; /* NULL: it is not encrypted */
+    uint64_t interval_ms; /* the longest that a commit waits to be sent */
+    uint64_t every_ms;    /* between two bases */
+    uint64_t keep_ms;     /* how far back a restore stays possible */
+    bool is_keep_default; /* nobody has chosen keep_ms, so prune only one base per every_ms */
+    struct log log;       /* called by all threads */
     atomic_bool *stop_requested; /* set it to end the job */
 };
 
@@ -49,9 +50,16 @@ struct job {
         struct mutex lock; /* a leaf; never held during input or output */
         struct job_state state;
     } mu;
+
+    /* From the maintainer, for job_is_failing. They outlast a span. */
+    _Atomic unsigned base_failures, prune_failures; /* in a row */
+    _Atomic uint64_t base_begun_ms; /* of the base that is being sent, by monotonic_ms; 0: none */
 };
 
 struct job_state job_read(struct job *job);
+
+/* Whether bases or pruning keep failing: twice in a row, or with a base that hangs for a day. */
+bool job_is_failing(struct job *job);
 
 /* For the subscriber. A span that differs from the current one is not restorable yet. */
 void job_set_span(struct job *job, struct span_id span);

@@ -101,7 +101,7 @@ static bool is_continued(const struct history *history, const struct object *cha
 static void line_end_log(const struct log *log, const struct object *end)
 {
     char time[UTC_TEXT_BYTES];
-    log_write(log, VARVE_LOG_WARNING, "the line " HISTORY_FORMAT ".%" PRIu64 " ends at %s",
+    log_write(log, VARVE_LOG_WARNING, "the timeline " HISTORY_FORMAT ".%" PRIu64 " ends at %s",
               end->history, end->last, utc_format(end->time_ms, time));
 }
 
@@ -155,9 +155,10 @@ enum varve_status lines_check(const struct catalog *catalog, const struct histor
     if (!has_conflict)
         line_end_log(log, history->fork);
     line_end_log(log, furthest);
-    return bucket_fail(catalog->bucket, NULL, VARVE_CONFLICT, ret_error,
-                       "has several lines of one history: a clone of the server has written here "
-                       "too. Stop the clone, and back up to another place");
+    return bucket_fail(
+        catalog->bucket, NULL, VARVE_CONFLICT, ret_error,
+        "has several timelines of one history: a clone of the server has written here "
+        "too. Stop the clone, and back up to another place");
 }
 
 /* For bsearch: whether a revision is before (-1), within (0) or after (1) an object of changes. */

@@ -1,6 +1,7 @@
 /*
  * The maintainer trusts no memory of the bucket. Each round begins with a listing, so it also
- * sees what a second command, a lifecycle rule or a person has done there.
+ * sees what a second command, a lifecycle rule or a person has done there. That listing leaves out
+ * the changes from before the newest base, which the present state does not need.
  */
 #include "offsite/maintainer.h"
 
@@ -14,6 +15,7 @@
 
 #define HOUR_MS (UINT64_C(3600) * 1000)
 #define PAUSE_MS_MIN 1000u
+#define WHOLE_LISTING_MS (HOUR_MS * 24 * 7)
 
 struct maintainer {
     struct job *job;
@@ -27,14 +29,29 @@ struct maintainer {
     const struct history *history; /* NULL: it has no objects */
     struct base newest;            /* empty if there is none, or it cannot be read */
     bool is_restorable;
-    struct varve_error flaw; /* why it is not, although it has a base */
+    struct varve_error flaw;      /* why it is not, although it has a base */
+    struct changes_window needed; /* has all changes from that base on; zeroed: not known */
 
     /* The schedule is by monotonic_ms, so no wall clock can stop the bases, or multiply them. */
     struct object sent;                    /* the last base that this process has sent */
     uint64_t due_ms;                       /* of the next base; 0: not known yet */
     uint64_t base_ended_ms, base_pause_ms; /* see base_pause_update */
-    uint64_t failure_pause_ms;             /* see round_pause_ms */
+    uint64_t whole_listing_due_ms;         /* when to list all changes again */
+    uint64_t removal_due_ms;   /* without --keep: when a new base may displace one; 0: not known */
+    size_t removals_allowed;   /* without --keep: 1 if that has happened, until it is pruned */
+    bool is_pruned;            /* nothing is left to prune since the last base */
+    uint64_t failure_pause_ms; /* see round_pause_ms */
 };
+
+/* Returns the window that has all changes which end at `base` or after it. */
+static struct changes_window window_after(const struct history *history, const struct object *base)
+{
+    struct changes_window window = {history->id, .low = base->last, .high = UINT64_MAX};
+    for (size_t i = 0; i < history->changes_count; i++)
+        if (history->changes[i].last >= base->last)
+            window.low = min_u64(window.low, history->changes[i].since);
+    return window;
+}
 
 /* Checks that the bucket can be restored: its newest base (full backup) is complete, and changes
  * lead from it without a gap to the newest revision in the bucket, and to `sent_revision`, the last
@@ -53,6 +70,13 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
     const struct object *own = catalog_find(&maintainer->catalog, maintainer->sent.name);
     if (own != NULL && own->history == history->id && own->last == base->last)
         base = own;
+
+    /* This depends only on the bucket, so that no restart lets another base be pruned. */
+    const uint64_t now_ms = env_wall_ms(env_posix()), every_ms = maintainer->job->options->every_ms;
+    const uint64_t age_ms = left_of(now_ms, base->time_ms);
+    if (maintainer->removal_due_ms == 0)
+        maintainer->removal_due_ms = monotonic_ms() + left_of(every_ms, age_ms);
+
     RETURN_UNLESS_OK(
         catalog_get_complete_base(&maintainer->catalog, base, &maintainer->newest, ret_error));
 
@@ -66,10 +90,9 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
 
     /* After a start, schedule the next base by the age of this one. If it lies in the future, its
      * age is not known, and the next one is due at once. */
-    const uint64_t now_ms = env_wall_ms(env_posix());
-    const uint64_t age_ms = base->time_ms <= now_ms ? now_ms - base->time_ms : UINT64_MAX;
     if (maintainer->due_ms == 0)
-        maintainer->due_ms = monotonic_ms() + left_of(maintainer->job->options->every_ms, age_ms);
+        maintainer->due_ms = base->time_ms <= now_ms ? maintainer->removal_due_ms : monotonic_ms();
+    maintainer->needed = window_after(history, base);
     return VARVE_OK;
 }
 
@@ -110,6 +133,19 @@ static enum varve_status bucket_ahead_check(struct maintainer *maintainer,
                        history->highest);
 }
 
+/* Lists the bucket into maintainer->catalog. Leaves out the changes that the last inspection has
+ * found not to be needed. But once a week it lists all, since a clone may have written there. */
+static enum varve_status catalog_renew(struct maintainer *maintainer, struct varve_error *ret_error)
+{
+    struct changes_window window = maintainer->needed;
+    maintainer->needed = (struct changes_window){0}; /* until this inspection has passed too */
+    if (window.history == 0 || monotonic_ms() >= maintainer->whole_listing_due_ms) {
+        window = (struct changes_window){0};
+        maintainer->whole_listing_due_ms = monotonic_ms() + WHOLE_LISTING_MS;
+    }
+    return catalog_read_window(&maintainer->catalog, maintainer->bucket, window, ret_error);
+}
+
 /* Lists the bucket, checks whether it can be restored, and publishes that to the other threads.
  * Also succeeds if it cannot, as long as a new base (full backup) would fix that; maintainer->flaw
  * then has the reason. */
@@ -120,7 +156,7 @@ static enum varve_status bucket_inspect(struct maintainer *maintainer,
     const uint64_t sent_revision = job_read(maintainer->job).sent_revision;
     struct catalog *catalog = &maintainer->catalog;
     base_deinit(&maintainer->newest);
-    enum varve_status status = catalog_read(catalog, maintainer->bucket, ret_error);
+    enum varve_status status = catalog_renew(maintainer, ret_error);
     maintainer->history = catalog_find_history(catalog, maintainer->span.line);
 
     /* Check that no clone of the server writes to the same folder. */
@@ -184,29 +220,53 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
     else
         job_warn(maintainer->job, "making a base", &maintainer->flaw);
 
+    struct job *job = maintainer->job;
     const uint64_t begun_ms = monotonic_ms();
+    atomic_store(&job->base_begun_ms, begun_ms);
     const enum varve_status status = base_send(&request, ret_error);
+    atomic_store(&job->base_begun_ms, 0);
+    atomic_store(&job->base_failures,
+                 status == VARVE_OK ? 0 : atomic_load(&job->base_failures) + 1);
     if (request.has_cost_server) /* the server has done the work, even if the upload has failed */
         base_pause_update(maintainer);
     if (status != VARVE_OK)
         return status;
 
     maintainer->sent = request.sent;
-    maintainer->due_ms = begun_ms + maintainer->job->options->every_ms;
+    maintainer->due_ms = begun_ms + job->options->every_ms;
+    maintainer->is_pruned = false;
+    if (begun_ms >= maintainer->removal_due_ms) { /* else it is an extra one, as after a gap */
+        maintainer->removal_due_ms = maintainer->due_ms;
+        maintainer->removals_allowed = 1;
+    }
     return bucket_inspect(maintainer, ret_error);
 }
 
 /* Prunes the bucket, and inspects it again if anything was removed. A failure to prune is only
- * logged, because a bucket that refuses removals is still a backup. */
+ * logged and counted, because a bucket that refuses removals is still a backup. */
 static enum varve_status prune_and_inspect(struct maintainer *maintainer,
                                            struct varve_error *ret_error)
 {
     assert(maintainer->is_restorable);
-    const struct job_options *options = maintainer->job->options;
+    struct job *job = maintainer->job;
+    const struct job_options *options = job->options;
+
+    /* The bucket may have been written with a longer --keep than the default, so somebody who has
+     * only forgotten that option must not erase weeks. */
+    const struct retention retention = {
+        .keep_ms = options->keep_ms,
+        .every_ms = options->every_ms,
+        .bases_max = options->is_keep_default ? maintainer->removals_allowed : SIZE_MAX};
     size_t removed = 0;
-    if (prune(&maintainer->catalog, maintainer->history, options->keep_ms, options->every_ms,
-              &removed, ret_error) != VARVE_OK)
-        job_warn(maintainer->job, "pruning has stopped", ret_error);
+    const enum varve_status status =
+        prune(&maintainer->catalog, maintainer->history, retention, &removed, ret_error);
+    maintainer->is_pruned = status == VARVE_OK;
+    if (status == VARVE_OK || removed > 0)
+        maintainer->removals_allowed = 0;
+    atomic_store(&job->prune_failures,
+                 status == VARVE_OK ? 0 : atomic_load(&job->prune_failures) + 1);
+    if (status != VARVE_OK)
+        job_warn(job, "pruning has stopped", ret_error);
     if (removed == 0)
         return VARVE_OK;
 
@@ -229,8 +289,9 @@ static enum varve_status round_run(struct maintainer *maintainer, struct varve_e
 {
     RETURN_UNLESS_OK(bucket_inspect(maintainer, ret_error));
 
-    /* Pruning comes first, because a full bucket takes no base. */
-    if (maintainer->is_restorable)
+    /* Pruning comes first, because a full bucket takes no base. Between two bases there is nothing
+     * new to prune. */
+    if (maintainer->is_restorable && (!maintainer->is_pruned || due_in_ms(maintainer) == 0))
         RETURN_UNLESS_OK(prune_and_inspect(maintainer, ret_error));
     if (!base_may_begin(maintainer))
         return VARVE_OK;
@@ -251,7 +312,10 @@ static uint64_t round_pause_ms(struct maintainer *maintainer, enum varve_status 
         const uint64_t paced_ms =
             left_of(maintainer->base_ended_ms + maintainer->base_pause_ms, monotonic_ms());
         maintainer->failure_pause_ms = 0;
-        return min_u64(max_u64(due_in_ms(maintainer), paced_ms), HOUR_MS);
+        const uint64_t pause_ms = min_u64(max_u64(due_in_ms(maintainer), paced_ms), HOUR_MS);
+
+        /* If pruning has failed once, see at once whether it keeps failing. */
+        return atomic_load(&maintainer->job->prune_failures) == 1 ? PAUSE_MS_MIN : pause_ms;
     }
 
     /* There is no hurry if the backup is current, or if only the operator can help, as when a clone
@@ -285,6 +349,8 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
          * (0). */
         if (state.connection == 0 || monotonic_ms() < next_round_ms)
             continue;
+        if (!span_id_equals(maintainer.span, state.span)) /* it may be another folder or disk */
+            maintainer.needed = (struct changes_window){0};
         maintainer.span = state.span;
         maintainer.connection = state.connection;
 

@@ -1,4 +1,4 @@
-/* Everything is decided before anything is removed. */
+/* Bases go first, so that no base is ever left without its files or its changes. */
 #include "offsite/prune.h"
 
 #include <assert.h>
@@ -13,9 +13,6 @@ struct pruner {
     uint64_t now_ms;
     uint64_t bucket_now_ms; /* for the times at which objects were modified */
     bool *is_named;         /* for each object of the catalog: a base that stays names this file */
-    /* Files that were uploaded before this time stay, because a base that cannot be read may name
-     * them. 0: all bases could be read. */
-    uint64_t keep_files_before_ms;
     /* The base from which the oldest moment to keep is restored; NULL: all bases stay. */
     const struct object *anchor;
     size_t removed;
@@ -64,16 +61,19 @@ static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms, uin
     return 0;
 }
 
-/* Finds the anchor, the oldest base that stays: it is the newest of the first `old_count` bases
- * that has all its files. Marks the files of that base and of all newer ones as needed. If there is
- * no anchor, all bases stay. */
-static enum varve_status bases_keep(struct pruner *pruner, size_t old_count)
+/* Finds the anchor, the oldest base that stays, and marks the files of that base and of all newer
+ * ones as needed. The retention period needs the newest base from before it that has all its files.
+ * Older ones stay too, as far as `bases_max` demands. If there is no anchor, all bases stay. */
+static enum varve_status bases_keep(struct pruner *pruner, struct retention retention)
 {
     const struct history *history = pruner->history;
+    const size_t old_count = old_bases_count(pruner, retention.keep_ms, retention.every_ms);
+    bool is_period_covered = false;
     for (size_t i = history->base_count; i-- > 0;) {
         bool is_complete = false;
         RETURN_UNLESS_OK(base_keep(pruner, &history->bases[i], &is_complete));
-        if (i < old_count && is_complete) {
+        is_period_covered |= i < old_count && is_complete;
+        if (is_period_covered && i <= retention.bases_max) {
             pruner->anchor = &history->bases[i];
             break;
         }
@@ -81,36 +81,19 @@ static enum varve_status bases_keep(struct pruner *pruner, size_t old_count)
     return VARVE_OK;
 }
 
-/* Marks the files of all bases (full backups) of another history, that is of another store in the
- * same bucket, as needed. That history is never pruned, because it may be the only copy of a lost
- * store. */
-static enum varve_status other_history_keep(struct pruner *pruner, const struct history *history)
+/* Marks the files of all bases (full backups) of the other histories, that is of other stores in
+ * the same bucket, as needed. Those are never pruned, because each may be the only copy of a lost
+ * store. Fails if such a base cannot be read, since it may then need any file. */
+static enum varve_status other_histories_keep(struct pruner *pruner)
 {
-    for (size_t i = 0; i < history->base_count; i++) {
-        const struct object *base = &history->bases[i];
+    const struct catalog *catalog = pruner->catalog;
+    for (size_t i = 0; i < catalog->count; i++) {
+        const struct object *object = &catalog->objects[i];
         bool is_complete = false;
-        const enum varve_status status = base_keep(pruner, base, &is_complete);
-
-        /* VARVE_CORRUPT: the base is archived or damaged, so its files are not known. It can name
-         * only files that were uploaded before it, so keep all of those. Add a grace period,
-         * because a store that was restored from it uploads the same files again soon afterwards,
-         * which renews their times. */
-        if (status == VARVE_CORRUPT)
-            pruner->keep_files_before_ms =
-                max_u64(pruner->keep_files_before_ms, base->modified_ms + PRUNE_GRACE_MS);
-        else if (status != VARVE_OK)
-            return status;
+        if (object->kind == OBJECT_BASE && object->history != pruner->history->id)
+            RETURN_UNLESS_OK(base_keep(pruner, object, &is_complete));
     }
     return VARVE_OK;
-}
-
-/* Whether a lifecycle rule archives files. Those that are in use are then sent again and again. */
-static bool has_archived_file(const struct catalog *catalog)
-{
-    for (size_t i = 0; i < catalog->count; i++)
-        if (catalog->objects[i].kind == OBJECT_FILE && catalog->objects[i].is_archived)
-            return true;
-    return false;
 }
 
 /* True if the object can be removed. Bases and changes of the pruned history can if they are before
@@ -127,9 +110,7 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     case OBJECT_IDLE:
         return is_prunable && object->last < pruner->anchor->last;
     case OBJECT_FILE:
-        /* A base that cannot be read may name any file from before keep_files_before_ms. */
-        return is_old && !pruner->is_named[object - pruner->catalog->objects] &&
-               object->modified_ms >= pruner->keep_files_before_ms;
+        return is_old && !pruner->is_named[object - pruner->catalog->objects];
     case OBJECT_TEMPORARY:
         return is_old;
     case OBJECT_FORK:
@@ -139,10 +120,10 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     return false;
 }
 
-/* Removes the obsolete objects of one kind. */
-static enum varve_status kind_remove(struct pruner *pruner, enum object_kind kind)
+/* Removes the obsolete objects of one kind that `catalog` has. */
+static enum varve_status kind_remove(struct pruner *pruner, const struct catalog *catalog,
+                                     enum object_kind kind)
 {
-    const struct catalog *catalog = pruner->catalog;
     for (size_t i = 0; i < catalog->count; i++) {
         const struct object *object = &catalog->objects[i];
         if (object->kind != kind || !is_obsolete(pruner, object))
@@ -153,11 +134,28 @@ static enum varve_status kind_remove(struct pruner *pruner, enum object_kind kin
     return VARVE_OK;
 }
 
-/* Decides which bases (full backups) and files stay in the bucket, and records that in the pruner.
- * Removes nothing. `keep_ms` is the retention period, and `every_ms` the planned time between two
- * bases. */
-static enum varve_status needed_objects_find(struct pruner *pruner, uint64_t keep_ms,
-                                             uint64_t every_ms)
+/* Lists the changes from before the anchor, and removes them. */
+static enum varve_status changes_remove(struct pruner *pruner)
+{
+    if (pruner->anchor == NULL)
+        return VARVE_OK;
+    struct bucket *bucket = pruner->catalog->bucket;
+    struct catalog old = {0};
+    const struct changes_window window = {pruner->history->id, .high = pruner->anchor->last};
+    const uint64_t disk = bucket->disk;
+    enum varve_status status = catalog_read_window(&old, bucket, window, pruner->error);
+
+    /* A listing accepts a swapped disk. But all was decided for the first one, so removals from any
+     * other must fail. */
+    bucket->disk = disk;
+    if (status == VARVE_OK)
+        status = kind_remove(pruner, &old, OBJECT_CHANGES);
+    catalog_deinit(&old);
+    return status;
+}
+
+/* Does the work of prune. */
+static enum varve_status pruner_run(struct pruner *pruner, struct retention retention)
 {
     /* Measure the age of objects by the bucket's own clock, as its newest object shows it. If this
      * machine's clock were ahead, running uploads would look old. */
@@ -166,28 +164,21 @@ static enum varve_status needed_objects_find(struct pruner *pruner, uint64_t kee
         pruner->bucket_now_ms = max_u64(pruner->bucket_now_ms, catalog->objects[i].modified_ms);
     pruner->bucket_now_ms = min_u64(pruner->bucket_now_ms, pruner->now_ms);
 
-    /* Keep the bases that the retention period needs, and all bases of other stores (histories). */
-    RETURN_UNLESS_OK(bases_keep(pruner, old_bases_count(pruner, keep_ms, every_ms)));
-    for (size_t i = 0; i < catalog->history_count; i++)
-        if (&catalog->histories[i] != pruner->history)
-            RETURN_UNLESS_OK(other_history_keep(pruner, &catalog->histories[i]));
+    RETURN_UNLESS_OK(bases_keep(pruner, retention));
+    RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_BASE));
+    RETURN_UNLESS_OK(changes_remove(pruner));
+    RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_IDLE));
+    RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_TEMPORARY));
 
-    /* If a base of another history cannot be read, its files are not known, so all that were
-     * uploaded until shortly after it stay. But if a lifecycle rule archives files, those in use
-     * are uploaded again, and get a newer time. Then no time is safe, and all files stay. */
-    const bool has_unreadable_base = pruner->keep_files_before_ms != 0;
-    if (has_unreadable_base && has_archived_file(catalog))
-        pruner->keep_files_before_ms = UINT64_MAX;
-    return VARVE_OK;
+    /* All histories share the files. */
+    RETURN_UNLESS_OK(other_histories_keep(pruner));
+    return kind_remove(pruner, catalog, OBJECT_FILE);
 }
 
 enum varve_status prune(const struct catalog *catalog, const struct history *history,
-                        uint64_t keep_ms, uint64_t every_ms, size_t *ret_removed,
+                        struct retention retention, size_t *ret_removed,
                         struct varve_error *ret_error)
 {
-    /* Bases go first, so that no base is ever left without its files or its changes. */
-    static const enum object_kind order[] = {OBJECT_BASE, OBJECT_CHANGES, OBJECT_IDLE, OBJECT_FILE,
-                                             OBJECT_TEMPORARY};
     struct pruner pruner = {.catalog = catalog,
                             .history = history,
                             .now_ms = env_wall_ms(env_posix()),
@@ -197,10 +188,7 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
     if (pruner.is_named == NULL)
         return error_no_memory(ret_error);
 
-    enum varve_status status = needed_objects_find(&pruner, keep_ms, every_ms);
-    for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(order); i++)
-        status = kind_remove(&pruner, order[i]);
-
+    const enum varve_status status = pruner_run(&pruner, retention);
     free(pruner.is_named);
     *ret_removed = pruner.removed;
     return status;

@@ -16,11 +16,13 @@
 #include <varve/stats.h>
 
 #include "base/minmax.h"
+#include "engine/backup/narrow.h"
 #include "engine/backup/staged_dir.h"
 #include "engine/db.h"
 #include "engine/repair/repair.h"
 #include "format/replica.h"
 #include "offsite/lines.h"
+#include "offsite/storage/prefetch.h"
 #include "offsite/storage/utc.h"
 #include "offsite/until.h"
 #include "json/slot_map.h"
@@ -33,10 +35,16 @@ struct restore {
     const struct until *until;
     const struct object *base_object;
     struct base base;
-    bool salvage;  /* this attempt accepts loss */
-    bool has_base; /* its files are in place, so a later failure is not one of the base */
+    bool salvage;     /* this attempt accepts loss */
+    bool has_base;    /* its files are in place, so a later failure is not one of the base */
+    struct env *env;  /* request->env, or else the real one */
+    const char *path; /* of the directory in which the store is built */
+
+    struct prefetch *prefetch;
+    struct buf changes; /* those that the restore expects to apply: pointers to struct object */
+    struct buf download, memory; /* the object that is being used, as it came and decompressed */
+    const char *phase;           /* what the progress counts */
     uint64_t done_bytes, total_bytes;
-    struct buf memory; /* the bytes of the object that is being used */
 
     struct varve_db *db;
     struct varve_batch *batch;
@@ -59,8 +67,7 @@ static enum varve_status store_open(const char *path, uint64_t above, struct env
     options.sync_writes = false;
     options.max_value_bytes = VARVE_VALUE_BYTES_MAX;
     options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * BATCH_BYTES;
-    RETURN_UNLESS_OK(db_open(path, &options, env != NULL ? env : env_posix(), /* stepped */ false,
-                             ret_db, ret_error));
+    RETURN_UNLESS_OK(db_open(path, &options, env, /* stepped */ false, ret_db, ret_error));
 
     /* On a full disk the store opens too, but has not recorded its new history and revision. */
     varve_stats_read(*ret_db, &stats);
@@ -73,6 +80,19 @@ static enum varve_status store_fail(const char *path, enum varve_status status,
                                     struct varve_error *ret_error)
 {
     return error_set_path(ret_error, status, path, "cannot be written: %s", status_reason(status));
+}
+
+enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t bytes,
+                                     struct varve_error *ret_error)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    if (env_space(env, dir, &free_bytes, &total_bytes) != VARVE_OK || total_bytes == 0 ||
+        bytes <= free_bytes)
+        return VARVE_OK;
+    return error_set_path(ret_error, VARVE_NO_SPACE, dir,
+                          "this would fill the disk: it needs %" PRIu64 " MiB more, and may use "
+                          "only %" PRIu64 ". Use another disk; for a temporary store, set TMPDIR",
+                          (bytes >> 20) + 1, free_bytes >> 20);
 }
 
 /* Closes `db`, which may be NULL. Returns `status`, or else the failure of closing. */
@@ -138,23 +158,26 @@ static enum varve_status chain_end_check(const struct restore_request *request,
 
 /* Checks, by the names of the objects alone, that changes lead without a gap from the base (the
  * full backup) to the revision or time at which the restore stops. So a gap is found before a large
- * base is downloaded. Also adds up total_bytes, for the progress. */
+ * base is downloaded. Also collects these changes in restore->changes. */
 static enum varve_status chain_precheck(struct restore *restore, struct varve_error *ret_error)
 {
     const struct restore_request *request = restore->request;
     struct chain chain = chain_begin(request->history, restore->base_object);
-    restore->total_bytes = base_bytes(&restore->base);
-
     while (chain.revision < request->until_revision &&
            !is_past_limit(restore, chain.revision, chain.time_ms)) {
         const struct object *changes = chain_next(&chain);
         if (changes == NULL) {
-            /* A salvage skips gaps. Nothing is missing if the store was idle up to the limit. */
-            if (restore->salvage || was_idle_at_limit(request, &chain))
+            /* Nothing is missing if the store was idle up to the limit. A salvage skips gaps. */
+            if (was_idle_at_limit(request, &chain))
                 return VARVE_OK;
-            return chain_end_check(request, &chain, ret_error);
+            if (!restore->salvage)
+                return chain_end_check(request, &chain, ret_error);
+            if (!chain_skip_gap(&chain))
+                return VARVE_OK;
+        } else if (buf_append(&restore->changes, &changes, sizeof(const struct object *)) !=
+                   VARVE_OK) {
+            return error_no_memory(ret_error);
         }
-        restore->total_bytes += changes->bytes;
     }
     return VARVE_OK;
 }
@@ -164,25 +187,34 @@ static void progress_add(struct restore *restore, uint64_t bytes)
     const struct restore_request *request = restore->request;
     restore->done_bytes += bytes;
     if (request->progress != NULL)
-        request->progress(request->context, restore->done_bytes, restore->total_bytes);
+        request->progress(request->context, restore->phase, restore->done_bytes,
+                          restore->total_bytes);
 }
 
-/* Downloads the file with this index of the base (the full backup) into restore->memory, and checks
- * it against the SHA-256 in its object's name. VARVE_CORRUPT: it is missing or damaged. */
+static void progress_restart(struct restore *restore, const char *phase, uint64_t total_bytes)
+{
+    restore->phase = phase;
+    restore->done_bytes = 0;
+    restore->total_bytes = total_bytes;
+    progress_add(restore, 0);
+}
+
+/* Downloads the file with this index of the base (the full backup) into restore->download, and
+ * checks it against the SHA-256 in its object's name. VARVE_CORRUPT: it is missing or damaged. */
 static enum varve_status file_get(struct restore *restore, size_t index,
                                   struct varve_error *ret_error)
 {
     const struct catalog *catalog = restore->request->catalog;
     char name[OBJECT_NAME_BYTES], digest[DIGEST_DIGITS + 1];
     enum varve_status status =
-        bucket_get(catalog->bucket, base_file_name(&restore->base, index, name),
-                   restore->base.list.files[index].bytes, &restore->memory, ret_error);
+        prefetch_get(restore->prefetch, base_file_name(&restore->base, index, name),
+                     restore->base.list.files[index].bytes, &restore->download, ret_error);
 
     /* Decryption has already proved that the content belongs to the name. */
     if (status == VARVE_OK && catalog->bucket->is_encrypted)
         return VARVE_OK;
     if (status == VARVE_OK)
-        status = object_digest(buf_slice(&restore->memory), digest, ret_error);
+        status = object_digest(buf_slice(&restore->download), digest, ret_error);
     if (status == VARVE_OK && strcmp(digest, name + strlen(OBJECT_FILE_PREFIX)) != 0)
         status = bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
                              "is damaged: its SHA-256 differs from its name");
@@ -255,31 +287,96 @@ static enum varve_status base_repair(struct restore *restore, const char *path, 
     return status;
 }
 
-/* Downloads all files of the base (the full backup) into `dir`. A salvage, which is a restore that
- * accepts loss, continues after a damaged or missing one. */
-static enum varve_status files_fetch(struct restore *restore, const char *dir,
+/* Downloads the file with this index of the base (the full backup) into the store's directory,
+ * through `env`. A salvage, which is a restore that accepts loss, accepts a damaged or missing
+ * one. */
+static enum varve_status file_fetch(struct restore *restore, struct env *env, size_t index,
+                                    struct varve_error *ret_error)
+{
+    enum varve_status status = file_get(restore, index, ret_error);
+    if (status != VARVE_OK && !tolerate_and_log(restore, status, ret_error))
+        return status;
+
+    /* Skip a file of which nothing was read; the repair will report it. A damaged file is written,
+     * because the repair can use its intact blocks. */
+    if (status != VARVE_OK && restore->download.size == 0)
+        return VARVE_OK;
+
+    char path[FILENAME_BYTES_MAX];
+    const struct backup_file *file = &restore->base.list.files[index];
+    status = filename_path(path, restore->path, file->kind, file->id);
+    if (status == VARVE_OK)
+        status = env_write_file(env, path, buf_slice(&restore->download));
+    return status == VARVE_OK ? VARVE_OK : store_fail(restore->path, status, ret_error);
+}
+
+/* Whether `needed` has the base's file. It has all WAL segments, or it is the base's whole list. */
+static bool is_needed(const struct restore *restore, const struct backup_list *needed,
+                      const struct backup_file *file)
+{
+    if (file->kind == FILE_TABLE)
+        return backup_list_find_table(needed, file->id) != NULL;
+    return file->kind == FILE_WAL || needed == &restore->base.list;
+}
+
+/* Downloads those files of the base that `needed` lists, if the disk has room for them. */
+static enum varve_status files_fetch(struct restore *restore, struct env *env,
+                                     const struct backup_list *needed,
                                      struct varve_error *ret_error)
 {
-    for (size_t i = 0; i < restore->base.list.count; i++) {
-        const struct backup_file *file = &restore->base.list.files[i];
-        char path[FILENAME_BYTES_MAX];
-        enum varve_status status = file_get(restore, i, ret_error);
-        if (status != VARVE_OK && !tolerate_and_log(restore, status, ret_error))
-            return status;
+    const struct backup_list *all = &restore->base.list;
+    const uint64_t bytes = backup_list_bytes(needed);
+    RETURN_UNLESS_OK(restore_check_room(restore->env, restore->path, bytes, ret_error));
+    for (size_t i = 0; i < all->count; i++) {
+        char name[OBJECT_NAME_BYTES];
+        if (is_needed(restore, needed, &all->files[i]))
+            RETURN_UNLESS_OK(prefetch_add(restore->prefetch,
+                                          base_file_name(&restore->base, i, name),
+                                          all->files[i].bytes, all->files[i].bytes, ret_error));
+    }
 
-        /* Skip a file of which nothing was read; the repair will report it. A damaged file is
-         * written, because the repair can use its intact blocks. */
-        if (status != VARVE_OK && restore->memory.size == 0)
+    progress_restart(restore, "bytes of the base", bytes);
+    for (size_t i = 0; i < all->count; i++) {
+        if (!is_needed(restore, needed, &all->files[i]))
             continue;
-
-        status = filename_path(path, dir, file->kind, file->id);
-        if (status == VARVE_OK)
-            status = env_write_file(env_posix(), path, buf_slice(&restore->memory));
-        if (status != VARVE_OK)
-            return store_fail(dir, status, ret_error);
-        progress_add(restore, file->bytes);
+        RETURN_UNLESS_OK(file_fetch(restore, env, i, ret_error));
+        progress_add(restore, all->files[i].bytes);
     }
     return VARVE_OK;
+}
+
+/* Downloads the manifest of the base, and then only the files that the request's keys need. */
+static enum varve_status files_fetch_narrowly(struct restore *restore, struct env *env,
+                                              struct varve_error *ret_error)
+{
+    const struct restore_request *request = restore->request;
+    const struct backup_list *all = &restore->base.list;
+    const size_t manifest = (size_t)(backup_list_manifest(all) - all->files);
+    RETURN_UNLESS_OK(file_fetch(restore, env, manifest, ret_error));
+
+    struct backup_list needed = {0};
+    enum varve_status status =
+        backup_narrow(env, restore->path, all, request->start, request->end, &needed, ret_error);
+    if (status == VARVE_OK)
+        status = files_fetch(restore, env, &needed, ret_error);
+    backup_list_deinit(&needed);
+    return status;
+}
+
+/* Downloads the base into the store's directory. That is held, so that the files get its owner:
+ * root often restores the store of a service. */
+static enum varve_status base_fetch(struct restore *restore, struct varve_error *ret_error)
+{
+    struct env *env = NULL;
+    enum varve_status status = env_hold_dir(env_posix(), restore->path, ENV_HOLD_NO_LINKS, &env);
+    if (status != VARVE_OK)
+        return store_fail(restore->path, status, ret_error);
+    if (restore->request->start.size > 0)
+        status = files_fetch_narrowly(restore, env, ret_error);
+    else
+        status = files_fetch(restore, env, &restore->base.list, ret_error);
+    env_release_dir(env);
+    return status;
 }
 
 static enum varve_status batch_write(struct restore *restore)
@@ -291,12 +388,21 @@ static enum varve_status batch_write(struct restore *restore)
     return restore->write_status;
 }
 
+static bool is_requested(const struct restore_request *request, struct varve_slice key)
+{
+    return varve_slice_compare(key, request->start) >= 0 &&
+           (request->end.size == 0 || varve_slice_compare(key, request->end) < 0);
+}
+
 /* Adds the change to the batch, even a put that has expired since: it hides the key's older
  * value. */
 static enum varve_status batch_add(struct restore *restore,
                                    const struct varve_client_change *change)
 {
     const struct varve_client_item *item = &change->item;
+    if (change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE &&
+        !is_requested(restore->request, item->key))
+        return VARVE_OK;
     if (change->kind == VARVE_CLIENT_CHANGE_PUT)
         return varve_batch_put_with(restore->batch, item->key, item->value, &item->attributes);
     if (change->kind == VARVE_CLIENT_CHANGE_DELETE)
@@ -354,7 +460,15 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
     restore->is_continuous =
         object->since >= result->revision || result->revision == result->base_revision;
 
-    enum varve_status status = catalog_get(catalog, object, &restore->memory, &content, ret_error);
+    enum varve_status status = prefetch_get(restore->prefetch, object->name, OBJECT_BYTES_MAX,
+                                            &restore->download, ret_error);
+    if (status == VARVE_OK)
+        status = catalog_unpack(catalog, object, buf_slice(&restore->download), &restore->memory,
+                                &content, ret_error);
+
+    /* How much room the changes take in the store shows only now, so check before each object. */
+    if (status == VARVE_OK)
+        status = restore_check_room(restore->env, restore->path, content.size, ret_error);
     if (status == VARVE_OK) {
         status = changes_decode(object, content, change_apply, restore);
         if (status == VARVE_OK && !restore->is_continuous) /* it has ended without that proof */
@@ -377,6 +491,21 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
     if (status == VARVE_CORRUPT && restore->write_status == VARVE_OK)
         return append_restorable_end(result->revision, result->time_ms, ret_error);
     return status;
+}
+
+/* Begins the downloads of restore->changes. */
+static enum varve_status changes_prefetch(struct restore *restore, struct varve_error *ret_error)
+{
+    const struct object *const *changes = (const void *)restore->changes.data;
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < restore->changes.size / sizeof(const struct object *); i++) {
+        RETURN_UNLESS_OK(prefetch_add(restore->prefetch, changes[i]->name, changes[i]->bytes,
+                                      OBJECT_BYTES_MAX, ret_error));
+        bytes += changes[i]->bytes;
+    }
+    if (bytes > 0)
+        progress_restart(restore, "bytes of changes", bytes);
+    return VARVE_OK;
 }
 
 /* Applies the objects of changes that follow the base, one after the other, up to the restore's
@@ -463,7 +592,7 @@ static enum varve_status foreign_keys_delete(struct restore *restore, const char
 }
 
 /* Downloads the base into the directory `path`, opens it as restore->db, and applies the changes.
- * The caller frees the batch and closes the store, also after a failure. */
+ * The caller frees the downloads and the batch, and closes the store, also after a failure. */
 static enum varve_status store_fill(struct restore *restore, const char *path,
                                     struct varve_error *ret_error)
 {
@@ -473,12 +602,15 @@ static enum varve_status store_fill(struct restore *restore, const char *path,
     for (size_t i = 0; i < catalog->history_count; i++)
         above = max_u64(above, catalog->histories[i].highest);
 
-    RETURN_UNLESS_OK(files_fetch(restore, path, ret_error));
+    restore->path = path;
+    RETURN_UNLESS_OK(prefetch_new(catalog->bucket, &restore->prefetch, ret_error));
+    RETURN_UNLESS_OK(base_fetch(restore, ret_error));
     restore->has_base = true;
+    RETURN_UNLESS_OK(changes_prefetch(restore, ret_error));
     if (restore->salvage)
         RETURN_UNLESS_OK(base_repair(restore, path, above, ret_error));
 
-    RETURN_UNLESS_OK(store_open(path, above, restore->request->env, &restore->db, ret_error));
+    RETURN_UNLESS_OK(store_open(path, above, restore->env, &restore->db, ret_error));
     if (varve_batch_new(&restore->batch) != VARVE_OK)
         return error_no_memory(ret_error);
     RETURN_UNLESS_OK(foreign_keys_delete(restore, path, ret_error));
@@ -493,6 +625,7 @@ static enum varve_status store_build(void *context, const char *path, struct var
     enum varve_status status = store_fill(restore, path, ret_error);
     if (restore->write_status != VARVE_OK)
         status = store_fail(path, restore->write_status, ret_error);
+    prefetch_free(restore->prefetch);
     varve_batch_free(restore->batch);
     return store_close(path, restore->db, status, ret_error);
 }
@@ -511,9 +644,6 @@ static enum varve_status base_try(struct restore *restore, const char *store_pat
     if (status != VARVE_OK)
         return status;
 
-    const uint64_t bytes = base_bytes(&restore->base);
-    if (request->base_bytes_max != 0 && bytes > request->base_bytes_max)
-        return error_set(ret_error, VARVE_NO_SPACE, "the base has %" PRIu64 " bytes", bytes);
     RETURN_UNLESS_OK(chain_precheck(restore, ret_error));
 
     /* Damage that is found after the base's files are in place is not the base's fault. */
@@ -535,12 +665,15 @@ static enum varve_status bases_try(const struct restore_request *request, const 
                                   .until = until,
                                   .base_object = base,
                                   .salvage = salvage,
+                                  .env = request->env != NULL ? request->env : env_posix(),
                                   .result = {.revision = base->last,
                                              .time_ms = base->time_ms,
                                              .base_revision = base->last}};
         bool is_damaged = false;
         const enum varve_status status = base_try(&restore, store_path, &is_damaged, ret_error);
         base_deinit(&restore.base);
+        buf_deinit(&restore.changes);
+        buf_deinit(&restore.download);
         buf_deinit(&restore.memory);
 
         *ret_result = restore.result;
@@ -605,7 +738,7 @@ static enum varve_status plain_build(void *context, const char *path, struct var
     enum varve_status status =
         varve_backup_restore(restore->backup_path, path, restore->info, ret_error);
     if (status == VARVE_OK)
-        status = store_open(path, restore->above, NULL, &db, ret_error);
+        status = store_open(path, restore->above, env_posix(), &db, ret_error);
     return store_close(path, db, status, ret_error);
 }
 

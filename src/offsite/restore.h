@@ -19,13 +19,18 @@ struct restore_request {
     uint64_t until_revision, until_ms;
     /* Revisions continue far above this one, and above all that the bucket has. */
     uint64_t above;
-    uint64_t base_bytes_max; /* a larger base fails with VARVE_NO_SPACE; 0: no limit */
-    bool salvage;    /* if no exact restore is possible, repair the base and skip lost changes */
-    struct env *env; /* for the open store, whose clock decides what has expired; NULL: the real */
+    /* If `start` is not empty, only the keys from there up to, but without, `end` are restored. The
+     * store then has wrong values for other keys. An empty `end` is no bound. Not with `salvage`.
+     */
+    struct varve_slice start, end;
+    bool salvage; /* if no exact restore is possible, repair the base and skip lost changes */
+    /* Its clock decides what has expired, and its free space what fits. NULL: the real one. */
+    struct env *env;
     /* Gets a warning for each damaged base that the restore skips, and for each loss. */
     struct log log;
-    /* Called with the bytes that are read from the bucket so far, and in all. May be NULL. */
-    void (*progress)(void *context, uint64_t done_bytes, uint64_t total_bytes);
+    /* Called with the bytes that are read from the bucket so far, and in all: first for the base,
+     * then for the changes. Each begins with `done_bytes` 0. `what` is a literal. May be NULL. */
+    void (*progress)(void *context, const char *what, uint64_t done_bytes, uint64_t total_bytes);
     void *context;
 };
 
@@ -43,11 +48,16 @@ struct restore_result {
  * changes after it up to the request's limit. VARVE_CORRUPT: an object is missing or damaged, or
  * the changes have a gap before the limit; the text says up to when a restore is possible.
  * VARVE_NOT_FOUND: the limit is before the oldest base, or is a revision after the newest commit.
- * Also fails like bucket_get and varve_backup_restore. */
+ * Also fails like bucket_get, restore_check_room and varve_backup_restore. */
 MUST_CHECK enum varve_status restore_from_bucket(const struct restore_request *request,
                                                  const char *store_path,
                                                  struct restore_result *ret_result,
                                                  struct varve_error *ret_error);
+
+/* Checks that `bytes` more fit on the disk of the directory `dir`, by the free space that `env`
+ * reports. VARVE_NO_SPACE: they do not. A disk that reports no size passes. */
+MUST_CHECK enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t bytes,
+                                                struct varve_error *ret_error);
 
 /* Like varve_backup_restore, but revisions continue far above `above`. */
 MUST_CHECK enum varve_status restore_above(const char *backup_path, const char *store_path,

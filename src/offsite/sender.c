@@ -10,7 +10,6 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "base/slice.h"
 #include "offsite/base.h"
 #include "offsite/lines.h"
 #include "offsite/maintainer.h"
@@ -271,14 +270,15 @@ static enum varve_status line_fork(struct subscriber *subscriber, const struct c
     const uint64_t id = lines_next_id(lines_find_newest(catalog, store)->id, store);
     if (id == 0) /* the serial numbers are used up */
         return bucket_fail(&subscriber->bucket, NULL, VARVE_TOO_LARGE, ret_error,
-                           "has too many lines of this store; back it up to another place");
+                           "has too many timelines of this store; back it up to another place");
     RETURN_UNLESS_OK(line_begin_span(subscriber, catalog, id, ret_error));
 
-    log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
-              "the server lacks commits of the line " HISTORY_FORMAT ": the store was rolled back, "
-              "or has lost unsynced writes. The backup continues on the new line " HISTORY_FORMAT
-              ", and restores and drills need --history",
-              old->id, id);
+    log_write(
+        &subscriber->job->options->log, VARVE_LOG_WARNING,
+        "the server lacks commits of the timeline " HISTORY_FORMAT ": the store was rolled back, "
+        "or has lost unsynced writes. The backup continues on the new timeline " HISTORY_FORMAT
+        ", and restores and drills need --history",
+        old->id, id);
     return VARVE_OK;
 }
 
@@ -353,6 +353,15 @@ static enum varve_status position_choose(struct subscriber *subscriber,
     return line_continue(subscriber, catalog, line, ret_error);
 }
 
+/* Whether the catalog has an object that is named like a file of a base, or like an upload. */
+static bool has_files(const struct catalog *catalog)
+{
+    for (size_t i = 0; i < catalog->count; i++)
+        if (catalog->objects[i].kind == OBJECT_FILE || catalog->objects[i].kind == OBJECT_TEMPORARY)
+            return true;
+    return false;
+}
+
 /* Lists the bucket into `catalog`, and asks the server for its present revision. With `is_first`,
  * at the command's start, it also writes the bucket's mark if that is missing: an empty object that
  * identifies the bucket. */
@@ -373,6 +382,12 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
      * sets it. */
     const bool was_marked =
         catalog_find(catalog, bucket->mark) != NULL && (bucket->s3 != NULL || bucket->disk != 0);
+
+    /* Another program may name its files as varve does, and pruning would remove them. */
+    if (!was_marked && catalog->history_count == 0 && has_files(catalog))
+        return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
+                           "has no backup, but other objects in " OBJECT_FILE_PREFIX
+                           " or " OBJECT_TEMPORARY_PREFIX "; choose a new folder or prefix");
 
     /* Write the mark only at the start. If it vanishes later, the disk may have been unmounted, and
      * nothing must be written in its place. */
@@ -536,10 +551,19 @@ static enum varve_status subscriber_run(struct subscriber *subscriber,
 
 /* The reporter. It tells every node, so that each one's console knows the age. */
 
-/* Tells each node how old the newest restorable state in the bucket is. Returns false, with the
- * reason in `ret_error`, if a node refuses the report (VARVE_INVALID). A node that is down is
- * ignored. */
-static bool age_report(struct varve_client *client, const struct job_state *state,
+/* Whether the server's response to a report says that the report is about its own store. */
+static bool is_for_own_store(const struct varve_client *client)
+{
+    json_t *response = request_parse_response(client, 0);
+    const bool is_accepted = json_is_true(json_object_get(response, "accepted"));
+    json_decref(response);
+    return is_accepted;
+}
+
+/* Tells each node how old the newest restorable state in the bucket is, and whether bases or
+ * pruning keep failing. Returns false, with the reason in `ret_error`, if a node refuses the report
+ * (VARVE_INVALID). A node that is down is ignored. */
+static bool age_report(struct varve_client *client, const struct job_state *state, bool is_failing,
                        struct varve_error *ret_error)
 {
     bool is_accepted = true;
@@ -547,15 +571,16 @@ static bool age_report(struct varve_client *client, const struct job_state *stat
         /* Each request goes to the next node in turn. */
         char target[96];
         const char *url = nodes_url(&client->named);
-        snprintf(target, sizeof target, "/offsite?history=" HISTORY_FORMAT "&age_ms=%" PRIu64,
-                 state->span.history, monotonic_ms() - state->sent_ms);
+        snprintf(target, sizeof target, "/offsite?history=" HISTORY_FORMAT "&age_ms=%" PRIu64 "%s",
+                 state->span.history, monotonic_ms() - state->sent_ms,
+                 is_failing ? "&failing=true" : "");
         enum varve_status status = target_begin(client, target);
         if (status == VARVE_OK)
             status = request_perform_in_turn(
                 client,
                 &(struct request){.method = "POST", .has_body = true, .headers = {"Accept: */*"}});
 
-        if (status == VARVE_OK && !slice_is(buf_slice(&client->response), "{\"accepted\":true}"))
+        if (status == VARVE_OK && !is_for_own_store(client))
             status = request_fail(client, VARVE_INVALID,
                                   "it serves another store; run a separate backup for each store");
         if (status == VARVE_INVALID) {
@@ -590,7 +615,7 @@ static void *reporter_main(void *context)
             continue;
 
         struct varve_error error = {0};
-        const bool is_accepted = age_report(helper->client, &state, &error);
+        const bool is_accepted = age_report(helper->client, &state, job_is_failing(job), &error);
         if (was_accepted && !is_accepted)
             job_warn(job, "cannot report the backup's age to a node, so its alert may fire",
                      &error);

@@ -31,7 +31,7 @@ static void base_add(struct spans *spans, const struct history *history,
 
     /* Count the changes after the base too: a store that was empty at its base has all its data
      * there. */
-    span->bytes = base_bytes(base);
+    span->bytes = backup_list_bytes(&base->list);
     for (size_t i = 0; i < history->changes_count; i++) {
         const struct object *changes = &history->changes[i];
         if (changes->last > object->last && changes->last <= span->last_revision)

@@ -6,7 +6,6 @@ import pathlib
 import re
 import shutil
 import signal
-import struct
 import subprocess
 import threading
 import time
@@ -14,19 +13,11 @@ import time
 import pytest
 
 import harness
-from buckets import FolderAsS3, ServerCase, age_files, export, launcher_of, url_of, utc
+from buckets import FolderAsS3, ServerCase, age_files, export, launcher_of, pack, url_of, utc
 from cluster import PATIENT, open_site, shard, start_groups, varve
 from nemesis import fault_switches
 from programs import run_varve, varve_path
 from tokens import token_lines, write_private
-
-
-def pack(name, lines):
-    """An object as FORMAT.md describes it. Its frame of zstd has one block, uncompressed."""
-    plain = b"".join(json.dumps(line, separators=(",", ":")).encode() + b"\n"
-                     for line in [{"object": name}, *lines])
-    return (b"\x28\xb5\x2f\xfd\xa0" + struct.pack("<I", len(plain)) +
-            struct.pack("<I", len(plain) << 3 | 1)[:3] + plain)
 
 
 class Folder(ServerCase):
@@ -43,6 +34,7 @@ class Folder(ServerCase):
         last = self.put("later")
         sender.until(lambda: self.has(last) and self.reported_at() >= begun)
         sender.stop()
+        self.assertNotIn("another store", sender.log())
         self.assertEqual(os.listdir(self.daemon.data_dir + "/checkpoints"), [])
 
         an_hour_east = utc(good_ms + 3600000).replace("Z", "+01:00").replace("T", " ")
@@ -51,8 +43,8 @@ class Folder(ServerCase):
         self.assertEqual(list(self.restored()), [b"later"])
         self.assertIn("revision %d of %s" % (wrong - 1, utc(good_ms)),
                       self.tool("drill", self.dir / "drill", "--until", utc(good_ms)))
-        self.assertIn("warning",
-                      self.tool("drill", self.dir / "drill", "--until=2999-01-01T00:00Z"))
+        self.assertIn("warning", self.tool("drill", self.dir / "drill", "--until=0s"))
+        self.assertIn("in the future", self.refused("--until=2999-01-01T00:00Z", code=2))
         self.assertIn("oldest state", self.refused("--until=2001-01-01T00:00Z", code=3))
         self.assertIn("up to revision %d " % last, self.refused("--until", last + 1, code=3))
         for until in ("2026-03-01T14:05", "2026-02-30T14:05Z", "-1", "yesterday"):
@@ -551,10 +543,15 @@ class S3(ServerCase):
         age_files(self.folder)
         before = self.objects("files")
 
+        # So short a --keep needs as short an --every. New bases would move the anchor.
+        def refuse_bases(method, key):
+            return 403 if method == "PUT" and "/changes/" not in key else None
+
         # An unreadable base stops all pruning.
         whole = bases[anchor].read_bytes()
         bases[anchor].write_bytes(b"")
-        sender = self.send([self.daemon], "--keep=%dms" % keep_ms)
+        self.s3.hook = refuse_bases
+        sender = self.send([self.daemon], "--keep=%dms" % keep_ms, "--every=%dms" % keep_ms)
         sender.until(lambda: "pruning has stopped" in sender.log())
         sender.stop()
         self.assertEqual((self.objects("base"), self.objects("files")), (bases, before))
@@ -567,7 +564,7 @@ class S3(ServerCase):
             if method == "DELETE" and len(removed) > runs:
                 sender.process.kill()
                 return 500
-            return removed.append(key) if method == "DELETE" else None
+            return removed.append(key) if method == "DELETE" else refuse_bases(method, key)
         self.s3.hook = allow_one
         for runs in range(1000):
             sender.start()

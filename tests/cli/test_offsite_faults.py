@@ -8,7 +8,7 @@ import shutil
 import time
 
 import harness
-from buckets import KEYS, FolderAsS3, ServerCase, export, utc
+from buckets import KEYS, FolderAsS3, ServerCase, age_files, export, utc
 from nemesis import ALWAYS, Switches
 from programs import run_varve, tool
 
@@ -100,7 +100,7 @@ class Clones(ServerCase):
         of_clone = self.objects("changes")[-1]
         self.assertEqual([self.put_and_send(sender, key) for key in "bc"], [2, 3])
 
-        line = re.findall(r"the line (\S+)", self.refused(code=2))[-1]
+        line = re.findall(r"the timeline (\S+)", self.refused(code=2))[-1]
         self.assertIn(of_clone.name, self.refused("--history", line, code=3))
         of_clone.unlink()
         self.assertEqual(self.restored(), export(self.daemon))
@@ -145,34 +145,43 @@ class Listing(ServerCase):
         self.assertIn("lifecycle rule", sender.log())
         self.assertEqual(self.restored(), export(self.daemon))
 
-    def test_an_archived_history_keeps_its_files_and_the_present_one_is_pruned(self):
-        def set_age(paths, days):
-            for path in paths:
-                os.utime(path, (time.time() - days * 86400,) * 2)
-
+    def test_no_file_is_pruned_while_a_base_of_another_history_cannot_be_read(self):
         rule = self.serve_with_lifecycle()
         self.send_until(self.put_table("old")).stop()
         old, = self.spans()
-        of_old = set(self.objects("files"))
-        set_age(self.folder.rglob("*"), 100)
+        for path in self.folder.glob(old["history"] + "/*/*"):
+            os.utime(path, (1, 1))  # older than all files, so its time says nothing about them
         rule.archived = {key for key in rule.keys if old["history"] in key}
-
         self.daemon = self.adopt(harness.Daemon()).start()
         self.put_table("new")
-        sender = self.send([self.daemon])
-        self.wait_fresh(sender)
-        sender.stop()
-        table = max(set(self.objects("files")) - of_old, key=os.path.getsize)
+        self.send_base()
+        age_files(self.folder)
+        files, bases = set(self.objects("files")), set(self.objects("base"))
+
         self.put_table("new")
         self.daemon.request("POST", "/admin/compact?wait=true")
-        set_age([table], 10)
-        set_age(of_old, 100)
         sender = self.send([self.daemon], "--every=1s", "--keep=1s")
-        sender.until(lambda: not table.exists())
-        sender.stop()
+        sender.until(lambda: len(bases & set(self.objects("base"))) == 1)  # the archived one
+        sender.until(self.is_reported_failing)
 
+        self.assertRegex(sender.log(), "pruning has stopped: .*%s/base/" % old["history"])
+        self.assertLessEqual(files, set(self.objects("files")))
         rule.is_retrieved = True
+        sender.until(lambda: not files <= set(self.objects("files")))
+        sender.until(lambda: not self.is_reported_failing())
         self.assertEqual(list(self.restored("--history", old["history"])), [b"old"])
+
+    def test_bases_that_keep_failing_are_reported_while_the_changes_stay_current(self):
+        s3 = self.serve(FolderAsS3(self.dir))
+        sender = self.send_until(self.put("a"), "--every=1s")
+        self.assertFalse(self.is_reported_failing())
+
+        s3.hook = lambda method, key: 403 if method == "PUT" and "/base/" in key else None
+        sender.until(self.is_reported_failing)
+
+        self.wait_fresh(sender)
+        s3.hook = lambda method, key: None
+        sender.until(lambda: not self.is_reported_failing())
 
     def test_the_last_changes_vanish_while_bases_fail(self):
         sender = self.send_until(self.put("a"), "--every=2s")
@@ -252,7 +261,8 @@ class Restores(ServerCase):
         s3 = self.serve(FolderAsS3(self.dir))
         self.send_until(self.put_table("a")).stop()
         statuses = [503, 500, 429, 503, 503]
-        s3.hook = lambda method, key: statuses.pop() if statuses and "/files/" in key else None
+        table = max(self.objects("files"), key=os.path.getsize).name
+        s3.hook = lambda method, key: statuses.pop() if statuses and table in key else None
         self.assertRegex(self.tool("drill"), r"trying again for \d\d\d seconds")
 
     def test_times_ago(self):

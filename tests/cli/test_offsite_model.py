@@ -19,7 +19,7 @@ import time
 import pytest
 
 import harness
-from buckets import KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_files, utc
+from buckets import KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_files, export, utc
 from cluster import PATIENT, open_site
 from harness import SEED, ProtocolError, b64, url64
 from nemesis import fault_switches
@@ -30,6 +30,10 @@ RESTORES = int(os.environ.get("OFFSITE_RESTORES", harness.budget_choose(4, 12, 5
 # Small, so that bases have many files, and compactions replace them.
 SETTINGS = {"memtable_bytes": "256KiB", "table_bytes": "128KiB"}
 SOON_MS, LATER_MS = 300, 10 * 24 * 3600 * 1000
+
+
+def expiry_ms_of(row):
+    return row.get("expires_at_ms", row.get("expires_at", 0) * 1000)
 
 
 class Writer(threading.Thread):
@@ -235,6 +239,28 @@ class ModelCase(BucketCase):
         print("%d restores of %d moments are equal" % (RESTORES + 1, len(moments)), file=sys.stderr)
         for _ in range(max(RESTORES // 2, 1)):
             self.compare_versions(moments, self.random.choice(candidates))
+        self.compare_narrow_reads([self.random.choice(candidates)[0]
+                                   for _ in range(max(RESTORES // 4, 1))])
+
+    def compare_narrow_reads(self, revisions):
+        """Undo and `versions` fetch only some tables, and yet agree with a full restore. The undo
+        goes into an empty server, which then has all that it has read."""
+        empty = self.adopt(harness.Daemon()).start()
+        history = self.spans()[0]["history"]
+        for revision in revisions:
+            full = self.restored("--until", revision)
+            key = b"k%02d" % self.random.randrange(60)
+            for prefix in (key, key[:2], key + b"\xff", b""):
+                selection = ["--key64", url64(prefix)] if prefix else ["--all"]
+                empty.request("DELETE", "/kv?start=a&end=z")
+                self.undo_into(empty, *selection, "--until", revision, "--history", history)
+                self.assertEqual(export(empty), {name: item for name, item in full.items()
+                                                 if name.startswith(prefix)}, (prefix, revision))
+
+            row = self.versions(key, "--since", revision)[0]
+            has_expired = 0 < expiry_ms_of(row) < time.time() * 1000
+            self.assertEqual(None if has_expired else row["value"], full.get(key, [None])[0],
+                             (key, revision))
 
     def compare_versions(self, moments, since, *args):
         """Each moment from `since` on has the value of the last row before it, for a random key."""
@@ -248,8 +274,7 @@ class ModelCase(BucketCase):
             self.assertEqual(row["time_ms"], times[row["revision"]], row)
         for revision, _, content in moments[moments.index(since):]:
             row = [row for row in rows if row["revision"] <= revision][-1]
-            expiry_ms = row.get("expires_at_ms", row.get("expires_at", 0) * 1000)
-            is_brief = 0 < expiry_ms < time.time() * 1000  # the model leaves those out
+            is_brief = 0 < expiry_ms_of(row) < time.time() * 1000  # the model leaves those out
             self.assertEqual(None if is_brief else row["value"], content.get(key, [None])[0],
                              (key, revision))
 
@@ -440,7 +465,7 @@ class Freshness(ModelCase):
         self.write()
         harness.until(lambda: time.time() > noticed + 3)  # reports come every second
         self.assertFalse(self.is_fresh(noticed + 1), self.sender.log())
-        self.assertIn("choose one of these lines", self.refused(code=2))
+        self.assertIn("choose one of these timelines", self.refused(code=2))
         self.begin()
 
     def run_rounds(self, *faults):

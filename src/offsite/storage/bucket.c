@@ -107,6 +107,17 @@ enum varve_status bucket_open(struct bucket *bucket, const struct bucket_options
     return s3_open(bucket->address + strlen(S3_SCHEME), &bucket->retry, &bucket->s3, ret_error);
 }
 
+enum varve_status bucket_copy(const struct bucket *bucket, const struct retry_policy *policy,
+                              struct bucket *ret_copy, struct varve_error *ret_error)
+{
+    *ret_copy = *bucket;
+    ret_copy->retry = *policy;
+    ret_copy->s3 = NULL;
+    if (bucket->s3 != NULL && s3_copy(bucket->s3, policy, &ret_copy->s3) != VARVE_OK)
+        return error_no_memory(ret_error);
+    return VARVE_OK;
+}
+
 void bucket_close(struct bucket *bucket)
 {
     s3_close(bucket->s3);
@@ -367,14 +378,14 @@ static enum varve_status walk_entry(void *context, const char *leaf)
     return env_list(env_posix(), path, walk_entry, &below);
 }
 
-enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *context,
-                              struct varve_error *ret_error)
+enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, s3_skip_fn skip,
+                              void *context, struct varve_error *ret_error)
 {
     struct walk walk = {.bucket = bucket, .prefix = "", .each = each, .context = context};
     bucket->disk = disk_identify(bucket);
     enum varve_status status = VARVE_OK;
     if (bucket->s3 != NULL)
-        status = s3_list(bucket->s3, each, context);
+        status = s3_list(bucket->s3, each, skip, context);
     else
         status = env_list(env_posix(), bucket->address, walk_entry, &walk);
     return describe_failure(bucket, NULL, "listed", env_needed(status), ret_error);

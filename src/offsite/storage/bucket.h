@@ -39,6 +39,11 @@ bool bucket_is_at(const char *address);
 MUST_CHECK enum varve_status bucket_open(struct bucket *bucket,
                                          const struct bucket_options *options,
                                          struct varve_error *ret_error);
+/* Sets up `ret_copy` as a second handle to an open bucket, with another policy, for another thread.
+ * VARVE_NO_MEMORY. Call bucket_close even after a failure. */
+MUST_CHECK enum varve_status bucket_copy(const struct bucket *bucket,
+                                         const struct retry_policy *policy, struct bucket *ret_copy,
+                                         struct varve_error *ret_error);
 void bucket_close(struct bucket *bucket);
 
 /* Creates a folder if it is missing; its parent must exist. No other call does that, so a disk that
@@ -66,11 +71,11 @@ MUST_CHECK enum varve_status bucket_get(struct bucket *bucket, const char *name,
 /* Removes the object `name`. Succeeds also if there is none. */
 MUST_CHECK enum varve_status bucket_remove(struct bucket *bucket, const char *name,
                                            struct varve_error *ret_error);
-/* Calls `each` for every object, in any order. An object that is put or removed meanwhile may be
- * left out. A missing bucket or folder is VARVE_IO, since VARVE_NOT_FOUND stands for a missing
- * object. */
-MUST_CHECK enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *context,
-                                         struct varve_error *ret_error);
+/* Calls `each` for every object, in any order. An object that is put or removed meanwhile, or that
+ * `skip` does not need, may be left out. A missing bucket or folder is VARVE_IO, since
+ * VARVE_NOT_FOUND stands for a missing object. */
+MUST_CHECK enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, s3_skip_fn skip,
+                                         void *context, struct varve_error *ret_error);
 
 /* Like error_set, about the object `name`, or with NULL about the bucket. */
 enum varve_status bucket_fail(const struct bucket *bucket, const char *name,

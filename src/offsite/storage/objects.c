@@ -191,14 +191,6 @@ enum varve_status base_decode(struct varve_slice content, struct base *base)
     return buf_append(&base->digests, content.data, size);
 }
 
-uint64_t base_bytes(const struct base *base)
-{
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < base->list.count; i++)
-        bytes += base->list.files[i].bytes;
-    return bytes;
-}
-
 const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES])
 {
     assert((index + 1) * DIGEST_LINE_BYTES <= base->digests.size);

@@ -81,8 +81,6 @@ MUST_CHECK enum varve_status base_encode(const struct base *base, struct buf *ou
 /* Parses the content of a base into `base`, which must be empty. The caller frees it, also after a
  * failure. Fails like backup_list_decode. */
 MUST_CHECK enum varve_status base_decode(struct varve_slice content, struct base *base);
-/* The size of all its files. */
-uint64_t base_bytes(const struct base *base);
 /* Writes the name of the object that has the file with this index. Returns `ret_name`. */
 const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES]);
 

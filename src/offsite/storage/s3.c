@@ -15,7 +15,6 @@
 #include "base/slice.h"
 #include "client/request.h"
 #include "offsite/storage/aws_credentials.h"
-#include "offsite/storage/objects.h"
 #include "offsite/storage/utc.h"
 #include "offsite/storage/xml.h"
 #include "os/env.h"
@@ -94,6 +93,16 @@ static enum varve_status credentials_renew(struct s3 *s3, struct varve_error *re
     return status;
 }
 
+/* Makes the client sign its requests with the scope and the keys in `s3`, and follow `policy`. */
+static void client_configure(struct s3 *s3, const struct retry_policy *policy)
+{
+    s3->client->signing.scope = s3->scope;
+    s3->client->signing.key_id = s3->credentials.key_id;
+    s3->client->signing.secret = s3->credentials.secret;
+    s3->client->stop_requested = policy->stop_requested;
+    s3->policy = *policy;
+}
+
 enum varve_status s3_open(const char *place, const struct retry_policy *policy, struct s3 **ret_s3,
                           struct varve_error *ret_error)
 {
@@ -123,12 +132,24 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
     }
 
     snprintf(s3->scope, sizeof s3->scope, "aws:amz:%.63s:s3", region);
-    s3->client->signing.scope = s3->scope;
-    s3->client->signing.key_id = s3->credentials.key_id;
-    s3->client->signing.secret = s3->credentials.secret;
-    s3->client->stop_requested = policy->stop_requested;
-    s3->policy = *policy;
+    client_configure(s3, policy);
     *ret_s3 = s3;
+    return VARVE_OK;
+}
+
+enum varve_status s3_copy(const struct s3 *s3, const struct retry_policy *policy,
+                          struct s3 **ret_copy)
+{
+    struct s3 *copy = malloc(sizeof *copy);
+    if (copy == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    *copy = *s3;
+    if (client_copy(s3->client, &copy->client) != VARVE_OK) {
+        free(copy);
+        return status_raise(VARVE_NO_MEMORY);
+    }
+    client_configure(copy, policy);
+    *ret_copy = copy;
     return VARVE_OK;
 }
 
@@ -436,10 +457,45 @@ static enum varve_status query_append(struct buf *out, const char *text, struct 
     return VARVE_OK;
 }
 
-/* Fetches one page of the listing (ListObjectsV2) into `out`. `token` is the continuation token
- * from the page before, or empty. The parameters are sorted by name, as the signature demands. */
-static enum varve_status page_get(struct s3 *s3, struct varve_slice token, struct buf *out)
+/* A listing while it is read. Names are without the prefix. */
+struct listing {
+    s3_entry_fn each;
+    void *context;
+    struct buf token;              /* asks for the next page; empty: begin after `after` */
+    char after[OBJECT_NAME_BYTES]; /* names up to this one are listed or skipped; may be empty */
+    char last[OBJECT_NAME_BYTES];  /* the last name that has come */
+    bool is_unsorted;              /* names have not come in order, so none can be skipped */
+};
+
+/* The callback for each entry of a page: notes its name, and passes it on. */
+static enum varve_status on_entry(void *context, const struct s3_entry *entry)
 {
+    struct listing *listing = context;
+    if (strcmp(entry->name, listing->after) <= 0)
+        return VARVE_OK; /* a server that ignores start-after begins anew */
+    listing->is_unsorted |= strcmp(entry->name, listing->last) < 0;
+    snprintf(listing->last, sizeof listing->last, "%s", entry->name);
+    return listing->each(listing->context, entry);
+}
+
+/* Makes the listing continue after a later name than its last one, if `skip` asks for that. */
+static void listing_skip(struct listing *listing, s3_skip_fn skip)
+{
+    char name[OBJECT_NAME_BYTES];
+    memcpy(name, listing->last, sizeof name);
+    skip(listing->context, name);
+    if (listing->is_unsorted || strcmp(name, listing->last) <= 0)
+        return;
+    memcpy(listing->after, name, sizeof name);
+    memcpy(listing->last, name, sizeof name);
+    buf_clear(&listing->token);
+}
+
+/* Fetches the next page of the listing (ListObjectsV2) into `out`. The parameters are sorted by
+ * name, as the signature demands. */
+static enum varve_status page_get(struct s3 *s3, const struct listing *listing, struct buf *out)
+{
+    const struct varve_slice token = buf_slice(&listing->token);
     struct buf *target = &s3->client->target;
     struct receiver to = {.out = out, .max_bytes = PAGE_BYTES_MAX};
     buf_clear(target);
@@ -451,32 +507,41 @@ static enum varve_status page_get(struct s3 *s3, struct varve_slice token, struc
         status = buf_append_format(target, "%slist-type=2", token.size > 0 ? "&" : "");
     if (status == VARVE_OK && s3->prefix[0] != '\0')
         status = query_append(target, "&prefix=", varve_slice_str(s3->prefix));
+    if (status == VARVE_OK && token.size == 0 && listing->after[0] != '\0') {
+        status = query_append(target, "&start-after=", varve_slice_str(s3->prefix));
+        if (status == VARVE_OK)
+            status = query_append(target, "", varve_slice_str(listing->after));
+    }
     if (status != VARVE_OK)
         return request_no_memory(s3->client);
     return send_with_retries(s3,
                              &(struct request){.method = "GET", .part = receive, .context = &to});
 }
 
-enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context)
+enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void *context)
 {
     struct buf page = {0};
-    struct buf token = {0}; /* asks for the next page; empty after the last */
+    struct listing listing = {.each = each, .context = context};
     enum varve_status status = VARVE_OK;
-    for (unsigned pages = 0; status == VARVE_OK && (pages == 0 || token.size > 0); pages++) {
-        status = page_get(s3, buf_slice(&token), &page);
+    for (unsigned pages = 0; status == VARVE_OK && (pages == 0 || listing.token.size > 0);
+         pages++) {
+        if (pages > 0)
+            listing_skip(&listing, skip);
+        status = page_get(s3, &listing, &page);
         if (status != VARVE_OK)
             break;
 
         /* A server whose tokens never end counts as one that sends a malformed page. */
         status = VARVE_CORRUPT;
         if (pages < PAGES_MAX)
-            status = s3_page_decode(buf_slice(&page), s3->prefix, each, context, &token);
+            status =
+                s3_page_decode(buf_slice(&page), s3->prefix, on_entry, &listing, &listing.token);
         if (status == VARVE_CORRUPT)
             status = request_fail(s3->client, VARVE_IO, "the response is not a complete listing");
         else if (status != VARVE_OK)
             (void)request_fail(s3->client, status, "%s", varve_status_text(status));
     }
     buf_deinit(&page);
-    buf_deinit(&token);
+    buf_deinit(&listing.token);
     return status;
 }

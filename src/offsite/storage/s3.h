@@ -10,6 +10,7 @@
 #define OFFSITE_STORAGE_S3_H
 
 #include "base/buf.h"
+#include "offsite/storage/objects.h"
 #include "offsite/storage/retry.h"
 
 struct s3;
@@ -20,6 +21,10 @@ struct s3;
  * wrong. Also fails like aws_credentials_read. */
 MUST_CHECK enum varve_status s3_open(const char *place, const struct retry_policy *policy,
                                      struct s3 **ret_s3, struct varve_error *ret_error);
+/* Creates a handle with the same settings and credentials, and a connection of its own, for another
+ * thread. The caller frees it with s3_close. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status s3_copy(const struct s3 *s3, const struct retry_policy *policy,
+                                     struct s3 **ret_copy);
 void s3_close(struct s3 *s3); /* accepts NULL */
 
 /* Why the last request has failed. It never contains a key. */
@@ -42,9 +47,13 @@ struct s3_entry {
 };
 /* Called for each object, which is borrowed. Any status but VARVE_OK ends the listing. */
 typedef enum varve_status (*s3_entry_fn)(void *context, const struct s3_entry *entry);
-/* Calls `each` for every object under the prefix, page by page. VARVE_IO also if a response is not
- * a complete listing. */
-MUST_CHECK enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context);
+/* Called with the last name of a page. It may replace that by a later name, to say that the objects
+ * up to there are not needed. */
+typedef void (*s3_skip_fn)(void *context, char name[OBJECT_NAME_BYTES]);
+/* Calls `each` for every object under the prefix, page by page. Objects that `skip` does not need
+ * may be left out. VARVE_IO also if a response is not a complete listing. */
+MUST_CHECK enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip,
+                                     void *context);
 
 /* Parses one page of ListObjectsV2, and skips names without `prefix`. `ret_token` is replaced by
  * what asks for the next page; it is empty after the last. VARVE_CORRUPT, VARVE_NO_MEMORY: `each`

@@ -8,6 +8,7 @@
 #include "offsite/lines.h"
 #include "offsite/spans.h"
 #include "offsite/storage/utc.h"
+#include "offsite/until.h"
 #include "os/env.h"
 #include "programs/common/print_line.h"
 #include "programs/common/progress.h"
@@ -23,10 +24,14 @@ static void log_line(void *context, enum varve_log_level level, const char *text
 
 #define SAY(job, ...) log_write(&(job)->request.log, VARVE_LOG_WARNING, __VA_ARGS__)
 
-static void show_progress(void *context, uint64_t done_bytes, uint64_t total_bytes)
+static void show_progress(void *context, const char *what, uint64_t done_bytes,
+                          uint64_t total_bytes)
 {
     struct progress *progress = context;
-    progress->total = total_bytes;
+    if (done_bytes == 0) { /* the base and the changes each get a line, since their speeds differ */
+        progress_end(progress);
+        progress_begin(progress, what, /* has_output */ false, total_bytes);
+    }
     progress_set(progress, done_bytes);
 }
 
@@ -61,7 +66,7 @@ static bool print_diverged_lines(const struct bucket_restore *job)
             continue;
 
         char time[UTC_TEXT_BYTES];
-        SAY(job, "the line " HISTORY_FORMAT " ends at %s, with revision %" PRIu64, line->id,
+        SAY(job, "the timeline " HISTORY_FORMAT " ends at %s, with revision %" PRIu64, line->id,
             utc_format(history_end_ms(line), time), line->highest);
         has_lines = true;
     }
@@ -82,8 +87,9 @@ static enum varve_status ask_for_history(const struct bucket_restore *job, size_
             ". If you do want the values of another store, name it with --history",
             job->address, job->store);
     else if (print_diverged_lines(job))
-        SAY(job, "the store was rolled back, or has lost writes; choose one of these lines with "
-                 "--history. The newest may be an old snapshot of the machine");
+        SAY(job,
+            "the store was rolled back, or has lost writes; choose one of these timelines with "
+            "--history. The newest may be an old snapshot of the machine");
     else
         SAY(job,
             "%s has %zu stores; choose one with --history. The newest may be an "
@@ -112,7 +118,8 @@ static enum varve_status use_history(struct bucket_restore *job, const struct hi
     if (status != VARVE_CONFLICT)
         return status;
     SAY(job,
-        "a server and its clone have both written to %s; choose one of these lines with --history",
+        "a server and its clone have both written to %s; choose one of these timelines with "
+        "--history",
         job->address);
     return VARVE_END;
 }
@@ -152,6 +159,17 @@ static enum varve_status choose_only_history(struct bucket_restore *job,
     return use_history(job, match, ret_error);
 }
 
+/* Whether the time lies in the future, both by this machine's clock and by all that the bucket has
+ * of the history. A server's clock may have been ahead. */
+static bool is_future(const struct history *history, uint64_t time_ms)
+{
+    uint64_t latest_ms = env_wall_ms(env_posix());
+    for (size_t i = 0; i < history->base_count + history->changes_count; i++)
+        latest_ms =
+            max_u64(latest_ms, history->bases[i].time_ms); /* the changes follow the bases */
+    return time_ms != RESTORE_NO_LIMIT && time_ms > latest_ms + UNTIL_SKEW_MS;
+}
+
 enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_error *ret_error)
 {
     job->request.log = (struct log){.write = log_line, .context = job};
@@ -176,8 +194,17 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
         return bucket_fail(&job->bucket, NULL, VARVE_NOT_FOUND, ret_error,
                            "there is no backup here");
     if (job->history != NULL)
-        return choose_named_history(job, ret_error);
-    return choose_only_history(job, ret_error);
+        RETURN_UNLESS_OK(choose_named_history(job, ret_error));
+    else
+        RETURN_UNLESS_OK(choose_only_history(job, ret_error));
+
+    /* A local time with a Z would give the newest state, with the very mistake to be undone. */
+    char now[UTC_TEXT_BYTES];
+    if (!is_future(&job->line, job->request.until_ms))
+        return VARVE_OK;
+    SAY(job, "%s %s is in the future; it is now %s. Check the date and the time zone",
+        job->until_option, job->until, utc_format(env_wall_ms(env_posix()), now));
+    return VARVE_END;
 }
 
 void bucket_restore_close(struct bucket_restore *job)
@@ -190,12 +217,11 @@ void bucket_restore_close(struct bucket_restore *job)
 enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
                                      struct varve_error *ret_error)
 {
-    struct progress progress;
+    struct progress progress = {0};
     struct restore_request request = job->request;
     request.progress = show_progress;
     request.context = &progress;
 
-    progress_begin(&progress, "bytes", /* has_output */ false, /* total */ 0);
     const enum varve_status status =
         restore_from_bucket(&request, store_path, &job->result, ret_error);
     progress_end(&progress);

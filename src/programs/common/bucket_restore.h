@@ -16,7 +16,8 @@ struct bucket_restore {
     uint64_t store; /* without `history`, the history id of the store that is meant; 0: any */
     const atomic_bool *stop_requested; /* may be NULL */
 
-    /* The caller may set `above` and `salvage`. bucket_restore_open sets the others. */
+    /* The caller may set `above`, `salvage`, `env` and the keys. bucket_restore_open sets the
+     * others. */
     struct restore_request request;
     struct restore_result result;
 

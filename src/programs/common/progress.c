@@ -10,7 +10,8 @@
 #include "os/sync.h"
 
 #define DRAW_MS 100u
-#define BAR_WIDTH 30
+#define BAR_WIDTH 10 /* so that the line fits into 80 columns */
+#define ERASE_REST_OF_LINE "\033[K"
 
 bool progress_is_wanted(bool has_output)
 {
@@ -27,9 +28,11 @@ void progress_begin(struct progress *progress, const char *what, bool has_output
     };
 }
 
-/* Overwrites the line with the count and the rate so far, after a bar if the total is known. */
+/* Overwrites the line with the count and the rate so far. If the total is known, a bar and the time
+ * left come first. */
 static void draw(struct progress *progress, uint64_t now_ms)
 {
+    const uint64_t elapsed_ms = now_ms - progress->begun_ms + 1; /* never 0 */
     fputc('\r', stderr);
     if (progress->total != 0) {
         const uint64_t percent = min_u64(progress->done * 100 / progress->total, 100);
@@ -38,10 +41,15 @@ static void draw(struct progress *progress, uint64_t now_ms)
         memset(bar, '#', percent * BAR_WIDTH / 100);
         fprintf(stderr, "[%s] %3" PRIu64 " %%  ", bar, percent);
     }
+    if (progress->total != 0 && progress->done != 0) {
+        const double left = (double)left_of(progress->total, progress->done);
+        const uint64_t seconds =
+            (uint64_t)(left / (double)progress->done * (double)elapsed_ms / 1000);
+        fprintf(stderr, "%" PRIu64 ":%02" PRIu64 " left  ", seconds / 60, seconds % 60);
+    }
 
-    const uint64_t elapsed_ms = now_ms - progress->begun_ms + 1; /* never 0 */
-    fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 " per second  ", progress->done, progress->what,
-            progress->done * 1000 / elapsed_ms);
+    fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 "/s" ERASE_REST_OF_LINE, progress->done,
+            progress->what, progress->done * 1000 / elapsed_ms);
     fflush(stderr);
     progress->drawn_ms = now_ms;
 }
@@ -54,6 +62,13 @@ void progress_set(struct progress *progress, uint64_t done)
     uint64_t now_ms = monotonic_ms();
     if (now_ms - progress->drawn_ms >= DRAW_MS)
         draw(progress, now_ms);
+}
+
+void progress_erase(struct progress *progress)
+{
+    if (progress->is_shown && progress->drawn_ms != 0)
+        fputs("\r" ERASE_REST_OF_LINE, stderr);
+    progress->drawn_ms = 0;
 }
 
 void progress_end(struct progress *progress)

@@ -18,6 +18,8 @@ struct progress {
 bool progress_is_wanted(bool has_output);
 void progress_begin(struct progress *progress, const char *what, bool has_output, uint64_t total);
 void progress_set(struct progress *progress, uint64_t done);
+/* Erases the line, so that other text can take its place. The next progress_set draws it again. */
+void progress_erase(struct progress *progress);
 void progress_end(struct progress *progress);
 
 #endif

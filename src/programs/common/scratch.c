@@ -13,7 +13,35 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/minmax.h"
+
 #define PRIVATE_MODE 0700
+
+static enum varve_status read_space(struct env *env, const char *path, uint64_t *ret_free_bytes,
+                                    uint64_t *ret_total_bytes)
+{
+    RETURN_UNLESS_OK(env_space(env_posix(), path, ret_free_bytes, ret_total_bytes));
+    *ret_free_bytes = left_of(*ret_free_bytes, ((const struct scratch_env *)env)->hidden_bytes);
+    return VARVE_OK;
+}
+
+static uint64_t read_wall_ms(struct env *env)
+{
+    const uint64_t time_ms = ((const struct scratch_env *)env)->time_ms;
+    return time_ms != 0 ? time_ms : env_wall_ms(env_posix());
+}
+
+void scratch_env_init(struct scratch_env *scratch, const char *dir)
+{
+    *scratch = (struct scratch_env){{&scratch->ops}, *env_posix()->ops};
+    scratch->ops.space = read_space;
+    scratch->ops.wall_ms = read_wall_ms;
+    scratch->ops.hold_dir = NULL; /* a held directory would have the real operations */
+
+    uint64_t free_bytes = 0, total_bytes = 0;
+    if (env_space(env_posix(), dir, &free_bytes, &total_bytes) == VARVE_OK)
+        scratch->hidden_bytes = min_u64(total_bytes / 10, free_bytes / 2);
+}
 
 /* Makes the staged directory private, and creates the store's directory in it. */
 static enum varve_status create_store_dir(struct scratch *scratch, struct varve_error *ret_error)
@@ -46,6 +74,7 @@ enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
     /* Remove what killed commands have left. The new directory stays "staged", which means locked
      * and marked as unfinished, so that a later command can remove it in the same way. */
     (void)staged_dir_sweep_beside(env_posix(), name);
+    scratch_env_init(&scratch->disk, folder);
     status = staged_dir_begin(&scratch->dir, env_posix(), name, ret_error);
     if (status == VARVE_OK)
         status = create_store_dir(scratch, ret_error);

@@ -7,9 +7,22 @@
 
 #include "engine/backup/staged_dir.h"
 
+/* The real environment, but it hides a part of a disk's free space. A temporary store often shares
+ * its disk with the server, whose puts must not fail. A restore and the store's compactions go by
+ * the free space that they see, and so leave that part alone. It must not be moved in memory. */
+struct scratch_env {
+    struct env env; /* first, so that its operations find the rest */
+    struct env_ops ops;
+    uint64_t hidden_bytes;
+    uint64_t time_ms; /* if the caller sets it, the wall clock stands still at that time */
+};
+/* Hides a tenth of the disk of `dir`, or half of its free space if that is less. */
+void scratch_env_init(struct scratch_env *scratch, const char *dir);
+
 struct scratch {
     struct staged_dir dir;
     char path[FILENAME_BYTES_MAX]; /* an empty directory, for the store */
+    struct scratch_env disk;       /* for restoring and opening it */
 };
 
 /* Creates the directory in TMPDIR or /var/tmp, with `purpose` in its name. First removes those that

@@ -24,6 +24,7 @@
 #include "programs/tool/etcd_release.h"
 #include "programs/tool/machine.h"
 #include "programs/tool/recovery.h"
+#include "programs/tool/replace.h"
 #include "secret/credentials.h"
 #include "service/config/managed_list.h"
 
@@ -570,7 +571,11 @@ static enum varve_status restore_store(struct job *job)
      * two, --salvage and --replace, fall on the unused values behind ours, and so are unset. */
     _Static_assert(CLUSTER_FLAG_COUNT + 2 <= TOOL_FLAGS_MAX, "restore reads two more values");
     char *operands[] = {(char *)TEXT_OF(job, FROM), path, NULL};
-    if (tool_restore.run(operands, &job->values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
+    struct flag_value values[TOOL_FLAGS_MAX];
+    memcpy(values, job->values, sizeof values);
+    struct flag_value *above = &values[CLUSTER_FLAG_ABOVE];
+    above->number = replace_choose_above(job->machine.config.data_dir, above->number);
+    if (tool_restore.run(operands, &values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
         (void)rmdir(path); /* a restore that fails leaves it empty */
         return REFUSE(job, "nothing was changed");
     }

@@ -2,19 +2,21 @@
  * varve-tool restore: creates a store from a backup or a bucket. varve-tool drill: tests whether
  * that works.
  */
+#include <libgen.h>
 #include <signal.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include <varve/iterator.h>
 
-#include "base/minmax.h"
 #include "engine/core/store_dir.h"
+#include "engine/db.h"
 #include "offsite/storage/utc.h"
 #include "programs/common/bucket_restore.h"
 #include "programs/common/print_line.h"
 #include "programs/common/scratch.h"
 #include "programs/tool/machine.h"
+#include "programs/tool/replace.h"
 #include "programs/tool/tool.h"
 
 /* Both commands begin with the same flags, which `cluster init` passes in this order. */
@@ -25,7 +27,7 @@ enum { UNTIL, HISTORY, ABOVE, KEY_FILE, SALVAGE, REPLACE, MAX_AGE = SALVAGE };
     [HISTORY] = {"history", FLAG_TEXT, "ID", "which store to restore, if the bucket has several"}, \
     [ABOVE] = {"above",    FLAG_COUNT,                                                             \
                "REVISION", "let new revisions continue far above this one",                        \
-               0,          (UINT64_C(1) << 52) - 1},                                               \
+               0,          REPLACE_ABOVE_MAX},                                                     \
     [KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "the key of an encrypted bucket"}
 
 static const struct flag restore_flags[] = {
@@ -43,7 +45,9 @@ struct restoration {
     const char *source, *store;
     const struct flag_value *values;
     bool salvage;
-    uint64_t bytes_max; /* of the backup, or of a bucket's base; 0: no limit */
+    uint64_t above;          /* new revisions continue far above this one */
+    struct env *scratch;     /* of a drill, which must leave room on its disk; otherwise NULL */
+    const char *scratch_dir; /* an existing directory on that disk */
 
     /* Results */
     char summary[200]; /* such as "revision 42, 3 files, 4711 bytes" */
@@ -79,22 +83,12 @@ static void deliver_signals(void)
     }
 }
 
-static int refuse_size(const struct restoration *job)
-{
-    print_line(stderr,
-               "varve-tool: the drill would fill the disk of %s, where it may use only %" PRIu64
-               " MiB; set TMPDIR to another disk, or name a directory after the backup",
-               job->store, job->bytes_max >> 20);
-    return TOOL_CANNOT;
-}
-
 /* Restores the backup directory job->source to job->store, and sets the results in `job`. Prints
  * any failure, and returns the exit code. */
 static int restore_backup(struct restoration *job)
 {
     struct varve_error error = {0};
     struct varve_backup_info info = {0};
-    const struct flag_value *above = &job->values[ABOVE];
 
     /* Some options work only on a bucket. If the source is missing, the restore below says that. */
     const bool needs_bucket = job->values[UNTIL].given || job->values[HISTORY].given ||
@@ -106,13 +100,13 @@ static int restore_backup(struct restoration *job)
                            "somebody has replaced it, so do not trust it");
 
     /* Check the size first. If the backup cannot be read, the restore below says why. */
-    if (job->bytes_max != 0 && varve_backup_read(job->source, &info, NULL) == VARVE_OK &&
-        info.bytes > job->bytes_max)
-        return refuse_size(job);
+    if (job->scratch != NULL && varve_backup_read(job->source, &info, NULL) == VARVE_OK &&
+        restore_check_room(job->scratch, job->scratch_dir, info.bytes, &error) != VARVE_OK)
+        return tool_fail("the restore failed", error.status, &error);
 
     enum varve_status status;
-    if (above->given)
-        status = restore_above(job->source, job->store, above->number, &info, &error);
+    if (job->above != 0)
+        status = restore_above(job->source, job->store, job->above, &info, &error);
     else
         status = varve_backup_restore(job->source, job->store, &info, &error);
     if (status != VARVE_OK)
@@ -167,16 +161,15 @@ static int restore_bucket(struct restoration *job)
 {
     char time[UTC_TEXT_BYTES];
     struct varve_error error = {0};
-    struct bucket_restore restore = {.program = "varve-tool",
-                                     .address = job->source,
-                                     .key_file = job->values[KEY_FILE].text,
-                                     .until = job->values[UNTIL].text,
-                                     .until_option = "--until",
-                                     .history = job->values[HISTORY].text,
-                                     .stop_requested = &stop_requested,
-                                     .request = {.above = job->values[ABOVE].number,
-                                                 .base_bytes_max = job->bytes_max,
-                                                 .salvage = job->salvage}};
+    struct bucket_restore restore = {
+        .program = "varve-tool",
+        .address = job->source,
+        .key_file = job->values[KEY_FILE].text,
+        .until = job->values[UNTIL].text,
+        .until_option = "--until",
+        .history = job->values[HISTORY].text,
+        .stop_requested = &stop_requested,
+        .request = {.above = job->above, .env = job->scratch, .salvage = job->salvage}};
     enum varve_status status = bucket_restore_open(&restore, &error);
     if (status == VARVE_OK)
         status = bucket_restore_run(&restore, job->store, &error);
@@ -186,8 +179,6 @@ static int restore_bucket(struct restoration *job)
 
     if (status == VARVE_END) /* an option is wrong or missing, and the user has been told */
         return TOOL_USAGE;
-    if (status == VARVE_NO_SPACE && job->bytes_max != 0)
-        return refuse_size(job);
     if (status == VARVE_CORRUPT && !job->salvage)
         print_line(stderr, "varve-tool: the bucket is incomplete or damaged; restore --salvage "
                            "gives all that is intact");
@@ -244,15 +235,19 @@ static int replace_store(struct restoration *job)
         return tool_refuse(job->command, "this is the store of a cluster's node; restore that with "
                                          "`varve-tool cluster init --again --from`");
 
+    struct varve_error error = {0};
+    if (replace_check_folder(job->store, &error) != VARVE_OK)
+        return tool_fail("cannot replace the store", error.status, &error);
+
     struct env_lock *lock = NULL;
     const enum varve_status status = env_lock_file(env_posix(), job->store, &lock);
     if (status != VARVE_OK) {
-        struct varve_error error = {0};
         const char *reason =
             status == VARVE_LOCKED ? "it is open; stop varved first" : status_reason(status);
         (void)error_set_path(&error, status, job->store, "%s", reason);
         return tool_fail("cannot replace the store", status, &error);
     }
+    job->above = replace_choose_above(job->store, job->above);
     const int result = restore_and_swap(job);
     env_unlock_file(env_posix(), lock);
     return result;
@@ -261,8 +256,12 @@ static int replace_store(struct restoration *job)
 /* Restores the backup or bucket operands[0] to the store operands[1]. Returns the exit code. */
 static int run_restore(char **operands, const struct flag_value *values)
 {
-    struct restoration job = {&tool_restore, operands[0], operands[1], values,
-                              .salvage = values[SALVAGE].given};
+    struct restoration job = {&tool_restore,
+                              operands[0],
+                              operands[1],
+                              values,
+                              .salvage = values[SALVAGE].given,
+                              .above = values[ABOVE].number};
     defer_signals(job.source);
 
     /* If there is no store, there is nothing to put aside. */
@@ -283,13 +282,13 @@ static int run_restore(char **operands, const struct flag_value *values)
 /* Verifies the restored store, opens it with the default options, and counts its keys. The count
  * shows the user whether this is the store that was meant. VARVE_CANCELLED: a signal has
  * arrived. */
-static enum varve_status verify_and_count_keys(const char *path, uint64_t *ret_keys,
-                                               struct varve_error *ret_error)
+static enum varve_status verify_and_count_keys(const char *path, struct env *env,
+                                               uint64_t *ret_keys, struct varve_error *ret_error)
 {
     struct varve_db *db = NULL;
     struct varve_verify_report report = {0};
     RETURN_UNLESS_OK(varve_verify(path, NULL, NULL, &report, ret_error));
-    RETURN_UNLESS_OK(varve_open(path, NULL, &db, ret_error));
+    RETURN_UNLESS_OK(db_open(path, NULL, env, /* stepped */ false, &db, ret_error));
 
     const struct varve_iterator_options options = {.keys_only = true};
     struct varve_iterator *iterator = NULL;
@@ -325,19 +324,30 @@ static int check_age(uint64_t time_ms, const struct flag_value *max_age)
 }
 
 /* Tests a backup or bucket: restores it to `store`, verifies and opens that, and removes it again.
- * `bytes_max` limits the size of the backup, unless it is 0. Returns the exit code. */
-static int drill(const char *source, const char *store, const struct flag_value *values,
-                 uint64_t bytes_max)
+ * Returns the exit code. */
+static int drill(const char *source, const char *store, const struct flag_value *values)
 {
-    struct restoration job = {&tool_drill, source, store, values, .bytes_max = bytes_max};
     struct varve_error error = {0}, remove_error = {0};
     uint64_t keys = 0;
     const bool keeps_dir = access(store, F_OK) == 0; /* the drill has not created it */
 
+    char path[FILENAME_BYTES_MAX];
+    struct scratch_env disk;
+    snprintf(path, sizeof path, "%s", store);
+    const char *dir = keeps_dir ? store : dirname(path);
+    scratch_env_init(&disk, dir);
+    struct restoration job = {&tool_drill,
+                              source,
+                              store,
+                              values,
+                              .above = values[ABOVE].number,
+                              .scratch = &disk.env,
+                              .scratch_dir = dir};
+
     const int result = restore(&job);
     if (result != TOOL_OK)
         return result;
-    enum varve_status status = verify_and_count_keys(store, &keys, &error);
+    enum varve_status status = verify_and_count_keys(store, &disk.env, &keys, &error);
     enum varve_status removed = store_dir_destroy(store, env_posix(), keeps_dir, &remove_error);
     if (status != VARVE_OK)
         return tool_fail("the restored store cannot be used", status, &error);
@@ -352,8 +362,7 @@ static int drill(const char *source, const char *store, const struct flag_value 
     return check_age(job.time_ms, &values[MAX_AGE]);
 }
 
-/* Runs a drill in a temporary directory, with a limit on the disk space that it takes. Returns the
- * exit code. */
+/* Runs a drill in a temporary directory. Returns the exit code. */
 static int drill_in_scratch(const char *source, const struct flag_value *values)
 {
     struct scratch scratch;
@@ -361,13 +370,7 @@ static int drill_in_scratch(const char *source, const struct flag_value *values)
     if (scratch_create(&scratch, "drill", &error) != VARVE_OK)
         return tool_fail("the drill failed", error.status, &error);
 
-    /* The monthly drill often shares its disk with the server, whose puts must not fail. So it
-     * leaves a tenth of the disk free, or half of the free space if that is less. */
-    uint64_t free_bytes = 0, total_bytes = 0, bytes_max = 0;
-    if (env_space(env_posix(), scratch.path, &free_bytes, &total_bytes) == VARVE_OK)
-        bytes_max = free_bytes - min_u64(total_bytes / 10, free_bytes / 2);
-
-    const int result = drill(source, scratch.path, values, bytes_max);
+    const int result = drill(source, scratch.path, values);
     if (scratch_remove(&scratch, &error) != VARVE_OK)
         return tool_fail("the drill failed", error.status, &error);
     return result;
@@ -378,7 +381,7 @@ static int run_drill(char **operands, const struct flag_value *values)
     defer_signals(operands[0]);
     int result;
     if (operands[1] != NULL)
-        result = drill(operands[0], operands[1], values, /* bytes_max */ 0);
+        result = drill(operands[0], operands[1], values);
     else
         result = drill_in_scratch(operands[0], values);
     deliver_signals();

@@ -1,7 +1,9 @@
 """POST /admin/backup, and the content of backups."""
 
+import concurrent.futures
 import json
 import os
+import pathlib
 import re
 import subprocess
 import tempfile
@@ -10,6 +12,7 @@ import unittest
 
 import pytest
 
+from buckets import forge_changes
 from disks import SmallDisk
 from harness import RAW, Case, Daemon, b64, clean_env, percent, require_built, varved_path
 from programs import run_varve, tool, varve_path
@@ -373,8 +376,8 @@ class SeparateMounts(unittest.TestCase):
         self.assertEqual(os.listdir(self.disk.dir / "backups"), ["first"])
         self.assertNotIn("note", self.backup(self.BASE).json())
 
-    def test_a_drill_does_not_fill_the_disk(self):
-        self.put_mib(10)
+    def send_base(self):
+        """Returns the folder of a bucket on another disk."""
         url, bucket = "http://127.0.0.1:%d" % self.daemon.port, self.daemon.dir + "/bucket"
         with subprocess.Popen([varve_path(), "--url", url, "backup", "to", bucket],
                               env=clean_env(), stderr=subprocess.DEVNULL) as sender:
@@ -382,18 +385,48 @@ class SeparateMounts(unittest.TestCase):
                 self.daemon.until(lambda: self.varve("backup", "ls", bucket).returncode == 0)
             finally:
                 sender.terminate()
+        return bucket
+
+    def run_on_disk(self, *command):
+        """Runs a command whose temporary files go to the server's disk."""
+        env = {"TMPDIR": self.disk.path, "VARVE_URL": "http://127.0.0.1:%d" % self.daemon.port}
+        return subprocess.run([*self.disk.launcher, *command], env=clean_env(env),
+                              capture_output=True)
+
+    def test_no_temporary_store_fills_the_disk(self):
+        self.put_mib(10)
+        bucket = self.send_base()
         self.assertEqual(self.backup("first").status, 200)
+        single, program = self.disk.path + "/backups/first", require_built("VARVE_TOOL")
+        commands = [(program, "drill", bucket), (program, "drill", single),
+                    (program, "drill", bucket, self.disk.path + "/named"),
+                    (varve_path(), "backup", "undo", bucket, "--all", "--until=10"),
+                    (varve_path(), "backup", "undo", single, "--all"),
+                    (varve_path(), "backup", "undo", "first", "--all")]
+        self.assertEqual([self.run_on_disk(*each).returncode for each in commands], [0] * 6)
 
-        def drill(source):
-            command = [*self.disk.launcher, require_built("VARVE_TOOL"), "drill", source]
-            return subprocess.run(command, env=clean_env({"TMPDIR": self.disk.path}),
-                                  capture_output=True)
-
-        sources = bucket, self.disk.path + "/backups/first"
-        self.assertEqual([drill(source).returncode for source in sources], [0, 0])
+        # The 10 MiB would still fit, but half of the free space must stay free.
         (self.disk.dir / "other").write_bytes(bytes((self.disk.free_mib() - 14) << 20))
-        for source in sources:
-            self.assertIn(b"would fill the disk", drill(source).stderr)
+
+        for command in commands:
+            self.assertIn(b"would fill the disk", self.run_on_disk(*command).stderr, command)
+        for command in (("versions", bucket, "3"), ("undo", "first", "3"), ("undo", single, "3")):
+            done = self.run_on_disk(varve_path(), "backup", *command)  # one key needs little room
+            self.assertEqual(done.returncode, 0, done.stderr)
+
+    def test_changes_that_outgrow_the_disk_stop_a_drill_before_it_is_full(self):
+        bucket = pathlib.Path(self.send_base())  # of an empty store
+        # Each object adds a value of 1 MiB that hardly compresses, and the disk has 100 MiB.
+        forge_changes(bucket, range(1, 111), lambda _: b64(os.urandom(768 << 10)))
+
+        least_free_mib = 100
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            drill = pool.submit(self.run_on_disk, require_built("VARVE_TOOL"), "drill", bucket)
+            while not concurrent.futures.wait([drill], timeout=0.001).done:
+                least_free_mib = min(least_free_mib, self.disk.free_mib())
+
+        self.assertIn(b"would fill the disk", drill.result().stderr)
+        self.assertGreaterEqual(least_free_mib, 3)  # of the tenth, a last flush may take a part
 
     def test_a_base_is_linked_and_does_not_outlive_the_server(self):
         self.put_mib(1)

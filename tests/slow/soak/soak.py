@@ -101,7 +101,8 @@ class Soak(BucketCase):
 
         env = self.env | {"VARVE_CACERT": self.site.ca_file,
                           "VARVE_CLIENT_TOKEN": self.create_token("backup", "backup")}
-        options = ["--interval=10s", f"--every={CYCLE_S + 10}s", "--keep=1m", *self.key_args]
+        options = ["--interval=10s", f"--every={CYCLE_S + 10}s", f"--keep={CYCLE_S + 10}s",
+                   *self.key_args]
         urls = ",".join(node.address_url for node in self.nodes)
         self.sender = Sender(urls, self.bucket, options, env).start()
         self.addCleanup(self.sender.remove)

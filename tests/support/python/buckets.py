@@ -16,6 +16,7 @@ import shutil
 import signal
 import socket
 import socketserver
+import struct
 import subprocess
 import tempfile
 import threading
@@ -60,6 +61,32 @@ def export(place):
         content[key] = (base64.b64decode(item["value"]), item["modified_at_ms"],
                         item.get("expires_at_ms", item.get("expires_at", 0) * 1000))
     return content
+
+
+def pack(name, lines):
+    """An object as FORMAT.md describes it. Its frame of zstd has uncompressed blocks."""
+    plain = b"".join(json.dumps(line, separators=(",", ":")).encode() + b"\n"
+                     for line in [{"object": name}, *lines])
+    size = 128 << 10  # the most that a block may have
+    blocks = [plain[at:at + size] for at in range(0, len(plain), size)]
+    return b"\x28\xb5\x2f\xfd\xa0" + struct.pack("<I", len(plain)) + b"".join(
+        struct.pack("<I", len(block) << 3 | (number == len(blocks)))[:3] + block
+        for number, block in enumerate(blocks, 1))
+
+
+def forge_changes(folder, revisions, value=str, time_ms=None):
+    """Adds an object of changes for each revision to a bucket with one history, as if a server had
+    set the keys "last" and "kREVISION" to `value(revision)`. Returns the paths."""
+    history, = [path.parent.name for path in folder.glob("*/changes")]
+    time_ms, paths = time_ms or int(time.time() * 1000), []
+    for revision in revisions:
+        name = "%s/changes/%016d-%016d-%d.zst" % (history, revision - 1, revision, time_ms)
+        put = {"op": "put", "value": value(revision), "encoding": "utf8", "revision": revision,
+               "time_ms": time_ms}
+        paths.append(folder / name)
+        paths[-1].write_bytes(pack(name, [put | {"key": "k%d" % revision, "more": True},
+                                          put | {"key": "last"}]))
+    return paths
 
 
 def age_files(folder):
@@ -213,7 +240,7 @@ class BucketCase(unittest.TestCase):
     def lines(self):
         """The content of each line that a plain restore offers, as {its name: content}."""
         return {line: self.restored("--history", line)
-                for line in re.findall(r"the line (\S+)", self.refused(code=2))}
+                for line in re.findall(r"the timeline (\S+)", self.refused(code=2))}
 
     def versions(self, key, *args, code=0):
         """The rows of `varve backup versions`, with their values as bytes."""
@@ -223,6 +250,13 @@ class BucketCase(unittest.TestCase):
         self.assertEqual(done.returncode, code, done.stderr)
         return [row | {"value": base64.b64decode(row["value"]) if "value" in row else None}
                 for row in map(json.loads, done.stdout.splitlines())]
+
+    def undo_into(self, daemon, *args, code=0):
+        """Runs `varve backup undo` from the bucket, and returns what it says."""
+        done = run_varve(url_of(daemon), "backup", "undo", str(self.bucket), "--yes",
+                         *self.key_args, *map(str, args), env=self.env)
+        self.assertEqual(done.returncode, code, done.stderr)
+        return done.stderr.decode()
 
     def serve(self, server):
         """Runs a server until the test ends, and makes it the endpoint of S3."""
@@ -290,16 +324,22 @@ class ServerCase(BucketCase):
         answer = daemon.request("GET", "/stats", None, [("Authorization", "Bearer " + token)])
         return answer.json()["server"]["offsite_backup_at"]
 
+    def is_reported_failing(self):
+        return b"\nvarve_offsite_backup_failing 1\n" in self.daemon.request("GET", "/metrics").body
+
 
 class FolderAsS3(http.server.ThreadingHTTPServer):
     """Serves `root` as the bucket "bucket", in pages of `page_size` objects. It checks the digest
     of a body, but no signature. `hook(method, key)` may return a status to respond with."""
+
+    request_queue_size = 64  # a restore opens many connections at once
 
     def __init__(self, root):
         super().__init__(("127.0.0.1", 0), S3Handler)
         self.root, self.page_size = root, 3
         self.hook = lambda method, key: None
         self.change_page = lambda text: text
+        self.knows_start_after = True
 
     def handle_error(self, request, client_address):
         """Clients are killed in the middle of requests."""
@@ -307,8 +347,9 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
     def page(self, query):
         keys = sorted(str(path.relative_to(self.root)) for path in self.root.rglob("*")
                       if path.is_file())
+        after = query.get("start-after", "") if self.knows_start_after else ""
         keys = [key for key in keys if key.startswith(query["prefix"])
-                and key > query.get("continuation-token", "")]
+                and key > query.get("continuation-token", after)]
         is_truncated, keys = len(keys) > self.page_size, keys[:self.page_size]
         text = "<ListBucketResult><IsTruncated>%s</IsTruncated>" % str(is_truncated).lower()
         if is_truncated:
@@ -368,6 +409,8 @@ class Lifecycle(http.server.ThreadingHTTPServer):
     """Stands before an S3 server, and lets the objects in `archived` and `expired` look as a
     lifecycle rule leaves them, until they are put again. Keys begin with the prefix."""
 
+    request_queue_size = FolderAsS3.request_queue_size
+
     def __init__(self, port):
         super().__init__(("127.0.0.1", 0), LifecycleHandler)
         self.port, self.keys, self.archived, self.expired = port, [], set(), set()
@@ -426,6 +469,7 @@ class BadLink(socketserver.ThreadingTCPServer):
     """Passes bytes on to a port. While `is_bad`, it delays them, cuts connections and sends 503."""
 
     daemon_threads = True
+    request_queue_size = FolderAsS3.request_queue_size
 
     def __init__(self, port):
         super().__init__(("127.0.0.1", 0), LinkHandler)

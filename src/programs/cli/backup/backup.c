@@ -505,23 +505,45 @@ static enum cli_exit run_on_server(struct cli *cli, int count, char **operands)
 
 static enum cli_exit fail_usage(void)
 {
-    return cli_fail(
-        CLI_USAGE,
-        "usage: varve backup [NAME] [--salvage] [--stale] | ls [BUCKET] | get "
-        "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME] | key | undo "
-        "BUCKET PREFIX --until WHEN | undo NAME PREFIX | versions BUCKET KEY [--since WHEN]");
+    return cli_fail(CLI_USAGE,
+                    "usage: varve backup [NAME] [--salvage] [--stale] | ls [BUCKET] | get "
+                    "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME] | key | undo "
+                    "BUCKET PREFIX|--all --until WHEN | undo NAME PREFIX|--all | versions BUCKET "
+                    "KEY [--since WHEN]");
 }
 
 #define WITH_MAKE (WITH(salvage) | WITH(stale))
 #define WITH_SEND (WITH(key_file) | WITH(interval) | WITH(every) | WITH(keep))
 #define WITH_UNDO                                                                                  \
-    (WITH(key_file) | WITH(until) | WITH(history) | WITH(overwrite) | WITH(yes) | WITH(group))
+    (WITH(key_file) | WITH(until) | WITH(history) | WITH(overwrite) | WITH(yes) | WITH(group) |    \
+     WITH(all))
 #define WITH_VERSIONS (WITH(key_file) | WITH(since) | WITH(history))
 
 /* Whether no option was given but the global ones and those in `allowed`. */
 static bool has_only_options(const struct cli *cli, uint64_t allowed)
 {
     return (cli_given_options(cli) & ~(allowed | WITH_GLOBAL)) == 0;
+}
+
+/* Whether `word` is more likely a guess at a subcommand than the name of a new backup: a command of
+ * varve, a word that other backup tools use, or a misspelling of a longer one of those. */
+static bool is_guess(const struct cli *cli, const char *word)
+{
+    static const char guesses[] =
+        " add all backup backups cancel cat check clean cleanup clear config copy create "
+        "describe diff dir disable download drill drop enable fetch find forget from gc history "
+        "init inspect key list ll load log logs make mount new prune pull purge push recover "
+        "remove repair restore resume revert rollback run schedule show size snapshots start "
+        "stat state status stop sync to undo upload usage validate verify versions view ";
+    char padded[DOWNLOAD_NAME_BYTES];
+    snprintf(padded, sizeof padded, " %s ", word);
+    if (strcasestr(guesses, padded) != NULL)
+        return true;
+    if (strpbrk(word, "0123456789") != NULL) /* version2 is a name */
+        return false;
+    struct similar similar = {.typed = word};
+    return command_find(cli, word) != NULL || similar_offer(&similar, "versions") ||
+           similar_offer(&similar, "restore") || similar_offer(&similar, "undo");
 }
 
 /* Runs `varve backup`: chooses the subcommand by the first operand, and checks its arguments. */
@@ -533,8 +555,16 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
         return cli_fail(CLI_USAGE,
                         "a backup is a directory; varve export writes to standard output");
 
-    /* Any word that is no subcommand is the name of a new backup. */
+    /* Any other word is the name of a new backup. That may be a full copy of the store, so somebody
+     * who only tries to remember a subcommand must not get one. */
     if (needed == 0 && count <= 1) {
+        if (count == 1 && is_guess(cli, first)) {
+            cli_note(
+                "there is no `varve backup %s`, and no backup was made. `varve backup ls` lists "
+                "backups, and `varve-tool restore` restores one",
+                first);
+            return fail_usage();
+        }
         if (!has_only_options(cli, WITH_MAKE))
             return fail_usage();
         return create_backup(cli, count > 0 ? first : NULL);
@@ -545,8 +575,8 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
         return cli_backup_to(cli, operands[1]);
     if (count == 2 && strcmp(first, "ls") == 0 && has_only_options(cli, WITH(key_file)))
         return cli_backup_list_bucket(cli, operands[1]);
-    if (count == 3 && strcmp(first, "undo") == 0 && has_only_options(cli, WITH_UNDO))
-        return cli_backup_undo(cli, operands[1], operands[2]);
+    if (count >= 2 && strcmp(first, "undo") == 0 && has_only_options(cli, WITH_UNDO))
+        return cli_backup_undo(cli, operands[1], count == 3 ? operands[2] : NULL);
     if (count == 3 && strcmp(first, "versions") == 0 && has_only_options(cli, WITH_VERSIONS))
         return cli_backup_versions(cli, operands[1], operands[2]);
 
@@ -569,6 +599,7 @@ static void print_details(void)
            "  backup key           print a new encryption key, for --key-file\n"
            "  backup undo BUCKET PREFIX --until WHEN\n"
            "                       restore these keys in the server as they were at WHEN\n"
+           "                       (with --all in place of PREFIX: all keys)\n"
            "  backup undo NAME PREFIX\n"
            "                       the same from a backup on the server, or in a directory\n"
            "  backup versions BUCKET KEY [--since WHEN]\n"

@@ -10,6 +10,8 @@
 #include "programs/common/print_line.h"
 #include "programs/common/scratch.h"
 
+#define HOUR_MS (UINT64_C(3600) * 1000)
+
 static atomic_bool stop_requested;
 
 static void on_signal(int number)
@@ -47,11 +49,19 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
                                         .interval_ms = NUMBER_OF(cli, interval),
                                         .every_ms = NUMBER_OF(cli, every),
                                         .keep_ms = NUMBER_OF(cli, keep),
+                                        .is_keep_default = !GIVEN(cli, keep),
                                         .log = stderr_log,
                                         .stop_requested = &stop_requested};
     struct varve_error error = {0};
     if (cli->store->client == NULL || cli->in_shell)
         return cli_fail(CLI_USAGE, "varve backup to needs a server, and does not run in the shell");
+
+    /* Other backup tools take 6m for six months. */
+    if (options.keep_ms < options.every_ms && options.keep_ms < HOUR_MS)
+        return cli_fail(CLI_USAGE,
+                        "--keep %s is less than both --every and an hour, and would erase nearly "
+                        "all backups. m means minutes; for six months, write 180d",
+                        TEXT_OF(cli, keep));
 
     /* The command runs for months, so give the buffers of large uploads back to the system. */
     heap_set_up(/* arenas */ 1, /* keep_large_buffers */ false);

@@ -15,7 +15,8 @@ enum cli_exit cli_backup_key(void);
 enum cli_exit cli_backup_to(struct cli *cli, const char *address);
 /* Prints the spans of the bucket: the periods of which it can restore every moment. */
 enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address);
-/* Writes the keys with `prefix` back into the server, as a bucket or a single backup has them. */
+/* Writes the keys with `prefix` back into the server, as a bucket or a single backup has them.
+ * With --all, `prefix` is NULL. */
 enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix);
 /* Lists the values that `key` has had, according to the bucket. */
 enum cli_exit cli_backup_versions(struct cli *cli, const char *address, char *key);

@@ -12,6 +12,7 @@
 #include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "engine/db.h"
 #include "format/replica.h"
 #include "os/env.h"
 #include "programs/cli/backup/subcommands.h"
@@ -290,7 +291,7 @@ static enum cli_exit undo_from(struct undo *undo, const char *path)
 {
     struct varve_db *db = NULL;
     struct varve_error error = {0};
-    if (varve_open(path, NULL, &db, &error) != VARVE_OK)
+    if (db_open(path, NULL, undo->source.env, /* stepped */ false, &db, &error) != VARVE_OK)
         return cli_fail_error(&error);
 
     /* Only a group of a sharded store has metadata, which is its map of slots. */
@@ -298,10 +299,8 @@ static enum cli_exit undo_from(struct undo *undo, const char *path)
         cli_note("warning: this backup holds only one group of a sharded store; run "
                  "undo for the backup of each group, with --group");
 
-    uint8_t end[VARVE_KEY_BYTES_MAX];
-    const struct varve_iterator_options options = {.start = undo->range.prefix,
-                                                   .end = slice_prefix_end(undo->range.prefix, end),
-                                                   .fill_cache = true};
+    const struct varve_iterator_options options = {
+        .start = undo->source.prefix, .end = undo->source.end, .fill_cache = true};
     undo->plan = create_plan_file(path);
     enum varve_status status;
     if (undo->plan != NULL)
@@ -329,18 +328,23 @@ enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix
     if (cli->store->client == NULL || cli->in_shell)
         return cli_fail(CLI_USAGE,
                         "varve backup undo needs a server, and does not run in the shell");
-    if (!cli_read_range(cli, 1, &prefix, &undo.range))
+    if ((prefix != NULL) == GIVEN(cli, all))
+        return cli_fail(CLI_USAGE, "give either a prefix, or --all for all keys");
+    if (!cli_read_range(cli, prefix != NULL ? 1 : 0, &prefix, &undo.range))
         return CLI_USAGE;
     if (undo.range.prefix.size > VARVE_KEY_BYTES_MAX)
         return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
 
+    struct scratch scratch;
+    uint8_t end[VARVE_KEY_BYTES_MAX];
     undo.source = (struct undo_source){.cli = cli,
                                        .address = address,
                                        .prefix = undo.range.prefix,
+                                       .end = slice_prefix_end(undo.range.prefix, end),
+                                       .env = &scratch.disk.env,
                                        .stop_requested = cli_defer_stop()};
 
     /* Restore the backup into a temporary store, and take the keys from there. */
-    struct scratch scratch;
     struct varve_error error = {0};
     if (scratch_create(&scratch, "undo", &error) != VARVE_OK)
         return cli_fail_error(&error);

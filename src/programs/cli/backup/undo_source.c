@@ -9,6 +9,8 @@
 #include <varve/backup.h>
 
 #include "client/download.h"
+#include "engine/backup/backup.h"
+#include "engine/backup/narrow.h"
 #include "offsite/lines.h"
 #include "programs/common/bucket_restore.h"
 
@@ -124,14 +126,16 @@ static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket
 static enum cli_exit restore_bucket(struct undo_source *source, const char *path)
 {
     struct varve_error error = {0};
-    struct bucket_restore restore = {.program = "varve",
-                                     .address = source->address,
-                                     .key_file = TEXT_OF(source->cli, key_file),
-                                     .until = TEXT_OF(source->cli, until),
-                                     .until_option = "--until",
-                                     .history = TEXT_OF(source->cli, history),
-                                     .store = source->server.history,
-                                     .stop_requested = source->stop_requested};
+    struct bucket_restore restore = {
+        .program = "varve",
+        .address = source->address,
+        .key_file = TEXT_OF(source->cli, key_file),
+        .until = TEXT_OF(source->cli, until),
+        .until_option = "--until",
+        .history = TEXT_OF(source->cli, history),
+        .store = source->server.history,
+        .stop_requested = source->stop_requested,
+        .request = {.start = source->prefix, .end = source->end, .env = source->env}};
     const enum varve_status status = bucket_restore_open(&restore, &error);
     enum cli_exit result = CLI_USAGE;
     if (status == VARVE_OK)
@@ -170,52 +174,114 @@ static enum cli_exit check_backup_history(struct undo_source *source, const char
     return CLI_OK;
 }
 
-static enum cli_exit restore_directory(struct undo_source *source, const char *path)
+/* A single backup while its files are fetched. */
+struct single {
+    struct undo_source *source;
+    const char *path; /* of the temporary store */
+    bool is_on_server;
+    struct download download;
+    struct download_list served; /* if it is on the server */
+    struct backup_list all, needed;
+};
+
+/* Downloads a file of the server's backup into the temporary store, and verifies its checksum. */
+static enum cli_exit download_named(struct single *single, const char *name)
 {
-    struct varve_error error = {0};
-    const enum cli_exit result = check_backup_history(source, source->address);
-    if (result == CLI_OK && varve_backup_restore(source->address, path, NULL, &error) != VARVE_OK)
-        return cli_fail_error(&error);
-    return result;
+    char path[FILENAME_BYTES_MAX + DOWNLOAD_NAME_BYTES];
+    const struct download_file *file = download_list_find(&single->served, name);
+    if (file == NULL)
+        return cli_fail(CLI_OTHER, "the server's backup lacks %s", name);
+    snprintf(path, sizeof path, "%s/%s", single->path, name);
+    return cli_report(single->source->cli,
+                      download_file(&single->download, &single->served, file, path));
 }
 
-/* Downloads all files of the server's backup into `dir`, and verifies their checksums. */
-static enum varve_status download_backup(const struct undo_source *source, const char *dir)
+/* Downloads or copies a file of the backup into the temporary store. */
+static enum cli_exit fetch_file(struct single *single, const struct backup_file *file)
+{
+    char name[FILENAME_BYTES_MAX];
+    struct varve_error error = {0};
+    if (cli_interrupted)
+        return CLI_INTERRUPTED;
+    if (single->is_on_server) {
+        (void)!filename_path(name, "", file->kind, file->id); /* a name alone is never too long */
+        return download_named(single, name + strlen("/"));
+    }
+    if (backup_copy_file(env_posix(), single->source->address, single->path, file, &error) !=
+        VARVE_OK)
+        return cli_fail_error(&error);
+    return CLI_OK;
+}
+
+/* Asks the server which files its backup has, and downloads the one that lists the others. */
+static enum cli_exit download_lists(struct single *single)
 {
     char route[sizeof BACKUPS_ROUTE + DOWNLOAD_NAME_BYTES];
-    struct download_list list = {0};
-    struct download download = {.client = source->cli->store->client,
-                                .route = route,
-                                .dir = dir,
-                                .stop_requested = source->stop_requested};
-    snprintf(route, sizeof route, BACKUPS_ROUTE "/%s", source->address);
-    enum varve_status status = download_list(&download, "GET", 0, &list);
-
-    download.route = BACKUPS_ROUTE;
-    for (size_t i = 0; status == VARVE_OK && i < list.count; i++) {
-        char path[FILENAME_BYTES_MAX + DOWNLOAD_NAME_BYTES];
-        snprintf(path, sizeof path, "%s/%s", dir, list.files[i].name);
-        status = download_file(&download, &list, &list.files[i], path);
-    }
-    download_list_deinit(&list);
-    return status;
+    snprintf(route, sizeof route, BACKUPS_ROUTE "/%s", single->source->address);
+    struct download listing = single->download;
+    listing.route = route;
+    const enum varve_status status = download_list(&listing, "GET", 0, &single->served);
+    if (status != VARVE_OK)
+        return cli_fail_store(single->source->cli, status, NULL);
+    return download_named(single, BACKUP_LIST_NAME);
 }
 
-/* Downloads the backup that source->address names from the server, and makes it a store in
- * `path`. */
-static enum cli_exit restore_server_backup(struct undo_source *source, const char *path)
+/* Fetches the backup's manifest, checks whose backup it is, and finds the files that the prefix
+ * needs. Fails if there is no room for those. */
+static enum cli_exit choose_files(struct single *single)
 {
-    const enum varve_status status = download_backup(source, path);
-    if (status != VARVE_OK)
-        return cli_fail_store(source->cli, status, NULL);
-    const enum cli_exit result = check_backup_history(source, path);
+    struct undo_source *source = single->source;
+    struct varve_error error = {0};
+    const char *dir = single->is_on_server ? single->path : source->address;
+    if (backup_read_list(env_posix(), dir, &single->all, &error) != VARVE_OK)
+        return cli_fail_error(&error);
+    enum cli_exit result = fetch_file(single, backup_list_manifest(&single->all));
+    if (result == CLI_OK)
+        result = check_backup_history(source, dir);
+    if (result != CLI_OK)
+        return result;
 
-    /* Without its list of files, the backup opens as a store. That saves restoring it into a copy.
-     */
+    /* With its list of files, the directory would count as a backup, and not open as a store. */
     char list[FILENAME_BYTES_MAX + sizeof BACKUP_LIST_NAME];
-    snprintf(list, sizeof list, "%s/" BACKUP_LIST_NAME, path);
-    if (result == CLI_OK && unlink(list) != 0)
+    snprintf(list, sizeof list, "%s/" BACKUP_LIST_NAME, single->path);
+    if (single->is_on_server && unlink(list) != 0)
         return cli_fail(CLI_OTHER, "%s: %s", list, strerror(errno));
+
+    enum varve_status status = backup_narrow(env_posix(), single->path, &single->all,
+                                             source->prefix, source->end, &single->needed, &error);
+    if (status == VARVE_OK)
+        status = restore_check_room(source->env, single->path, backup_list_bytes(&single->needed),
+                                    &error);
+    return status == VARVE_OK ? CLI_OK : cli_fail_error(&error);
+}
+
+/* Makes a store in `path` from the single backup that source->address names. */
+static enum cli_exit restore_single(struct undo_source *source, const char *path)
+{
+    /* A name stands for a backup on the server, unless a local directory has that name. */
+    struct single single = {
+        .source = source,
+        .path = path,
+        .is_on_server =
+            download_name_is_plain(source->address) && access(source->address, F_OK) != 0,
+        .download = {source->cli->store->client, BACKUPS_ROUTE, path, source->stop_requested}};
+    enum cli_exit result = single.is_on_server ? download_lists(&single) : CLI_OK;
+    if (result == CLI_OK)
+        result = choose_files(&single);
+
+    struct progress progress = {0};
+    if (result == CLI_OK)
+        progress_begin(&progress, "bytes", /* has_output */ false,
+                       backup_list_bytes(&single.needed));
+    for (size_t i = 0; result == CLI_OK && i < single.needed.count; i++) {
+        result = fetch_file(&single, &single.needed.files[i]);
+        progress_set(&progress, progress.done + single.needed.files[i].bytes);
+    }
+    progress_end(&progress);
+
+    download_list_deinit(&single.served);
+    backup_list_deinit(&single.all);
+    backup_list_deinit(&single.needed);
     return result;
 }
 
@@ -245,8 +311,5 @@ enum cli_exit undo_source_restore(struct undo_source *source, const char *path)
 
     if (is_bucket)
         return restore_bucket(source, path);
-    /* A name stands for a backup on the server, unless a local directory has that name. */
-    if (download_name_is_plain(source->address) && access(source->address, F_OK) != 0)
-        return restore_server_backup(source, path);
-    return restore_directory(source, path);
+    return restore_single(source, path);
 }

@@ -14,8 +14,10 @@
 
 struct undo_source {
     struct cli *cli;
-    const char *address; /* a bucket, the directory of a backup, or its name on the server */
-    struct varve_slice prefix;
+    const char *address;       /* a bucket, the directory of a backup, or its name on the server */
+    struct varve_slice prefix; /* empty: all keys */
+    struct varve_slice end;    /* the first key after those; empty: there is none */
+    struct env *env;           /* tells how much room there is */
     const atomic_bool *stop_requested;
 
     /* Results */
@@ -24,7 +26,7 @@ struct undo_source {
 };
 
 /* Restores the bucket or backup at source->address into the empty directory `path`, as a store.
- * Prints which state that is, or why it fails. */
+ * Only its keys with the prefix are right. Prints which state that is, or why it fails. */
 enum cli_exit undo_source_restore(struct undo_source *source, const char *path);
 
 #endif

@@ -1,18 +1,21 @@
 /*
  * varve backup versions: lists the values that one key has had, from the bases and changes in a
  * bucket. It walks over the changes as a restore does. A base is a full backup, and large. So it is
- * downloaded only if the changes do not tell the key's value: at the beginning, and after a gap.
+ * read only if the changes do not tell the key's value: at the beginning, and after a gap. Even
+ * then, only the tables that may have the key are downloaded.
  */
 #include <string.h>
 
 #include "base/escape.h"
 #include "client/item.h"
 #include "engine/db.h"
+#include "offsite/storage/prefetch.h"
 #include "offsite/storage/utc.h"
 #include "offsite/until.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/bucket_restore.h"
+#include "programs/common/key_range.h"
 #include "programs/common/scratch.h"
 
 #define ROW_FORMAT "%-24s  %16s  %-12s  "
@@ -48,6 +51,9 @@ struct lister {
     struct bucket_restore source; /* its limit is the moment of --since */
     struct varve_error error;
     bool has_damage;
+    struct prefetch *prefetch; /* of the changes */
+    struct buf download;       /* the changes that are being read */
+    struct progress progress;
 
     uint64_t first_listed; /* commits from this revision on are later than --since, and get rows */
     uint64_t revision;     /* of the last commit that was read */
@@ -110,6 +116,7 @@ static enum varve_status print_row_text(const struct row *row)
 static enum varve_status print_row(struct lister *lister, const struct row *row)
 {
     enum varve_status status;
+    progress_erase(&lister->progress);
     if (GIVEN(lister->cli, json))
         status = print_row_json(lister, row);
     else
@@ -152,25 +159,6 @@ static enum varve_status print_current(struct lister *lister)
 
 /* Reading a base */
 
-/* The real environment, but its wall clock stands still. */
-struct stopped_clock {
-    struct env env; /* first, so that stopped_wall_ms finds the rest */
-    struct env_ops ops;
-    uint64_t time_ms;
-};
-
-static uint64_t stopped_wall_ms(struct env *env)
-{
-    return ((const struct stopped_clock *)env)->time_ms;
-}
-
-static void stopped_clock_init(struct stopped_clock *clock, uint64_t time_ms)
-{
-    *clock = (struct stopped_clock){{&clock->ops}, *env_posix()->ops, time_ms};
-    clock->ops.wall_ms = stopped_wall_ms;
-    clock->ops.hold_dir = NULL; /* a held directory would have the real clock */
-}
-
 /* Opens the store in `path`, into which the full backup `base` was restored, and sets
  * lister->current to the key's state there. */
 static enum varve_status read_key_from_store(struct lister *lister, const struct object *base,
@@ -206,8 +194,11 @@ static enum varve_status read_key_from_store(struct lister *lister, const struct
  * has expired since. */
 static enum varve_status read_key_from_base(struct lister *lister, const struct object *base)
 {
-    struct stopped_clock clock;
-    stopped_clock_init(&clock, base->time_ms);
+    struct scratch scratch;
+    RETURN_UNLESS_OK(scratch_create(&scratch, "versions", &lister->error));
+    scratch.disk.time_ms = base->time_ms;
+    struct key_bound end;
+    key_bound_after(&end, lister->key);
 
     /* Restore a history that consists of only this base. Otherwise the restore might apply changes
      * to an older base, which gives keys new revisions. */
@@ -216,17 +207,16 @@ static enum varve_status read_key_from_base(struct lister *lister, const struct 
     const struct restore_request saved = lister->source.request;
     lister->source.request.history = &only;
     lister->source.request.until_revision = lister->source.request.until_ms = RESTORE_NO_LIMIT;
-    lister->source.request.env = &clock.env;
+    lister->source.request.start = lister->key;
+    lister->source.request.end = key_bound_slice(&end);
+    lister->source.request.env = &scratch.disk.env;
 
-    struct scratch scratch;
-    enum varve_status status = scratch_create(&scratch, "versions", &lister->error);
-    if (status == VARVE_OK) {
-        status = bucket_restore_run(&lister->source, scratch.path, &lister->error);
-        if (status == VARVE_OK)
-            status = read_key_from_store(lister, base, scratch.path, &clock.env);
-        if (scratch_remove(&scratch, &lister->error) != VARVE_OK)
-            status = VARVE_IO;
-    }
+    progress_erase(&lister->progress); /* the restore shows its own */
+    enum varve_status status = bucket_restore_run(&lister->source, scratch.path, &lister->error);
+    if (status == VARVE_OK)
+        status = read_key_from_store(lister, base, scratch.path, &scratch.disk.env);
+    if (scratch_remove(&scratch, &lister->error) != VARVE_OK)
+        status = VARVE_IO;
     lister->source.request = saved;
     return status;
 }
@@ -331,6 +321,40 @@ static enum varve_status print_gap(struct lister *lister, const struct chain *fr
                                            .end_ms = to->time_ms});
 }
 
+/* Begins the downloads of all changes from the start of `chain` on, and the line that shows their
+ * progress. */
+static enum varve_status prefetch_changes(struct lister *lister, struct chain chain)
+{
+    uint64_t bytes = 0;
+    RETURN_UNLESS_OK(prefetch_new(&lister->source.bucket, &lister->prefetch, &lister->error));
+    do {
+        for (const struct object *each = chain_next(&chain); each != NULL;
+             each = chain_next(&chain)) {
+            RETURN_UNLESS_OK(prefetch_add(lister->prefetch, each->name, each->bytes,
+                                          OBJECT_BYTES_MAX, &lister->error));
+            bytes += each->bytes;
+        }
+    } while (chain_skip_gap(&chain));
+
+    /* The rows may go to the same terminal, because print_row erases the line first. */
+    if (bytes > 0)
+        progress_begin(&lister->progress, "bytes of changes", /* has_output */ false, bytes);
+    return VARVE_OK;
+}
+
+/* Takes an object of changes from the downloads, and applies those that affect the key. */
+static enum varve_status read_changes(struct lister *lister, const struct object *changes)
+{
+    enum varve_status status = prefetch_get(lister->prefetch, changes->name, OBJECT_BYTES_MAX,
+                                            &lister->download, &lister->error);
+    if (status == VARVE_OK)
+        status =
+            catalog_decode_changes(&lister->source.catalog, changes, buf_slice(&lister->download),
+                                   handle_change, lister, &lister->error);
+    progress_set(&lister->progress, lister->progress.done + changes->bytes);
+    return status;
+}
+
 /* Reads the changes from the chosen base to the end of the history, one object of the bucket at a
  * time. Prints a row for each value of the key, and for each gap. */
 static enum varve_status list_changes(struct lister *lister)
@@ -338,17 +362,18 @@ static enum varve_status list_changes(struct lister *lister)
     const struct history *history = lister->source.request.history;
     struct chain chain = chain_begin(history, &history->bases[lister->base]);
     lister->revision = chain.revision;
+    RETURN_UNLESS_OK(prefetch_changes(lister, chain));
     for (;;) {
         const struct chain before = chain;
         const struct object *changes = chain_next(&chain);
         if (changes != NULL) {
-            const enum varve_status status = catalog_get_changes(
-                &lister->source.catalog, changes, handle_change, lister, &lister->error);
+            const enum varve_status status = read_changes(lister, changes);
             if (status == VARVE_OK)
                 continue;
             if (status != VARVE_CORRUPT)
                 return status;
             /* Changes that cannot be read are a gap, like those that are missing. */
+            progress_erase(&lister->progress);
             (void)cli_fail_error(&lister->error);
             lister->has_damage = true;
         } else if (!chain_skip_gap(&chain)) { /* the history ends here */
@@ -401,6 +426,7 @@ static enum cli_exit list_versions(struct lister *lister)
         status = output_format(ROW_FORMAT "VALUE\n", "TIME", "REVISION", "CHANGE");
     if (status == VARVE_OK)
         status = list_changes(lister);
+    progress_erase(&lister->progress);
 
     if (output_has_failed()) /* output_end reports why */
         return CLI_OTHER;
@@ -438,6 +464,8 @@ enum cli_exit cli_backup_versions(struct cli *cli, const char *address, char *ke
         return cli_fail(CLI_USAGE, "a key has 1 to %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
 
     const enum cli_exit result = list_versions(&lister);
+    prefetch_free(lister.prefetch);
+    buf_deinit(&lister.download);
     bucket_restore_close(&lister.source);
     buf_deinit(&lister.current.value);
     return result;
