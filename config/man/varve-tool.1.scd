@@ -83,14 +83,14 @@ retried for five minutes.
 *--until* _WHEN_
 	Stop before the first commit that is later than this time, or above this revision. A time needs
 	its zone: 2026-03-01T14:05Z or 2026-03-01T15:05:10.250+01:00. A duration such as 90m means that
-	long ago. The default is the end of the bucket.
+	long ago. A time in the future is refused. The default is the end of the bucket.
 
 *--history* _ID_
 	Which store to restore. It is required if the bucket has several, because the newest may be an
 	empty one that has started in place of the lost one. A store that was rolled back has several
-	lines, each with an _ID_ of its own.
+	timelines, each with an _ID_ of its own.
 
-	If a server and its clone have both written to the bucket, the restore lists their lines as
+	If a server and its clone have both written to the bucket, the restore lists their timelines as
 	_ID_._REVISION_. Give one of those.
 
 *--key-file* _FILE_
@@ -105,20 +105,24 @@ retried for five minutes.
 	Only for *restore*. If _STORE_ exists, restore beside it, rename it to _STORE.old-N_, and give
 	the restored store its name. So it keeps its settings and its tokens. Stop *varved* first.
 
+	New revisions continue far above those of the replaced store. If damage hides those, it prints a
+	warning and continues. It refuses a folder that is no store, a backup, and a store that contains
+	other folders.
+
 *--max-age* _TIME_
 	Only for *drill*. Exit with 1 if the restored state is older than this. The unit
 	*varve-drill.timer* runs such a drill every month.
 
 *--above* _REVISION_
-	Let new revisions continue far above this one, so that fencing tokens keep growing. Give the
-	highest revision that any earlier restore of the same store has reached. A restore from a bucket
-	always continues above all revisions in that bucket.
+	Let new revisions continue far above this one, so that fencing tokens keep growing. A restore
+	always continues above all revisions in its bucket, and in the store that it replaces. So this is
+	needed only if that store is lost. Give the highest revision that it had reached.
 
 # THE DRILL
 
 *drill* tests a backup: it restores it, reads every block, opens the result, and removes it again.
-Without _STORE_, it uses a new directory in *TMPDIR*, or else in _/var/tmp_. That needs as much free
-space as the backup takes, and is refused if it would nearly fill that disk. A drill of a bucket
+Without _STORE_, it uses a new directory in *TMPDIR*, or else in _/var/tmp_. Any drill needs as much
+free space as the backup takes, and stops before it would nearly fill the disk. A drill of a bucket
 removes the directory even if a signal stops it. Every drill also removes the directories that
 killed drills have left behind.
 

@@ -311,7 +311,8 @@ The guide is _backup.md_.
 
 *backup* [_NAME_] [*--salvage*] [*--stale*]
 	Make a backup, and print where it is. _NAME_ is a directory in the server's folder for backups; by
-	default it is the time in UTC. Without a server, _NAME_ is a path.
+	default it is the time in UTC. Without a server, _NAME_ is a path. Words that look like a
+	subcommand, such as *list*, *status* and *restore*, are refused.
 
 	The backup of a damaged store fails. With *--salvage*, it copies what can be read of damaged
 	tables, and prints their number on standard error. It starts over whenever it finds new damage.
@@ -331,6 +332,9 @@ The guide is _backup.md_.
 	(*--every*), and the changes in between every 10 seconds (*--interval*). *varve-tool restore*
 	can then restore to any time in the last 14 days (*--keep*). Older data is removed.
 
+	Without *--keep*, at most one base is removed for each *--every*. A *--keep* below both *--every*
+	and an hour is refused, because *m* means minutes.
+
 	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. The token needs the scope *backup*, and the
 	server a *backup_dir*. Give *--url* all nodes of one cluster or group. If it fails at the start,
 	it exits. Later failures are logged, and it tries again. The unit *varve-backup.service* runs it.
@@ -341,18 +345,19 @@ The guide is _backup.md_.
 	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete, or a
 	clone of the store has written to its folder.
 
-*backup undo* _BUCKET_ _PREFIX_ *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
-	Bring keys back into the server as they were at _WHEN_: a time ago such as 1h, a time with its
-	zone, or a revision. It shows how many keys are missing, changed and new, and asks, unless you
-	give *--yes*. It restores the missing ones, and with *--overwrite* the changed ones too.
+*backup undo* _BUCKET_ _PREFIX_|*--all* *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
+	Bring the keys with _PREFIX_, or all keys, back into the server as they were at _WHEN_: a time ago
+	such as 1h, a time with its zone, or a revision. It shows how many keys are missing, changed and
+	new, and asks, unless you give *--yes*. It restores the missing ones, and with *--overwrite* the
+	changed ones too.
 
 	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The token
-	must read and write _PREFIX_. It needs room for the whole store in *TMPDIR*, or else in
-	_/var/tmp_. It restores from the server's own history, unless *--history* names that of another
-	store. It refuses a time that the bucket may not have reached yet; a revision in the bucket always
-	works.
+	must read and write _PREFIX_. It downloads only the tables that may have these keys, into *TMPDIR*
+	or else _/var/tmp_, and refuses if they would nearly fill that disk. It restores from the server's
+	own history, unless *--history* names that of another store. It refuses a time that the bucket may
+	not have reached yet; a revision in the bucket always works.
 
-*backup undo* _NAME_ _PREFIX_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
+*backup undo* _NAME_ _PREFIX_|*--all* [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
 	The same, from a single backup. _NAME_ is its directory, or else its name on the server, for
 	which the token also needs the scope *admin*.
 
@@ -360,8 +365,8 @@ The guide is _backup.md_.
 	List the key's value at _WHEN_, and each later change, with its time and revision: *put*, *delete*
 	or *delete_range*. *absent* is a key that did not exist, and *gap* a period whose changes the
 	bucket lacks. The default for _WHEN_ is the oldest state. *--json* prints one object on each line,
-	with the whole value. It needs no server, but room for the store, like *backup undo*. The exit
-	status is 7 if damage has left the list incomplete.
+	with the whole value. It needs no server, and room only for the tables that may have the key. The
+	exit status is 7 if damage has left the list incomplete.
 
 *backup key*
 	Print a new key for an encrypted bucket. Keep it in a private file, and give that to every command
