@@ -3,7 +3,8 @@
  *
  * For copies of an open store, `path` is the directory to create; its parent must
  * exist. The copy is made in `path`.partial and renamed when it is complete. If a crash leaves a
- * partial copy, the next copy to the same parent directory deletes it. VARVE_EXISTS: `path` exists.
+ * partial copy, the next copy to the same parent directory deletes it. VARVE_EXISTS: `path` exists,
+ * or `path`.partial is something else.
  * VARVE_LOCKED: another call is creating it. `ret_error` may be NULL.
  */
 #ifndef VARVE_BACKUP_H

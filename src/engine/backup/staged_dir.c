@@ -1,6 +1,6 @@
 /*
- * The lock distinguishes a directory that is being created from one that a crash left. Only files
- * named like store files are removed, so an unrelated directory of the same name loses nothing.
+ * The lock distinguishes a directory that is being created from one that a crash left. The marker
+ * file distinguishes that from an unrelated directory of the same name, which loses nothing.
  */
 #include "engine/backup/staged_dir.h"
 
@@ -127,6 +127,19 @@ static enum varve_status foreign_file_refuse(void *context, const char *name)
     return stays ? VARVE_OK : status_raise(VARVE_EXISTS);
 }
 
+static bool has_marker_file(struct env *env, const char *path)
+{
+    struct buf mark = {0};
+    struct env_file_info info = {0};
+    enum varve_status status =
+        buf_append_format(&mark, "%s" PARTIAL_SUFFIX "/" STAGED_DIR_MARKER, path);
+    if (status == VARVE_OK)
+        status = env_info(env, (const char *)mark.data, &info);
+    buf_deinit(&mark);
+    return status == VARVE_OK;
+}
+
+/* Creates the marker file durably, so that no crash leaves other files without it. */
 static enum varve_status marker_file_create(struct env *env, const char *dir)
 {
     struct buf path = {0};
@@ -136,6 +149,8 @@ static enum varve_status marker_file_create(struct env *env, const char *dir)
         status = env_open(env, (const char *)path.data, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file);
     if (status == VARVE_OK)
         status = env_file_close(file);
+    if (status == VARVE_OK)
+        status = env_sync_dir(env, dir);
     buf_deinit(&path);
     return status;
 }
@@ -165,12 +180,17 @@ static enum varve_status paths_make(struct staged_dir *dir, const char *path)
 }
 
 /* Opens the directory `dir->partial` and locks it. The caller calls partial_release, also after a
- * failure. */
+ * failure. VARVE_EXISTS: it is somebody else's, and nothing in it has been changed. */
 static enum varve_status partial_lock(struct staged_dir *dir)
 {
     char path[FILENAME_BYTES_MAX];
     const unsigned flags = dir->in_place ? 0 : ENV_HOLD_NO_LINKS;
     RETURN_UNLESS_OK(env_hold_dir(dir->outer, dir->partial, flags, &dir->env));
+
+    /* NAME.partial is ours only if it has the marker file, or has not got that far. Check before
+     * locking, so that no LOCK is created in somebody else's directory. */
+    if (!dir->in_place && !has_marker_file(dir->env, dir->path))
+        RETURN_UNLESS_OK(env_list(dir->env, dir->partial, foreign_file_refuse, NULL));
     RETURN_UNLESS_OK(filename_path(path, dir->partial, FILE_LOCK, 0));
     return env_lock_file(dir->env, path, &dir->lock);
 }
@@ -186,7 +206,7 @@ static void partial_release(struct staged_dir *dir)
 }
 
 /* Removes the unfinished directory `dir->partial` with the store files in it. VARVE_LOCKED: it is
- * still being created. VARVE_EXISTS: it also has foreign files, so those and the directory stay. */
+ * still being created. VARVE_EXISTS: it is not ours, or it also has foreign files, which stay. */
 static enum varve_status leftover_remove(struct staged_dir *dir)
 {
     enum varve_status status = partial_lock(dir);
@@ -300,7 +320,8 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
         return error_set_path(ret_error, status, dir->partial, "another process is creating it");
     if (status == VARVE_EXISTS)
         return error_set_path(ret_error, status, dir->partial,
-                              "already exists and contains files that varve did not create");
+                              "already exists, and is not just what an interrupted copy has left; "
+                              "move it away, or choose another name");
     return error_set_path(ret_error, status, dir->partial, "cannot be created: %s",
                           status == VARVE_NOT_FOUND ? "its parent directory does not exist"
                                                     : status_reason(status));
@@ -344,12 +365,13 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
         return VARVE_OK;
     }
 
-    /* The marker file identifies an unfinished directory, so a complete one must not have it. */
-    enum varve_status status = marker_file_remove(dir->env, dir->partial);
-    if (status == VARVE_OK)
-        status = env_rename(dir->outer, dir->partial, dir->path);
+    /* The marker file goes only after the rename. Without it, a NAME.partial that a crash has left
+     * could never be removed. */
+    enum varve_status status = env_rename(dir->outer, dir->partial, dir->path);
     if (status == VARVE_OK) {
         status = parent_sync(dir->outer, dir->path);
+        if (status == VARVE_OK)
+            status = marker_file_remove(dir->outer, dir->path);
         if (status != VARVE_OK) {
             /* Undo the rename, so that staged_dir_end removes the directory. If that fails too, a
              * complete directory stays under the final name. */
@@ -464,18 +486,6 @@ static enum varve_status partial_gather(void *context, const char *name)
         return VARVE_OK;
     RETURN_UNLESS_OK(buf_append(names, name, size - suffix));
     return buf_append_byte(names, 0);
-}
-
-static bool has_marker_file(struct env *env, const char *path)
-{
-    struct buf mark = {0};
-    struct env_file_info info = {0};
-    enum varve_status status =
-        buf_append_format(&mark, "%s" PARTIAL_SUFFIX "/" STAGED_DIR_MARKER, path);
-    if (status == VARVE_OK)
-        status = env_info(env, (const char *)mark.data, &info);
-    buf_deinit(&mark);
-    return status == VARVE_OK;
 }
 
 /* Removes `path`.partial if it has the marker file, and returns true if it is gone.

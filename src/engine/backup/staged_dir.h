@@ -9,8 +9,9 @@
 #include "format/filename.h"
 #include "os/env.h"
 
-/* An empty marker file. An incomplete directory has it from the time it is locked until it is
- * renamed. It distinguishes such a directory from a store that somebody named NAME.partial. */
+/* An empty marker file. An incomplete directory has it from the time it is locked until after
+ * it is renamed. It distinguishes such a directory from a store that somebody named NAME.partial.
+ */
 #define STAGED_DIR_MARKER "STAGED"
 /* A subdirectory that may have a store. It is removed together with an incomplete directory. */
 #define STAGED_DIR_WORK "restoring"
@@ -27,7 +28,7 @@ struct staged_dir {
 
 /* Creates and locks `path`.partial, after removing the leftovers of a crashed attempt. Other users
  * may be able to write to the parent directory, so this follows no symbolic links and reuses no
- * existing directory. VARVE_EXISTS: `path` exists, or `path`.partial contains foreign files.
+ * existing directory. VARVE_EXISTS: `path` exists, or `path`.partial is no such leftover.
  * VARVE_LOCKED: somebody else is creating it. Call staged_dir_end after any status. */
 MUST_CHECK enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env,
                                               const char *path, struct varve_error *ret_error);

@@ -9,6 +9,7 @@
 
 #include "budget.h"
 #include "copy_rig.h"
+#include "engine/backup/staged_dir.h"
 #include "engine/compaction/flush.h"
 #include "engine/core/core.h"
 #include "engine/recovery/verify.h"
@@ -254,6 +255,9 @@ TEST(test_rejects_an_existing_name)
     /* The next checkpoint removes the remains of a crashed checkpoint, but no unrelated files. */
     must_ok(env_open(f.env, "/other.partial/000007.sst", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
     must_ok(env_file_close(file));
+    checkpoint_refused(&f, "/other", VARVE_EXISTS); /* without the marker, it may be a store */
+    ck_assert(copy_exists(f.env, "/other.partial/000007.sst"));
+    must_ok(env_write_file(f.env, "/other.partial/" STAGED_DIR_MARKER, varve_slice_str("")));
     must_ok(env_open(f.env, "/other.partial/letter", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
     must_ok(env_file_close(file));
     checkpoint_refused(&f, "/other", VARVE_EXISTS);

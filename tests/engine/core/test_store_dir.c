@@ -438,6 +438,7 @@ TEST(backup_follows_no_symbolic_links)
     ck_assert_int_eq(varve_backup_create(db, in_dir("backups/one"), 0, NULL, &error), VARVE_IO);
 
     must(mkdir(in_dir("backups/two.partial"), 0755) == 0);
+    must(link(in_dir("other/CURRENT"), in_dir("backups/two.partial/STAGED")) == 0); /* a leftover */
     must(symlink(in_dir("other/CURRENT"), in_dir("backups/two.partial/CURRENT.tmp")) == 0);
     must(link(in_dir("other/CURRENT"), in_dir("backups/two.partial/BACKUP.tmp")) == 0);
     must(symlink(in_dir("elsewhere"), in_dir("backups/two.partial/LOCK")) == 0);

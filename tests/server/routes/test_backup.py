@@ -162,6 +162,8 @@ class Backup(Case):
         """What a crash leaves of a backup. A complete backup cannot have such a name."""
         self.assertEqual(self.backup("model").status, 200)
         os.rename(os.path.join(self.backups, "model"), os.path.join(self.backups, "left.partial"))
+        with open(os.path.join(self.backups, "left.partial", "STAGED"), "wb"):
+            pass  # this marker stays in a backup until it has its name
         self.assertEqual(self.backup("left").status, 200)
         self.assertFalse(os.path.exists(os.path.join(self.backups, "left.partial")))
 
