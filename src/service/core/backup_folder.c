@@ -38,11 +38,7 @@ static enum varve_status path_make(const struct service *service, const char *na
     return buf_append_format(path, "%s/%s", service->config->backup_dir, name);
 }
 
-/* Returns whether `name` is that of a base: a full backup that `varve backup to` makes in order to
- * upload it. Bases are staged in the store's own folder, where hard links work even if backup_dir
- * is another mount. They do not outlive the process, so a name that a person may choose, such as
- * offsite-may, does not count. */
-static bool is_base_name(const char *name)
+bool backup_name_is_base(const char *name)
 {
     if (!backup_name_is_offsite(name))
         return false;
@@ -104,7 +100,8 @@ static enum varve_status link_or_copy(struct service *service, const char *name,
     varve_stats_read(db, &stats);
     const uint64_t bytes = stats.table_bytes + stats.wal_live_bytes;
     const uint64_t running = atomic_fetch_add(&service->backups.copying_bytes, bytes);
-    const char *dir = is_base_name(name) ? service->config->data_dir : service->config->backup_dir;
+    const char *dir =
+        backup_name_is_base(name) ? service->config->data_dir : service->config->backup_dir;
     status = check_room(dir, running + bytes, ret_error);
     if (status == VARVE_OK)
         status = varve_backup_create(db, path, flags, ret_info, ret_error);
@@ -125,7 +122,7 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
 
     /* A base of `varve backup to` is staged in the store's folder; all others go to backup_dir. */
     enum varve_status status = VARVE_OK;
-    if (is_base_name(name)) {
+    if (backup_name_is_base(name)) {
         status = base_path_make(service, name, &path);
         if (status == VARVE_OK)
             status = checkpoints_make_folder(service->config->data_dir, &error);
@@ -189,7 +186,7 @@ static enum varve_status find_backup_path(const struct service *service, const c
                                           struct buf *path)
 {
     /* A base of `varve backup to` is staged in the store's folder. */
-    if (is_base_name(name)) {
+    if (backup_name_is_base(name)) {
         RETURN_UNLESS_OK(base_path_make(service, name, path));
         return access((const char *)path->data, F_OK) == 0 ? VARVE_OK : VARVE_NOT_FOUND;
     }
@@ -301,7 +298,7 @@ static int is_not_lost_and_found(const struct dirent *entry)
 
 static int is_base_entry(const struct dirent *entry)
 {
-    return is_base_name(entry->d_name);
+    return backup_name_is_base(entry->d_name);
 }
 
 /* Appends the backups among the entries of `dir` that pass the filter. */

@@ -25,6 +25,11 @@ bool backup_name_is_valid(struct varve_slice name);
 bool backup_name_may_be_new(struct varve_slice name);
 /* Whether the name begins with VARVE_CLIENT_OFFSITE_PREFIX. */
 bool backup_name_is_offsite(const char *name);
+/* Returns whether `name` is that of a base: a full backup that `varve backup to` makes in order to
+ * upload it. Bases are staged in the store's own folder, where hard links work even if backup_dir
+ * is another mount. They do not outlive the process, so a name that a person may choose, such as
+ * offsite-may, does not count. */
+bool backup_name_is_base(const char *name);
 
 #define BACKUP_NOTE_BYTES 256u
 

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
 #include <unistd.h>
 
 #include <varve/changes.h>
@@ -125,6 +126,12 @@ static enum varve_status run_backup(struct exchange *exchange)
     char note[BACKUP_NOTE_BYTES];
     enum varve_status status = backup_folder_make(exchange->loop->service, name, flags,
                                                   exchange->work.reads_stale, &info, note);
+
+    /* A base keeps old tables on the disk, and a client that has gone would never remove it. */
+    if (status == VARVE_OK && backup_name_is_base(name) &&
+        cancel_get(&exchange->work.cancel) == CANCEL_CLIENT_GONE)
+        (void)!backup_folder_remove(exchange->loop->service, name); /* it logs a failure */
+
     if (status == VARVE_OK) {
         (void)respond_backup_info(exchange, name, &info, note);
     } else if (status == VARVE_NO_SPACE && note[0] != '\0') {
@@ -158,6 +165,10 @@ static enum exchange_outcome handle_backup(struct exchange *exchange)
         status = buf_append(&exchange->value, name, strlen(name) + 1);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
+
+    /* Have the loop notice at once if the client of a base goes. Otherwise it does so later. */
+    if (backup_name_is_base(name))
+        (void)event_loop_watch(exchange->loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT);
     return exchange_work(exchange, THREAD_JOB_LOW, run_backup, exchange_is_done);
 }
 
