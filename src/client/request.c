@@ -373,6 +373,10 @@ static enum varve_status report_failed_transfer(struct attempt *attempt, CURLcod
      * caller needs that revision to continue a stream. */
     const bool has_revision = request_header(client, "X-Varve-Revision") != NULL;
     client->failure.revision = header_number(client, "X-Varve-Revision");
+    if (result == CURLE_PARTIAL_FILE && client->signing.scope != NULL) /* S3, and not varved */
+        return request_fail(client, VARVE_UNREACHABLE,
+                            "%s: the response was cut off by the server, a proxy or the network",
+                            url);
     if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && has_revision))
         return request_fail(
             client, VARVE_UNREACHABLE,

@@ -288,13 +288,20 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
      * damage or on a full disk has also cost it that work. */
     request->has_cost_server =
         status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NO_SPACE;
-    if (status != VARVE_OK)
+
+    /* A request that a stop has ended may have made the backup all the same. */
+    if (status != VARVE_OK && !atomic_load(client->stop_requested))
         return status;
+    if (status == VARVE_OK)
+        status = backup_upload(&upload, path, made.history);
 
-    status = backup_upload(&upload, path, made.history);
-
-    /* Remove the backup from the server. If this fails, the next base or the next start does it. */
+    /* Remove the backup from the server, even if the command is being stopped. If this fails, the
+     * next base or the next start does it. */
+    const atomic_bool *stop_requested = client->stop_requested;
+    client->stop_requested = NULL;
     (void)!base_clear(client, upload.bucket, NULL);
+    client->stop_requested = stop_requested;
+
     download_list_deinit(&upload.served);
     base_deinit(&upload.base);
     buf_deinit(&upload.bytes);

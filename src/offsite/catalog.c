@@ -23,6 +23,7 @@ void catalog_deinit(struct catalog *catalog)
 struct listing {
     struct changes_window window;
     struct buf objects; /* an array of struct object */
+    bool has_foreign;
 };
 
 /* Whether the object has changes that the window leaves out. */
@@ -39,7 +40,9 @@ static enum varve_status object_add(void *context, const struct s3_entry *entry)
 {
     struct listing *listing = context;
     struct object object;
-    if (!object_name_parse(entry->name, &object) || is_outside(&listing->window, &object))
+    const bool is_ours = object_name_parse(entry->name, &object);
+    listing->has_foreign |= !is_ours && entry->name[0] != '.';
+    if (!is_ours || is_outside(&listing->window, &object))
         return VARVE_OK;
     object.bytes = entry->bytes;
     object.modified_ms = entry->modified_ms;
@@ -201,7 +204,8 @@ enum varve_status catalog_read_window(struct catalog *catalog, struct bucket *bu
     enum varve_status status = bucket_list(bucket, object_add, changes_skip, &listing, ret_error);
     *catalog = (struct catalog){.bucket = bucket,
                                 .objects = (void *)listing.objects.data,
-                                .count = listing.objects.size / sizeof *catalog->objects};
+                                .count = listing.objects.size / sizeof *catalog->objects,
+                                .has_foreign = listing.has_foreign};
     if (status == VARVE_OK && catalog->count > 0) {
         qsort(catalog->objects, catalog->count, sizeof *catalog->objects, name_compare);
         status = histories_find(catalog, ret_error);

@@ -27,6 +27,7 @@ struct catalog {
     size_t count;
     struct history *histories;
     size_t history_count;
+    bool has_foreign; /* it has names that are not varve's, and do not begin with a dot */
 };
 void catalog_deinit(struct catalog *catalog);
 

@@ -112,9 +112,9 @@ static enum varve_status fork_check(const struct catalog *catalog, const struct 
                                     const struct object *furthest, const struct object *next,
                                     const struct object *shorter, struct varve_error *ret_error)
 {
-    /* After a gap, the backup command first writes an empty object, with a time that is not before
-     * that of the changes below the gap. If those are newer, another server has continued them
-     * since. */
+    /* After a gap, the backup command first marks where it begins, with a time that is not
+     * before that of the changes below the gap. If those are newer, another server has continued
+     * them since. */
     const bool begins_after_gap = next->since > furthest->last && next->since == next->last;
     if (begins_after_gap && next->time_ms < furthest->time_ms)
         return VARVE_CONFLICT;

@@ -11,6 +11,7 @@
 #include "offsite/base.h"
 #include "offsite/lines.h"
 #include "offsite/prune.h"
+#include "offsite/storage/utc.h"
 #include "os/env.h"
 
 #define HOUR_MS (UINT64_C(3600) * 1000)
@@ -256,22 +257,29 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
     const struct retention retention = {
         .keep_ms = options->keep_ms,
         .every_ms = options->every_ms,
-        .bases_max = options->is_keep_default ? maintainer->removals_allowed : SIZE_MAX};
-    size_t removed = 0;
+        .bases_max = options->is_keep_default ? maintainer->removals_allowed : SIZE_MAX,
+        .may_mean_months = options->is_keep_in_minutes};
+    struct pruned removed;
     const enum varve_status status =
         prune(&maintainer->catalog, maintainer->history, retention, &removed, ret_error);
     maintainer->is_pruned = status == VARVE_OK;
-    if (status == VARVE_OK || removed > 0)
+    if (status == VARVE_OK || removed.objects > 0)
         maintainer->removals_allowed = 0;
     atomic_store(&job->prune_failures,
                  status == VARVE_OK ? 0 : atomic_load(&job->prune_failures) + 1);
     if (status != VARVE_OK)
         job_warn(job, "pruning has stopped", ret_error);
-    if (removed == 0)
+    if (removed.objects == 0)
         return VARVE_OK;
 
+    char time[UTC_TEXT_BYTES];
+    log_write(
+        &options->log, VARVE_LOG_INFO,
+        "pruned %zu objects, %zu of them bases; the oldest state to restore is now that of %s",
+        removed.objects, removed.bases,
+        utc_format(maintainer->history->bases[removed.bases].time_ms, time));
+
     /* A second command may have completed a base with one of these files meanwhile. */
-    log_write(&options->log, VARVE_LOG_INFO, "pruned %zu objects", removed);
     return bucket_inspect(maintainer, ret_error);
 }
 

@@ -70,6 +70,43 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
     return status;
 }
 
+struct fetch {
+    struct overlap *overlap;
+    struct buf *lines;
+    uint64_t time_ms;
+};
+
+/* The feed's callback for overlap_fetch. Ends the feed with VARVE_END after the whole commit. */
+static enum varve_status on_fetch_change(void *context, const struct varve_client_change *change)
+{
+    struct fetch *fetch = context;
+    if (change->kind == VARVE_CLIENT_CHANGE_START)
+        return VARVE_OK;
+    if (change->time_ms == 0 || change->item.revision != fetch->overlap->end)
+        return VARVE_HISTORY_GONE; /* it is another commit, or none: only commits have a time */
+
+    fetch->time_ms = change->time_ms;
+    RETURN_UNLESS_OK(last_commit_hash(fetch->overlap, change));
+    RETURN_UNLESS_OK(buf_append_slice(fetch->lines, change->json));
+    RETURN_UNLESS_OK(buf_append_byte(fetch->lines, '\n'));
+    return change->more ? VARVE_OK : VARVE_END;
+}
+
+uint64_t overlap_fetch(struct varve_client *client, const struct server_position *server,
+                       struct buf *lines, struct overlap *ret_overlap)
+{
+    struct fetch fetch = {.overlap = ret_overlap, .lines = lines};
+    *ret_overlap = (struct overlap){.end = server->revision};
+    if (server->revision > 0 &&
+        server_follow(client, server, server->revision - 1, on_fetch_change, &fetch) == VARVE_END)
+        return fetch.time_ms;
+
+    /* A span can begin without it, since it continues nothing. */
+    buf_clear(lines);
+    ret_overlap->state = OVERLAP_PASSED;
+    return 0;
+}
+
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change)
 {
     const bool is_heartbeat = change->kind == VARVE_CLIENT_CHANGE_PROGRESS;

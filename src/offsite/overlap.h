@@ -29,6 +29,13 @@ MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
                                           struct overlap *ret_overlap,
                                           struct varve_error *ret_error);
 
+/* Asks the server for the commit of its present revision, with which a new span begins. Appends its
+ * lines to the empty buffer `lines`, prepares `ret_overlap` to compare it, and returns its time.
+ * Returns 0, with `lines` empty and the state OVERLAP_PASSED, if the server has dropped that
+ * commit, if its revision has only jumped, or if the request fails. */
+uint64_t overlap_fetch(struct varve_client *client, const struct server_position *server,
+                       struct buf *lines, struct overlap *ret_overlap);
+
 /* Hashes a change that the feed repeats, while the state is OVERLAP_COMPARING. The first change or
  * heartbeat that shows the feed to be past `end` sets the state to OVERLAP_PASSED or
  * OVERLAP_DIFFERS, so the server must have reached `end`. */

@@ -5,7 +5,10 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "offsite/storage/utc.h"
 #include "os/env.h"
+
+#define DAY_MS (UINT64_C(24) * 3600 * 1000)
 
 struct pruner {
     const struct catalog *catalog;
@@ -15,7 +18,7 @@ struct pruner {
     bool *is_named;         /* for each object of the catalog: a base that stays names this file */
     /* The base from which the oldest moment to keep is restored; NULL: all bases stay. */
     const struct object *anchor;
-    size_t removed;
+    struct pruned removed;
     struct varve_error *error;
 };
 
@@ -81,6 +84,22 @@ static enum varve_status bases_keep(struct pruner *pruner, struct retention rete
     return VARVE_OK;
 }
 
+/* Fails if a base that is over a day old would be removed. Other backup tools take 12m for twelve
+ * months, and whoever keeps only minutes of backups has no such base. */
+static enum varve_status old_bases_protect(const struct pruner *pruner, uint64_t keep_ms)
+{
+    char time[UTC_TEXT_BYTES];
+    const struct object *base = pruner->history->bases;
+    for (; pruner->anchor != NULL && base < pruner->anchor; base++)
+        if (left_of(pruner->now_ms, base->time_ms) > DAY_MS)
+            return bucket_fail(pruner->catalog->bucket, NULL, VARVE_INVALID, pruner->error,
+                               "its bases reach back to %s, and the m in --keep means minutes. If "
+                               "you mean that, write hours or seconds: --keep %" PRIu64
+                               "s. For six months, write 180d",
+                               utc_format(base->time_ms, time), keep_ms / 1000);
+    return VARVE_OK;
+}
+
 /* Marks the files of all bases (full backups) of the other histories, that is of other stores in
  * the same bucket, as needed. Those are never pruned, because each may be the only copy of a lost
  * store. Fails if such a base cannot be read, since it may then need any file. */
@@ -129,7 +148,8 @@ static enum varve_status kind_remove(struct pruner *pruner, const struct catalog
         if (object->kind != kind || !is_obsolete(pruner, object))
             continue;
         RETURN_UNLESS_OK(bucket_remove(catalog->bucket, object->name, pruner->error));
-        pruner->removed++;
+        pruner->removed.objects++;
+        pruner->removed.bases += kind == OBJECT_BASE;
     }
     return VARVE_OK;
 }
@@ -165,6 +185,8 @@ static enum varve_status pruner_run(struct pruner *pruner, struct retention rete
     pruner->bucket_now_ms = min_u64(pruner->bucket_now_ms, pruner->now_ms);
 
     RETURN_UNLESS_OK(bases_keep(pruner, retention));
+    if (retention.may_mean_months)
+        RETURN_UNLESS_OK(old_bases_protect(pruner, retention.keep_ms));
     RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_BASE));
     RETURN_UNLESS_OK(changes_remove(pruner));
     RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_IDLE));
@@ -176,7 +198,7 @@ static enum varve_status pruner_run(struct pruner *pruner, struct retention rete
 }
 
 enum varve_status prune(const struct catalog *catalog, const struct history *history,
-                        struct retention retention, size_t *ret_removed,
+                        struct retention retention, struct pruned *ret_removed,
                         struct varve_error *ret_error)
 {
     struct pruner pruner = {.catalog = catalog,
@@ -184,7 +206,7 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
                             .now_ms = env_wall_ms(env_posix()),
                             .is_named = calloc(catalog->count, sizeof(bool)),
                             .error = ret_error};
-    *ret_removed = 0;
+    *ret_removed = (struct pruned){0};
     if (pruner.is_named == NULL)
         return error_no_memory(ret_error);
 

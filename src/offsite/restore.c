@@ -43,7 +43,7 @@ struct restore {
     struct prefetch *prefetch;
     struct buf changes; /* those that the restore expects to apply: pointers to struct object */
     struct buf download, memory; /* the object that is being used, as it came and decompressed */
-    const char *phase;           /* what the progress counts */
+    const char *phase;           /* such as "reading the base" */
     uint64_t done_bytes, total_bytes;
 
     struct varve_db *db;
@@ -335,7 +335,7 @@ static enum varve_status files_fetch(struct restore *restore, struct env *env,
                                           all->files[i].bytes, all->files[i].bytes, ret_error));
     }
 
-    progress_restart(restore, "bytes of the base", bytes);
+    progress_restart(restore, "reading the base", bytes);
     for (size_t i = 0; i < all->count; i++) {
         if (!is_needed(restore, needed, &all->files[i]))
             continue;
@@ -504,7 +504,7 @@ static enum varve_status changes_prefetch(struct restore *restore, struct varve_
         bytes += changes[i]->bytes;
     }
     if (bytes > 0)
-        progress_restart(restore, "bytes of changes", bytes);
+        progress_restart(restore, "applying changes", bytes);
     return VARVE_OK;
 }
 

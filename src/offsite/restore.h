@@ -29,8 +29,8 @@ struct restore_request {
     /* Gets a warning for each damaged base that the restore skips, and for each loss. */
     struct log log;
     /* Called with the bytes that are read from the bucket so far, and in all: first for the base,
-     * then for the changes. Each begins with `done_bytes` 0. `what` is a literal. May be NULL. */
-    void (*progress)(void *context, const char *what, uint64_t done_bytes, uint64_t total_bytes);
+     * then for the changes. Each begins with `done_bytes` 0. `phase` is a literal. May be NULL. */
+    void (*progress)(void *context, const char *phase, uint64_t done_bytes, uint64_t total_bytes);
     void *context;
 };
 

@@ -241,7 +241,7 @@ static enum varve_status line_continue(struct subscriber *subscriber, const stru
 }
 
 /* Begins a span (an unbroken run of changes) in the bucket's folder `id`, at the server's present
- * revision. It uploads an empty object at once, so that the bucket shows where the span begins. */
+ * revision. It uploads an object at once, so that the bucket shows where the span begins. */
 static enum varve_status line_begin_span(struct subscriber *subscriber,
                                          const struct catalog *catalog, uint64_t id,
                                          struct varve_error *ret_error)
@@ -249,8 +249,14 @@ static enum varve_status line_begin_span(struct subscriber *subscriber,
     struct object *next = &subscriber->next;
     next->history = id;
     next->since = next->last = subscriber->server.revision;
-    next->time_ms = lines_begin_time(catalog_find_history(catalog, id), env_wall_ms(env_posix()));
-    subscriber->overlap = (struct overlap){.state = OVERLAP_PASSED}; /* nothing is continued */
+
+    /* That object gets the server's last commit. If nobody writes until the connection ends, the
+     * next one has nothing else to compare, and could not continue the span. */
+    const uint64_t commit_ms = overlap_fetch(subscriber->client, &subscriber->server,
+                                             &subscriber->lines, &subscriber->overlap);
+    subscriber->whole_bytes = subscriber->lines.size;
+    next->time_ms = lines_begin_time(catalog_find_history(catalog, id),
+                                     max_u64(env_wall_ms(env_posix()), commit_ms));
     RETURN_UNLESS_OK(changes_put(subscriber, ret_error));
 
     subscriber->refusal = (struct refusal){0};
@@ -283,8 +289,7 @@ static enum varve_status line_fork(struct subscriber *subscriber, const struct c
 }
 
 /* Compares the server with each of its store's folders ("lines") in the bucket, and sets `*line` to
- * the one that it most certainly continues. Of equal matches it prefers `newest`. If none matches,
- * `*line` is unchanged. */
+ * the one that it most certainly continues. If none matches, `*line` is unchanged. */
 static enum varve_status line_match(struct subscriber *subscriber, const struct catalog *catalog,
                                     const struct history *newest, const struct history **line,
                                     struct varve_error *ret_error)
@@ -296,7 +301,13 @@ static enum varve_status line_match(struct subscriber *subscriber, const struct 
         if (lines_share_store(each->id, newest->id))
             RETURN_UNLESS_OK(overlap_probe(catalog, each, subscriber->client, &subscriber->server,
                                            &match, ret_error));
-        if (match > best || (match == best && match != MATCH_NONE && each == newest)) {
+
+        /* Of equal matches, take the newest. But a server also has the commit at which a snapshot
+         * of it has begun a line, so of two commits that it has, the later one counts. */
+        bool wins_tie = match != MATCH_NONE && each == newest;
+        if (match == MATCH_COMMIT && each->highest != (*line)->highest)
+            wins_tie = each->highest > (*line)->highest;
+        if (match > best || (match == best && wins_tie)) {
             best = match;
             *line = each;
         }
@@ -353,15 +364,6 @@ static enum varve_status position_choose(struct subscriber *subscriber,
     return line_continue(subscriber, catalog, line, ret_error);
 }
 
-/* Whether the catalog has an object that is named like a file of a base, or like an upload. */
-static bool has_files(const struct catalog *catalog)
-{
-    for (size_t i = 0; i < catalog->count; i++)
-        if (catalog->objects[i].kind == OBJECT_FILE || catalog->objects[i].kind == OBJECT_TEMPORARY)
-            return true;
-    return false;
-}
-
 /* Lists the bucket into `catalog`, and asks the server for its present revision. With `is_first`,
  * at the command's start, it also writes the bucket's mark if that is missing: an empty object that
  * identifies the bucket. */
@@ -380,14 +382,16 @@ static enum varve_status bucket_and_server_read(struct subscriber *subscriber, b
     /* If the bucket is a local folder, the mark's inode identifies its disk, to detect a swap. If
      * another command has written the mark during the listing, `disk` is still 0, and bucket_mark
      * sets it. */
-    const bool was_marked =
-        catalog_find(catalog, bucket->mark) != NULL && (bucket->s3 != NULL || bucket->disk != 0);
+    const bool has_mark = catalog_find(catalog, bucket->mark) != NULL;
+    const bool was_marked = has_mark && (bucket->s3 != NULL || bucket->disk != 0);
 
-    /* Another program may name its files as varve does, and pruning would remove them. */
-    if (!was_marked && catalog->history_count == 0 && has_files(catalog))
-        return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
-                           "has no backup, but other objects in " OBJECT_FILE_PREFIX
-                           " or " OBJECT_TEMPORARY_PREFIX "; choose a new folder or prefix");
+    /* A place with other content is probably a wrong path. That content may even be named as
+     * varve's files are, and pruning would remove it. */
+    const bool is_backup = has_mark || catalog->history_count > 0;
+    if (is_first && !is_backup && (catalog->count > 0 || catalog->has_foreign))
+        return bucket_fail(
+            bucket, NULL, VARVE_INVALID, ret_error,
+            "is neither empty nor a continuous backup; choose a new folder or prefix");
 
     /* Write the mark only at the start. If it vanishes later, the disk may have been unmounted, and
      * nothing must be written in its place. */
@@ -483,10 +487,13 @@ static void span_end_at_gap(struct subscriber *subscriber, enum varve_status sta
     /* Replace the server's message, whose advice is meant for clients that keep a copy. */
     const struct object *next = &subscriber->next;
     const bool has_other_commits = subscriber->overlap.state == OVERLAP_DIFFERS;
-    (void)error_set(ret_error, status, "%s " HISTORY_FORMAT ".%" PRIu64,
-                    has_other_commits ? "the store was rolled back, and has other commits up to"
-                                      : "it cannot continue after",
-                    next->history, next->last);
+    const char *reason = "it cannot continue after";
+    if (has_other_commits)
+        reason = "the store was rolled back, and has other commits up to";
+    else if (subscriber->idle_until_ms != 0) /* the server has the later ones; see change_buffer */
+        reason = "the server may have been rolled back, because no commit can be compared at";
+    (void)error_set(ret_error, status, "%s " HISTORY_FORMAT ".%" PRIu64, reason, next->history,
+                    next->last);
     job_warn(subscriber->job, "changes were missed, so a new base is needed", ret_error);
 
     subscriber->refusal = (struct refusal){next->history, next->last, status, has_other_commits};

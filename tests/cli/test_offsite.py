@@ -130,6 +130,29 @@ class Folder(ServerCase):
         self.assertEqual(self.restored(), export(self.daemon))
         self.assertIn(table.name, self.tool("drill", self.dir / "drill", code=1))
 
+    def test_a_restart_leaves_no_gap_if_nobody_has_written_since_the_first_base(self):
+        first = self.put("a")
+        self.send_until(first).stop()
+        last = self.put("b")
+
+        sender = self.send_until(last)
+
+        self.assertNotIn("changes were missed", sender.log())
+        self.assertEqual([(span["first_revision"], span["last_revision"]) for span in self.spans()],
+                         [(first, last)])
+        self.assertEqual(self.restored(), export(self.daemon))
+
+    def test_a_gap_for_want_of_a_commit_to_compare_is_explained_and_does_not_recur(self):
+        self.send_until(self.put("a")).stop()
+        self.leave_no_commit_to_compare()
+
+        first_run = self.send_until(self.put("b"))
+        first_run.stop()
+        second_run = self.send_until(self.put("c"))
+
+        self.assertIn("no commit can be compared", first_run.log())
+        self.assertNotIn("changes were missed", second_run.log())
+
     def test_a_gap_is_never_hidden(self):
         self.daemon.stop()
         self.daemon.args += ["--changes-keep-bytes=0"]
@@ -150,9 +173,9 @@ class Folder(ServerCase):
         self.assertRegex(self.tool("drill"), r"gap from revision 1 .* to 4 .*--until 1 ")
 
     def test_a_quiet_time_before_a_gap_can_be_restored(self):
-        # The feed never had this commit, so a new connection has nothing to compare.
         self.put("a")
         self.send_until(1).stop()
+        self.leave_no_commit_to_compare()
         sender = self.send([self.daemon])
         self.wait_fresh(sender)
         self.put("b")
@@ -363,7 +386,7 @@ class Rollback(ServerCase):
         self.put("undone")
         self.send_until(self.put("same")).stop()
         self.roll_back(["new", "same", "x", "y"])
-        self.assert_gap_is_named(self.send([self.daemon]))
+        self.assert_on_new_line(self.send([self.daemon]))
 
     def test_the_server_no_longer_has_the_commit(self):
         self.send_commits().stop()

@@ -2,14 +2,16 @@
 
 import json
 import os
+import pathlib
 import random
 import re
 import shutil
+import threading
 import time
 
 import harness
 from buckets import KEYS, FolderAsS3, ServerCase, age_files, export, utc
-from nemesis import ALWAYS, Switches
+from nemesis import ALWAYS, Switches, fault_switches
 from programs import run_varve, tool
 
 
@@ -348,3 +350,59 @@ class Credentials(ServerCase):
                                ("role_arn = r", "export-credentials"), ("", "the profile shop")):
             self.write("config", "[profile shop]\n" + line)
             self.assertIn(expected, self.tool("drill", code=3))
+
+
+class StopDuringABase(ServerCase):
+    """A base that stays on the server keeps old tables on its disk."""
+
+    def bases_on_server(self):
+        return self.daemon.request("GET", "/admin/backups").json()["backups"]
+
+    def send_until_upload_hangs(self):
+        """Returns the sender, and an event that lets the bucket accept files again."""
+        is_uploading, may_continue = threading.Event(), threading.Event()
+
+        def hold_files(method, key):
+            if "/files/" in key:
+                is_uploading.set()
+                may_continue.wait()
+        self.serve(FolderAsS3(self.dir)).hook = hold_files
+        self.addCleanup(may_continue.set)
+        sender = self.send([self.daemon])
+        sender.until(is_uploading.is_set)
+        return sender, may_continue
+
+    def test_a_command_that_is_stopped_during_the_upload_removes_its_base(self):
+        sender, _ = self.send_until_upload_hangs()
+        self.assertEqual(len(self.bases_on_server()), 1)
+
+        sender.stop()
+
+        self.assertEqual(self.bases_on_server(), [])
+
+    def test_the_next_start_removes_the_base_of_a_killed_command(self):
+        sender, may_continue = self.send_until_upload_hangs()
+        sender.kill()
+        self.assertEqual(len(self.bases_on_server()), 1)
+        may_continue.set()
+
+        sender.start()
+
+        sender.until(lambda: self.has(0) and not self.bases_on_server())
+
+    def test_the_server_removes_a_base_that_it_completes_after_the_stop(self):
+        self.daemon.stop()
+        switches = fault_switches(self.daemon.dir)
+        self.daemon.env = switches.env()
+        self.daemon.start()
+        self.put_table("a")
+        switches.set("read_hangs", ALWAYS)  # so the server cannot verify that table
+        self.addCleanup(switches.clear)
+        sender = self.send([self.daemon])
+        sender.until(lambda: list(pathlib.Path(self.daemon.data_dir).glob("checkpoints/*/*.sst")))
+
+        sender.stop()
+        switches.clear()
+
+        self.daemon.log_lines("backup offsite-")  # waits until it is complete
+        harness.until(lambda: not self.bases_on_server())

@@ -253,9 +253,10 @@ class ModelCase(BucketCase):
             for prefix in (key, key[:2], key + b"\xff", b""):
                 selection = ["--key64", url64(prefix)] if prefix else ["--all"]
                 empty.request("DELETE", "/kv?start=a&end=z")
-                self.undo_into(empty, *selection, "--until", revision, "--history", history)
-                self.assertEqual(export(empty), {name: item for name, item in full.items()
-                                                 if name.startswith(prefix)}, (prefix, revision))
+                expected = {name: item for name, item in full.items() if name.startswith(prefix)}
+                self.undo_into(empty, *selection, "--until", revision, "--history", history,
+                               code=1 if prefix and not expected else 0)  # 1: no key has it
+                self.assertEqual(export(empty), expected, (prefix, revision))
 
             row = self.versions(key, "--since", revision)[0]
             has_expired = 0 < expiry_ms_of(row) < time.time() * 1000

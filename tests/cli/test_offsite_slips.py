@@ -4,20 +4,29 @@ path, lacks an option, or gets another tool's unit or a time in the future."""
 import os
 import pathlib
 import shutil
+import subprocess
 import time
 
 import pytest
 
-from buckets import ServerCase, age_files, export, url_of, utc
+import harness
+from buckets import FolderAsS3, ServerCase, age_files, export, url_of, utc
 from nemesis import fault_switches
 from programs import run_varve, tool
 
 DAY_S = 86400
+ABSENT, REFUSED = 1, 4  # exit statuses of varve
+CANNOT = 3  # that of varve-tool, if it fails for another reason than damage
 
 
 def tree_of(folder):
     """The content of all files below the folder, and the names of all folders."""
     return {path: path.is_file() and path.read_bytes() for path in pathlib.Path(folder).rglob("*")}
+
+
+def time_of(base):
+    """The time in the name of a base, REVISION-TIME.zst, as messages print it."""
+    return utc(int(base.stem.split("-")[1]))
 
 
 class SlipCase(ServerCase):
@@ -73,6 +82,47 @@ class Pruning(SlipCase):
         self.assertIn(b"choose a new folder", done.stderr)
         self.assertEqual(tree_of(self.folder), before)
 
+    def send_bases(self, count, days_apart):
+        """Sends bases, and moves the clock of all programs ahead between them. Returns its
+        switches."""
+        self.daemon.stop()
+        switches = fault_switches(self.daemon.dir)
+        self.env = self.daemon.env = switches.env()
+        self.daemon.start()
+        for number in range(count):
+            switches.set("clock_set", number * days_apart * DAY_S)
+            sender = self.send([self.daemon], "--every=%dd" % (days_apart - 1), "--keep=90d")
+            sender.until(lambda: "is complete" in sender.log())
+            sender.stop()
+        return switches
+
+    def test_a_keep_in_minutes_prunes_no_base_that_is_over_a_day_old(self):
+        self.send_bases(5, days_apart=2)
+        bases = self.objects("base")
+
+        # Both pass the check at the start, and ask to keep only the newest three bases.
+        for options in (["--keep=60m"], ["--keep=12m", "--every=12m"]):
+            sender = self.send([self.daemon], *options)
+            sender.until(lambda: "prun" in sender.log())
+            self.assertRegex(sender.log(), r"pruning has stopped: .* reach back to %s, .* means "
+                             r"minutes.* --keep \d+s" % time_of(bases[0]))
+            self.put_and_send(sender, "the-backup-continues")
+            sender.until(self.is_reported_failing)
+            sender.stop()
+
+        self.assertEqual(self.objects("base"), bases)
+
+    def test_the_same_keep_in_hours_prunes_and_says_which_bases_have_gone(self):
+        self.send_bases(5, days_apart=2)
+        bases = self.objects("base")
+
+        sender = self.send([self.daemon], "--keep=1h")
+        sender.until(lambda: "pruned" in sender.log())
+
+        # Three stay: the period needs one step between bases, and the longest does not count.
+        self.assertEqual(self.objects("base"), bases[2:])
+        self.assertRegex(sender.log(), "2 of them bases; .* " + time_of(bases[2]))
+
     def prune_once(self, *args):
         """Runs the command until it has pruned. It removes old uploads after old bases."""
         upload = self.folder / "tmp" / ("0" * 16)
@@ -84,15 +134,7 @@ class Pruning(SlipCase):
 
     def test_without_keep_only_one_base_goes_for_each_every(self):
         # Eight bases, eight days apart, of which the default of 14 days needs only four.
-        self.daemon.stop()
-        switches = fault_switches(self.daemon.dir)
-        self.env = self.daemon.env = switches.env()
-        self.daemon.start()
-        for week in range(8):
-            switches.set("clock_set", week * 8 * DAY_S)
-            sender = self.send([self.daemon], "--every=7d", "--keep=90d")
-            sender.until(lambda: "is complete" in sender.log())
-            sender.stop()
+        switches = self.send_bases(8, days_apart=8)
         bases = self.objects("base")
 
         for _ in range(2):
@@ -107,6 +149,71 @@ class Pruning(SlipCase):
         self.assertEqual(self.objects("base")[:-1], bases[1:])
         self.prune_once("--keep=14d").stop()
         self.assertEqual(len(self.objects("base")), 4)
+
+
+@pytest.mark.quick
+class Place(SlipCase):
+    def assert_refused(self, *places):
+        for place in places:
+            done = run_varve(url_of(self.daemon), "backup", "to", str(place), env=self.env)
+            self.assertEqual(done.returncode, REFUSED, done)
+            self.assertIn(b"choose a new folder", done.stderr)
+
+    def test_a_folder_with_other_content_is_refused(self):
+        notes, deep = self.dir / "notes", self.dir / "deep"
+        notes.mkdir()
+        (notes / "todo.txt").touch()
+        (deep / "a/b/c/d").mkdir(parents=True)
+        (deep / "a/b/c/d/below-all-objects-of-a-bucket").touch()
+        self.make_monday()
+        before = tree_of(self.dir)
+
+        self.assert_refused(notes, deep, self.daemon.backup_dir)
+
+        self.assertEqual(tree_of(self.dir), before)
+        self.assertEqual(os.listdir(self.daemon.backup_dir), ["monday"])
+
+    def test_a_store_and_all_places_within_it_are_refused(self):
+        store, monday = pathlib.Path(self.daemon.data_dir), self.make_monday()
+        (self.dir / "link").symlink_to(store)
+        before = os.listdir(store), os.listdir(monday)
+
+        self.assert_refused(store, store / "new", self.dir / "link/new", monday / "new")
+
+        self.assertEqual((os.listdir(store), os.listdir(monday)), before)
+
+    def test_the_folders_of_another_backup_are_refused(self):
+        self.encrypt()  # so that the name of its mark cannot be guessed
+        self.send_until(0).stop()
+        history = self.spans()[0]["history"]
+        self.serve(FolderAsS3(self.dir))
+        before = tree_of(self.dir)
+
+        for outer in (self.folder, "s3://bucket/shop"):
+            self.assert_refused(*("%s/%s" % (outer, inner) for inner in
+                                  ("files", "files/new", "tmp", history, history + "/new")))
+
+        self.assertEqual(tree_of(self.dir), before)
+
+    def test_a_new_disk_is_accepted_even_below_a_folder_named_files(self):
+        self.bucket = self.dir / "files/disk"
+        for folder in ("lost+found", ".snapshot"):
+            (self.bucket / folder).mkdir(parents=True)
+            (self.bucket / folder / "left-by-the-system").touch()
+
+        sender = self.send([self.daemon])
+
+        sender.until(lambda: self.has(0))
+
+    def test_a_backup_with_a_stray_file_is_continued_even_before_its_first_object(self):
+        self.folder.mkdir()
+        (self.folder / "varve-bucket-1").touch()  # the mark, which the command writes first
+        (self.folder / "README").touch()
+
+        self.send_until(self.put("a")).stop()
+        self.send_until(self.put("b")).stop()
+
+        self.assertEqual(list(self.restored()), [b"a", b"b"])
 
 
 @pytest.mark.quick
@@ -157,6 +264,61 @@ class Replace(SlipCase):
         self.assertTrue(all(after[path] == content for path, content in before.items()
                             if path.parent != store))
         self.assertEqual(list(export(store)), [b"a"])
+
+    def test_a_store_that_is_named_like_an_unfinished_copy_stays(self):
+        self.send_until(1).stop()
+        self.daemon.stop()
+        target = self.dir / "new"
+        mine = shutil.copytree(self.store, self.dir / "new.partial",
+                               ignore=shutil.ignore_patterns("LOCK"))
+        before = tree_of(mine)
+
+        results = [tool(*command, target) for command in (
+            ("restore", self.folder), ("restore", self.monday), ("drill", self.folder),
+            ("drill", self.monday), ("backup", self.store))]
+
+        self.assertTrue(tree_of(mine) == before)
+        for done in results:
+            self.assertEqual(done.returncode, CANNOT, done)
+            self.assertIn(b"new.partial: already exists", done.stdout)
+
+    def test_a_folder_without_a_store_gets_no_lock_file(self):
+        notes = self.dir / "notes"
+        notes.mkdir()
+        (notes / "todo.txt").touch()
+
+        results = [tool("repair", notes), tool("backup", notes, self.dir / "new")]
+
+        self.assertEqual([done.returncode for done in results], [CANNOT, CANNOT])
+        self.assertEqual(os.listdir(notes), ["todo.txt"])
+
+    def test_the_earlier_store_as_a_source_gets_advice_on_how_to_go_back(self):
+        self.put("after-monday")
+        self.daemon.stop()
+        self.replace(self.store)
+        earlier = self.store.with_name(self.store.name + ".old-1")
+
+        done = self.replace(self.store, source=earlier)
+
+        self.assertEqual(done.returncode, CANNOT, done)
+        self.assertRegex(done.stdout, b"(?s)is a store, not a backup.*varve-tool backup.*rename")
+        tool("backup", earlier, self.dir / "copy")  # as the message advises
+        self.replace(self.store, source=self.dir / "copy")
+        self.assertEqual(list(export(self.store)), [b"a", b"after-monday"])
+
+    def test_a_mount_point_gets_the_advice_for_a_single_server(self):
+        self.put("b")  # the store is now at revision 2
+        self.daemon.stop()
+        launcher = [*harness.require_namespaces("--mount"), "sh", "-c",
+                    'mount --bind "$0" "$0" && exec "$@"', self.store]
+
+        done = subprocess.run([*launcher, harness.require_built("VARVE_TOOL"), "restore",
+                               self.monday, self.store, "--replace"],
+                              capture_output=True, check=False)
+
+        self.assertEqual(done.returncode, CANNOT, done)
+        self.assertRegex(done.stderr, b"mount point.* without --replace. Add --above 2,")
+        self.assertNotIn(b"cluster", done.stderr)
 
     def test_revisions_keep_growing_through_each_replacement(self):
         self.daemon.stop()
@@ -225,6 +387,13 @@ class Undo(SlipCase):
         self.undo_into(self.daemon, "--all", "--until", self.before)
 
         self.assertEqual(list(export(self.daemon)), [b"0815", b"later", b"user/1"])
+
+    def test_a_prefix_that_no_key_has_is_not_taken_for_nothing_to_undo(self):
+        said = self.undo_into(self.daemon, "usr/", "--until", self.before, code=ABSENT)
+        said_of_new_key = self.undo_into(self.daemon, "later", "--until", self.before, code=0)
+
+        self.assertIn("no key has this prefix", said)
+        self.assertIn("1 new, left alone", said_of_new_key)
 
     def test_a_time_in_the_future_is_refused(self):
         local_time = utc(int(time.time() + 3600) * 1000)  # of a zone east of Greenwich, with a Z

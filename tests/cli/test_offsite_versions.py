@@ -65,6 +65,7 @@ class Versions(ServerCase):
         self.put("k", b"one")
         self.put("same")
         self.send_until(2).stop()
+        self.leave_no_commit_to_compare()
         self.daemon.request("DELETE", "/kv/k")
         sender = self.send_until(3)
         self.put_and_send(sender, "k")

@@ -5,6 +5,7 @@ import os
 import pty
 import random
 import re
+import signal
 import subprocess
 import threading
 
@@ -26,6 +27,18 @@ class WorkCase(ServerCase):
 
     def varve_command(self, *args):
         return [varve_path(), "--url", url_of(self.daemon), "backup", *args]
+
+    def show_on_terminal(self, command):
+        """Runs the command on a terminal, and returns all that it prints."""
+        screen, terminal = pty.openpty()
+        self.addCleanup(os.close, screen)
+        shown = b""
+        with subprocess.Popen(command, env=harness.clean_env(self.env), stdout=terminal,
+                              stderr=terminal), contextlib.suppress(OSError):
+            os.close(terminal)
+            while part := os.read(screen, 4096):  # it fails when the command has exited
+                shown += part
+        return shown
 
 
 @pytest.mark.gate
@@ -103,17 +116,44 @@ class Downloads(WorkCase):
         for command in (self.tool_command("restore", self.dir / "new"), self.tool_command("drill"),
                         self.varve_command("versions", self.bucket, "k7"),
                         self.varve_command("undo", self.bucket, "k7", "--until=100", "--yes")):
-            screen, terminal = pty.openpty()
-            self.addCleanup(os.close, screen)
+            shown = self.show_on_terminal(command)
 
-            shown = b""
-            with subprocess.Popen(command, env=harness.clean_env(self.env), stdout=terminal,
-                                  stderr=terminal), contextlib.suppress(OSError):
-                os.close(terminal)
-                while part := os.read(screen, 4096):  # it fails when the command has exited
-                    shown += part
+            self.assertRegex(shown, rb"\r\w+ changes: \[.{10}\] +\d+ %  \d+:\d\d left  "
+                             rb"[\d.]+ MiB, [\d.]+ MiB/s", command)
 
-            self.assertRegex(shown, rb"\d+ %  \d+:\d\d left  \d+ bytes of changes", command)
+    def test_a_response_that_is_cut_off_is_named_on_a_line_of_its_own(self):
+        key = str(self.changes[50].relative_to(self.dir))  # by then, progress has been shown
+        self.s3.cuts = {key: 5}  # the first four failures pass in silence
+
+        shown = self.show_on_terminal(self.tool_command("restore", self.dir / "new")).decode()
+
+        erase_line = "\r\033[K"
+        self.assertIn(erase_line + "varve-tool: s3://bucket/" + key, shown)
+        self.assertIn("cut off by the server, a proxy or the network", shown)
+        self.assertNotIn("/health", shown)
+        self.assertIn("restored s3://bucket/shop", shown)
+
+    def test_an_interruption_does_not_read_like_damage(self):
+        for command in (self.tool_command("restore", self.dir / "new"), self.tool_command("drill"),
+                        self.varve_command("undo", self.bucket, "k7", "--until=100", "--yes")):
+            is_asked, has_ended = threading.Event(), threading.Event()
+            self.addCleanup(has_ended.set)
+
+            def hold_files(method, key, is_asked=is_asked, has_ended=has_ended):
+                if "/files/" in key:
+                    is_asked.set()
+                    has_ended.wait()
+            self.s3.hook = hold_files
+            process = subprocess.Popen(command, env=harness.clean_env(self.env),
+                                       stderr=subprocess.PIPE, text=True)
+            harness.until(is_asked.is_set)
+
+            process.send_signal(signal.SIGINT)
+            said = process.communicate()[1]
+            has_ended.set()
+
+            self.assertIn("interrupted", said)
+            self.assertNotIn("files/", said)
 
 
 class Memory(WorkCase):
@@ -209,7 +249,7 @@ class Listings(WorkCase):
         for _ in range(300):
             self.daemon.request("PUT", "/raw/k?sync=false", b"v")
         sender = self.send_until(300)
-        self.put_and_send(sender, "k")  # a later run can continue only after a commit
+        self.put_and_send(sender, "k")
         sender.stop()
         self.old = forge_changes(self.folder, range(1, 301), time_ms=10 ** 12)
         self.listed = []  # each entry of each page

@@ -274,6 +274,18 @@ static enum varve_status dir_lock(struct store_dir *dir, struct varve_error *ret
     return VARVE_OK;
 }
 
+enum varve_status store_dir_require_files(struct env *env, const char *path,
+                                          struct varve_error *ret_error)
+{
+    struct store_scan scan = {0};
+    const bool has_none = store_scan_read(env, path, &scan) == VARVE_OK && !scan.has_current &&
+                          scan.manifests.count + scan.segments.count + scan.tables.count == 0;
+    store_scan_deinit(&scan);
+    if (has_none)
+        return error_set_path(ret_error, VARVE_NOT_FOUND, path, "there is no store here");
+    return VARVE_OK;
+}
+
 bool store_dir_is_foreign(struct env *env, const char *path)
 {
     struct store_dir dir = {.outer = env, .env = env};

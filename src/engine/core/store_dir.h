@@ -55,6 +55,11 @@ MUST_CHECK enum varve_status store_dir_open(struct store_dir *dir, struct env *e
                                             struct varve_error *ret_error);
 void store_dir_close(struct store_dir *dir);
 
+/* Fails with VARVE_NOT_FOUND if the directory has no file of a store. Opening it would find that
+ * too, but leave a file LOCK there. Other faults are left to the opening. Changes nothing. */
+MUST_CHECK enum varve_status store_dir_require_files(struct env *env, const char *path,
+                                                     struct varve_error *ret_error);
+
 /* Whether the directory is certainly that of another engine, or a backup. Changes nothing. */
 bool store_dir_is_foreign(struct env *env, const char *path);
 

@@ -5,8 +5,10 @@
 #include "offsite/storage/bucket.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -136,8 +138,65 @@ static enum varve_status dir_ensure(const char *path)
     return env_sync_dir(env_posix(), parent);
 }
 
+/* The callback of env_list: ends it with VARVE_END at a manifest, which only stores have. */
+static enum varve_status stop_at_manifest(void *context, const char *name)
+{
+    enum file_kind kind = FILE_CURRENT;
+    uint64_t id = 0;
+    return filename_parse(name, &kind, &id) && kind == FILE_MANIFEST ? VARVE_END : VARVE_OK;
+}
+
+static enum varve_status stop_at_mark(void *context, const char *name)
+{
+    return strncmp(name, OBJECT_MARK_PREFIX, strlen(OBJECT_MARK_PREFIX)) == 0 ? VARVE_END
+                                                                              : VARVE_OK;
+}
+
+/* Whether `outer`, a part of the bucket's address, has the mark of a bucket, with any key. */
+static bool has_mark(struct bucket *bucket, const char *outer)
+{
+    if (bucket->s3 == NULL)
+        return env_list(env_posix(), outer, stop_at_mark, NULL) == VARVE_END;
+    char mark[PATH_BYTES];
+    snprintf(mark, sizeof mark, "%.*s/" OBJECT_MARK_PREFIX, (int)BUCKET_ADDRESS_BYTES, outer);
+    return s3_has_key(bucket->s3, strchr(mark + strlen(S3_SCHEME), '/') + 1);
+}
+
+/* Fails if the bucket would be within a store, which --replace then refuses to put aside, or within
+ * a folder that belongs to another bucket. What cannot be listed passes. */
+static enum varve_status surroundings_check(struct bucket *bucket, struct varve_error *ret_error)
+{
+    /* A folder that does not exist yet is judged by its parent, and by its own name. */
+    char path[PATH_MAX + BUCKET_ADDRESS_BYTES], parent[FILENAME_BYTES_MAX];
+    filename_parent(parent, bucket->address);
+    if (bucket->s3 != NULL) {
+        snprintf(path, sizeof path, "%s", bucket->address);
+    } else if (realpath(bucket->address, path) == NULL) {
+        if (realpath(parent, path) == NULL)
+            return VARVE_OK; /* creating the folder fails, and says why */
+        snprintf(path + strlen(path), BUCKET_ADDRESS_BYTES, "/%s", basename(bucket->address));
+    }
+
+    /* Shorten the path by one folder after the other. */
+    char *const names = bucket->s3 != NULL ? path + strlen(S3_SCHEME) : path;
+    for (char *slash = strrchr(names, '/'); slash != NULL; slash = strrchr(names, '/')) {
+        if (bucket->s3 == NULL && env_list(env_posix(), path, stop_at_manifest, NULL) == VARVE_END)
+            return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
+                               "%s is a store or a single backup; choose a new folder outside it",
+                               path);
+        *slash = '\0';
+        if (object_folder_is_reserved(slash + 1) && has_mark(bucket, path))
+            return bucket_fail(
+                bucket, NULL, VARVE_INVALID, ret_error,
+                "the folder %s belongs to the backup %s; choose a new folder or prefix", slash + 1,
+                path);
+    }
+    return VARVE_OK;
+}
+
 enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error)
 {
+    RETURN_UNLESS_OK(surroundings_check(bucket, ret_error));
     if (bucket->s3 != NULL)
         return VARVE_OK;
     return describe_failure(bucket, NULL, "created", dir_ensure(bucket->address), ret_error);
@@ -358,21 +417,24 @@ static enum varve_status walk_entry(void *context, const char *leaf)
 
     /* Skip what is not varve's. One byte of the name must stay free for a slash. */
     const size_t size = (size_t)snprintf(name, sizeof name, "%s%s", walk->prefix, leaf);
-    if (size + 1 >= sizeof name || strcmp(leaf, "lost+found") == 0)
+    if (size + 1 >= sizeof name || strcmp(leaf, "lost+found") == 0 || leaf[0] == '.')
         return VARVE_OK;
     if (stat(path_of(walk->bucket, name, path), &info) != 0)
         return errno == ENOENT ? VARVE_OK : status_of_errno(errno); /* ENOENT: just removed */
 
-    if (S_ISREG(info.st_mode))
+    /* A directory at this depth is not varve's. It is passed on to show that the folder is in use,
+     * with a slash, so that nobody takes it for an object. */
+    if (S_ISDIR(info.st_mode))
+        memcpy(name + size, "/", sizeof "/");
+    if (S_ISREG(info.st_mode) || (S_ISDIR(info.st_mode) && walk->depth == FOLDER_DEPTH_MAX))
         return walk->each(walk->context,
                           &(struct s3_entry){.name = name,
                                              .bytes = (uint64_t)info.st_size,
                                              .modified_ms = (uint64_t)info.st_mtime * 1000});
-    if (!S_ISDIR(info.st_mode) || walk->depth == FOLDER_DEPTH_MAX)
+    if (!S_ISDIR(info.st_mode))
         return VARVE_OK;
 
     struct walk below = *walk;
-    memcpy(name + size, "/", sizeof "/");
     below.prefix = name;
     below.depth++;
     return env_list(env_posix(), path, walk_entry, &below);

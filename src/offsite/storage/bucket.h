@@ -47,7 +47,8 @@ MUST_CHECK enum varve_status bucket_copy(const struct bucket *bucket,
 void bucket_close(struct bucket *bucket);
 
 /* Creates a folder if it is missing; its parent must exist. No other call does that, so a disk that
- * is unmounted later leads to errors, and not to a second copy on the wrong disk. */
+ * is unmounted later leads to errors, and not to a second copy on the wrong disk. VARVE_INVALID:
+ * the place, in S3 too, is within a store, or within a folder that belongs to another bucket. */
 MUST_CHECK enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error);
 
 /* Writes the bucket's mark, an empty object whose name has the layout's version and the id of the
@@ -73,7 +74,8 @@ MUST_CHECK enum varve_status bucket_remove(struct bucket *bucket, const char *na
                                            struct varve_error *ret_error);
 /* Calls `each` for every object, in any order. An object that is put or removed meanwhile, or that
  * `skip` does not need, may be left out. A missing bucket or folder is VARVE_IO, since
- * VARVE_NOT_FOUND stands for a missing object. */
+ * VARVE_NOT_FOUND stands for a missing object. In a folder, lost+found and names that begin with a
+ * dot are left out, and a directory that lies deeper than objects do counts as an object. */
 MUST_CHECK enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, s3_skip_fn skip,
                                          void *context, struct varve_error *ret_error);
 

@@ -10,6 +10,7 @@
 #include <string.h>
 #include <zstd.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "client/item.h"
 #include "engine/core/lineage.h"
@@ -90,6 +91,12 @@ bool object_name_parse(const char *name, struct object *ret_object)
         return history_object_name_parse(name, ret_object);
 
     return snprintf(ret_object->name, sizeof ret_object->name, "%s", name) < (int)OBJECT_NAME_BYTES;
+}
+
+bool object_folder_is_reserved(const char *name)
+{
+    return strcmp(name, "files") == 0 || strcmp(name, "tmp") == 0 ||
+           name_is(name, "", HEX_DIGITS_ALL);
 }
 
 void digest_format(const uint8_t digest[DIGEST_DIGITS / 2], char ret_digits[DIGEST_DIGITS + 1])
@@ -246,6 +253,9 @@ enum varve_status changes_decode(const struct object *object, struct varve_slice
 {
     struct changes_reader reader = {
         .object = object, .each = each, .context = context, .revision = object->since};
+    if (object->since == object->last) /* it begins a span, and may have that revision's commit */
+        reader.revision = left_of(object->since, 1);
+
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && content.size > 0) {
         const uint8_t *newline = memchr(content.data, '\n', content.size);

@@ -40,7 +40,8 @@ struct object {
     char name[OBJECT_NAME_BYTES]; /* first, so that strcmp compares objects */
     enum object_kind kind;
 
-    /* Changes have the commits after `since` up to `last`. Otherwise both are the revision. */
+    /* Changes have the commits after `since` up to `last`. Otherwise both are the revision. If
+     * they are equal, the object marks the beginning of a span, and may have the commit `last`. */
     uint64_t history, since, last;
     uint64_t time_ms; /* in Unix milliseconds; of changes, the latest of any commit */
 
@@ -52,6 +53,10 @@ struct object {
 void object_name_write(struct object *object);
 /* Fills `ret_object` from an object's name. Returns false for a name that is not varve's. */
 bool object_name_parse(const char *name, struct object *ret_object);
+
+/* Whether a bucket may have a folder of this name at its top: files, tmp, or the id of a history.
+ */
+bool object_folder_is_reserved(const char *name);
 
 /* Writes the bytes in hexadecimal, with a NUL. */
 void digest_format(const uint8_t digest[DIGEST_DIGITS / 2], char ret_digits[DIGEST_DIGITS + 1]);

@@ -34,6 +34,7 @@
 
 struct s3 {
     struct varve_client *client;
+    char place[PLACE_BYTES];      /* BUCKET or BUCKET/PREFIX */
     char root[PLACE_BYTES + 2];   /* the path of the bucket; empty if the host names it */
     char prefix[PLACE_BYTES + 2]; /* empty, or with a slash at its end */
     char scope[REGION_BYTES + sizeof "aws:amz::s3"];
@@ -131,6 +132,7 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
         return status;
     }
 
+    snprintf(s3->place, sizeof s3->place, "%s", place);
     snprintf(s3->scope, sizeof s3->scope, "aws:amz:%.63s:s3", region);
     client_configure(s3, policy);
     *ret_s3 = s3;
@@ -286,8 +288,9 @@ static enum varve_status send_and_renew(struct s3 *s3, const struct request *req
 
 /* Sends the request to client->target, and repeats it after transient failures. That is harmless,
  * because an object never gets other content. The first header must be free for the body's SHA-256,
- * which the signature needs. */
-static enum varve_status send_with_retries(struct s3 *s3, struct request *request)
+ * which the signature needs. `name` is that of the object, for the log; it is empty for a listing.
+ */
+static enum varve_status send_with_retries(struct s3 *s3, const char *name, struct request *request)
 {
     assert(request->headers[0] == NULL);
     struct varve_client *client = s3->client;
@@ -301,10 +304,12 @@ static enum varve_status send_with_retries(struct s3 *s3, struct request *reques
     request->headers[0] = header;
 
     struct retry retry = {0};
-    do
+    char reason[PLACE_BYTES + OBJECT_NAME_BYTES + sizeof client->failure.text + sizeof "s3:///: "];
+    do {
         status = send_and_renew(s3, request);
-    while (status != VARVE_OK && is_transient_failure(s3) &&
-           retry_wait(&retry, &s3->policy, s3_reason(s3)));
+        snprintf(reason, sizeof reason, "s3://%s/%s: %s", s3->place, name, s3_reason(s3));
+    } while (status != VARVE_OK && is_transient_failure(s3) &&
+             retry_wait(&retry, &s3->policy, reason));
     request->headers[0] = NULL;
     return status;
 }
@@ -314,7 +319,7 @@ static enum varve_status send_for_object(struct s3 *s3, const char *name, struct
     buf_clear(&s3->client->target);
     if (buf_append_format(&s3->client->target, "%s/%s%s", s3->root, s3->prefix, name) != VARVE_OK)
         return request_no_memory(s3->client);
-    return send_with_retries(s3, request);
+    return send_with_retries(s3, name, request);
 }
 
 /* Writes the Content-MD5 header, which a bucket with an object lock demands. On a system that
@@ -514,7 +519,7 @@ static enum varve_status page_get(struct s3 *s3, const struct listing *listing, 
     }
     if (status != VARVE_OK)
         return request_no_memory(s3->client);
-    return send_with_retries(s3,
+    return send_with_retries(s3, /* name */ "",
                              &(struct request){.method = "GET", .part = receive, .context = &to});
 }
 
@@ -525,7 +530,7 @@ enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void
     enum varve_status status = VARVE_OK;
     for (unsigned pages = 0; status == VARVE_OK && (pages == 0 || listing.token.size > 0);
          pages++) {
-        if (pages > 0)
+        if (pages > 0 && skip != NULL)
             listing_skip(&listing, skip);
         status = page_get(s3, &listing, &page);
         if (status != VARVE_OK)
@@ -544,4 +549,19 @@ enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip, void
     buf_deinit(&page);
     buf_deinit(&listing.token);
     return status;
+}
+
+static enum varve_status on_any_entry(void *context, const struct s3_entry *entry)
+{
+    return VARVE_END;
+}
+
+bool s3_has_key(struct s3 *s3, const char *begin)
+{
+    char own[sizeof s3->prefix];
+    memcpy(own, s3->prefix, sizeof own);
+    snprintf(s3->prefix, sizeof s3->prefix, "%s", begin);
+    const enum varve_status status = s3_list(s3, on_any_entry, /* skip */ NULL, NULL);
+    memcpy(s3->prefix, own, sizeof own);
+    return status == VARVE_END;
 }

@@ -51,9 +51,13 @@ typedef enum varve_status (*s3_entry_fn)(void *context, const struct s3_entry *e
  * up to there are not needed. */
 typedef void (*s3_skip_fn)(void *context, char name[OBJECT_NAME_BYTES]);
 /* Calls `each` for every object under the prefix, page by page. Objects that `skip` does not need
- * may be left out. VARVE_IO also if a response is not a complete listing. */
+ * may be left out; `skip` may be NULL. VARVE_IO also if a response is not a complete listing. */
 MUST_CHECK enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, s3_skip_fn skip,
                                      void *context);
+
+/* Whether the bucket of S3 has a key that begins with `begin`, also outside the handle's prefix.
+ * False also if the listing fails, as it does if the credentials allow only that prefix. */
+bool s3_has_key(struct s3 *s3, const char *begin);
 
 /* Parses one page of ListObjectsV2, and skips names without `prefix`. `ret_token` is replaced by
  * what asks for the next page; it is empty after the last. VARVE_CORRUPT, VARVE_NO_MEMORY: `each`

@@ -157,6 +157,9 @@ static enum cli_exit fail_with(enum cli_exit result, const struct varve_error *e
 
 enum cli_exit cli_fail_error(const struct varve_error *error)
 {
+    /* The error only names what was being read at the signal, which would look like damage. */
+    if (error->status == VARVE_CANCELLED && cli_interrupted)
+        return cli_fail(CLI_INTERRUPTED, "interrupted");
     return fail_with(exit_status_of(error->status, 0), error);
 }
 

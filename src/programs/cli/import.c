@@ -485,8 +485,8 @@ static enum cli_exit import_from(struct import *import, char *path)
     if (file == NULL)
         return cli_fail(CLI_USAGE, "%s: %s", path, strerror(errno));
     (void)fstat(fileno(file), &info); /* if this fails, so does reading */
-    progress_begin(&import->progress, "bytes", /* has_output */ false,
-                   S_ISREG(info.st_mode) ? (uint64_t)info.st_size : 0);
+    progress_begin_bytes(&import->progress, "importing",
+                         S_ISREG(info.st_mode) ? (uint64_t)info.st_size : 0);
 
     enum cli_exit result;
     if (path != NULL && S_ISDIR(info.st_mode) && !GIVEN(import->cli, csv))

@@ -19,18 +19,19 @@
 static void log_line(void *context, enum varve_log_level level, const char *text)
 {
     const struct bucket_restore *job = context;
+    progress_clear_line();
     print_line(stderr, "%s: %s", job->program, text);
 }
 
 #define SAY(job, ...) log_write(&(job)->request.log, VARVE_LOG_WARNING, __VA_ARGS__)
 
-static void show_progress(void *context, const char *what, uint64_t done_bytes,
+static void show_progress(void *context, const char *phase, uint64_t done_bytes,
                           uint64_t total_bytes)
 {
     struct progress *progress = context;
     if (done_bytes == 0) { /* the base and the changes each get a line, since their speeds differ */
         progress_end(progress);
-        progress_begin(progress, what, /* has_output */ false, total_bytes);
+        progress_begin_bytes(progress, phase, total_bytes);
     }
     progress_set(progress, done_bytes);
 }

@@ -10,6 +10,7 @@
 #include "os/sync.h"
 
 #define DRAW_MS 100u
+#define MIB 1048576.0
 #define BAR_WIDTH 10 /* so that the line fits into 80 columns */
 #define ERASE_REST_OF_LINE "\033[K"
 
@@ -28,12 +29,20 @@ void progress_begin(struct progress *progress, const char *what, bool has_output
     };
 }
 
+void progress_begin_bytes(struct progress *progress, const char *phase, uint64_t total)
+{
+    progress_begin(progress, phase, /* has_output */ false, total);
+    progress->is_bytes = true;
+}
+
 /* Overwrites the line with the count and the rate so far. If the total is known, a bar and the time
  * left come first. */
 static void draw(struct progress *progress, uint64_t now_ms)
 {
     const uint64_t elapsed_ms = now_ms - progress->begun_ms + 1; /* never 0 */
     fputc('\r', stderr);
+    if (progress->is_bytes)
+        fprintf(stderr, "%s: ", progress->what);
     if (progress->total != 0) {
         const uint64_t percent = min_u64(progress->done * 100 / progress->total, 100);
         char bar[BAR_WIDTH + 1] = "";
@@ -48,8 +57,13 @@ static void draw(struct progress *progress, uint64_t now_ms)
         fprintf(stderr, "%" PRIu64 ":%02" PRIu64 " left  ", seconds / 60, seconds % 60);
     }
 
-    fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 "/s" ERASE_REST_OF_LINE, progress->done,
-            progress->what, progress->done * 1000 / elapsed_ms);
+    const uint64_t rate = progress->done * 1000 / elapsed_ms;
+    if (progress->is_bytes)
+        fprintf(stderr, "%.1f MiB, %.1f MiB/s" ERASE_REST_OF_LINE, (double)progress->done / MIB,
+                (double)rate / MIB);
+    else
+        fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 "/s" ERASE_REST_OF_LINE, progress->done,
+                progress->what, rate);
     fflush(stderr);
     progress->drawn_ms = now_ms;
 }
@@ -64,10 +78,16 @@ void progress_set(struct progress *progress, uint64_t done)
         draw(progress, now_ms);
 }
 
+void progress_clear_line(void)
+{
+    if (progress_is_wanted(/* has_output */ false))
+        fputs("\r" ERASE_REST_OF_LINE, stderr);
+}
+
 void progress_erase(struct progress *progress)
 {
     if (progress->is_shown && progress->drawn_ms != 0)
-        fputs("\r" ERASE_REST_OF_LINE, stderr);
+        progress_clear_line();
     progress->drawn_ms = 0;
 }
 

@@ -501,6 +501,8 @@ static enum varve_status stop_and_leave(struct job *job)
     return status;
 }
 
+#define MOUNT_ADVICE "see \"If the store is a mount point\" in cluster.md"
+
 /* Puts the store of the stopped varved aside, and moves the folder `path` into its place. */
 static enum varve_status replace_store(struct job *job, const char *path)
 {
@@ -563,7 +565,8 @@ static bool ask_operator(const char *question)
 static enum varve_status restore_store(struct job *job)
 {
     char path[PATH_MAX];
-    RETURN_UNLESS_OK(machine_make_store(job->machine.config.data_dir, path, &job->error));
+    RETURN_UNLESS_OK(
+        machine_make_store(job->machine.config.data_dir, MOUNT_ADVICE, path, &job->error));
     print_line(stdout, "The new cluster has only what is restored, so later writes are lost. Nodes "
                        "that do not respond must stay off until they have joined it.");
 
@@ -873,7 +876,8 @@ static bool host_has_quorum(struct job *job, const struct host *host)
 static enum varve_status put_data_aside(struct job *job, const struct host *host, bool is_member)
 {
     char path[PATH_MAX];
-    RETURN_UNLESS_OK(machine_make_store(job->machine.config.data_dir, path, &job->error));
+    RETURN_UNLESS_OK(
+        machine_make_store(job->machine.config.data_dir, MOUNT_ADVICE, path, &job->error));
 
     /* Ask the host only after varved has stopped here. Otherwise two machines could each see the
      * other's store, and both give up their own. */

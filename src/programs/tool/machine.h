@@ -92,8 +92,9 @@ MUST_CHECK enum varve_status machine_request_cluster(const struct machine *machi
                                                      struct varve_error *ret_error);
 
 /* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
- * mount point, so machine_replace_store would fail. */
-MUST_CHECK enum varve_status machine_make_store(const char *data_dir, char ret_path[PATH_MAX],
+ * mount point, so machine_replace_store would fail. The message then ends with `advice`. */
+MUST_CHECK enum varve_status machine_make_store(const char *data_dir, const char *advice,
+                                                char ret_path[PATH_MAX],
                                                 struct varve_error *ret_error);
 /* Renames the store to STORE.old-N, and the folder `path` to the store's name. Tells the user where
  * the earlier store is. */

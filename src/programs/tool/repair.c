@@ -3,6 +3,7 @@
  */
 #include <stdio.h>
 
+#include "engine/core/store_dir.h"
 #include "engine/repair/repair.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
@@ -79,7 +80,9 @@ static int run_repair(char **operands, const struct flag_value *values)
         options.mode = accepts_loss ? REPAIR_ACCEPT_LOSS : REPAIR_LOSSLESS;
     struct repair_result result = {0};
     struct varve_error error = {0};
-    const enum varve_status status = store_repair(env_posix(), path, &options, &result, &error);
+    enum varve_status status = store_dir_require_files(env_posix(), path, &error);
+    if (status == VARVE_OK)
+        status = store_repair(env_posix(), path, &options, &result, &error);
 
     /* The repair has refused to run, because it would lose data. */
     if (status == VARVE_CORRUPT && result.losses > 0 && !accepts_loss)

@@ -83,6 +83,17 @@ static void deliver_signals(void)
     }
 }
 
+/* Prints why a restore or a drill has failed, and returns the exit code. After a signal, the error
+ * only names what was being read, which would look like damage. */
+static int report_failure(const char *what, enum varve_status status,
+                          const struct varve_error *error)
+{
+    if (!atomic_load(&stop_requested))
+        return tool_fail(what, status, error);
+    print_line(stderr, "varve-tool: interrupted; nothing was changed");
+    return TOOL_CANNOT;
+}
+
 /* Restores the backup directory job->source to job->store, and sets the results in `job`. Prints
  * any failure, and returns the exit code. */
 static int restore_backup(struct restoration *job)
@@ -183,7 +194,7 @@ static int restore_bucket(struct restoration *job)
         print_line(stderr, "varve-tool: the bucket is incomplete or damaged; restore --salvage "
                            "gives all that is intact");
     if (status != VARVE_OK)
-        return tool_fail("the restore failed", status, &error);
+        return report_failure("the restore failed", status, &error);
 
     job->has_damage = restore.result.damaged_bases > 0;
     job->has_loss = restore.result.has_loss;
@@ -205,10 +216,14 @@ static int restore(struct restoration *job)
  * the store. Returns the exit code. */
 static int restore_and_swap(struct restoration *job)
 {
-    char path[PATH_MAX];
+    char path[PATH_MAX], mount_advice[200];
     struct varve_error error = {0};
     const char *store = job->store;
-    if (machine_make_store(store, path, &error) != VARVE_OK)
+    snprintf(mount_advice, sizeof mount_advice,
+             "move its files elsewhere, and restore without --replace. Add --above %" PRIu64
+             ", so that revisions keep growing",
+             job->above);
+    if (machine_make_store(store, mount_advice, path, &error) != VARVE_OK)
         return tool_fail("the restore failed", error.status, &error);
 
     job->store = path;
@@ -253,6 +268,32 @@ static int replace_store(struct restoration *job)
     return result;
 }
 
+/* Whether the folder has the file CURRENT of a store, without the list that makes it a backup. */
+static bool is_store(const char *dir)
+{
+    char current[PATH_MAX], list[PATH_MAX];
+    snprintf(current, sizeof current, "%s/CURRENT", dir);
+    snprintf(list, sizeof list, "%s/" BACKUP_LIST_NAME, dir);
+    return access(current, F_OK) == 0 && access(list, F_OK) != 0 && !bucket_is_at(dir);
+}
+
+/* Refuses a store as the source of a restore, and says what to do instead. That is the obvious way
+ * to take back a --replace. Returns the exit code. */
+static int refuse_store_as_source(const struct restoration *job)
+{
+    print_line(stderr,
+               "varve-tool: %s is a store, not a backup: it has no file " BACKUP_LIST_NAME
+               ". `varve-tool backup` makes a backup of it, which you can then restore",
+               job->source);
+    if (job->values[REPLACE].given)
+        print_line(
+            stderr,
+            "varve-tool: to go back to it without a copy, stop varved, move %s away, and rename %s "
+            "to that. Unlike a restore, this lowers the revisions, and so any fencing tokens",
+            job->store, job->source);
+    return TOOL_CANNOT;
+}
+
 /* Restores the backup or bucket operands[0] to the store operands[1]. Returns the exit code. */
 static int run_restore(char **operands, const struct flag_value *values)
 {
@@ -262,6 +303,8 @@ static int run_restore(char **operands, const struct flag_value *values)
                               values,
                               .salvage = values[SALVAGE].given,
                               .above = values[ABOVE].number};
+    if (is_store(job.source))
+        return refuse_store_as_source(&job);
     defer_signals(job.source);
 
     /* If there is no store, there is nothing to put aside. */
@@ -350,7 +393,7 @@ static int drill(const char *source, const char *store, const struct flag_value 
     enum varve_status status = verify_and_count_keys(store, &disk.env, &keys, &error);
     enum varve_status removed = store_dir_destroy(store, env_posix(), keeps_dir, &remove_error);
     if (status != VARVE_OK)
-        return tool_fail("the restored store cannot be used", status, &error);
+        return report_failure("the restored store cannot be used", status, &error);
     if (removed != VARVE_OK)
         return tool_fail("the restored store cannot be removed", removed, &remove_error);
 

@@ -287,6 +287,12 @@ class ServerCase(BucketCase):
     def objects(self, kind):
         return sorted(self.folder.glob("files/*" if kind == "files" else "*/%s/*" % kind))
 
+    def leave_no_commit_to_compare(self):
+        """Empties the only object of changes, as version 0.3.0 wrote it. The next write then
+        begins a gap."""
+        beginning, = self.objects("changes")
+        beginning.write_bytes(pack(str(beginning.relative_to(self.folder)), []))
+
     def send_until(self, revision, *args, daemons=None):
         sender = self.send(daemons or [self.daemon], *args)
         sender.until(lambda: self.has(revision))
@@ -312,9 +318,10 @@ class ServerCase(BucketCase):
         count = len(self.objects("base"))
         sender = self.send([self.daemon], "--every=1s")
         sender.until(lambda: "sending the changes" in sender.log())
-        revision = self.put("base")  # a later run can continue only after a commit
+        revision = self.put("base")
         sender.until(lambda: len(self.objects("base")) > count and
-                     int(self.objects("changes")[-1].name.split("-")[1]) >= revision)
+                     any(int(path.name.split("-")[1]) >= revision
+                         for path in self.objects("changes")))
         sender.stop()
         return sender
 
@@ -340,6 +347,7 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
         self.hook = lambda method, key: None
         self.change_page = lambda text: text
         self.knows_start_after = True
+        self.cuts = {}  # {key: how many of the next responses lose their last byte}
 
     def handle_error(self, request, client_address):
         """Clients are killed in the middle of requests."""
@@ -400,6 +408,9 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
+        if self.server.cuts.get(key):
+            self.server.cuts[key] -= 1
+            body = body[:-1]
         self.wfile.write(body)
 
     do_PUT = do_DELETE = do_GET

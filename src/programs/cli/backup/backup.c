@@ -94,7 +94,7 @@ static void show_backup_progress(struct backup *backup, struct store *store)
 {
     struct progress progress;
     double bytes_at_start = -1; /* the statistic also counts earlier backups */
-    progress_begin(&progress, "bytes copied and checked", /* has_output */ false, 0);
+    progress_begin_bytes(&progress, "copying and checking", /* total */ 0);
     while (!atomic_load(&backup->is_done)) {
         sleep_us(POLL_US);
         const double bytes = read_statistic(store, "disk.backup_bytes");
@@ -397,7 +397,7 @@ static enum varve_status copy_files(struct copy *copy)
     uint64_t total = 0;
     for (const struct download_file *file = files; file < end; file++)
         total += file->bytes;
-    progress_begin(&copy->progress, "bytes", /* has_output */ false, total);
+    progress_begin_bytes(&copy->progress, "downloading", total);
 
     enum varve_status status = copy_file(copy, copy->list_file);
     for (const struct download_file *file = files; status == VARVE_OK && file < end; file++)

@@ -1,5 +1,6 @@
 /* varve backup to and key, and varve backup ls for a bucket. The work is done in src/offsite. */
 #include <stdlib.h>
+#include <string.h>
 
 #include "offsite/lines.h"
 #include "offsite/sender.h"
@@ -42,6 +43,13 @@ enum cli_exit cli_backup_key(void)
     return output_exit_status(output_format("%s\n", key));
 }
 
+/* Whether a duration is a number of minutes, such as 12m. Nobody takes 1h30m for months. */
+static bool is_in_minutes(const char *duration)
+{
+    const char *unit = duration + strspn(duration, "0123456789");
+    return unit[0] == 'm' && unit[1] != 's';
+}
+
 enum cli_exit cli_backup_to(struct cli *cli, const char *address)
 {
     const struct job_options options = {.address = address,
@@ -50,6 +58,8 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
                                         .every_ms = NUMBER_OF(cli, every),
                                         .keep_ms = NUMBER_OF(cli, keep),
                                         .is_keep_default = !GIVEN(cli, keep),
+                                        .is_keep_in_minutes =
+                                            GIVEN(cli, keep) && is_in_minutes(TEXT_OF(cli, keep)),
                                         .log = stderr_log,
                                         .stop_requested = &stop_requested};
     struct varve_error error = {0};

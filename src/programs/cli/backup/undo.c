@@ -135,6 +135,10 @@ static enum cli_exit compare_and_plan(struct undo *undo)
         return fail_scratch(undo->old_status);
     if (status != VARVE_OK)
         return cli_fail_store(undo->cli, status, NULL);
+    /* A prefix for which nothing was compared is probably misspelled. */
+    if (undo->progress.done == 0 && undo->range.prefix.size > 0)
+        return cli_fail_key(CLI_ABSENT, undo->range.prefix,
+                            "no key has this prefix, neither in the backup nor in the server");
     /* Rewinding also flushes the plan, so this finds any error of writing it. */
     if (fseek(undo->plan, 0, SEEK_SET) != 0 || ferror(undo->plan))
         return fail_scratch(status_of_errno(errno));

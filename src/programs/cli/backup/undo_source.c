@@ -271,8 +271,7 @@ static enum cli_exit restore_single(struct undo_source *source, const char *path
 
     struct progress progress = {0};
     if (result == CLI_OK)
-        progress_begin(&progress, "bytes", /* has_output */ false,
-                       backup_list_bytes(&single.needed));
+        progress_begin_bytes(&progress, "reading the backup", backup_list_bytes(&single.needed));
     for (size_t i = 0; result == CLI_OK && i < single.needed.count; i++) {
         result = fetch_file(&single, &single.needed.files[i]);
         progress_set(&progress, progress.done + single.needed.files[i].bytes);

@@ -338,7 +338,7 @@ static enum varve_status prefetch_changes(struct lister *lister, struct chain ch
 
     /* The rows may go to the same terminal, because print_row erases the line first. */
     if (bytes > 0)
-        progress_begin(&lister->progress, "bytes of changes", /* has_output */ false, bytes);
+        progress_begin_bytes(&lister->progress, "reading changes", bytes);
     return VARVE_OK;
 }
 
