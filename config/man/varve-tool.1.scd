@@ -109,6 +109,9 @@ retried for five minutes.
 	warning and continues. It refuses a folder that is no store, a backup, and a store that contains
 	other folders.
 
+	To go back, make a backup of _STORE.old-N_ with *backup*, and restore that with *--replace*. Or
+	stop *varved* and swap the names of the two folders; the revisions then go back too.
+
 *--max-age* _TIME_
 	Only for *drill*. Exit with 1 if the restored state is older than this. The unit
 	*varve-drill.timer* runs such a drill every month.

@@ -333,11 +333,15 @@ The guide is _backup.md_.
 	can then restore to any time in the last 14 days (*--keep*). Older data is removed.
 
 	Without *--keep*, at most one base is removed for each *--every*. A *--keep* below both *--every*
-	and an hour is refused, because *m* means minutes.
+	and an hour is refused, because *m* means minutes. A *--keep* such as 90m removes no base that is
+	over a day old.
 
-	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. The token needs the scope *backup*, and the
-	server a *backup_dir*. Give *--url* all nodes of one cluster or group. If it fails at the start,
-	it exits. Later failures are logged, and it tries again. The unit *varve-backup.service* runs it.
+	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. It must be empty or hold such a backup, and lie
+	outside any store and outside the folders of another backup. The token needs the scope *backup*,
+	and the server a *backup_dir*.
+
+	Give *--url* all nodes of one cluster or group. If it fails at the start, it exits. Later failures
+	are logged, and it tries again. The unit *varve-backup.service* runs it.
 
 *backup ls* _BUCKET_
 	List the periods that can be restored: the store's history id, the first and last time, the size,
@@ -349,7 +353,7 @@ The guide is _backup.md_.
 	Bring the keys with _PREFIX_, or all keys, back into the server as they were at _WHEN_: a time ago
 	such as 1h, a time with its zone, or a revision. It shows how many keys are missing, changed and
 	new, and asks, unless you give *--yes*. It restores the missing ones, and with *--overwrite* the
-	changed ones too.
+	changed ones too. The exit status is 1 if no key has _PREFIX_, neither then nor now.
 
 	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The token
 	must read and write _PREFIX_. It downloads only the tables that may have these keys, into *TMPDIR*
