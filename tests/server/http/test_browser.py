@@ -118,8 +118,9 @@ class Rebinding(BrowserCase):
         self.ask("GET", "/kv/role", ("X-Request-Id", "foreign"), ("Origin", EVIL))
         failures = self.daemon.request("GET", "/stats").json()["server"]["auth_failures"]
         self.assertEqual((failures["unknown_host"], failures["foreign_origin"]), (1, 1))
-        self.daemon.log_lines("outcome=unknown_host status=421 request_id=rebound")
-        self.daemon.log_lines("outcome=foreign_origin status=403 request_id=foreign")
+        # By default the log hides the key.
+        self.daemon.log_lines("outcome=unknown_host status=421 key=* request_id=rebound")
+        self.daemon.log_lines("outcome=foreign_origin status=403 key=* request_id=foreign")
 
 
 class NamedServer(BrowserCase):
