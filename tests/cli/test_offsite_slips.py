@@ -174,13 +174,16 @@ class Place(SlipCase):
         self.assertEqual(os.listdir(self.daemon.backup_dir), ["monday"])
 
     def test_a_store_and_all_places_within_it_are_refused(self):
-        store, monday = pathlib.Path(self.daemon.data_dir), self.make_monday()
+        # The store that is compared is closed: an open one adds and removes files by itself.
+        monday, store = self.make_monday(), self.dir / "store"
+        self.assertEqual(tool("restore", monday, store).returncode, 0)
         (self.dir / "link").symlink_to(store)
-        before = os.listdir(store), os.listdir(monday)
+        before = tree_of(store), tree_of(monday)
 
-        self.assert_refused(store, store / "new", self.dir / "link/new", monday / "new")
+        self.assert_refused(self.daemon.data_dir, store, store / "new", self.dir / "link/new",
+                            monday / "new")
 
-        self.assertEqual((os.listdir(store), os.listdir(monday)), before)
+        self.assertEqual((tree_of(store), tree_of(monday)), before)
 
     def test_the_folders_of_another_backup_are_refused(self):
         self.encrypt()  # so that the name of its mark cannot be guessed
