@@ -28,6 +28,7 @@
 #include "json/slot_map.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)
+#define ROOM_ADVICE "Use another disk; for a temporary store, set TMPDIR"
 #define SIZE_OF_DAMAGED UINT64_MAX /* marks a file in the catalog: no base expects this size */
 
 struct restore {
@@ -54,6 +55,17 @@ struct restore {
     struct restore_result result;
 };
 
+/* Reports that the new store cannot be written. */
+static enum varve_status store_fail(const char *path, enum varve_status status,
+                                    struct varve_error *ret_error)
+{
+    /* The store may refuse a write before restore_check_room does, because its flushes need space
+     * too. "No space left" would mislead: a temporary store stops while the disk still has some. */
+    if (status == VARVE_NO_SPACE)
+        return error_set_path(ret_error, status, path, "this would fill the disk. " ROOM_ADVICE);
+    return error_set_path(ret_error, status, path, "cannot be written: %s", status_reason(status));
+}
+
 /* Opens the restored files as a store for the first time. That gives it a new history, and makes
  * its revisions continue far above `above`. The caller closes `*ret_db`, also after a failure. */
 static enum varve_status store_open(const char *path, uint64_t above, struct env *env,
@@ -72,14 +84,8 @@ static enum varve_status store_open(const char *path, uint64_t above, struct env
     /* On a full disk the store opens too, but has not recorded its new history and revision. */
     varve_stats_read(*ret_db, &stats);
     if (stats.state != VARVE_STATE_OK)
-        return error_set_path(ret_error, VARVE_NO_SPACE, path, "the disk is too full");
+        return store_fail(path, VARVE_NO_SPACE, ret_error);
     return VARVE_OK;
-}
-
-static enum varve_status store_fail(const char *path, enum varve_status status,
-                                    struct varve_error *ret_error)
-{
-    return error_set_path(ret_error, status, path, "cannot be written: %s", status_reason(status));
 }
 
 enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t bytes,
@@ -91,7 +97,7 @@ enum varve_status restore_check_room(struct env *env, const char *dir, uint64_t 
         return VARVE_OK;
     return error_set_path(ret_error, VARVE_NO_SPACE, dir,
                           "this would fill the disk: it needs %" PRIu64 " MiB more, and may use "
-                          "only %" PRIu64 ". Use another disk; for a temporary store, set TMPDIR",
+                          "only %" PRIu64 ". " ROOM_ADVICE,
                           (bytes >> 20) + 1, free_bytes >> 20);
 }
 

@@ -5,6 +5,7 @@ import json
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 import tempfile
 import time
@@ -429,6 +430,17 @@ class SeparateMounts(unittest.TestCase):
 
         self.assertIn(b"would fill the disk", drill.result().stderr)
         self.assertGreaterEqual(least_free_mib, 3)  # of the tenth, a last flush may take a part
+
+    def test_a_drill_whose_store_finds_no_room_gets_the_same_advice(self):
+        # The base of an empty store fits into this, but not the log that it needs once it is open.
+        left_bytes = 64 << 10
+        bucket = self.send_base()
+        (self.disk.dir / "other").write_bytes(
+            bytes(shutil.disk_usage(self.disk.dir).free - left_bytes))
+
+        drill = self.run_on_disk(require_built("VARVE_TOOL"), "drill", bucket)
+
+        self.assertRegex(drill.stderr, b"would fill the disk.* set TMPDIR")
 
     def test_a_base_is_linked_and_does_not_outlive_the_server(self):
         self.put_mib(1)
