@@ -59,6 +59,21 @@ class ReturningMachine(MembersCase):
 
             self.assert_catches_up_once(away, missed_bytes, partition.close)
 
+    def test_etcd_is_not_restarted_while_it_receives_the_log_after_a_partition(self):
+        away, *others = self.start_three()
+        links = [link for other in others for link in ((other, away), (away, other))]
+        with contextlib.ExitStack() as partition:
+            partition.enter_context(self.group.site.cut(links))
+            missed_bytes = self.write_backlog(others[-1].node)
+            away.node.until(lambda: away.node.state() == "cut_off")
+
+            # An etcd that hangs is restarted after 15 s.
+            with away.slow_link(bits_per_s(missed_bytes, 35)):
+                partition.close()
+                away.node.wait_ready()
+
+        self.assertEqual(away.node.figures()["etcd_restarts"], 0)
+
     def test_etcd_is_not_restarted_while_it_receives_a_snapshot(self):
         away, *others = self.start_three(**SHORT)
         away.node.stop()

@@ -351,6 +351,18 @@ bool probe_runs_member(struct members *members, const struct cluster_member *mem
     return read_status(contact) && contact->status.member_id == member->id;
 }
 
+bool probe_own_index(struct members *members, uint64_t *ret_index)
+{
+    /* The call for the list times out at an etcd that is far behind, which still gives its status.
+     * So it gets a second attempt in this round. */
+    find_contact(members, members->nearest[0])->has_failed = false;
+    struct contact *own = contact_open(members, members->nearest[0]);
+
+    const bool has_status = read_status(own);
+    *ret_index = has_status ? own->status.committed_index : 0;
+    return has_status || (contact_is_open(own) && admin_lacks_leader(&own->channel));
+}
+
 bool probe_is_deaf(struct members *members, const struct host *host)
 {
     /* The kernel accepts connections even for a process that hangs, so the TLS handshake is the

@@ -62,8 +62,9 @@ struct progress_sample {
     uint64_t at_ms;
     uint64_t snapshot_bytes; /* of the snapshot that it is receiving */
     uint64_t read_bytes;     /* see child_read_bytes */
-    uint64_t own_index;      /* that it has committed in Raft's log; 0: it does not respond */
-    uint64_t others_index;   /* the highest that another member has committed */
+    bool responds;           /* with its status, or by saying that it has no leader */
+    uint64_t own_index;      /* that it has committed in Raft's log; 0: it has no leader */
+    uint64_t others_index;   /* the highest of the other members; UINT64_MAX: none responds */
 };
 
 /* What watchdog.c remembers between its checks of the child. */
@@ -176,6 +177,10 @@ bool probe_runs_member(struct members *members, const struct cluster_member *mem
 struct contact *probe_find_distrust(struct members *members);
 /* Returns whether the varved at the member's address answers, and runs this member. */
 bool probe_is_alive(struct members *members, const struct cluster_member *member);
+
+/* Asks the own etcd for the index that it has committed; 0 if it has no leader. Returns false if it
+ * does not respond. */
+bool probe_own_index(struct members *members, uint64_t *ret_index);
 
 /* Returns whether etcd's peer port at this host refuses or ignores a new connection. */
 bool probe_is_deaf(struct members *members, const struct host *host);

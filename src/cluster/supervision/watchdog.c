@@ -9,9 +9,8 @@
 #define DOUBLINGS_MAX 2u
 #define STARTING_DOUBLINGS_MAX 8u /* a child that has never responded may be loading a snapshot */
 #define BLOCKED_PAUSE_MS 5000u
-#define BUSY_BYTES_PER_MS                                                                          \
-    16u /* heartbeats and probes alone make etcd read about a quarter of it                        \
-         */
+/* Heartbeats and probes alone make etcd read about a quarter of this. */
+#define BUSY_BYTES_PER_MS 16u
 
 /* Deciding */
 
@@ -36,17 +35,22 @@ bool watchdog_sees_hang(const struct watchdog *watchdog, bool is_down, unsigned 
     return (is_down && watchdog->has_responded) || missed_lists > 0;
 }
 
+static bool has_read_much(const struct progress_sample *last, const struct progress_sample *sample)
+{
+    return left_of(sample->read_bytes, last->read_bytes) >
+           (sample->at_ms - last->at_ms) * BUSY_BYTES_PER_MS;
+}
+
 void watchdog_record_sample(struct watchdog *watchdog, const struct progress_sample *sample)
 {
     const struct progress_sample *last = &watchdog->sample;
     const bool receives_snapshot = sample->snapshot_bytes > last->snapshot_bytes;
-    const bool reads_much = left_of(sample->read_bytes, last->read_bytes) >
-                            (sample->at_ms - last->at_ms) * BUSY_BYTES_PER_MS;
 
     /* An etcd that hangs may still receive all new entries. So reading counts only while it starts,
      * or while it lacks entries that the others had at the last check already. */
-    const bool is_behind = sample->own_index != 0 && sample->own_index < last->others_index;
-    if (receives_snapshot || (reads_much && (!watchdog->has_responded || is_behind)))
+    const bool is_behind = sample->responds && sample->own_index < last->others_index;
+    if (receives_snapshot ||
+        (has_read_much(last, sample) && (!watchdog->has_responded || is_behind)))
         watchdog->progress_ms = sample->at_ms;
     watchdog->sample = *sample;
 }
@@ -85,21 +89,31 @@ void watchdog_record_restart(struct watchdog *watchdog)
 
 /* Probing and restarting */
 
-/* Measures the child's progress. The indexes are those of this round's probes. */
-static struct progress_sample take_sample(struct members *members, uint64_t now_ms)
+/* Returns the highest index that another member has committed, by this round's probes. If none has
+ * responded, as on a link that the missed entries fill, any index may be behind: UINT64_MAX. */
+static uint64_t highest_index_of_others(struct members *members)
 {
     const struct members_view *view = &members->view;
-    struct progress_sample sample = {.at_ms = now_ms,
-                                     .snapshot_bytes = space_incoming_snapshot_bytes(members),
-                                     .read_bytes = child_read_bytes(&members->child)};
+    uint64_t highest = 0;
     for (const struct member_view *one = view->at; one < view->at + view->count; one++) {
         const struct contact *contact = contact_open_member(members, &one->listed);
-        const uint64_t index = contact->failures == 0 ? contact->status.committed_index : 0;
-        if (one->listed.id == view->own_id)
-            sample.own_index = index;
-        else
-            sample.others_index = max_u64(sample.others_index, index);
+        if (one->listed.id != view->own_id && contact->failures == 0)
+            highest = max_u64(highest, contact->status.committed_index);
     }
+    return highest == 0 && view->count > 1 ? UINT64_MAX : highest;
+}
+
+/* Measures the child's progress. */
+static struct progress_sample take_sample(struct members *members, uint64_t now_ms)
+{
+    struct progress_sample sample = {.at_ms = now_ms,
+                                     .snapshot_bytes = space_incoming_snapshot_bytes(members),
+                                     .read_bytes = child_read_bytes(&members->child),
+                                     .others_index = highest_index_of_others(members)};
+
+    /* The index matters only then, and asking a child that is frozen would delay its restart. */
+    if (has_read_much(&members->watchdog.sample, &sample))
+        sample.responds = probe_own_index(members, &sample.own_index);
     return sample;
 }
 

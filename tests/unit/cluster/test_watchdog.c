@@ -103,11 +103,15 @@ TEST(reading_is_progress_while_a_child_starts)
 TEST(reading_is_progress_for_a_running_child_only_while_it_is_behind)
 {
     const struct progress_sample before = {.others_index = 500};
-    const struct progress_sample behind = {.read_bytes = MEGABYTE, .own_index = 499};
-    const struct progress_sample keeps_up = {.read_bytes = MEGABYTE, .own_index = 500};
+    const struct progress_sample behind = {
+        .read_bytes = MEGABYTE, .responds = true, .own_index = 499};
+    const struct progress_sample without_leader = {.read_bytes = MEGABYTE, .responds = true};
+    const struct progress_sample keeps_up = {
+        .read_bytes = MEGABYTE, .responds = true, .own_index = 500};
     const struct progress_sample silent = {.read_bytes = MEGABYTE};
 
     ck_assert(sees_progress(has_served, before, behind));
+    ck_assert(sees_progress(has_served, before, without_leader));
     ck_assert(!sees_progress(has_served, before, keeps_up));
     ck_assert(!sees_progress(has_served, before, silent));
 }
