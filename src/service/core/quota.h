@@ -41,7 +41,9 @@
     X(RANGE_TOMBSTONES, "range_tombstones",                                                        \
       "the limit of deleted ranges that compaction has not removed yet")                           \
     X(WRITES, "writes",                                                                            \
-      "the limit of writes that wait for their commit (a quarter of max_connections)")
+      "the limit of writes that wait for their commit (a quarter of max_connections)")             \
+    X(JOBS, "jobs",                                                                                \
+      "the limit of flushes, backups and other jobs that wait (an eighth of max_connections)")
 
 enum resource {
 #define RESOURCE_ENUM(name, label, text) RESOURCE_##name,

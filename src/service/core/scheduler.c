@@ -83,6 +83,19 @@ enum varve_status scheduler_admit_write(struct scheduler *scheduler)
     return work_reserve(scheduler->work, RESOURCE_WRITES, 1);
 }
 
+enum varve_status scheduler_admit_job(struct scheduler *scheduler)
+{
+    const enum scheduler_destination destination = scheduler->destination;
+    const bool is_job = destination == SCHEDULER_TO_SLOW_WORKER ||
+                        destination == SCHEDULER_TO_WRITER ||
+                        destination == SCHEDULER_TO_TOKENS_OF_ALL;
+    if (!is_job || work_reserve(scheduler->work, RESOURCE_JOBS, 1) == VARVE_OK)
+        return VARVE_OK;
+
+    scheduler->destination = SCHEDULER_TO_NOBODY;
+    return VARVE_BUSY;
+}
+
 /* Returns whether a write stall keeps the request from getting the resource that it has been
  * denied, and has lasted too long to be waited for. */
 static bool is_denied_by_stall(const struct scheduler *scheduler)
@@ -177,6 +190,13 @@ static enum scheduler_action decide(struct scheduler *scheduler, enum retry_reas
         if (scheduler->work->shares_time_slice)
             return SCHEDULER_RESTART; /* in a new time slice */
         return offload_reader(scheduler, SCHEDULER_TO_WORKER);
+
+    /* This waits for the disk like a write, and so is refused like one. */
+    case RETRY_SYNC:
+        if (!service_stall_refuses_waits(scheduler->service))
+            return offload_to(scheduler, SCHEDULER_TO_WRITER);
+        *status = refuse_for_stall(scheduler->work);
+        break;
 
     /* Writers have outrun the evictor. During a write stall, its deletes wait too. */
     case RETRY_CACHE_FULL:
@@ -385,13 +405,13 @@ void scheduler_hand_over(struct scheduler *scheduler)
     case SCHEDULER_TO_SCANNER:
         submit_job(scheduler, service->scanners, THREAD_JOB_HIGH, run_step);
         break;
-    case SCHEDULER_TO_TOKENS:
-        submit_job(scheduler, service->token_workers, THREAD_JOB_HIGH, run_step);
+    case SCHEDULER_TO_WRITER:
+        submit_job(scheduler, service->writers, THREAD_JOB_HIGH, run_step);
         break;
     case SCHEDULER_TO_TOKENS_OF_ALL:
         /* This job waits for the token jobs of other groups. Low priority gives it separate
          * threads, or two groups could deadlock. */
-        submit_job(scheduler, service->token_workers, THREAD_JOB_LOW, run_step);
+        submit_job(scheduler, service->writers, THREAD_JOB_LOW, run_step);
         break;
     case SCHEDULER_TO_STORE:
         /* A node compresses a batch when it is submitted. For a large batch that may take longer

@@ -43,8 +43,8 @@ enum scheduler_destination {
     SCHEDULER_TO_WORKER,
     SCHEDULER_TO_SLOW_WORKER, /* with low priority, for a step that may wait for a very long time */
     SCHEDULER_TO_SCANNER,
-    SCHEDULER_TO_TOKENS,          /* a change of the managed tokens */
-    SCHEDULER_TO_TOKENS_OF_ALL,   /* one that waits for such changes in other groups */
+    SCHEDULER_TO_WRITER,          /* a step that writes to the disk, such as a change of tokens */
+    SCHEDULER_TO_TOKENS_OF_ALL,   /* a change of tokens that waits for those in other groups */
     SCHEDULER_TO_STORE,           /* a commit, with the other writes of the loop's iteration */
     SCHEDULER_TO_STORE_BY_WORKER, /* a commit whose submission is too slow for the loop */
     SCHEDULER_TO_CACHE,           /* until the cache of its put has room */
@@ -93,6 +93,11 @@ void scheduler_init(struct scheduler *scheduler, struct service *service, struct
  * a failure to scheduler_decide. VARVE_BUSY: writes have been stalled for long. VARVE_PAUSED: too
  * many connections wait for commits already. */
 MUST_CHECK enum varve_status scheduler_admit_write(struct scheduler *scheduler);
+
+/* Decides whether the request may go to its planned destination. The threads for administration and
+ * the writers may wait for as long as the disk hangs, so their queues have a limit. VARVE_BUSY:
+ * RESOURCE_JOBS is used up, and the plan is dropped. The protocol releases that resource. */
+MUST_CHECK enum varve_status scheduler_admit_job(struct scheduler *scheduler);
 
 /* Decides what follows `*status` from a handler or from scheduler_take_back. Only VARVE_PAUSED,
  * VARVE_MOVED and VARVE_WOULD_BLOCK may let the request run again. With SCHEDULER_FINISH,

@@ -13,6 +13,8 @@
  * large batches that wait for their commit. */
 #define STORE_MEMORY_FRACTION 8u
 
+#define JOBS_MIN 4u /* so that a server with few connections can still run two for each token */
+
 #define STALL_LOG_PAUSE_MS_MAX 60000u
 /* A longer time between two ticks means that the process was paused. */
 #define TICK_GAP_MS_MAX 900u
@@ -168,6 +170,7 @@ static void set_quota_limits(struct service *service, const struct settings *set
      * permit, and a quarter get one. With several tokens, each has only half of both limits. */
     atomic_store(&service->uncrowded_connections, connections / (is_shared ? 4 : 2));
     quotas_set_limit(quotas, RESOURCE_WRITES, max_u64(connections / 4, 1));
+    quotas_set_limit(quotas, RESOURCE_JOBS, max_u64(connections / 8, JOBS_MIN));
 
     quotas_set_limit(quotas, RESOURCE_STREAMS, config->max_streams);
     quotas_set_limit(quotas, RESOURCE_SCANS, config->max_streams);

@@ -47,7 +47,7 @@ struct service {
     struct scan_cursors *scan_cursors; /* shared, because SCAN may continue on any connection */
     struct thread_pool *workers;       /* for requests that would block an event loop */
     struct thread_pool *scanners;      /* runs scans, one step per job */
-    struct thread_pool *token_workers; /* for changes of tokens; NULL: clients need no token */
+    struct thread_pool *writers;       /* for short jobs that wait for a write of their own */
     /* File descriptor budget for connections (config/budgets.h); 0: unlimited. */
     size_t connection_files;
     uint64_t random;                      /* identifies this process */

@@ -776,7 +776,7 @@ enum varve_status transaction_follow(struct transaction *transaction,
     options.must_not_wait = work->place == WORK_ON_LOOP;
     const enum varve_status status = varve_changes_open(transaction->db, &options, ret_changes);
     if (confirm_map(transaction) == VARVE_OK)
-        return pause_if_would_block(work, status);
+        return status == VARVE_WOULD_BLOCK ? work_pause(work, RETRY_SYNC) : status;
 
     /* The slot map has changed meanwhile, so the request has to be routed again. */
     if (status == VARVE_OK)
@@ -955,14 +955,26 @@ enum varve_status transaction_fill(const struct transaction *transaction,
     return VARVE_OK;
 }
 
+/* Returns what the results of a batch cost in the memory for commits. They wait for the commit too,
+ * and are weighted so that a write stall leaves readers half of the memory for responses. */
+static size_t charge_for_results(const struct work *work)
+{
+    const size_t bytes = work->held[RESOURCE_RESPONSES].amount;
+    if (bytes == 0)
+        return 0;
+    const size_t half = max_u64(quotas_limit(work->quotas, RESOURCE_RESPONSES) / 2, 1);
+    const size_t weight = (quotas_limit(work->quotas, RESOURCE_COMMITS) + half - 1) / half;
+    return bytes * weight;
+}
+
 enum varve_status transaction_reserve(struct transaction *transaction)
 {
     struct work *work = transaction->work;
+    size_t bytes = transaction->bytes + charge_for_results(work);
 
     /* In a cluster (the store is a replica), each node validates the conditions on its one applying
      * thread, which can neither wait nor refuse. So that work is charged here, before the batch
      * enters the replicated log. */
-    size_t bytes = transaction->bytes;
     if (condition_count(transaction) > 0 && varve_replica_position(transaction->db, NULL, NULL))
         bytes += condition_count(transaction) * CONDITION_READ_BYTES;
     RETURN_UNLESS_OK(work_reserve_bytes(work, RESOURCE_COMMITS, bytes));

@@ -36,6 +36,7 @@ enum retry_reason {
 
     /* A handler has returned VARVE_PAUSED. */
     RETRY_DISK,         /* a read on an event loop would wait for the disk */
+    RETRY_SYNC,         /* the store has to write and sync a record first */
     RETRY_LONG_WORK,    /* something that cannot be divided takes too long for an event loop */
     RETRY_SCAN,         /* it visits many keys */
     RETRY_CACHE_FULL,   /* it puts a key into a cache that is overfull */

@@ -49,7 +49,8 @@ enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code 
     if (code == PROBLEM_INVALID_TOKEN)
         (void)access_refuse_token(&exchange->problem);
     else
-        (void)problem_set(&exchange->problem, code, "the server stopped waiting");
+        (void)problem_set(&exchange->problem, code,
+                          "the wait has ended early, because this server cannot go on serving");
     return exchange_refuse(exchange);
 }
 

@@ -279,7 +279,10 @@ static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_st
 static enum exchange_outcome start_job(struct exchange *exchange, exchange_task_fn *run)
 {
     const struct job *job = exchange->state;
-    return exchange_work(exchange, job->wait ? THREAD_JOB_LOW : THREAD_JOB_HIGH, run, finish_job);
+
+    /* Even a job that is only started waits for the WAL, so it must not take a reader's thread. */
+    return exchange_start_task(exchange, job->wait ? SCHEDULER_TO_SLOW_WORKER : SCHEDULER_TO_WRITER,
+                               run, finish_job);
 }
 
 static enum exchange_outcome handle_flush(struct exchange *exchange)

@@ -312,7 +312,7 @@ static enum exchange_outcome begin_change(struct exchange *exchange, read_change
 
     /* In a sharded store all groups get the change, unless the parameter "local" is set. */
     if (is_local || exchange->work.routing.placement == NULL)
-        return exchange_start_task(exchange, SCHEDULER_TO_TOKENS, run_change, finish_change);
+        return exchange_start_task(exchange, SCHEDULER_TO_WRITER, run_change, finish_change);
     return start_in_all_groups(exchange, &state->change.authorization, run_change, finish_change);
 }
 

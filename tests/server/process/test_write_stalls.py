@@ -18,6 +18,7 @@ from tokens import digest, write_private
 pytestmark = pytest.mark.concurrent
 
 CONNECTIONS = 64
+JSON_TYPE = [("Content-Type", "application/json")]
 STALLED = "writes are stalled, so nothing was written"
 
 
@@ -247,6 +248,84 @@ class CrowdedServer(StallCase):
         self.wait_until_refused(conns, CONNECTIONS // 4)
 
         self.assertEqual(self.request("GET", "/health").json()["status"], "ok")
+
+
+class OtherWaits(StallCase):
+    """Other requests than plain writes wait for a sync too. They leave readers what those need."""
+
+    def send_many(self, count, method, target, body=None, headers=()):
+        """Returns their connections, from which no response has been read."""
+        conns = [self.connect() for _ in range(count)]
+        for conn in conns:
+            conn.send(make_request(method, target, body, headers))
+        return conns
+
+    def assert_requests_leave_the_workers_to_readers(self, method, target):
+        self.start("--memory-budget=64MiB", "--memtable-bytes=4MiB")
+        workers = 4  # of a server with so little memory
+        self.hang_in_sync()
+
+        self.send_many(workers, method, target)
+        self.wait_for_long_stall()
+
+        # A batch of over 8 KiB is parsed on a worker.
+        gets = json.dumps({"ops": [{"op": "get", "key": "setting"}] * 1000})
+        answer = self.daemon.request("POST", "/kv/batch", gets, JSON_TYPE)
+        self.assertEqual(answer.status, 200)
+        self.assertEqual(self.request("GET", "/health/ready").status, 200)
+
+    def test_first_subscribers_leave_the_workers_to_readers(self):
+        """The store syncs a record when it gets its first subscriber."""
+        self.assert_requests_leave_the_workers_to_readers("GET", "/changes")
+
+    def test_a_first_subscriber_is_refused_during_a_long_stall(self):
+        self.start()
+        self.hang_in_sync()
+        self.wait_for_long_stall()
+
+        answer = self.request("GET", "/changes?wait=0")
+
+        self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"))
+
+    def test_flushes_leave_the_workers_to_readers(self):
+        self.assert_requests_leave_the_workers_to_readers("POST", "/admin/flush")
+
+    def test_flushes_keep_only_an_eighth_of_the_connections(self):
+        self.start()
+        self.hang_in_sync()
+
+        conns = self.send_many(CONNECTIONS // 2, "POST", "/admin/flush?wait=true")
+        waiting = CONNECTIONS // 8
+        self.daemon.until(lambda: sum(not conn.peek() for conn in conns) == waiting, "refusals")
+        self.switches.clear()
+
+        statuses = sorted(conn.response().status for conn in conns)
+        self.assertEqual(statuses, [200] * waiting + [503] * (len(conns) - waiting))
+
+    def start_with_room_for_8_large_responses(self):
+        self.start("--responses-in-flight-bytes=32MiB")
+        self.assertEqual(self.request("PUT", "/raw/large", bytes(4 << 20)).status, 200)
+
+    def test_batches_that_read_and_write_leave_memory_for_responses(self):
+        self.start_with_room_for_8_large_responses()
+        self.hang_in_sync()
+
+        batch = {"ops": [{"op": "get", "key": "large"}, {"op": "put", "key": "k", "value": ""}]}
+        self.send_many(32, "POST", "/kv/batch", json.dumps(batch), JSON_TYPE)
+        self.wait_for_long_stall()
+
+        self.assertEqual(self.request("GET", "/raw/large").status, 200)
+
+    def test_redis_transactions_that_read_and_write_leave_memory_for_responses(self):
+        self.start_with_room_for_8_large_responses()
+        self.hang_in_sync()
+
+        transaction = pack("multi") + pack("get", "large") + pack("set", "k", "v") + pack("exec")
+        for _ in range(32):
+            self.resp().send(transaction)
+        self.wait_for_long_stall()
+
+        self.assertEqual(self.request("GET", "/raw/large").status, 200)
 
 
 class ReadyResponses(StallCase):
