@@ -81,7 +81,8 @@ fetch_server() {
     command -v "$1" >/dev/null && return 0
     echo "Fetching $1"
     extract_packages build-tools/package "$1" &&
-        mv build-tools/package/usr/*bin/* build-tools && rm -r build-tools/package
+        find build-tools/package/usr/*bin -type f -exec mv {} build-tools \; &&
+        rm -r build-tools/package
 }
 
 # An extracted HAProxy needs the libraries that its package depends on.
