@@ -108,6 +108,7 @@ void service_start(void)
     service_set_settings(&service, settings);
     must_ok(thread_pool_new(&(struct thread_pool_options){.name = "work"}, &service.workers));
     must_ok(thread_pool_new(&(struct thread_pool_options){.name = "scan"}, &service.scanners));
+    service.writers = service.workers; /* no disk hangs here, so one pool does for both */
     must_ok(event_loop_new(&http_protocol, &service, 0, listen_anywhere(loop_address), &loop));
     static const struct meter *meter;
     meter = &loop->meter;
