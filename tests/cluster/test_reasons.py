@@ -24,15 +24,15 @@ def replace_etcd(node, script):
 
 class ClosedPort(MembersCase):
     def test_a_node_that_restarts_names_the_port(self):
-        first, _, restarted = self.make_group(3, isolates=True).start().machines
-        others = self.group.machines[:2]
+        *others, restarted = self.make_group(3, isolates=True).start().machines
 
         with self.group.site.close_ports([(other, other.node.port + 100) for other in others]):
             restarted.node.stop()
             restarted.start()
 
-            restarted.node.until(lambda: "port %d;" % (first.node.port + 100) in
-                                 reason(restarted.node))
+            # It names only one port, that of the first machine which it finds to be blocked.
+            restarted.node.until(lambda: any("port %d;" % (other.node.port + 100) in
+                                             reason(restarted.node) for other in others))
         restarted.node.wait_ready()
 
     def test_a_machine_that_joins_names_the_port(self):
