@@ -8,9 +8,13 @@
 #include <stdlib.h>
 #include <string.h>
 
+const char *must_case_name;
+
 void must_fail(const char *file, int line, const char *what)
 {
     fprintf(stderr, "%s:%d: test setup failed: %s\n", file, line, what);
+    if (must_case_name != NULL)
+        fprintf(stderr, "in the case \"%s\"\n", must_case_name);
     abort();
 }
 

@@ -9,6 +9,9 @@
 
 #include "base/status.h"
 
+/* The name of the running case of a TEST_EACH, which a failure prints; or NULL. */
+extern const char *must_case_name;
+
 /* If `condition` is false, prints it and aborts. */
 #define must(condition) ((condition) ? (void)0 : must_fail(__FILE__, __LINE__, #condition))
 #define must_ok(status) must((status) == VARVE_OK)

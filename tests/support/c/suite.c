@@ -6,7 +6,6 @@
 #include <stdio.h>
 
 #include "budget.h"
-#include "must.h"
 
 static struct suite_entry *entries;
 
@@ -30,16 +29,40 @@ bool suite_require(bool is_there, const char *what)
     return false;
 }
 
+/* Adds the cases of a test. Check prints the name of a case's TTest with its failure, so a named
+ * case gets a TTest of its own. Those are in `entry->cases`. */
+static void add_cases(TCase *tcase, struct suite_entry *entry)
+{
+    if (entry->name_case == NULL) {
+        tcase_add_loop_test(tcase, &entry->test, entry->first, entry->end);
+        return;
+    }
+
+    entry->cases = must_calloc((size_t)entry->end + 1, sizeof *entry->cases);
+    for (int i = entry->first; i < entry->end; i++) {
+        entry->cases[i] = entry->test;
+        entry->cases[i].name = entry->name_case(i);
+        tcase_add_loop_test(tcase, &entry->cases[i], i, i + 1);
+    }
+}
+
+/* Keeps the name of one test's case from being printed with the failure of the next test. */
+static void forget_case_name(void)
+{
+    must_case_name = NULL;
+}
+
 int suite_run(SFun setup, SFun teardown)
 {
     must(entries != NULL);
     must(setenv("VARVE_ABORT_IF_STUCK", "1", 1) == 0); /* see engine/core/background.h */
     Suite *suite = suite_create(entries->test.file);
-    for (const struct suite_entry *entry = entries; entry != NULL; entry = entry->next) {
+    for (struct suite_entry *entry = entries; entry != NULL; entry = entry->next) {
         TCase *tcase = tcase_create(entry->test.name);
         tcase_set_timeout(tcase, 0);
+        tcase_add_checked_fixture(tcase, forget_case_name, NULL);
         tcase_add_checked_fixture(tcase, setup, teardown);
-        tcase_add_loop_test(tcase, &entry->test, entry->first, entry->end);
+        add_cases(tcase, entry);
         suite_add_tcase(suite, tcase);
     }
     SRunner *runner = srunner_create(suite);

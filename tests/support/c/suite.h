@@ -13,24 +13,52 @@
 #include <stdbool.h>
 #include <stdlib.h>
 
-/* A test whose body runs once for each `_i` from `first` to `end` - 1. */
-#define TEST_LOOP(name, first, end)                                                                \
+#include "must.h"
+
+/* Declares the function `name`, and registers it as a test with the cases `first` to `end` - 1. */
+#define SUITE_REGISTER(name, first, end, name_case)                                                \
     static void name(int _i);                                                                      \
     __attribute__((constructor)) static void name##_register(void)                                 \
     {                                                                                              \
-        static struct suite_entry entry = {{#name, name, __FILE__, __LINE__}, first, end, NULL};   \
+        static struct suite_entry entry = {                                                        \
+            {#name, name, __FILE__, __LINE__}, first, end, name_case};                             \
         suite_register(&entry);                                                                    \
-    }                                                                                              \
+    }
+
+/* A test whose body runs once for each `_i` from `first` to `end` - 1. Use it only where the number
+ * itself is the case, such as a seed or a size. Otherwise use TEST_EACH. */
+#define TEST_LOOP(name, first, end)                                                                \
+    SUITE_REGISTER(name, first, end, NULL)                                                         \
     static void name(int _i CK_ATTRIBUTE_UNUSED)
 
 #define TEST(name) TEST_LOOP(name, 0, 1)
+
+/* A test whose body runs once for each row of the array `table`, to which `row` then points. Each
+ * row is a struct with a member `const char *name`, which a failure prints. */
+#define TEST_EACH(name, row, table) TEST_FIRST_ROWS(name, row, table, COUNT_OF(table))
+
+#define TEST_FIRST_ROWS(test, row, table, count)                                                   \
+    static const char *test##_name_case(int index)                                                 \
+    {                                                                                              \
+        return (table)[index].name;                                                                \
+    }                                                                                              \
+    SUITE_REGISTER(test, 0, (int)(count), test##_name_case)                                        \
+    static void test##_row(const __typeof__((table)[0]) *row);                                     \
+    static void test(int _i)                                                                       \
+    {                                                                                              \
+        must_case_name = (table)[_i].name;                                                         \
+        test##_row(&(table)[_i]);                                                                  \
+    }                                                                                              \
+    static void test##_row(const __typeof__((table)[0]) *row)
 
 /* A slow test that has only one thread, in a program of the suite `concurrent`. ThreadSanitizer
  * could find nothing in it, so there it does not run. */
 #ifdef __SANITIZE_THREAD__
 #define SERIAL_TEST_LOOP(name, first, end) TEST_LOOP(name, first, first)
+#define SERIAL_TEST_EACH(name, row, table) TEST_FIRST_ROWS(name, row, table, 0)
 #else
 #define SERIAL_TEST_LOOP(name, first, end) TEST_LOOP(name, first, end)
+#define SERIAL_TEST_EACH(name, row, table) TEST_EACH(name, row, table)
 #endif
 #define SERIAL_TEST(name) SERIAL_TEST_LOOP(name, 0, 1)
 
@@ -42,10 +70,12 @@
 struct suite_entry {
     TTest test;
     int first, end;
+    const char *(*name_case)(int index); /* NULL: its cases have only numbers */
+    TTest *cases;                        /* set by suite_run; lives until the program exits */
     struct suite_entry *next;
 };
 
-/* Registers a test; used by TEST_LOOP. Keeps a pointer to `entry`. */
+/* Registers a test; used by the macros above. Keeps a pointer to `entry`. */
 void suite_register(struct suite_entry *entry);
 
 /* Returns `is_there`. If that is false, the test must return: it is reported as skipped, because
