@@ -165,7 +165,7 @@ TEST(test_backup_and_restore)
     expect_output(&f, "intact");
     ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "backup"), path_of(&f, "again")), 0);
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "again"), NULL), 0);
-    copy_expect(env_posix(), path_of(&f, "again"), &f.model, f.revision);
+    expect_usable_copy(env_posix(), path_of(&f, "again"), &f.model, f.revision);
 
     ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 3);
     expect_output(&f, "exists already");
@@ -174,7 +174,7 @@ TEST(test_backup_and_restore)
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "backup"), NULL), 1);
     expect_output(&f, ".sst");
     ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "backup"), path_of(&f, "third")), 1);
-    ck_assert(!copy_exists(env_posix(), path_of(&f, "third")));
+    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "third")));
     fixture_deinit(&f);
 }
 
@@ -197,7 +197,7 @@ TEST(test_verifying_changes_nothing)
     ck_assert_uint_eq(digest_of(store), before);
     must_ok(env_remove(env_posix(), path_of(&f, "store/LOCK")));
     ck_assert_int_eq(run_tool(&f, "verify", "--json", store), 0);
-    ck_assert(!copy_exists(env_posix(), path_of(&f, "store/LOCK")));
+    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "store/LOCK")));
 
     json_t *json = json_loads((const char *)f.output.data, 0, NULL);
     ck_assert_ptr_nonnull(json);
@@ -228,7 +228,7 @@ TEST(test_reports_the_damaged_file)
     expect_output(&f, "The totals below leave damaged tables out");
     expect_output(&f, "varve-tool repair --dry-run");
     ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 1);
-    ck_assert(!copy_exists(env_posix(), path_of(&f, "backup")));
+    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "backup")));
     fixture_deinit(&f);
 }
 
@@ -244,7 +244,7 @@ TEST(test_repair)
     must_ok(env_remove(env_posix(), path_of(&f, "store/manifest-000001")));
     ck_assert_int_eq(run_tool(&f, "repair", "--dry-run", path_of(&f, "store")), 1);
     expect_output(&f, "data may be lost");
-    ck_assert(!copy_exists(env_posix(), path_of(&f, "store/lost")));
+    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "store/lost")));
     ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 0);
     expect_output(&f, "repaired, no usable manifest found: data may be lost");
 
@@ -276,6 +276,6 @@ TEST(test_usage)
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "nowhere"), NULL), 3);
     ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "nowhere"), path_of(&f, "x")), 3);
     ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "nowhere"), path_of(&f, "x")), 3);
-    ck_assert(!copy_exists(env_posix(), path_of(&f, "nowhere")));
+    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "nowhere")));
     fixture_deinit(&f);
 }

@@ -142,7 +142,7 @@ static void store_expect(const char *path)
         round_write(NULL, &model, round);
     ck_assert_int_eq(varve_verify(path, NULL, NULL, &report, NULL), VARVE_OK);
     ck_assert_msg(varve_open(path, NULL, &db, &error) == VARVE_OK, "%s", error.text);
-    rig_expect_model(db, NULL, &model, true);
+    rig_expect_model(db, &model);
 
     struct varve_value value = {0};
     must_ok(varve_get(db, varve_slice_str("r\1"), NULL, &value));
@@ -152,7 +152,7 @@ static void store_expect(const char *path)
 
     round_write(db, &model, ROUNDS + 1);
     must_ok(varve_compact(db, true));
-    rig_expect_model(db, NULL, &model, false);
+    rig_expect_model_ignoring_revisions(db, &model);
     must_ok(varve_close(db));
     model_deinit(&model);
 }

@@ -139,9 +139,9 @@ int main(int argc, char **argv)
     for (size_t i = 0; i < input_count; i++)
         target_run(buf_slice(&inputs[i]));
 
-    const uint64_t seed = budget_number("VARVE_SEED", 1);
+    const uint64_t seed = number_from_environment("VARVE_SEED", 1);
     const uint64_t mutations =
-        budget_number("VARVE_MUTATIONS", MUTATIONS_DEFAULT) * budget_choose(1, 5, 500);
+        number_from_environment("VARVE_MUTATIONS", MUTATIONS_DEFAULT) * budget_choose(1, 5, 500);
     printf("seed %" PRIu64 ", %zu inputs, %" PRIu64 " mutations\n", seed, input_count, mutations);
     fflush(stdout);
 

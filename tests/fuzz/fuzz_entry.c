@@ -8,7 +8,6 @@
 #include "store_rig.h"
 
 #define BATCHES_MAX 16u
-#define S(text) varve_slice_str(text)
 
 struct node {
     struct crash_env *disk;
@@ -30,7 +29,7 @@ static void node_init(struct node *node, bool flushes)
     must_ok(varve_replica_begin(node->db));
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
-    must_ok(varve_batch_put(batch, S("a"), S("1")));
+    must_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str("1")));
     must_ok(varve_apply(node->db, &(struct varve_position){1}, &(struct varve_applied){batch}, 1));
     varve_batch_free(batch);
     if (flushes)
@@ -53,23 +52,26 @@ bool fuzz_seed(unsigned which, struct buf *out)
     struct varve_proposal proposal = {0};
     node_init(&node, false);
     must_ok(varve_batch_new(&batch));
-    must_ok(varve_batch_check(
-        batch, &(struct varve_check){.key = S("a"), .revisions = revisions, .revision_count = 2}));
+    must_ok(varve_batch_check(batch, &(struct varve_check){.key = varve_slice_str("a"),
+                                                           .revisions = revisions,
+                                                           .revision_count = 2}));
     must_ok(varve_batch_put_with(
-        batch, S("b"), S("2"),
+        batch, varve_slice_str("b"), varve_slice_str("2"),
         &(struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(node.db, 9)}));
     static const uint8_t compressible[2000];
-    must_ok(varve_batch_put(batch, S("c"), varve_slice_of(compressible, which == 1 ? 2000 : 1)));
-    must_ok(which == 0 ? varve_batch_delete(batch, S("a"))
-                       : varve_batch_delete_range(batch, S("a"), S("b")));
+    must_ok(varve_batch_put(batch, varve_slice_str("c"),
+                            varve_slice_of(compressible, which == 1 ? 2000 : 1)));
+    must_ok(which == 0
+                ? varve_batch_delete(batch, varve_slice_str("a"))
+                : varve_batch_delete_range(batch, varve_slice_str("a"), varve_slice_str("b")));
     if (which == 2) {
         varve_batch_clear(batch);
         must_ok(varve_batch_set_metadata(
-            batch, &(struct varve_metadata_change){S("label"), 1 << 20, true}));
+            batch, &(struct varve_metadata_change){varve_slice_str("label"), 1 << 20, true}));
     }
     if (which == 3) {
         varve_batch_clear(batch);
-        must_ok(varve_batch_put(batch, S("a"), S("")));
+        must_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str("")));
         varve_batch_make_sum(batch, 7);
     }
     must_ok(varve_batch_encode(node.db, batch, &proposal));

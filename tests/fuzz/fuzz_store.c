@@ -79,7 +79,7 @@ static void template_make(void)
             must_ok(varve_compact(db, true));
     }
     rig_put(db, "last", "unsynced", VARVE_SYNC_OFF);
-    template = crash_env_cut(crash, 1, CRASH_CUT_ALL);
+    template = crash_env_copy_after_power_cut(crash, 1, CRASH_KEEP_UNSYNCED);
     must_ok(varve_close(db));
     crash_env_free(crash);
     crash_env_each_file(template, file_add, NULL);
@@ -176,7 +176,7 @@ static void store_use(struct varve_db *db, bool fixed)
     if (fixed)
         store_walk(db);
     else if (is_read)
-        rig_expect_model(db, NULL, &before, false);
+        rig_expect_model_ignoring_revisions(db, &before);
     (void)!varve_put(db, varve_slice_str("new"), varve_slice_str("x"), VARVE_SYNC_ON, NULL);
     (void)!varve_flush(db, true);
     model_deinit(&before);
@@ -200,7 +200,7 @@ static void copy_repair(struct crash_env *image)
     must(status == VARVE_OK || status == VARVE_UNSUPPORTED || status == VARVE_TOO_LARGE);
     if (status == VARVE_OK && result.was_damaged)
         must_ok(store_verify(crash_env_env(copy), RIG_STORE, NULL, NULL, NULL, NULL));
-    must(crash_env_handles(copy) == 0);
+    must(crash_env_open_handles(copy) == 0);
     crash_env_free(copy);
 }
 
@@ -225,7 +225,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     } else {
         must(error.text[0] != 0);
     }
-    must(crash_env_handles(image) == 0);
+    must(crash_env_open_handles(image) == 0);
     crash_env_free(image);
     return 0;
 }

@@ -41,15 +41,15 @@ static void fill(struct fixture *f, unsigned writes)
 /* Creates a store with tables on two levels and data in the WAL, and backs it up. */
 static void set_up(struct fixture *f)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_faults(f);
     f->prng = prng_make(3);
-    reopen(f);
+    fixture_open(f);
     crash_env_set_wall_ms(f->crash, 1700000000000);
     fill(f, 400);
-    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
+    rig_compact_fully(f->db);
     fill(f, 60);
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+    rig_flush(f->db);
     fill(f, 30);
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
@@ -70,24 +70,24 @@ TEST(test_restores_what_was_backed_up)
     model_clone(&f.model, &then);
     uint64_t revision = f.revision;
     fill(&f, 300);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
 
     ck_assert_int_eq(backup_verify(BACKUP, f.env, &info, NULL), VARVE_OK);
     ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, &again, NULL), VARVE_OK);
     ck_assert_uint_eq(info.revision, revision);
     ck_assert_mem_eq(&info, &again, sizeof info);
-    ck_assert(!copy_exists(f.env, RESTORED "/BACKUP"));
-    ck_assert(!copy_exists(f.env, RESTORED ".partial"));
+    ck_assert(!rig_path_exists(f.env, RESTORED "/BACKUP"));
+    ck_assert(!rig_path_exists(f.env, RESTORED ".partial"));
     must_ok(env_info(f.env, RESTORED "/CURRENT", &file));
     ck_assert_uint_eq(file.link_count, 1);
     ck_assert_int_eq(store_verify(f.env, RESTORED, NULL, NULL, NULL, NULL), VARVE_OK);
-    copy_expect(f.env, RESTORED, &then, revision);
+    expect_usable_copy(f.env, RESTORED, &then, revision);
     ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, NULL), VARVE_OK);
 
     /* An existing target is not changed. */
     ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, NULL, NULL), VARVE_EXISTS);
     ck_assert_int_eq(backup_restore(BACKUP, RIG_STORE, f.env, NULL, NULL), VARVE_EXISTS);
-    rig_expect_model(f.db, NULL, &f.model, true);
+    rig_expect_model(f.db, &f.model);
     model_deinit(&then);
     fixture_deinit(&f);
 }
@@ -122,7 +122,7 @@ static void expect_refused(struct env *env, const char *path)
     ck_assert_msg(status == VARVE_CORRUPT, "%s: restore returns %s", path,
                   varve_status_name(status));
     ck_assert_str_eq(error.path, path);
-    ck_assert(!copy_exists(env, RESTORED) && !copy_exists(env, RESTORED ".partial"));
+    ck_assert(!rig_path_exists(env, RESTORED) && !rig_path_exists(env, RESTORED ".partial"));
 }
 
 /* Returns the file's size in the backup's file list, or `bytes` if the file is not listed. */
@@ -192,7 +192,7 @@ TEST(test_rejects_a_damaged_file)
         const uint64_t lengths[] = {0, bytes / 2, bytes - 1};
         for (size_t k = 0; k < 3; k++) {
             struct crash_env *image = crash_env_clone(f.crash);
-            ck_assert(crash_env_cut_file(image, path, lengths[k]));
+            ck_assert(crash_env_truncate_file(image, path, lengths[k]));
             expect_refused(crash_env_env(image), path);
             crash_env_free(image);
         }
@@ -231,7 +231,7 @@ TEST(test_segment_is_checked_up_to_its_sealed_length)
     ck_assert_uint_gt(seen, 0);
     ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, NULL), VARVE_OK);
     ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, NULL, NULL), VARVE_OK);
-    copy_expect(f.env, RESTORED, &f.model, f.revision);
+    expect_usable_copy(f.env, RESTORED, &f.model, f.revision);
     fixture_deinit(&f);
 }
 
@@ -244,7 +244,7 @@ TEST(test_rejects_other_directories)
     ck_assert_int_eq(backup_restore("/checkpoint", RESTORED, f.env, NULL, &error), VARVE_CORRUPT);
     ck_assert_str_eq(error.path, "/checkpoint/BACKUP");
     ck_assert_int_eq(backup_restore("/nowhere", RESTORED, f.env, NULL, &error), VARVE_NOT_FOUND);
-    ck_assert(!copy_exists(f.env, RESTORED));
+    ck_assert(!rig_path_exists(f.env, RESTORED));
 
     fixture_deinit(&f);
 }
@@ -266,27 +266,28 @@ TEST(test_restores_into_an_empty_directory)
     must_ok(env_sync_dir(f.env, "/"));
     must_ok(env_sync_dir(f.env, "/volume"));
     ck_assert_int_eq(backup_restore(BACKUP, "/used", f.env, NULL, &error), VARVE_EXISTS);
-    ck_assert(!copy_exists(f.env, "/used/LOCK") && copy_exists(f.env, "/used/photos"));
+    ck_assert(!rig_path_exists(f.env, "/used/LOCK") && rig_path_exists(f.env, "/used/photos"));
 
     uint64_t refused = 0;
     for (uint64_t k = crash_env_operations(f.crash); refused == 0 || db == NULL; k++) {
         struct crash_env *image = crash_env_clone(f.crash);
         struct env *env = crash_env_env(image);
-        crash_env_set_cut_after(image, k);
+        crash_env_cut_power_after(image, k);
         enum varve_status status = backup_restore(BACKUP, "/volume", env, NULL, &error);
-        struct crash_env *after = crash_env_cut(image, prng_next(&prng), CRASH_CUT_RANDOM);
+        struct crash_env *after =
+            crash_env_copy_after_power_cut(image, prng_next(&prng), CRASH_LOSE_SOME_UNSYNCED);
         env = crash_env_env(after);
         f.options.create_if_missing = false;
         enum varve_status opened = db_open("/volume", &f.options, env, true, &db, &error);
         if (opened == VARVE_OK) {
-            rig_expect_model(db, NULL, &f.model, true);
+            rig_expect_model(db, &f.model);
             ck_assert_int_eq(varve_close(db), VARVE_OK);
         } else {
             ck_assert(status != VARVE_OK);
             ck_assert(opened == VARVE_NOT_FOUND || strstr(error.text, "not finished") != NULL);
             refused += opened != VARVE_NOT_FOUND;
             ck_assert_int_eq(backup_restore(BACKUP, "/volume", env, NULL, &error), VARVE_OK);
-            copy_expect(env, "/volume", &f.model, f.revision);
+            expect_usable_copy(env, "/volume", &f.model, f.revision);
             db = NULL;
         }
         crash_env_free(after);
@@ -320,13 +321,13 @@ TEST(test_is_not_opened_as_a_store)
     must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL)); /* an ordinary store now */
     ck_assert_int_eq(varve_close(opened), VARVE_OK);
     ck_assert_int_eq(db_destroy(BACKUP, f.env, NULL), VARVE_OK);
-    ck_assert(!copy_exists(f.env, BACKUP));
+    ck_assert(!rig_path_exists(f.env, BACKUP));
 
     must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL));
     must_ok(varve_close(opened));
     must_ok(env_replace_file(f.env, BACKUP, BACKUP "/BACKUP", varve_slice_str("my notes")));
     ck_assert_int_eq(db_destroy(BACKUP, f.env, NULL), VARVE_OK);
-    ck_assert(copy_exists(f.env, BACKUP "/BACKUP"));
+    ck_assert(rig_path_exists(f.env, BACKUP "/BACKUP"));
     fixture_deinit(&f);
 }
 
@@ -346,15 +347,15 @@ TEST(test_finds_damage_during_the_backup)
     ck_assert(crash_env_flip_byte(f.crash, path, 100, 1));
     ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, NULL, &error), VARVE_CORRUPT);
     ck_assert(strstr(error.path, strrchr(path, '/')) != NULL);
-    ck_assert(!copy_exists(f.env, "/second") && !copy_exists(f.env, "/second.partial"));
+    ck_assert(!rig_path_exists(f.env, "/second") && !rig_path_exists(f.env, "/second.partial"));
 
     /* Once the damage is known, a normal backup still fails, but a salvage backup succeeds. */
     struct varve_backup_info info = {0};
     rig_run_jobs(f.db);
     ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, NULL, &error), VARVE_CORRUPT);
     const struct fault_rule no_copies = {
-        .operations = FAULT_WRITE, .pattern = "*.sst", .at = 1, .status = VARVE_NO_SPACE};
-    must_ok(varve_flush(f.db, true));
+        .operations = FAULT_WRITE, .pattern = "*.sst", .nth_call = 1, .status = VARVE_NO_SPACE};
+    rig_flush(f.db);
     fault_env_set_rule(f.fault, &no_copies); /* a readable table is linked, and needs no space */
     ck_assert_int_eq(varve_backup_create(f.db, "/second", VARVE_BACKUP_SALVAGE, &info, &error),
                      VARVE_OK);
@@ -364,7 +365,7 @@ TEST(test_finds_damage_during_the_backup)
     ck_assert_int_eq(varve_backup_create(f.db, "/third", VARVE_BACKUP_SALVAGE, &info, &error),
                      VARVE_OK);
     const struct fault_rule no_links = {
-        .operations = FAULT_LINK, .at = 1, .for_good = true, .status = VARVE_UNSUPPORTED};
+        .operations = FAULT_LINK, .nth_call = 1, .is_permanent = true, .status = VARVE_UNSUPPORTED};
     fault_env_set_rule(f.fault, &no_links);
     ck_assert_int_eq(varve_backup_create(f.db, "/copied", VARVE_BACKUP_SALVAGE, &info, &error),
                      VARVE_OK);
@@ -389,13 +390,14 @@ struct cut_check {
 static void cut_hook(void *context)
 {
     struct cut_check *check = context;
-    const enum crash_cut modes[] = {CRASH_CUT_NONE, CRASH_CUT_ALL, CRASH_CUT_RANDOM,
-                                    CRASH_CUT_RANDOM};
+    const enum crash_loss modes[] = {CRASH_LOSE_UNSYNCED, CRASH_KEEP_UNSYNCED,
+                                     CRASH_LOSE_SOME_UNSYNCED, CRASH_LOSE_SOME_UNSYNCED};
     for (size_t i = 0; i < sizeof modes / sizeof modes[0]; i++) {
-        struct crash_env *image = crash_env_cut(check->f->crash, prng_next(&check->prng), modes[i]);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(check->f->crash, prng_next(&check->prng), modes[i]);
         struct env *env = crash_env_env(image);
         check->images++;
-        if (copy_exists(env, check->path)) {
+        if (rig_path_exists(env, check->path)) {
             check->found++;
             ck_assert_int_eq(check->is_backup
                                  ? backup_verify(check->path, env, NULL, NULL)
@@ -410,8 +412,8 @@ static void cut_hook(void *context)
 static struct fault_rule cut_rule(struct cut_check *check)
 {
     return (struct fault_rule){.operations = FAULT_ANY & ~(FAULT_READ | FAULT_SIZE | FAULT_INFO),
-                               .at = 1,
-                               .for_good = true,
+                               .nth_call = 1,
+                               .is_permanent = true,
                                .status = VARVE_OK,
                                .hook = cut_hook,
                                .context = check};
@@ -436,15 +438,15 @@ TEST(test_power_cuts)
     check.is_backup = false;
     ck_assert_int_eq(backup_restore("/second", RESTORED, env, NULL, NULL), VARVE_OK);
     fault_env_set_rule(fault, NULL);
-    struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
+    struct crash_env *image = crash_env_copy_after_power_cut(f.crash, 1, CRASH_LOSE_UNSYNCED);
     ck_assert_int_eq(backup_verify("/second", crash_env_env(image), NULL, NULL), VARVE_OK);
-    copy_expect(crash_env_env(image), RESTORED, &f.model, info.revision);
+    expect_usable_copy(crash_env_env(image), RESTORED, &f.model, info.revision);
     crash_env_free(image);
     ck_assert_uint_gt(check.images, 100);
     ck_assert_uint_ge(check.found, 2);
     db_abandon(f.db);
     f.db = NULL;
-    ck_assert_uint_eq(fault_env_handles(fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
     fault_env_free(fault);
     fixture_deinit(&f);
 }
@@ -470,12 +472,12 @@ TEST(test_power_cuts_while_a_store_is_built)
     must_ok(staged_dir_build_store(env, RESTORED, build_from_backup, env, NULL));
     fault_env_set_rule(fault, NULL);
 
-    struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
-    copy_expect(crash_env_env(image), RESTORED, &f.model, info.revision);
-    ck_assert(!copy_exists(crash_env_env(image), RESTORED "/restoring"));
+    struct crash_env *image = crash_env_copy_after_power_cut(f.crash, 1, CRASH_LOSE_UNSYNCED);
+    expect_usable_copy(crash_env_env(image), RESTORED, &f.model, info.revision);
+    ck_assert(!rig_path_exists(crash_env_env(image), RESTORED "/restoring"));
     crash_env_free(image);
     ck_assert_uint_ge(check.found, 1);
-    ck_assert_uint_eq(fault_env_handles(fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
     fault_env_free(fault);
     fixture_deinit(&f);
 }
@@ -498,8 +500,8 @@ TEST(test_removal)
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(backup_remove(BACKUP, fault_env_env(fault), &error), VARVE_OK);
     fault_env_free(fault);
-    ck_assert(!copy_exists(f.env, BACKUP));
-    ck_assert(!copy_exists(f.env, BACKUP ".partial"));
+    ck_assert(!rig_path_exists(f.env, BACKUP));
+    ck_assert(!rig_path_exists(f.env, BACKUP ".partial"));
     ck_assert_int_eq(staged_dir_sweep(f.env, "/", &count), VARVE_OK);
     ck_assert_uint_eq(count, 0);
     ck_assert_uint_ge(check.found, 2);
@@ -607,25 +609,25 @@ TEST(test_under_load)
     tmpdir_make(&dir);
     rig_options(&options);
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
-    struct copy_load *load = copy_load_start(db, 23);
+    struct writer_threads *load = writer_threads_start(db, 23);
     for (int i = 0; i < LOAD_BACKUPS; i++) {
         snprintf(path[i], sizeof path[i], "%s/backup-%d", dir.path, i);
-        copy_load_advance(load, 700);
+        writer_threads_wait_for_writes(load, 700);
         ck_assert_int_eq(varve_backup_create(db, path[i], 0, &infos[i], NULL), VARVE_OK);
     }
-    copy_load_advance(load, 3000);
-    copy_load_stop(load);
+    writer_threads_wait_for_writes(load, 3000);
+    writer_threads_stop(load);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     for (int i = 0; i < LOAD_BACKUPS; i++) {
         struct model model = {0};
         const char *restored = tmpdir_path(&dir, "restored");
-        copy_load_model(load, infos[i].revision, &model);
+        writer_threads_model_at(load, infos[i].revision, &model);
         ck_assert_int_eq(varve_backup_verify(path[i], NULL, NULL), VARVE_OK);
         ck_assert_int_eq(varve_backup_restore(path[i], restored, NULL, NULL), VARVE_OK);
-        copy_expect(env_posix(), restored, &model, infos[i].revision);
+        expect_usable_copy(env_posix(), restored, &model, infos[i].revision);
         ck_assert_int_eq(varve_destroy(restored, NULL), VARVE_OK);
         model_deinit(&model);
     }
-    copy_load_free(load);
+    writer_threads_free(load);
     tmpdir_remove(&dir);
 }

@@ -35,15 +35,15 @@ static void rotate_without_flush(struct fixture *f)
 /* Puts data in tables on two levels, in two immutable memtables and in the active memtable. */
 static void fill_everywhere(struct fixture *f)
 {
-    copy_fixture_fill(f, 600);
-    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
-    copy_fixture_fill(f, 100);
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
-    copy_fixture_fill(f, 50);
+    fixture_write_random_keys(f, 600);
+    rig_compact_fully(f->db);
+    fixture_write_random_keys(f, 100);
+    rig_flush(f->db);
+    fixture_write_random_keys(f, 50);
     rotate_without_flush(f);
-    copy_fixture_fill(f, 40);
+    fixture_write_random_keys(f, 40);
     rotate_without_flush(f);
-    copy_fixture_fill(f, 30);
+    fixture_write_random_keys(f, 30);
     ck_assert_uint_eq(atomic_load(&f->db->core.figures.waiting_memtables), 2);
 }
 
@@ -52,20 +52,20 @@ TEST(test_equals_the_store)
     struct fixture f;
     struct model then = {0};
     uint64_t revision = 0;
-    copy_fixture_init(&f);
+    fixture_open_with_faults(&f);
     fill_everywhere(&f);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
     ck_assert_uint_eq(revision, f.revision);
-    ck_assert(!copy_exists(f.env, PARTIAL));
-    ck_assert_uint_eq(copy_count_files(f.env, COPY, ".wal"), 3);
-    ck_assert_uint_gt(copy_count_files(f.env, COPY, ".sst"), 1);
+    ck_assert(!rig_path_exists(f.env, PARTIAL));
+    ck_assert_uint_eq(rig_count_files(f.env, COPY, ".wal"), 3);
+    ck_assert_uint_gt(rig_count_files(f.env, COPY, ".sst"), 1);
     model_clone(&f.model, &then);
 
-    copy_fixture_fill(&f, 300);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    fixture_write_random_keys(&f, 300);
+    rig_compact_fully(f.db);
     ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
-    copy_expect(f.env, COPY, &then, revision);
-    rig_expect_model(f.db, NULL, &f.model, true);
+    expect_usable_copy(f.env, COPY, &then, revision);
+    rig_expect_model(f.db, &f.model);
     model_deinit(&then);
     fixture_deinit(&f);
 }
@@ -74,10 +74,10 @@ TEST(test_of_an_empty_store)
 {
     struct fixture f;
     uint64_t revision = 1;
-    copy_fixture_init(&f);
+    fixture_open_with_faults(&f);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY "/", &revision), VARVE_OK);
     ck_assert_uint_eq(revision, 0);
-    copy_expect(f.env, COPY, &f.model, 0);
+    expect_usable_copy(f.env, COPY, &f.model, 0);
     fixture_deinit(&f);
 }
 
@@ -94,26 +94,26 @@ TEST(test_without_a_live_segment)
 {
     struct fixture f;
     uint64_t revision = 0;
-    copy_fixture_init(&f);
-    copy_fixture_fill(&f, 50);
+    fixture_open_with_faults(&f);
+    fixture_write_random_keys(&f, 50);
     rotate_without_flush(&f);
-    copy_fixture_fill(&f, 20);
+    fixture_write_random_keys(&f, 20);
     /*
      * The hook runs when the second segment is closed. Each close follows the edit that seals the
      * segment: first for the rotation above, then for the checkpoint's own rotation.
      */
     const struct fault_rule rule = {.operations = FAULT_CLOSE,
                                     .pattern = "*.wal",
-                                    .at = 2,
+                                    .nth_call = 2,
                                     .status = VARVE_OK,
                                     .hook = flush_now,
                                     .context = &f};
     fault_env_set_rule(f.fault, &rule);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
     fault_env_set_rule(f.fault, NULL);
-    ck_assert_uint_eq(copy_count_files(f.env, COPY, ".wal"), 0);
+    ck_assert_uint_eq(rig_count_files(f.env, COPY, ".wal"), 0);
     ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
-    copy_expect(f.env, COPY, &f.model, revision);
+    expect_usable_copy(f.env, COPY, &f.model, revision);
     fixture_deinit(&f);
 }
 
@@ -121,8 +121,8 @@ TEST(test_without_a_live_segment)
 static void replace_all_tables(void *context)
 {
     struct fixture *f = context;
-    copy_fixture_fill(f, 200);
-    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
+    fixture_write_random_keys(f, 200);
+    rig_compact_fully(f->db);
 }
 
 TEST(test_tables_stay_until_they_are_linked)
@@ -130,27 +130,27 @@ TEST(test_tables_stay_until_they_are_linked)
     struct fixture f;
     struct model then = {0};
     uint64_t revision = 0;
-    copy_fixture_init(&f);
+    fixture_open_with_faults(&f);
     fill_everywhere(&f);
     model_clone(&f.model, &then);
-    unsigned before = copy_count_files(f.env, RIG_STORE, ".sst");
+    unsigned before = rig_count_files(f.env, RIG_STORE, ".sst");
     const struct fault_rule rule = {.operations = FAULT_LINK,
                                     .pattern = "*.sst",
-                                    .at = 1,
+                                    .nth_call = 1,
                                     .status = VARVE_OK,
                                     .hook = replace_all_tables,
                                     .context = &f};
     fault_env_set_rule(f.fault, &rule);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
-    ck_assert_uint_eq(fault_env_chosen(f.fault), 1);
+    ck_assert_uint_eq(fault_env_selected_calls(f.fault), 1);
     fault_env_set_rule(f.fault, NULL);
-    ck_assert_uint_eq(copy_count_files(f.env, COPY, ".sst"), before);
+    ck_assert_uint_eq(rig_count_files(f.env, COPY, ".sst"), before);
     ck_assert_uint_lt(revision, f.revision);
-    copy_expect(f.env, COPY, &then, revision);
+    expect_usable_copy(f.env, COPY, &then, revision);
     /* Now that the checkpoint has linked the replaced tables, the store has removed them. */
     struct varve_stats stats = rig_stats(f.db);
-    ck_assert_uint_eq(copy_count_files(f.env, RIG_STORE, ".sst"), stats.tables);
-    rig_expect_model(f.db, NULL, &f.model, true);
+    ck_assert_uint_eq(rig_count_files(f.env, RIG_STORE, ".sst"), stats.tables);
+    rig_expect_model(f.db, &f.model);
     model_deinit(&then);
     fixture_deinit(&f);
 }
@@ -160,22 +160,22 @@ TEST(test_is_independent_of_recycled_segments)
     struct fixture f;
     struct model then = {0};
     uint64_t revision = 0;
-    copy_fixture_init(&f);
+    fixture_open_with_faults(&f);
     fill_everywhere(&f);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
     model_clone(&f.model, &then);
     uint64_t last_segment = f.db->wal.writer.segment_id;
 
     for (int i = 0; i < 12; i++) {
-        copy_fixture_fill(&f, 40);
-        ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
+        fixture_write_random_keys(&f, 40);
+        rig_flush(f.db);
     }
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_gt(stats.wal_segments_recycled, 6);
     ck_assert_uint_gt(f.db->versions.manifest.mu.state.first_live_segment, last_segment + 6);
     ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
-    copy_expect(f.env, COPY, &then, revision);
-    rig_expect_model(f.db, NULL, &f.model, true);
+    expect_usable_copy(f.env, COPY, &then, revision);
+    rig_expect_model(f.db, &f.model);
     model_deinit(&then);
     fixture_deinit(&f);
 }
@@ -187,7 +187,7 @@ TEST(test_verify_distinguishes_a_crash_from_damage)
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
     char path[FILENAME_BYTES_MAX];
-    copy_fixture_init(&f);
+    fixture_open_with_faults(&f);
     fill_everywhere(&f);
     rotate_without_flush(&f);
     rig_put(f.db, "last", "write", VARVE_SYNC_OFF);
@@ -237,8 +237,8 @@ TEST(test_rejects_an_existing_name)
     struct fixture f;
     struct env_lock *lock = NULL;
     struct env_file *file = NULL;
-    copy_fixture_init(&f);
-    copy_fixture_fill(&f, 10);
+    fixture_open_with_faults(&f);
+    fixture_write_random_keys(&f, 10);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_OK);
     checkpoint_refused(&f, COPY, VARVE_EXISTS);
     checkpoint_refused(&f, RIG_STORE, VARVE_EXISTS);
@@ -249,7 +249,7 @@ TEST(test_rejects_an_existing_name)
     must_ok(env_make_dir(f.env, "/other.partial"));
     must_ok(env_lock_file(f.env, "/other.partial/LOCK", &lock));
     checkpoint_refused(&f, "/other", VARVE_LOCKED);
-    ck_assert(copy_exists(f.env, "/other.partial/LOCK"));
+    ck_assert(rig_path_exists(f.env, "/other.partial/LOCK"));
     env_unlock_file(f.env, lock);
 
     /* The next checkpoint removes the remains of a crashed checkpoint, but no unrelated files. */
@@ -261,11 +261,11 @@ TEST(test_rejects_an_existing_name)
     must_ok(env_open(f.env, "/other.partial/letter", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
     must_ok(env_file_close(file));
     checkpoint_refused(&f, "/other", VARVE_EXISTS);
-    ck_assert(copy_exists(f.env, "/other.partial/letter"));
+    ck_assert(rig_path_exists(f.env, "/other.partial/letter"));
     must_ok(env_remove(f.env, "/other.partial/letter"));
     ck_assert_int_eq(varve_checkpoint(f.db, "/other", NULL), VARVE_OK);
-    ck_assert(!copy_exists(f.env, "/other/000007.sst"));
-    copy_expect(f.env, "/other", &f.model, f.revision);
+    ck_assert(!rig_path_exists(f.env, "/other/000007.sst"));
+    expect_usable_copy(f.env, "/other", &f.model, f.revision);
     fixture_deinit(&f);
 }
 
@@ -276,8 +276,8 @@ TEST(test_copies_where_it_cannot_link)
     struct env_file_info info = {0};
     uint64_t revision = 0;
     const struct fault_rule rule = {
-        .operations = FAULT_LINK, .at = 1, .for_good = true, .status = VARVE_UNSUPPORTED};
-    copy_fixture_init(&f);
+        .operations = FAULT_LINK, .nth_call = 1, .is_permanent = true, .status = VARVE_UNSUPPORTED};
+    fixture_open_with_faults(&f);
     fill_everywhere(&f);
     fault_env_set_rule(f.fault, &rule);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, &revision), VARVE_OK);
@@ -290,10 +290,10 @@ TEST(test_copies_where_it_cannot_link)
     must_ok(env_info(f.env, path, &info));
     ck_assert_uint_eq(info.link_count, 1);
 
-    copy_fixture_fill(&f, 200);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    fixture_write_random_keys(&f, 200);
+    rig_compact_fully(f.db);
     ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
-    copy_expect(f.env, COPY, &then, revision);
+    expect_usable_copy(f.env, COPY, &then, revision);
     model_deinit(&then);
     fixture_deinit(&f);
 }
@@ -305,26 +305,26 @@ TEST(test_copies_where_it_cannot_link)
 static bool fail_call(uint64_t at, enum varve_status failure)
 {
     struct fixture f;
-    const struct fault_rule rule = {.operations = CHANGES, .at = at, .status = failure};
-    copy_fixture_init(&f);
+    const struct fault_rule rule = {.operations = CHANGES, .nth_call = at, .status = failure};
+    fixture_open_with_faults(&f);
     fill_everywhere(&f);
     fault_env_set_rule(f.fault, &rule);
     enum varve_status status = varve_checkpoint(f.db, COPY, NULL);
-    bool reached = fault_env_chosen(f.fault) > 0;
+    bool reached = fault_env_selected_calls(f.fault) > 0;
     fault_env_set_rule(f.fault, NULL);
 
     if (status == VARVE_OK) {
-        copy_expect(f.env, COPY, &f.model, f.revision);
+        expect_usable_copy(f.env, COPY, &f.model, f.revision);
     } else {
-        ck_assert_msg(!copy_exists(f.env, COPY) && !copy_exists(f.env, PARTIAL),
+        ck_assert_msg(!rig_path_exists(f.env, COPY) && !rig_path_exists(f.env, PARTIAL),
                       "call %" PRIu64 ": parts of the checkpoint remain", at);
         if (core_state(&f.db->core) == VARVE_STATE_OK)
             ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_OK);
     }
-    rig_expect_model(f.db, NULL, &f.model, true);
+    rig_expect_model(f.db, &f.model);
     db_abandon(f.db);
     f.db = rig_open(f.env, &f.options);
-    rig_expect_model(f.db, NULL, &f.model, true);
+    rig_expect_model(f.db, &f.model);
     fixture_deinit(&f);
     return reached;
 }
@@ -349,7 +349,7 @@ struct cut_check {
 static void image_store_expect(struct fixture *f, struct env *env)
 {
     struct varve_db *db = rig_open(env, &f->options);
-    rig_expect_model(db, NULL, &f->model, true);
+    rig_expect_model(db, &f->model);
     db_abandon(db);
 }
 
@@ -361,22 +361,23 @@ static void image_partial_expect(struct cut_check *check, struct env *env)
     options.create_if_missing = false;
     if (db_open(PARTIAL, &options, env, true, &db, NULL) != VARVE_OK)
         return;
-    rig_expect_model(db, NULL, &check->f->model, true);
+    rig_expect_model(db, &check->f->model);
     db_abandon(db);
 }
 
-static void image_check(struct cut_check *check, enum crash_cut mode, bool must_be_there)
+static void image_check(struct cut_check *check, enum crash_loss mode, bool must_be_there)
 {
     struct fixture *f = check->f;
-    struct crash_env *image = crash_env_cut(f->crash, prng_next(&check->prng), mode);
+    struct crash_env *image =
+        crash_env_copy_after_power_cut(f->crash, prng_next(&check->prng), mode);
     struct env *env = crash_env_env(image);
     check->images++;
-    bool there = copy_exists(env, COPY);
+    bool there = rig_path_exists(env, COPY);
     ck_assert(there || !must_be_there);
     if (there) {
         check->found++;
         ck_assert_int_eq(store_verify(env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
-        copy_expect(env, COPY, &f->model, check->revision);
+        expect_usable_copy(env, COPY, &f->model, check->revision);
     }
     image_store_expect(f, env);
     if (check->images % 2 == 0) {
@@ -385,7 +386,7 @@ static void image_check(struct cut_check *check, enum crash_cut mode, bool must_
         struct varve_db *db = rig_open(env, &f->options);
         ck_assert_int_eq(varve_checkpoint(db, COPY, NULL), VARVE_OK);
         db_abandon(db);
-        ck_assert(!copy_exists(env, PARTIAL));
+        ck_assert(!rig_path_exists(env, PARTIAL));
         ck_assert_int_eq(store_verify(env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
     }
     crash_env_free(image);
@@ -394,31 +395,31 @@ static void image_check(struct cut_check *check, enum crash_cut mode, bool must_
 static void cut_hook(void *context)
 {
     struct cut_check *check = context;
-    image_check(check, CRASH_CUT_NONE, false);
-    image_check(check, CRASH_CUT_ALL, false);
+    image_check(check, CRASH_LOSE_UNSYNCED, false);
+    image_check(check, CRASH_KEEP_UNSYNCED, false);
     for (uint64_t i = budget_choose(2, 3, 3); i > 0; i--)
-        image_check(check, CRASH_CUT_RANDOM, false);
+        image_check(check, CRASH_LOSE_SOME_UNSYNCED, false);
 }
 
 SERIAL_TEST(test_power_cuts)
 {
     struct fixture f;
-    copy_fixture_init(&f);
+    fixture_open_with_faults(&f);
     fill_everywhere(&f);
     rig_put(f.db, "last", "durable", VARVE_SYNC_ON);
     model_put(&f.model, varve_slice_str("last"), varve_slice_str("durable"), ++f.revision);
     struct cut_check check = {.f = &f, .prng = prng_make(5), .revision = f.revision};
     const struct fault_rule rule = {.operations = CHANGES,
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_OK,
                                     .hook = cut_hook,
                                     .context = &check};
     fault_env_set_rule(f.fault, &rule);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_OK);
     fault_env_set_rule(f.fault, NULL);
-    image_check(&check, CRASH_CUT_NONE, true);
-    image_check(&check, CRASH_CUT_RANDOM, true);
+    image_check(&check, CRASH_LOSE_UNSYNCED, true);
+    image_check(&check, CRASH_LOSE_SOME_UNSYNCED, true);
     ck_assert_uint_gt(check.images, 100);
     ck_assert_uint_gt(check.found, 2);
     fixture_deinit(&f);
@@ -437,25 +438,25 @@ TEST(test_under_load)
     tmpdir_make(&dir);
     rig_options(&options);
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
-    struct copy_load *load = copy_load_start(db, 11);
+    struct writer_threads *load = writer_threads_start(db, 11);
     for (int i = 0; i < LOAD_CHECKPOINTS; i++) {
         snprintf(path[i], sizeof path[i], "%s/copy-%d", dir.path, i);
-        copy_load_advance(load, 700);
+        writer_threads_wait_for_writes(load, 700);
         ck_assert_int_eq(varve_checkpoint(db, path[i], &revisions[i]), VARVE_OK);
     }
-    copy_load_advance(load, 3000);
-    copy_load_stop(load);
+    writer_threads_wait_for_writes(load, 3000);
+    writer_threads_stop(load);
     struct varve_stats stats = rig_stats(db);
     ck_assert_uint_gt(stats.flushes, 10);
     for (int i = 0; i < LOAD_CHECKPOINTS; i++) {
         struct model model = {0};
         ck_assert(i == 0 || revisions[i] > revisions[i - 1]);
-        copy_load_model(load, revisions[i], &model);
+        writer_threads_model_at(load, revisions[i], &model);
         ck_assert_int_eq(varve_verify(path[i], NULL, NULL, NULL, NULL), VARVE_OK);
-        copy_expect(env_posix(), path[i], &model, revisions[i]);
+        expect_usable_copy(env_posix(), path[i], &model, revisions[i]);
         model_deinit(&model);
     }
-    copy_load_free(load);
+    writer_threads_free(load);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     tmpdir_remove(&dir);
 }

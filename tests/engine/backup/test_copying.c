@@ -36,8 +36,8 @@ static void write_while_copied(void *context)
     copying->pinned = pin->last;
     model_clone(&f->model, &copying->then);
     for (int i = 0; i < 8; i++) {
-        copy_fixture_fill(f, 40);
-        ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+        fixture_write_random_keys(f, 40);
+        rig_flush(f->db);
     }
     ck_assert_uint_gt(atomic_load(&f->db->core.figures.first_live_segment), copying->pinned);
 }
@@ -51,13 +51,13 @@ static void write_before_the_cut(void *context)
     struct copying *copying = context;
     const struct fault_rule rule = {.operations = FAULT_OPEN,
                                     .pattern = "*.wal",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_OK,
                                     .hook = write_while_copied,
                                     .context = copying};
     fault_env_set_rule(copying->f.fault, NULL);
-    copy_fixture_fill(&copying->f, 20);
+    fixture_write_random_keys(&copying->f, 20);
     fault_env_set_rule(copying->f.fault, &rule);
 }
 
@@ -66,7 +66,7 @@ static void links_do_not_work(void *context)
     struct copying *copying = context;
     const struct fault_rule rule = {.operations = FAULT_CLOSE,
                                     .pattern = "*.sst",
-                                    .at = 1,
+                                    .nth_call = 1,
                                     .status = VARVE_OK,
                                     .hook = write_before_the_cut,
                                     .context = copying};
@@ -79,25 +79,25 @@ TEST(test_writes_continue_while_segments_are_copied)
     struct fixture *f = &copying.f;
     uint64_t revision = 0;
     const struct fault_rule rule = {.operations = FAULT_LINK,
-                                    .at = 1,
+                                    .nth_call = 1,
                                     .status = VARVE_UNSUPPORTED,
                                     .hook = links_do_not_work,
                                     .context = &copying};
-    copy_fixture_init(f);
-    copy_fixture_fill(f, 50);
+    fixture_open_with_faults(f);
+    fixture_write_random_keys(f, 50);
     fault_env_set_rule(f->fault, &rule);
     ck_assert_int_eq(varve_checkpoint(f->db, COPY, &revision), VARVE_OK);
     ck_assert_uint_ne(copying.pinned, 0);
     ck_assert_int_eq(store_verify(f->env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
-    copy_expect(f->env, COPY, &copying.then, revision);
-    rig_expect_model(f->db, NULL, &f->model, true);
+    expect_usable_copy(f->env, COPY, &copying.then, revision);
+    rig_expect_model(f->db, &f->model);
 
     /* The copied segment has been recycled or removed: only live segments and spares remain. */
     const struct wal_set *wal = &f->db->wal;
     ck_assert_ptr_null(wal->pins.mu.first);
     uint64_t live = wal->next.id - atomic_load(&f->db->core.figures.first_live_segment) +
                     (wal->next.writer.file != NULL);
-    ck_assert_uint_eq(copy_count_files(f->env, RIG_STORE, ".wal"), live + wal->spares.mu.count);
+    ck_assert_uint_eq(rig_count_files(f->env, RIG_STORE, ".wal"), live + wal->spares.mu.count);
     model_deinit(&copying.then);
     fixture_deinit(f);
 }
@@ -118,8 +118,8 @@ TEST(test_removes_interrupted_copies)
     struct fixture f;
     struct staged_dir other = {0};
     const char *const foreign[] = {"/letters.partial", "/store.partial", "/friday"};
-    copy_fixture_init(&f);
-    copy_fixture_fill(&f, 10);
+    fixture_open_with_faults(&f);
+    fixture_write_random_keys(&f, 10);
     /* An interrupted copy after a restart: nobody holds its lock. */
     must_ok(staged_dir_begin(&other, f.env, "/monday", NULL));
     make_file(f.env, "/monday.partial/000007.sst");
@@ -140,14 +140,14 @@ TEST(test_removes_interrupted_copies)
     make_file(f.env, "/friday/" STAGED_DIR_MARKER);
 
     ck_assert_int_eq(varve_checkpoint(f.db, "/wednesday/", NULL), VARVE_OK);
-    ck_assert(!copy_exists(f.env, "/monday.partial"));
-    ck_assert(copy_exists(f.env, "/tuesday.partial/000007.sst"));
-    ck_assert(copy_exists(f.env, "/letters.partial/letter"));
-    ck_assert(copy_exists(f.env, "/store.partial/CURRENT"));
-    ck_assert(copy_exists(f.env, "/friday/" STAGED_DIR_MARKER));
-    ck_assert(!copy_exists(f.env, "/wednesday/" STAGED_DIR_MARKER));
+    ck_assert(!rig_path_exists(f.env, "/monday.partial"));
+    ck_assert(rig_path_exists(f.env, "/tuesday.partial/000007.sst"));
+    ck_assert(rig_path_exists(f.env, "/letters.partial/letter"));
+    ck_assert(rig_path_exists(f.env, "/store.partial/CURRENT"));
+    ck_assert(rig_path_exists(f.env, "/friday/" STAGED_DIR_MARKER));
+    ck_assert(!rig_path_exists(f.env, "/wednesday/" STAGED_DIR_MARKER));
     staged_dir_end(&other);
-    ck_assert(!copy_exists(f.env, "/tuesday.partial"));
+    ck_assert(!rig_path_exists(f.env, "/tuesday.partial"));
     fixture_deinit(&f);
 }
 
@@ -165,7 +165,7 @@ static void watch_copy(void *context)
     struct fixture *f = context;
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "*.sst",
-                                    .at = 2,
+                                    .nth_call = 2,
                                     .status = VARVE_OK,
                                     .hook = interrupt_copy,
                                     .context = f};
@@ -177,24 +177,24 @@ TEST(test_interrupt_within_a_file)
     static uint8_t value[5 << 20];
     struct fixture f;
     const struct fault_rule no_links = {.operations = FAULT_LINK,
-                                        .at = 1,
+                                        .nth_call = 1,
                                         .status = VARVE_UNSUPPORTED,
                                         .hook = watch_copy,
                                         .context = &f};
-    copy_fixture_init(&f);
+    fixture_open_with_faults(&f);
     db_abandon(f.db);
     f.options.max_value_bytes = sizeof value;
     f.db = rig_open(f.env, &f.options);
     ck_assert_int_eq(varve_put(f.db, varve_slice_str("key"), varve_slice_of(value, sizeof value),
                                VARVE_SYNC_OFF, NULL),
                      VARVE_OK);
-    ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
+    rig_flush(f.db);
     fault_env_set_rule(f.fault, &no_links);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_CANCELLED);
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.copies, 0);
     ck_assert_uint_gt(stats.copied_bytes, 1 << 20);
     ck_assert_uint_lt(stats.copied_bytes, 3 << 20);
-    ck_assert(!copy_exists(f.env, COPY ".partial"));
+    ck_assert(!rig_path_exists(f.env, COPY ".partial"));
     fixture_deinit(&f);
 }

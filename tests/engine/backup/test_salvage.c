@@ -38,17 +38,17 @@ TEST(salvage_loses_only_the_bad_sector)
     struct fixture f;
     struct varve_db *restored = NULL;
     char path[FILENAME_BYTES_MAX];
-    copy_fixture_init(&f);
-    copy_fixture_fill(&f, 2000);
-    must_ok(varve_compact(f.db, true));
+    fixture_open_with_faults(&f);
+    fixture_write_random_keys(&f, 2000);
+    rig_compact_fully(f.db);
     const struct version *version = f.db->versions.manifest.mu.state.version;
     struct table *table = version->levels[VARVE_LEVELS_MAX - 1].runs[0].tables[0];
     const size_t in_other_tables = f.model.count - table->meta.entry_count;
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
     struct fault_rule rule = {.operations = FAULT_READ,
                               .pattern = strrchr(path, '/') + 1,
-                              .at = 1,
-                              .for_good = true,
+                              .nth_call = 1,
+                              .is_permanent = true,
                               .status = VARVE_IO,
                               .offset = SSTABLE_HEADER_BYTES,
                               .end_offset = SSTABLE_HEADER_BYTES + 1};
@@ -71,9 +71,9 @@ TEST(salvage_loses_only_the_bad_sector)
     must_ok(varve_close(restored));
 
     /* A failure of the backup's disk fails the backup. The truncated table has to be copied. */
-    ck_assert(crash_env_cut_file(f.crash, path, table->meta.file_bytes / 2));
+    ck_assert(crash_env_truncate_file(f.crash, path, table->meta.file_bytes / 2));
     rule = (struct fault_rule){
-        .operations = FAULT_WRITE, .pattern = rule.pattern, .at = 1, .status = VARVE_IO};
+        .operations = FAULT_WRITE, .pattern = rule.pattern, .nth_call = 1, .status = VARVE_IO};
     fault_env_set_rule(f.fault, &rule);
     ck_assert_int_eq(varve_backup_create(f.db, "/third", VARVE_BACKUP_SALVAGE, NULL, NULL),
                      VARVE_IO);

@@ -12,14 +12,12 @@
 #include "replica.h"
 #include "suite.h"
 
-#define S(text) varve_slice_str(text)
-
 static struct varve_batch *batch; /* the next commit */
 
 /* With the default options, so that all stays in one segment. */
 static void set_up(struct fixture *f, size_t memory_budget_bytes)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_faults(f);
     varve_options_init(&f->options);
     if (memory_budget_bytes != 0) {
@@ -27,14 +25,14 @@ static void set_up(struct fixture *f, size_t memory_budget_bytes)
         f->options.memtable_bytes = memory_budget_bytes / 3;
         f->options.block_cache_bytes = 1 << 20;
     }
-    reopen(f);
+    fixture_open(f);
     must_ok(varve_batch_new(&batch));
 }
 
 static void tear_down(struct fixture *f)
 {
     varve_batch_free(batch);
-    fixture_finish(f);
+    fixture_close_and_deinit(f);
 }
 
 static void batch_write(struct fixture *f)
@@ -46,7 +44,8 @@ static void batch_write(struct fixture *f)
 static void sized_put(struct fixture *f, const char *key, size_t bytes)
 {
     void *value = must_calloc(1, bytes);
-    must_ok(varve_put(f->db, S(key), varve_slice_of(value, bytes), VARVE_SYNC_OFF, NULL));
+    must_ok(
+        varve_put(f->db, varve_slice_str(key), varve_slice_of(value, bytes), VARVE_SYNC_OFF, NULL));
     free(value);
 }
 
@@ -58,11 +57,12 @@ static void count(void *context)
 static struct varve_changes *follow(struct fixture *f, const char *start, const char *end,
                                     unsigned *wakes)
 {
-    const struct varve_changes_options options = {.interest = {.start = S(start),
-                                                               .end = S(end != NULL ? end : ""),
-                                                               .one_key = end == NULL,
-                                                               .wake = wakes != NULL ? count : NULL,
-                                                               .context = wakes}};
+    const struct varve_changes_options options = {
+        .interest = {.start = varve_slice_str(start),
+                     .end = varve_slice_str(end != NULL ? end : ""),
+                     .one_key = end == NULL,
+                     .wake = wakes != NULL ? count : NULL,
+                     .context = wakes}};
     struct varve_changes *changes = NULL;
     must_ok(varve_changes_open(f->db, &options, &changes));
     return changes;
@@ -110,12 +110,12 @@ TEST(changes_are_clipped_to_what_is_followed)
     struct varve_changes *all[] = {follow(&f, "", "", NULL), follow(&f, "b", "d", NULL),
                                    follow(&f, "b", NULL, NULL), follow(&f, "c", "", NULL),
                                    follow(&f, "d", "b", NULL)};
-    must_ok(varve_batch_put(batch, S("b"), S("undone")));
-    must_ok(varve_batch_delete_range(batch, S("a"), S("c")));
-    must_ok(varve_batch_put(batch, S("b1"), S("1")));
-    must_ok(varve_batch_put(batch, S("d"), S("")));
+    must_ok(varve_batch_put(batch, varve_slice_str("b"), varve_slice_str("undone")));
+    must_ok(varve_batch_delete_range(batch, varve_slice_str("a"), varve_slice_str("c")));
+    must_ok(varve_batch_put(batch, varve_slice_str("b1"), varve_slice_str("1")));
+    must_ok(varve_batch_put(batch, varve_slice_str("d"), varve_slice_str("")));
     batch_write(&f);
-    must_ok(varve_delete(f.db, S("c"), VARVE_SYNC_OFF, NULL));
+    must_ok(varve_delete(f.db, varve_slice_str("c"), VARVE_SYNC_OFF, NULL));
     must_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_OFF, NULL));
 
     expect_changes(all[0], false, "[a,c), +b1=1, +d=@2 -c@3 [,)@4 ");
@@ -135,7 +135,7 @@ TEST(bad_arguments_are_refused)
     static const char long_key[VARVE_KEY_BYTES_MAX + 2];
     const struct varve_interest bad[] = {
         {.one_key = true},
-        {.one_key = true, .start = S("a"), .end = S("b")},
+        {.one_key = true, .start = varve_slice_str("a"), .end = varve_slice_str("b")},
         {.one_key = true, .start = varve_slice_of(long_key, VARVE_KEY_BYTES_MAX + 1)},
         {.end = varve_slice_of(long_key, sizeof long_key)},
     };
@@ -201,9 +201,10 @@ TEST(a_failed_commit_is_not_shown)
     set_up(&f, 0);
     struct varve_changes *changes = follow(&f, "", "", NULL);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
-    fault_env_set_rule(f.fault,
-                       &(struct fault_rule){.operations = FAULT_SYNC, .at = 1, .status = VARVE_IO});
-    ck_status(varve_put(f.db, S("b"), S("2"), VARVE_SYNC_ON, NULL), VARVE_OUTCOME_UNKNOWN);
+    fault_env_set_rule(
+        f.fault, &(struct fault_rule){.operations = FAULT_SYNC, .nth_call = 1, .status = VARVE_IO});
+    ck_status(varve_put(f.db, varve_slice_str("b"), varve_slice_str("2"), VARVE_SYNC_ON, NULL),
+              VARVE_OUTCOME_UNKNOWN);
     expect_changes(changes, false, "+a=1@1 ");
     varve_changes_close(changes);
     varve_batch_free(batch);
@@ -325,7 +326,7 @@ TEST(a_failure_loses_nothing)
             sized_put(&f, "a", 1000);
         fault_env_set_rule(f.fault,
                            &(struct fault_rule){.operations = FAULT_OPEN | FAULT_READ | FAULT_SIZE,
-                                                .at = k / 2 + 1,
+                                                .nth_call = k / 2 + 1,
                                                 .status = failures[k % 2]});
         rig_run_jobs(f.db);
         ck_assert_uint_eq(wakes, 1);
@@ -334,7 +335,7 @@ TEST(a_failure_loses_nothing)
             ck_assert(status == VARVE_OK ? change.revision == ++revision
                                          : status == failures[k % 2]);
         ck_assert_uint_eq(revision, 100);
-        chosen = fault_env_chosen(f.fault);
+        chosen = fault_env_selected_calls(f.fault);
         ck_assert(chosen > 0 || k > 20);
         fault_env_set_rule(f.fault, NULL);
         varve_changes_close(changes);
@@ -391,7 +392,7 @@ static bool is_concerned(const struct varve_interest *i, struct varve_slice key,
 TEST(a_commit_wakes_exactly_the_watches_of_its_keys)
 {
     enum { WATCHERS = 300 };
-    struct prng prng = prng_make(budget_number("VARVE_SEED", 1));
+    struct prng prng = prng_make(number_from_environment("VARVE_SEED", 1));
     struct watcher *watchers = must_calloc(WATCHERS, sizeof *watchers);
     struct fixture f;
 
@@ -420,7 +421,7 @@ TEST(a_commit_wakes_exactly_the_watches_of_its_keys)
                 watcher_open(&f, &prng, it);
         }
         if (prng_chance(&prng, 2))
-            must_ok(varve_flush(f.db, true));
+            rig_flush(f.db);
     }
     const struct varve_stats stats = rig_stats(f.db);
     ck_assert(stats.changes_watches == WATCHERS && stats.changes_followers == 0);

@@ -28,9 +28,10 @@ static void segments_write(struct fixture *f, unsigned count)
 {
     struct model model = {0};
     for (unsigned i = 0; i < 10 * count; i++) {
-        must_ok(number_put(f, (unsigned)rig_stats(f->db).revision % 25, VARVE_SYNC_OFF, &model));
+        must_ok(
+            put_numbered_key(f, (unsigned)rig_stats(f->db).revision % 25, VARVE_SYNC_OFF, &model));
         if (i % 10 == 9)
-            must_ok(varve_flush(f->db, true));
+            rig_flush(f->db);
     }
     model_deinit(&model);
 }
@@ -38,8 +39,7 @@ static void segments_write(struct fixture *f, unsigned count)
 static void time_pass(struct fixture *f, uint64_t ms)
 {
     crash_env_pass_ms(f->crash, ms);
-    db_idle(f->db);
-    rig_run_jobs(f->db);
+    rig_run_idle_work(f->db);
 }
 
 static uint64_t oldest(struct fixture *f)
@@ -54,13 +54,13 @@ static uint64_t oldest(struct fixture *f)
 
 static bool has_segment(struct fixture *f, uint64_t id)
 {
-    return files_find(f, segment_path(id), "", NULL) > 0;
+    return count_files(f, wal_segment_path(id), "") > 0;
 }
 
 /* A store with three kept segments, and a replica that has followed nothing. */
 static void kept_init(struct fixture *f, struct replica *replica)
 {
-    fixture_init(f);
+    fixture_open_new_store(f);
     *replica = (struct replica){0};
     ck_ok(replica_attach(replica, f->db));
     replica_detach(replica);
@@ -70,7 +70,7 @@ static void kept_init(struct fixture *f, struct replica *replica)
 TEST(a_store_that_nobody_follows_keeps_nothing)
 {
     struct fixture f;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     segments_write(&f, 3);
     rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
     ck_assert(oldest(&f) == 30 && !has_segment(&f, 1) && !has_segment(&f, 3));
@@ -98,7 +98,7 @@ TEST(segments_are_kept_for_a_time_and_while_they_are_needed)
     ck_ok(replica_follow(&replica, 11));
     time_pass(&f, 1000);
     ck_assert(oldest(&f) == 10 && !has_segment(&f, 1) && has_segment(&f, 2));
-    replica_expect(&replica);
+    replica_catch_up_and_expect_equal(&replica);
     time_pass(&f, 1000);
     ck_assert_uint_eq(oldest(&f), 30); /* the last one is young */
     time_pass(&f, KEEP_MS);
@@ -107,15 +107,15 @@ TEST(segments_are_kept_for_a_time_and_while_they_are_needed)
     /* The feed stays in use after the last subscriber, and after an open in that time. */
     replica_detach(&replica);
     time_pass(&f, KEEP_MS - 1000);
-    shut(&f);
-    reopen(&f);
+    fixture_close(&f);
+    fixture_open(&f);
     time_pass(&f, KEEP_MS - 1000);
     segments_write(&f, 1);
     ck_assert_uint_eq(oldest(&f), 40);
     time_pass(&f, 2000);
     ck_assert(oldest(&f) == 50 && rig_stats(f.db).changes_kept_bytes == 0);
-    power_cut(&f, CRASH_CUT_NONE);
-    reopen(&f);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+    fixture_open(&f);
     segments_write(&f, 1);
     ck_assert(rig_stats(f.db).changes_kept_bytes == 0 && replica.resets == 0);
     replica_deinit(&replica);
@@ -128,13 +128,13 @@ TEST_LOOP(the_oldest_go_first_when_space_is_limited, 0, 2)
     struct replica replica = {0};
     const uint64_t limit = 200 << 10;
 
-    fixture_init(&f);
-    shut(&f);
+    fixture_open_new_store(&f);
+    fixture_close(&f);
     if (_i == 0)
         f.options.changes_keep_bytes = limit;
     else
         crash_env_set_capacity(f.crash, 9 * limit);
-    reopen(&f);
+    fixture_open(&f);
     ck_ok(replica_attach(&replica, f.db));
     for (int i = 0; i < 30; i++) {
         segments_write(&f, 1);
@@ -159,10 +159,10 @@ TEST(positions_survive_restarts_and_crashes)
             rig_put(f.db, "a", "1", VARVE_SYNC_ON);
         positions[i] = rig_stats(f.db).revision;
         if (i % 3 == 0)
-            shut(&f);
+            fixture_close(&f);
         else
-            power_cut(&f, CRASH_CUT_NONE);
-        reopen(&f);
+            fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+        fixture_open(&f);
         for (size_t j = 0; j <= i; j++)
             ck_ok(try_since(f.db, replica.history, positions[j]));
         if (i % 3 != 0) {
@@ -171,7 +171,7 @@ TEST(positions_survive_restarts_and_crashes)
         }
     }
     ck_ok(replica_attach(&replica, f.db));
-    replica_expect(&replica);
+    replica_catch_up_and_expect_equal(&replica);
     ck_assert(replica.commits == 33 && replica.resets == 0);
     replica_deinit(&replica);
     fixture_deinit(&f);
@@ -183,20 +183,20 @@ TEST(a_lost_commit_that_was_seen_changes_the_history)
     struct fixture f;
     struct replica behind = {0}, ahead = {0};
 
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     ck_ok(replica_attach(&behind, f.db));
     ck_ok(replica_attach(&ahead, f.db));
     rig_put(f.db, "a", "durable", VARVE_SYNC_ON);
     rig_put(f.db, "a", "lost", VARVE_SYNC_OFF);
-    replica_expect(&ahead);
+    replica_catch_up_and_expect_equal(&ahead);
     replica_detach(&behind);
     replica_detach(&ahead);
-    power_cut(&f, CRASH_CUT_NONE);
-    reopen(&f);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+    fixture_open(&f);
     rig_put(f.db, "b", "later", VARVE_SYNC_OFF);
     ck_status(replica_attach(&ahead, f.db), VARVE_HISTORY_CHANGED);
     ck_ok(replica_attach(&behind, f.db));
-    replica_expect(&behind);
+    replica_catch_up_and_expect_equal(&behind);
     replica_deinit(&behind);
     replica_deinit(&ahead);
     fixture_deinit(&f);
@@ -211,8 +211,7 @@ TEST(copies_omit_kept_segments)
     kept_init(&f, &replica);
     ck_ok(varve_checkpoint(f.db, "/copy", NULL));
     ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
-    ck_assert(files_find(&f, "/copy/000003.wal", "", NULL) +
-                  files_find(&f, "/backup/000003.wal", "", NULL) ==
+    ck_assert(count_files(&f, "/copy/000003.wal", "") + count_files(&f, "/backup/000003.wal", "") ==
               0);
     ck_ok(db_open("/copy", &f.options, f.env, true, &copy, NULL));
     ck_assert_uint_eq(rig_stats(copy).changes_kept_bytes, 0);
@@ -227,7 +226,7 @@ TEST(copies_omit_kept_segments)
 static void note_count(void *context, const struct varve_error *found, bool is_damage)
 {
     ck_assert(!is_damage && found->status == VARVE_CORRUPT);
-    ck_assert_str_eq(found->path, segment_path(2));
+    ck_assert_str_eq(found->path, wal_segment_path(2));
     ++*(unsigned *)context;
 }
 
@@ -236,12 +235,14 @@ enum harm { HARM_REMOVED, HARM_HEADER, HARM_FRAME, HARM_CUT, HARMS };
 static void segment_harm(struct fixture *f, enum harm harm)
 {
     if (harm == HARM_REMOVED)
-        must_ok(env_remove(f->env, segment_path(2)));
+        must_ok(env_remove(f->env, wal_segment_path(2)));
     else if (harm == HARM_CUT)
-        must(crash_env_cut_file(f->crash, segment_path(2), frame_find(f, 2, 5).offset));
+        must(
+            crash_env_truncate_file(f->crash, wal_segment_path(2), find_wal_frame(f, 2, 5).offset));
     else
-        must(crash_env_flip_byte(f->crash, segment_path(2),
-                                 harm == HARM_HEADER ? 20 : frame_find(f, 2, 5).offset + 100, 1));
+        must(crash_env_flip_byte(f->crash, wal_segment_path(2),
+                                 harm == HARM_HEADER ? 20 : find_wal_frame(f, 2, 5).offset + 100,
+                                 1));
 }
 
 /* The second half of the cases does the harm while the store is closed. */
@@ -254,14 +255,14 @@ TEST_LOOP(a_damaged_kept_segment_ends_the_history, 0, 2 * HARMS)
 
     kept_init(&f, &replica);
     if (_i >= HARMS)
-        shut(&f);
+        fixture_close(&f);
     segment_harm(&f, _i % HARMS);
     if (_i >= HARMS) {
         ck_ok(store_verify(f.env, RIG_STORE, note_count, &notes, &report, NULL));
         ck_assert(notes == (_i % HARMS != HARM_REMOVED) && report.kept_segments == 1 + notes &&
                   report.unfinished == 0);
         f.options.recovery_mode = VARVE_RECOVERY_STRICT;
-        reopen(&f);
+        fixture_open(&f);
     }
     if (replica_attach(&replica, f.db) == VARVE_OK)
         ck_status(replica_follow(&replica, UINT64_MAX), VARVE_HISTORY_GONE);
@@ -269,8 +270,8 @@ TEST_LOOP(a_damaged_kept_segment_ends_the_history, 0, 2 * HARMS)
     ck_assert(oldest(&f) == 20 && !has_segment(&f, 1) && !has_segment(&f, 2));
     ck_assert_int_eq(rig_stats(f.db).state, VARVE_STATE_OK);
     replica_deinit(&replica);
-    shut(&f);
-    reopen(&f);
+    fixture_close(&f);
+    fixture_open(&f);
     ck_assert_uint_eq(oldest(&f), 20);
     fixture_deinit(&f);
 }
@@ -285,11 +286,11 @@ TEST_LOOP(a_loss_of_data_begins_a_new_history, 0, 2)
     kept_init(&f, &replica);
     for (int i = 0; i < 3; i++)
         rig_put(f.db, "a", "1", VARVE_SYNC_ON);
-    die(&f);
-    frame_damage(&f, 4, 1);
+    fixture_kill(&f);
+    damage_wal_frame(&f, 4, 1);
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .stop_at_damage = _i == 1};
     ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
-    reopen(&f);
+    fixture_open(&f);
     ck_assert(!has_segment(&f, 3));
     ck_status(try_since(f.db, 0, 31), VARVE_HISTORY_GONE);
     ck_status(replica_attach(&replica, f.db), VARVE_HISTORY_CHANGED);
@@ -310,14 +311,14 @@ TEST_LOOP(kept_segments_go_before_a_write_is_refused, 0, 2)
     segments_write(&f, 40);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     if (_i == 1)
-        die(&f);
+        fixture_kill(&f);
     crash_env_set_capacity(f.crash, capacity - crash_env_free_bytes(f.crash));
     if (_i == 1) {
-        reopen(&f);
+        fixture_open(&f);
         time_pass(&f, 1000);
     }
     for (unsigned i = 0; i < 100; i++)
-        ck_ok(number_put(&f, i, VARVE_SYNC_ON, &model));
+        ck_ok(put_numbered_key(&f, i, VARVE_SYNC_ON, &model));
     ck_assert_uint_ge(oldest(&f), 400);
     ck_status(replica_attach(&replica, f.db), VARVE_HISTORY_GONE);
     model_deinit(&model);
@@ -333,7 +334,7 @@ static void reopen_without_space(struct fixture *f)
     must(removed == VARVE_OK || removed == VARVE_NOT_FOUND);
     crash_env_set_capacity(f->crash, capacity);
     crash_env_set_capacity(f->crash, capacity - crash_env_free_bytes(f->crash));
-    reopen(f);
+    fixture_open(f);
     ck_assert_int_eq(rig_stats(f->db).state, VARVE_STATE_NO_SPACE);
 }
 
@@ -346,19 +347,19 @@ TEST_LOOP(an_open_on_a_full_disk_shows_only_what_the_next_one_keeps, 0, 16)
     struct fixture f;
     struct replica replica = {0};
 
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     ck_ok(replica_attach(&replica, f.db));
     rig_put(f.db, "a", "durable", VARVE_SYNC_ON);
     rig_put(f.db, "a", "lost", VARVE_SYNC_OFF);
     const uint64_t lost = rig_stats(f.db).revision;
     replica_detach(&replica);
-    power_cut(&f, CRASH_CUT_NONE);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
 
     fixture_add_clock(&f);
     reopen_without_space(&f);
     ck_status(try_since(f.db, 0, lost), VARVE_HISTORY_CHANGED);
     ck_ok(replica_attach(&replica, f.db));
-    replica_expect(&replica);
+    replica_catch_up_and_expect_equal(&replica);
     if (_i / 2 > 0) {
         crash_env_set_capacity(f.crash, 0);
         clock_us += 60000000;
@@ -371,16 +372,16 @@ TEST_LOOP(an_open_on_a_full_disk_shows_only_what_the_next_one_keeps, 0, 16)
         rig_put(f.db, "b", "first", VARVE_SYNC_ON);
         ck_assert_uint_gt(rig_stats(f.db).revision, (uint64_t)1 << 32);
     }
-    replica_expect(&replica);
+    replica_catch_up_and_expect_equal(&replica);
     replica_detach(&replica);
 
     const uint64_t shown = rig_stats(f.db).revision;
     if (_i % 2 == 0)
-        shut(&f);
+        fixture_close(&f);
     else
-        power_cut(&f, CRASH_CUT_NONE);
+        fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
     crash_env_set_capacity(f.crash, 0);
-    reopen(&f);
+    fixture_open(&f);
     ck_assert_uint_ge(rig_stats(f.db).revision, shown);
     rig_put(f.db, "c", "next", VARVE_SYNC_ON);
     ck_assert_uint_gt(rig_stats(f.db).revision, (uint64_t)1 << 32);
@@ -396,13 +397,13 @@ TEST(a_position_just_before_a_skip_needs_no_segment)
     struct fixture f;
     struct replica replica = {0};
 
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
-    die(&f);
+    fixture_kill(&f);
     f.options.changes_keep_bytes = 1;
     reopen_without_space(&f);
     ck_ok(replica_attach(&replica, f.db));
-    replica_expect(&replica);
+    replica_catch_up_and_expect_equal(&replica);
     replica_detach(&replica);
 
     crash_env_set_capacity(f.crash, 0);
@@ -410,7 +411,7 @@ TEST(a_position_just_before_a_skip_needs_no_segment)
     rig_run_jobs(f.db);
     ck_assert(!has_segment(&f, 1));
     ck_ok(replica_attach(&replica, f.db));
-    replica_expect(&replica);
+    replica_catch_up_and_expect_equal(&replica);
     ck_status(try_since(f.db, 0, 2), VARVE_HISTORY_GONE);
     replica_deinit(&replica);
     fixture_deinit(&f);
@@ -425,30 +426,30 @@ TEST(a_replica_stays_in_step_on_a_full_disk)
     struct model model = {0};
     unsigned number = 0, full_opens = 0;
 
-    disk_init(&f, VARVE_COMPACTION_TIERED);
+    fixture_open_on_small_disk(&f, VARVE_COMPACTION_TIERED);
     ck_ok(replica_attach(&slow, f.db));
     for (int round = 0; round < 4; round++) {
         (void)replica_attach(&quick, f.db);
         enum varve_status status = VARVE_OK;
-        for (; status == VARVE_OK; replica_expect(&quick))
-            status = number_put(&f, number++, VARVE_SYNC_ON, &model);
+        for (; status == VARVE_OK; replica_catch_up_and_expect_equal(&quick))
+            status = put_numbered_key(&f, number++, VARVE_SYNC_ON, &model);
         ck_status(status, VARVE_NO_SPACE);
         ck_assert_uint_eq(rig_stats(f.db).changes_kept_bytes, 0);
         replica_detach(&quick);
         replica_detach(&slow);
-        die(&f);
+        fixture_kill(&f);
         crash_env_set_capacity(f.crash, DISK_BYTES - crash_env_free_bytes(f.crash));
-        reopen(&f);
+        fixture_open(&f);
         full_opens += rig_stats(f.db).state == VARVE_STATE_NO_SPACE;
         ck_ok(replica_attach(&quick, f.db));
-        replica_expect(&quick);
+        replica_catch_up_and_expect_equal(&quick);
         (void)replica_attach(&slow, f.db);
-        replica_expect(&slow);
+        replica_catch_up_and_expect_equal(&slow);
         crash_env_set_capacity(f.crash, DISK_BYTES);
         ck_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_ON, &model));
-        replica_expect(&quick);
+        replica_catch_up_and_expect_equal(&quick);
         for (int i = 0; i < 10; i++)
-            settle(&f);
+            idle_for_four_seconds(&f);
         replica_detach(&quick);
     }
     ck_assert(quick.resets == 0 && slow.resets > 0 && full_opens > 0 && number > 1000);

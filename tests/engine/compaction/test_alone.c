@@ -68,7 +68,7 @@ static void parts_deinit(struct parts *p)
     removal_deinit(&p->removal);
     memory_budget_deinit(&p->core.memory);
     core_deinit(&p->core);
-    ck_assert_uint_eq(crash_env_handles(p->crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(p->crash), 0);
     crash_env_free(p->crash);
 }
 

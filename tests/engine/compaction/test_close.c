@@ -12,11 +12,11 @@
 /* Opens an empty store whose level 0 is due for a compaction at three runs. */
 static void open_new_store(struct fixture *f)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_clock(f);
     f->options.level0_trigger = 3;
     f->options.compression_bottom = VARVE_COMPRESSION_NONE;
-    reopen(f);
+    fixture_open(f);
 }
 
 /* Writes the same keys each time, so that all runs overlap. They fit into one memtable. */
@@ -34,8 +34,8 @@ static void kill_until_level0_is_due(struct fixture *f)
 {
     for (unsigned run = 0; run < 3; run++) {
         put_all_keys(f);
-        die(f);
-        reopen(f);
+        fixture_kill(f);
+        fixture_open(f);
     }
     ck_assert_uint_eq(rig_stats(f->db).levels[0].runs, 3);
 }
@@ -43,8 +43,8 @@ static void kill_until_level0_is_due(struct fixture *f)
 /* Closes the store, and returns the statistics of what that has left. */
 static struct varve_stats close_and_reopen(struct fixture *f)
 {
-    shut(f);
-    reopen(f);
+    fixture_close(f);
+    fixture_open(f);
     return rig_stats(f->db);
 }
 
@@ -58,7 +58,7 @@ TEST(close_finishes_the_compaction_that_was_due_at_the_open)
     const struct varve_stats left = close_and_reopen(&f);
 
     ck_assert_uint_eq(left.levels[0].runs, 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(close_does_not_wait_in_a_program_that_has_only_read)
@@ -70,14 +70,14 @@ TEST(close_does_not_wait_in_a_program_that_has_only_read)
     const struct varve_stats left = close_and_reopen(&f);
 
     ck_assert_uint_eq(left.levels[0].runs, 3);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(close_does_not_wait_once_the_store_has_caught_up)
 {
     struct fixture f;
     open_new_store(&f);
-    seconds_pass(&f, 1); /* it has nothing to do, and its first sample confirms that */
+    fixture_pass_seconds(&f, 1); /* it has nothing to do, and its first sample confirms that */
     for (unsigned run = 0; run < 2; run++) {
         put_all_keys(&f);
         must_ok(varve_flush(f.db, /* wait */ true));
@@ -87,7 +87,7 @@ TEST(close_does_not_wait_once_the_store_has_caught_up)
     const struct varve_stats left = close_and_reopen(&f);
 
     ck_assert_uint_eq(left.levels[0].runs, 3);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A sample reads blocks of all tables, which would make each close of a large store slow. */
@@ -95,17 +95,17 @@ TEST(close_after_a_small_write_reads_no_table_if_no_compaction_is_due)
 {
     const struct fault_rule reads = {.operations = FAULT_READ, .pattern = "*.sst"};
     struct fixture f;
-    fixture_prepare(&f, 1);
+    fixture_prepare(&f);
     fixture_add_faults(&f);
-    reopen(&f);
+    fixture_open(&f);
     put_all_keys(&f);
     (void)close_and_reopen(&f);
     rig_put(f.db, "new", "value", VARVE_SYNC_OFF);
     fault_env_set_rule(f.fault, &reads);
 
-    shut(&f);
+    fixture_close(&f);
 
-    ck_assert_uint_eq(fault_env_matched(f.fault), 0);
+    ck_assert_uint_eq(fault_env_matched_calls(f.fault), 0);
     fixture_deinit(&f);
 }
 
@@ -119,7 +119,7 @@ TEST(close_does_not_wait_for_a_manual_compaction)
     const struct varve_stats left = close_and_reopen(&f);
 
     ck_assert_uint_eq(left.levels[0].runs, 1);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A monotonic clock on which everything is slow: each reading takes three seconds. */
@@ -140,7 +140,7 @@ TEST(close_after_an_interrupt_stops_waiting_after_two_seconds)
     const struct varve_stats left = close_and_reopen(&f);
 
     ck_assert_uint_eq(left.levels[0].runs, 4); /* the flush has added one */
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A flush converts only small ranges to tombstones in a table. Here it writes no table, so no
@@ -155,7 +155,8 @@ TEST(close_frees_the_space_of_a_deleted_range)
     f.options.memtable_entries = 2 * COUNT;
     (void)close_and_reopen(&f);
     rig_put(f.db, "z", "stays", VARVE_SYNC_OFF);
-    rig_flush_letter(f.db, 'a', COUNT, /* step */ 1, /* value_bytes */ 20);
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'a', .count = COUNT, .step = 1, .value_bytes = 20});
     must_ok(varve_compact(f.db, /* wait */ true));
     const uint64_t all_bytes = close_and_reopen(&f).table_bytes;
 
@@ -163,7 +164,7 @@ TEST(close_frees_the_space_of_a_deleted_range)
     const struct varve_stats left = close_and_reopen(&f);
 
     ck_assert_uint_lt(left.table_bytes, all_bytes / 100);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Ends the housekeeping of a store with threads. Returns true if that has already started a sample
@@ -182,18 +183,18 @@ static bool stop_sampling(struct varve_db *db)
 TEST(close_with_threads_leaves_no_compaction_due)
 {
     struct fixture f;
-    fixture_prepare(&f, 1);
+    fixture_prepare(&f);
     f.options.level0_trigger = 3;
 
     for (unsigned program = 0; program < 100; program++) {
         must_ok(db_open(RIG_STORE, &f.options, f.env, /* stepped */ false, &f.db, NULL));
         rig_put(f.db, "key", "value", VARVE_SYNC_OFF);
         const bool may_have_caught_up = stop_sampling(f.db);
-        shut(&f);
+        fixture_close(&f);
 
-        reopen(&f);
+        fixture_open(&f);
         ck_assert(may_have_caught_up || rig_stats(f.db).levels[0].runs < 3);
-        shut(&f);
+        fixture_close(&f);
     }
     fixture_deinit(&f);
 }
@@ -217,5 +218,5 @@ TEST(short_lived_programs_free_the_space_of_deleted_keys)
     }
 
     ck_assert_uint_lt(left.table_bytes, all_bytes / 4); /* a tenth is live */
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }

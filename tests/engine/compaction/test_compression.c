@@ -16,15 +16,10 @@
 
 static void set_up(struct fixture *f)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_clock(f);
     f->options.level0_trigger = 2;
     f->options.memtable_bytes = 1 << 20;
-}
-
-static void work(struct fixture *f)
-{
-    rig_run_jobs(f->db);
 }
 
 static double filter_bits(struct fixture *f, const struct manifest_table *meta)
@@ -75,16 +70,18 @@ TEST_LOOP(compression_and_filters_by_level, 0, 2)
     set_up(&f);
     f.options.compression = _i == 0 ? VARVE_COMPRESSION_NONE : VARVE_COMPRESSION_LZ4;
     f.options.compression_bottom = _i == 0 ? VARVE_COMPRESSION_LZ4 : VARVE_COMPRESSION_ZSTD;
-    reopen(&f);
-    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
+    fixture_open(&f);
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'a', .count = KEYS, .step = 1, .value_bytes = 200});
     expect_form(&f, 0, _i == 0 ? COMPRESSION_NONE : COMPRESSION_LZ4, 14);
-    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
-    work(&f);
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'a', .count = KEYS, .step = 1, .value_bytes = 200});
+    rig_run_jobs(f.db);
     expect_form(&f, LAST, _i == 0 ? COMPRESSION_LZ4 : COMPRESSION_ZSTD, 10);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    reopen(&f);
+    fixture_open(&f);
     expect_form(&f, LAST, _i == 0 ? COMPRESSION_LZ4 : COMPRESSION_ZSTD, 10);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* The runs of an append-only log overlap nothing, and its store may never be idle. */
@@ -92,12 +89,14 @@ TEST(sorted_runs_get_the_compression_of_the_last_level)
 {
     struct fixture f;
     set_up(&f);
-    reopen(&f);
-    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
-    rig_flush_letter(f.db, 'b', KEYS, 1, 200);
-    work(&f);
+    fixture_open(&f);
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'a', .count = KEYS, .step = 1, .value_bytes = 200});
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'b', .count = KEYS, .step = 1, .value_bytes = 200});
+    rig_run_jobs(f.db);
     expect_form(&f, LAST, COMPRESSION_LZ4, 10);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(flushes_compress_by_default)
@@ -105,10 +104,11 @@ TEST(flushes_compress_by_default)
     struct fixture f;
     set_up(&f);
     varve_options_init(&f.options);
-    reopen(&f);
-    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
+    fixture_open(&f);
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'a', .count = KEYS, .step = 1, .value_bytes = 200});
     expect_form(&f, 0, COMPRESSION_LZ4, 14);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(moved_tables_of_the_same_form_stay)
@@ -116,16 +116,17 @@ TEST(moved_tables_of_the_same_form_stay)
     struct fixture f;
     set_up(&f);
     f.options.compression_bottom = VARVE_COMPRESSION_NONE;
-    reopen(&f);
-    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
-    rig_flush_letter(f.db, 'b', KEYS, 1, 200);
-    work(&f);
+    fixture_open(&f);
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'a', .count = KEYS, .step = 1, .value_bytes = 200});
+    rig_put_and_flush(
+        f.db, (struct rig_keys){.letter = 'b', .count = KEYS, .step = 1, .value_bytes = 200});
+    rig_run_jobs(f.db);
     clock_us += IDLE_US;
-    db_idle(f.db);
-    work(&f);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_run_idle_work(f.db);
+    rig_compact_fully(f.db);
     /* The tables keep level 0's larger filters: extra filter bits are no reason for a rewrite. */
     expect_form(&f, LAST, COMPRESSION_NONE, 14);
     ck_assert_uint_eq(compactions_of(&f), 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }

@@ -38,14 +38,14 @@ static void log_count(void *context, enum varve_log_level level, const char *lin
 static void world_init(struct world *f, uint64_t seed, enum varve_compaction style)
 {
     *f = (struct world){0};
-    fixture_prepare(&f->store, seed);
+    fixture_prepare_with_seed(&f->store, seed);
     fixture_add_faults(&f->store);
     f->store.options.compaction = style;
     f->store.options.level0_stop = 6;
     f->store.options.level_multiplier = 3;
     f->store.options.log = log_count;
     f->store.options.log_context = f;
-    reopen(&f->store);
+    fixture_open(&f->store);
 }
 
 static void world_deinit(struct world *f)
@@ -81,7 +81,7 @@ static void write_and_flush(struct world *f, unsigned writes)
         ck_assert_int_eq(varve_put(f->store.db, key, bytes, VARVE_SYNC_OFF, &revision), VARVE_OK);
         model_put(&f->store.model, key, bytes, revision);
     }
-    ck_assert_int_eq(varve_flush(f->store.db, true), VARVE_OK);
+    rig_flush(f->store.db);
 }
 
 /* Checks the value of a key. Returns false if the key is damaged. */
@@ -150,7 +150,7 @@ static unsigned expect_reads(struct world *f)
     struct model scanned = {0};
     enum varve_status status = rig_try_read(f->store.db, NULL, &scanned);
     ck_assert(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_IO);
-    ck_assert(status != VARVE_OK || model_equal(&scanned, &f->store.model, true));
+    ck_assert(status != VARVE_OK || model_equal(&scanned, &f->store.model));
     for (size_t i = 0; i < scanned.count; i++)
         ck_assert_int_eq(
             varve_slice_compare(scanned.entries[i]->key, f->store.model.entries[i]->key), 0);
@@ -261,24 +261,22 @@ static bool live_with_damage(uint64_t seed, enum varve_compaction style)
     return found;
 }
 
-static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
-
-SERIAL_TEST_LOOP(test_any_damage, 0, 2)
+SERIAL_TEST_EACH(test_any_damage, style, compaction_styles)
 {
-    uint64_t seed = budget_number("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
+    uint64_t seed = number_from_environment("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
     unsigned found = 0;
     for (uint64_t i = 0; i < count; i++)
-        found += live_with_damage(seed + i, styles[_i]);
+        found += live_with_damage(seed + i, style->compaction);
     printf("%u of %" PRIu64 " stores had damage that a compaction found\n", found, count);
     ck_assert_uint_gt(found, count / 4);
 }
 
 /* One block is damaged: its keys cannot be read, all others can. */
-SERIAL_TEST_LOOP(test_one_block, 0, 2)
+SERIAL_TEST_EACH(test_one_block, style, compaction_styles)
 {
     struct world f;
     char path[FILENAME_BYTES_MAX];
-    world_init(&f, 1, styles[_i]);
+    world_init(&f, 1, style->compaction);
     fill(&f);
     const struct table *table = pick_table(&f, true);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
@@ -303,14 +301,13 @@ static void remove_tables(struct world *f)
  * Table files are deleted from under an open store. The store rewrites them from its open
  * descriptors, at the latest when it closes.
  */
-SERIAL_TEST_LOOP(test_removed_tables, 0, 2)
+SERIAL_TEST_EACH(test_removed_tables, style, compaction_styles)
 {
     struct world f;
-    world_init(&f, 1, styles[_i]);
+    world_init(&f, 1, style->compaction);
     fill(&f);
     remove_tables(&f);
-    db_idle(f.store.db);
-    rig_run_jobs(f.store.db);
+    rig_run_idle_work(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert(try_reopen(&f));
     write_and_flush(&f, 20);
@@ -329,7 +326,7 @@ static void find_by_reading(enum varve_compaction style, bool scans)
     struct model scanned = {0};
     world_init(&f, 1, style);
     fill(&f);
-    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
+    rig_compact_fully(f.store.db);
     rig_run_jobs(f.store.db);
     const struct table *table = pick_table(&f, false);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
@@ -348,20 +345,20 @@ static void find_by_reading(enum varve_compaction style, bool scans)
     world_deinit(&f);
 }
 
-SERIAL_TEST_LOOP(test_found_by_reads, 0, 2)
+SERIAL_TEST_EACH(test_found_by_reads, style, compaction_styles)
 {
-    find_by_reading(styles[_i], false);
-    find_by_reading(styles[_i], true);
+    find_by_reading(style->compaction, false);
+    find_by_reading(style->compaction, true);
 }
 
 /* The filter is damaged: nothing is lost, and the next compaction makes a new one. */
-SERIAL_TEST_LOOP(test_filter, 0, 2)
+SERIAL_TEST_EACH(test_filter, style, compaction_styles)
 {
     struct world f;
     char path[FILENAME_BYTES_MAX];
     struct sstable_footer footer = {0};
     struct env_file *file = NULL;
-    world_init(&f, 1, styles[_i]);
+    world_init(&f, 1, style->compaction);
     fill(&f);
     const struct table *table = pick_table(&f, true);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
@@ -371,31 +368,34 @@ SERIAL_TEST_LOOP(test_filter, 0, 2)
     must_ok(env_file_close(file));
     ck_assert(crash_env_flip_byte(f.store.crash, path, footer.filter.offset + 3, 1));
     ck_assert_uint_eq(expect_reads(&f), 0);
-    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
+    rig_compact_fully(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert_uint_eq(expect_reads(&f), 0);
     world_deinit(&f);
 }
 
 /* Reads of a table fail for a while, and then succeed again. */
-SERIAL_TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
+SERIAL_TEST_EACH(test_reads_that_fail_for_a_while, style, compaction_styles)
 {
     struct world f;
     char name[32];
-    world_init(&f, 1, styles[_i]);
+    world_init(&f, 1, style->compaction);
     fill(&f);
     struct table *table =
         f.store.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
     snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
-    const struct fault_rule rule = {
-        .operations = FAULT_READ, .pattern = name, .at = 1, .for_good = true, .status = VARVE_IO};
+    const struct fault_rule rule = {.operations = FAULT_READ,
+                                    .pattern = name,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
+                                    .status = VARVE_IO};
     fault_env_set_rule(f.store.fault, &rule);
     ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_IO);
     ck_assert_uint_eq(f.unreadable, 1);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert_int_eq(core_state(&f.store.db->core), VARVE_STATE_OK);
     fault_env_set_rule(f.store.fault, NULL);
-    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
+    rig_compact_fully(f.store.db);
     ck_assert_uint_eq(expect_reads(&f), 0);
 
     /*
@@ -416,7 +416,7 @@ SERIAL_TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
     ck_assert_uint_eq(quarantined_count(&f), 1);
 
     /* Now the table is readable again, and a manual compaction detects that. */
-    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
+    rig_compact_fully(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert_uint_eq(expect_reads(&f), 0);
     flush_many_times(&f);
@@ -434,7 +434,7 @@ SERIAL_TEST_LOOP(test_file_put_back_by_rename, 0, 2)
     char path[FILENAME_BYTES_MAX];
     world_init(&f, 1, VARVE_COMPACTION_TIERED);
     fill(&f);
-    ck_ok(varve_compact(f.store.db, true));
+    rig_compact_fully(f.store.db);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, false)->meta.file_id));
     must_ok(env_read_file(crash_env_env(f.store.crash), path, 1 << 20, &good));
     ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
@@ -445,12 +445,12 @@ SERIAL_TEST_LOOP(test_file_put_back_by_rename, 0, 2)
 
     must_ok(env_replace_file(crash_env_env(f.store.crash), RIG_STORE, path, buf_slice(&good)));
     if (is_quarantined)
-        ck_ok(varve_compact(f.store.db, true));
+        rig_compact_fully(f.store.db);
     rig_run_jobs(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert_uint_eq(expect_reads(&f), 0);
     flush_many_times(&f);
-    ck_ok(varve_compact(f.store.db, true));
+    rig_compact_fully(f.store.db);
     buf_deinit(&good);
     world_deinit(&f);
 }
@@ -470,7 +470,7 @@ static uint64_t newer_table_damage(struct world *f, enum harm harm)
     char path[FILENAME_BYTES_MAX], text[16];
     for (unsigned k = 0; k < 300; k++)
         rig_put(f->store.db, (const char *)key_of(k, text).data, "old", VARVE_SYNC_OFF);
-    ck_ok(varve_compact(f->store.db, true));
+    rig_compact_fully(f->store.db);
     for (unsigned k = 0; k < 300; k++) {
         uint64_t revision = 0;
         const struct varve_slice key = key_of(k, text), value = varve_slice_str("new value");
@@ -479,7 +479,7 @@ static uint64_t newer_table_damage(struct world *f, enum harm harm)
         if (k % 2 == 0)
             model_put(&f->store.model, key, value, revision);
     }
-    ck_ok(varve_flush(f->store.db, true));
+    rig_flush(f->store.db);
     const struct table *table = pick_table(f, true);
     const uint64_t id = table->meta.file_id;
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, id));
@@ -530,11 +530,11 @@ SERIAL_TEST_LOOP(test_discarding, 0, HARMS)
         if (is_lost[k])
             (void)model_delete(&f.store.model, key_of(k, text));
     }
-    rig_expect_model(f.store.db, NULL, &f.store.model, true);
+    rig_expect_model(f.store.db, &f.store.model);
     ck_ok(varve_backup_create(f.store.db, "/backup", 0, NULL, NULL));
     ck_assert(try_reopen(&f));
-    ck_ok(varve_compact(f.store.db, true));
-    rig_expect_model(f.store.db, NULL, &f.store.model, true);
+    rig_compact_fully(f.store.db);
+    rig_expect_model(f.store.db, &f.store.model);
     buf_deinit(&report);
     world_deinit(&f);
 }
@@ -551,15 +551,15 @@ SERIAL_TEST(test_discarding_a_key_that_spans_blocks)
     must_ok(varve_snapshot_acquire(f.store.db, &f.snapshot));
     rig_put(f.store.db, "key", value + 1, VARVE_SYNC_OFF);
     rig_put(f.store.db, "later", "value", VARVE_SYNC_OFF);
-    ck_ok(varve_flush(f.store.db, true));
+    rig_flush(f.store.db);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, true)->meta.file_id));
     ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     ck_status(varve_get(f.store.db, varve_slice_str("key"), NULL, &(struct varve_value){0}),
               VARVE_CORRUPT);
     rig_run_jobs(f.store.db);
     ck_ok(varve_discard_damaged(f.store.db, true, NULL, NULL));
-    rig_expect(f.store.db, "key", NULL);
-    rig_expect(f.store.db, "later", "value");
+    rig_expect_absent(f.store.db, "key");
+    rig_expect_value(f.store.db, "later", "value");
     world_deinit(&f);
 }
 
@@ -574,9 +574,10 @@ SERIAL_TEST(test_power_cut_while_discarding)
         char path[FILENAME_BYTES_MAX];
         world_init(&f, k, VARVE_COMPACTION_TIERED);
         const uint64_t id = newer_table_damage(&f, HARM_BLOCK);
-        crash_env_set_cut_after(f.store.crash, crash_env_operations(f.store.crash) + k);
+        crash_env_cut_power_after(f.store.crash, crash_env_operations(f.store.crash) + k);
         status = varve_discard_damaged(f.store.db, true, loss_sum, &lost);
-        struct crash_env *image = crash_env_cut(f.store.crash, k, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(f.store.crash, k, CRASH_LOSE_SOME_UNSYNCED);
         struct varve_db *db = rig_open(crash_env_env(image), &f.store.options);
         snprintf(path, sizeof path, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", id);
         ck_assert(rig_stats(db).tables_damaged == 0 || status != VARVE_OK);
@@ -598,27 +599,27 @@ SERIAL_TEST(test_power_cut_while_discarding)
  * Fails each open of an input or output table during a compaction, one at a time. The inputs are
  * kept, and the next compaction succeeds without duplicate entries.
  */
-SERIAL_TEST_LOOP(test_opens_that_fail, 0, 2)
+SERIAL_TEST_EACH(test_opens_that_fail, style, compaction_styles)
 {
     static const enum varve_status failures[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};
     struct world f;
-    struct fault_rule rule = {.operations = FAULT_OPEN, .pattern = "*.sst", .at = 1};
-    world_init(&f, 1, styles[_i]);
+    struct fault_rule rule = {.operations = FAULT_OPEN, .pattern = "*.sst", .nth_call = 1};
+    world_init(&f, 1, style->compaction);
     for (size_t i = 0; i < sizeof failures / sizeof failures[0]; i++) {
         rule.status = failures[i];
-        rule.at = 1;
-        for (bool failed = true; failed; rule.at++) {
+        rule.nth_call = 1;
+        for (bool failed = true; failed; rule.nth_call++) {
             write_and_flush(&f, 30);
             write_and_flush(&f, 30);
             fault_env_set_rule(f.store.fault, &rule);
             enum varve_status status = varve_compact(f.store.db, true);
-            failed = fault_env_chosen(f.store.fault) > 0;
+            failed = fault_env_selected_calls(f.store.fault) > 0;
             ck_assert(status == VARVE_OK || failed);
             fault_env_set_rule(f.store.fault, NULL);
-            ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
+            rig_compact_fully(f.store.db);
             ck_assert_uint_eq(expect_reads(&f), 0);
         }
-        ck_assert_uint_gt(rule.at, 3);
+        ck_assert_uint_gt(rule.nth_call, 3);
     }
     world_deinit(&f);
 }
@@ -635,7 +636,7 @@ static void make_small_store(const struct tmpdir *dir, const char *name, const c
     must_ok(varve_open(tmpdir_path(dir, name), NULL, &db, NULL));
     for (unsigned i = 0; i < commits; i++)
         rig_put(db, "key", value, VARVE_SYNC_OFF);
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
     struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
     const struct table *table = read_state->version->levels[0].runs[0].tables[0];
     must_ok(filename_path(ret_path, tmpdir_path(dir, name), FILE_TABLE, table->meta.file_id));
@@ -750,7 +751,7 @@ TEST_LOOP(test_damage_under_load, 0, 4)
     struct varve_db *db = NULL;
     tmpdir_make(&dir);
     rig_options(&options);
-    options.compaction = styles[_i % 2];
+    options.compaction = compaction_styles[_i % 2].compaction;
     options.level0_stop = 8;
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
     for (unsigned i = 0; i < WRITERS; i++) {

@@ -25,13 +25,13 @@ static void keep_errors(void *context, enum varve_log_level level, const char *t
 static void set_up(struct fixture *f, enum varve_compaction style, size_t level0_trigger)
 {
     log_text[0] = '\0';
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_faults(f);
     f->options.compaction = style;
     f->options.level0_trigger = level0_trigger;
     f->options.level0_stop = 64;
     f->options.log = keep_errors;
-    reopen(f);
+    fixture_open(f);
 }
 
 /* Puts the keys "a" to "z" and flushes. */
@@ -45,7 +45,7 @@ static void letters_put(struct varve_db *db, unsigned round)
         snprintf(value, 16, "%u", round);
         rig_put(db, key, value, VARVE_SYNC_OFF);
     }
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
 }
 
 static size_t level0_runs(struct varve_db *db)
@@ -73,7 +73,7 @@ static void set_up_with_work(struct fixture *f, struct model *ret_model)
     ck_assert_int_eq(rig_try_read(f->db, NULL, ret_model), VARVE_OK);
     ck_assert_int_eq(varve_close(f->db), VARVE_OK);
     f->options.level0_trigger = 2;
-    reopen(f);
+    fixture_open(f);
 }
 
 static const struct {
@@ -94,12 +94,12 @@ TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
     set_up_with_work(&f, &model);
     const struct fault_rule rule = {.operations = failures[_i].operations,
                                     .pattern = "*.sst",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = failures[_i].status};
     fault_env_set_rule(f.fault, &rule);
     expect_rest(f.db);
-    ck_assert_uint_gt(fault_env_chosen(f.fault), 0);
+    ck_assert_uint_gt(fault_env_selected_calls(f.fault), 0);
     /* Even on a full disk the fully overwritten run is removed: that needs no new table. */
     ck_assert_uint_eq(level0_runs(f.db), failures[_i].status == VARVE_NO_SPACE ? 2 : 3);
     db_idle(f.db);
@@ -114,8 +114,8 @@ TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
         db_idle(f.db);
         expect_rest(f.db);
     }
-    rig_expect_model(f.db, NULL, &model, true);
-    fixture_finish(&f);
+    rig_expect_model(f.db, &model);
+    fixture_close_and_deinit(&f);
     model_deinit(&model);
 }
 
@@ -135,7 +135,7 @@ TEST_LOOP(manual_compaction_ends_beside_writers, 0, 2)
     }
     ck_assert_uint_lt(round, STEPS_MAX);
     ck_assert_uint_gt(level0_runs(f.db), 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A manual compaction that nobody waits for includes the memtable, even if its flush fails at
@@ -144,8 +144,8 @@ TEST(manual_compaction_includes_the_memtable)
 {
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "*.sst",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_NO_SPACE};
     struct fixture f;
     set_up(&f, VARVE_COMPACTION_TIERED, 60);
@@ -162,8 +162,8 @@ TEST(manual_compaction_includes_the_memtable)
         expect_rest(f.db);
     }
     ck_assert_uint_eq(level0_runs(f.db), 0);
-    rig_expect(f.db, "m", "new");
-    fixture_finish(&f);
+    rig_expect_value(f.db, "m", "new");
+    fixture_close_and_deinit(&f);
 }
 
 /* A store that is reopened with a smaller max_levels still compacts into its deepest level. */
@@ -172,7 +172,7 @@ TEST(existing_levels_stay_in_use)
     struct fixture f;
     set_up(&f, VARVE_COMPACTION_TIERED, 60);
     letters_put(f.db, 0);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     struct varve_stats before = {0}, after = {0};
     varve_stats_read(f.db, &before);
     size_t deepest = VARVE_LEVELS_MAX - 1;
@@ -182,11 +182,11 @@ TEST(existing_levels_stay_in_use)
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
 
     f.options.max_levels = deepest > 2 ? deepest - 1 : 2;
-    reopen(&f);
+    fixture_open(&f);
     letters_put(f.db, 1);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     varve_stats_read(f.db, &after);
     ck_assert_uint_eq(after.levels[deepest].entries, LETTERS);
     ck_assert_uint_eq(after.tables, after.levels[deepest].tables);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }

@@ -42,7 +42,7 @@ static void letters_put(struct varve_db *db, char from, char to, unsigned round)
                              VARVE_OK);
         }
     }
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
 }
 
 /* Counts the tables that overlap a letter's keys and are above the deepest non-empty level. */
@@ -77,7 +77,7 @@ TEST_LOOP(compaction_of_a_range, 0, 2)
     options.compression_bottom = VARVE_COMPRESSION_NONE; /* or the last level is one tiny table */
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     letters_put(db, 'a', 'z', 0);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+    rig_compact_fully(db);
     ck_assert_uint_eq(tables_above(db, 'm'), 0);
     letters_put(db, 'a', 'c', 1);
     letters_put(db, 'k', 'l', 2);
@@ -94,12 +94,12 @@ TEST_LOOP(compaction_of_a_range, 0, 2)
     uint64_t read = rig_stats(db).compaction_bytes_read - read_before;
     ck_assert_uint_gt(read, 0);
     ck_assert_uint_lt(read, all_bytes / 2);
-    rig_expect_model(db, NULL, &model, true);
+    rig_expect_model(db, &model);
 
     ck_assert_int_eq(varve_compact_range(db, varve_slice_str("b"), varve_slice_of(NULL, 0), true),
                      VARVE_OK);
     ck_assert_uint_eq(tables_above(db, 'k'), 0);
-    rig_expect_model(db, NULL, &model, true);
+    rig_expect_model(db, &model);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     model_deinit(&model);
     crash_env_free(crash);
@@ -142,11 +142,11 @@ TEST(queue_of_manual_compactions_is_limited)
                      VARVE_OK);
     rig_run_jobs(db);
     ck_assert_uint_eq(tables_above(db, 'm'), 0);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+    rig_compact_fully(db);
     ck_assert_int_eq(varve_compact_range(db, varve_slice_str("a"), varve_slice_str("b"), false),
                      VARVE_OK);
     ck_assert_int_eq(varve_close(db), VARVE_OK); /* one compaction is still queued */
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
     crash_env_free(crash);
 }
 
@@ -223,7 +223,7 @@ TEST(concurrent_manual_compactions)
     options.level0_trigger = 2;
     db = rig_open(crash_env_env(crash), &options);
     letters_put(db, 'a', 'z', 0);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+    rig_compact_fully(db);
     letters_put(db, 'a', 'b', 1);
     letters_put(db, 'm', 'n', 2);
     rig_run_jobs(db);
@@ -237,9 +237,9 @@ TEST(concurrent_manual_compactions)
     options.log_context = &pair;
     must_ok(db_open(RIG_STORE, &options, crash_env_env(crash), false, &db, NULL));
     wait_for_rest(db);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+    rig_compact_fully(db);
     ck_assert(atomic_load(&pair.together));
-    rig_expect_model(db, NULL, &model, true);
+    rig_expect_model(db, &model);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     model_deinit(&model);
     crash_env_free(crash);
@@ -253,7 +253,7 @@ static void run_compactions(struct varve_db *db)
             varve_compact_range(db, varve_slice_str(from), varve_slice_str(to), letter % 4 == 0),
             VARVE_OK);
     }
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+    rig_compact_fully(db);
 }
 
 /* Three workers compact key ranges and the whole store, between rounds of writes. */
@@ -273,14 +273,14 @@ TEST_LOOP(many_by_several_workers, 0, 2)
         letters_put(db, (char)('a' + 3 * round), (char)('g' + 3 * round), 10 + round);
     }
     ck_assert_int_eq(rig_try_read(db, NULL, &model), VARVE_OK);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+    rig_compact_fully(db);
     ck_assert_uint_eq(rig_stats(db).levels[0].runs, 0);
     wait_for_rest(db); /* a worker may still check for more work */
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     db = rig_open(crash_env_env(crash), &options);
-    rig_expect_model(db, NULL, &model, true);
+    rig_expect_model(db, &model);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
     model_deinit(&model);
     crash_env_free(crash);
 }
@@ -343,9 +343,9 @@ TEST(interrupt_ends_the_waits)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
 
     db = rig_open(crash_env_env(crash), NULL);
-    rig_expect(db, "later", "v");
+    rig_expect_value(db, "later", "v");
     ck_assert_int_eq(varve_delete(db, varve_slice_str("later"), VARVE_SYNC_ON, NULL), VARVE_OK);
-    rig_expect_model(db, NULL, &model, true);
+    rig_expect_model(db, &model);
     ck_assert_int_eq(varve_backup_create(db, "/backup", 0, NULL, NULL), VARVE_OK);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     model_deinit(&model);
@@ -365,7 +365,7 @@ TEST(close_cancels_manual_compactions)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     expect_cancelled(threads);
     db = rig_open(crash_env_env(crash), &options);
-    rig_expect_model(db, NULL, &model, true);
+    rig_expect_model(db, &model);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     model_deinit(&model);
     crash_env_free(crash);

@@ -10,27 +10,25 @@
 #include "recovery_rig.h"
 #include "suite.h"
 
-static const enum varve_compaction policies[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
-
 /* Long enough for a sweep of a tiny table to pay. */
 #define TEN(text) text text text text text text text text text text
 #define LONG_VALUE TEN(TEN("v."))
 
 /* A sweep keeps the entries that a snapshot sees. Within one table it drops older versions by the
  * same rules as a compaction. */
-TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
+TEST_EACH(sweep_keeps_entries_of_snapshots, style, compaction_styles)
 {
     struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
     struct model before = {0}, after = {0};
     uint64_t segment_id = 0;
-    fixture_init(&f);
-    f.options.compaction = policies[_i];
-    die(&f);
-    reopen(&f);
+    fixture_open_new_store(&f);
+    f.options.compaction = style->compaction;
+    fixture_kill(&f);
+    fixture_open(&f);
     rig_put(f.db, "a", LONG_VALUE, VARVE_SYNC_OFF);
     rig_put(f.db, "b", LONG_VALUE, VARVE_SYNC_OFF);
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     rig_put(f.db, "a", "2", VARVE_SYNC_OFF);
     must_ok(varve_snapshot_acquire(f.db, &snapshot));
     must_ok(rig_try_read(f.db, snapshot, &before));
@@ -38,14 +36,14 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
     rig_put(f.db, "a", "3", VARVE_SYNC_OFF);
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     ck_assert(sweep_free_space(&f.db->sweep)); /* removes only the first "a" */
-    rig_expect_model(f.db, snapshot, &before, true);
+    rig_expect_snapshot(f.db, snapshot, &before);
     varve_snapshot_release(f.db, snapshot);
     must_ok(varve_delete(f.db, varve_slice_str("c"), VARVE_SYNC_OFF, NULL));
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     ck_assert(sweep_free_space(&f.db->sweep)); /* no snapshot sees "b" now */
     must_ok(rig_try_read(f.db, NULL, &after));
     ck_assert_uint_eq(after.count, 1);
-    rig_expect(f.db, "a", "3");
+    rig_expect_value(f.db, "a", "3");
     model_deinit(&before);
     model_deinit(&after);
     fixture_deinit(&f);
@@ -53,23 +51,23 @@ TEST_LOOP(sweep_keeps_entries_of_snapshots, 0, 2)
 
 /* The files of small tables consist mostly of metadata. A sweep must not keep rewriting such tables
  * when all their entries are visible. */
-TEST_LOOP(sweep_ends, 0, 2)
+TEST_EACH(sweep_ends, style, compaction_styles)
 {
     struct fixture f;
     struct varve_stats before = {0}, after = {0};
     uint64_t segment_id = 0;
-    fixture_init(&f);
-    f.options.compaction = policies[_i];
+    fixture_open_new_store(&f);
+    f.options.compaction = style->compaction;
     f.options.level0_trigger = 60;
     f.options.level0_stop = 100;
-    die(&f);
-    reopen(&f);
+    fixture_kill(&f);
+    fixture_open(&f);
     for (unsigned i = 0; i < 20; i++) {
         char key[32];
         snprintf(key, sizeof key, "key-%06u", i);
         rig_put(f.db, key, "v", VARVE_SYNC_OFF);
         rig_put(f.db, "shared", LONG_VALUE, VARVE_SYNC_OFF);
-        must_ok(varve_flush(f.db, true));
+        rig_flush(f.db);
     }
     rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
     rig_put(f.db, "z", "v", VARVE_SYNC_OFF);
@@ -85,34 +83,34 @@ TEST_LOOP(sweep_ends, 0, 2)
     ck_assert(sweep_free_space(&f.db->sweep)); /* the unflushed delete frees a table */
     varve_stats_read(f.db, &before);
     ck_assert_uint_eq(before.levels[0].tables, after.levels[0].tables - 1);
-    die(&f);
-    reopen(&f);
-    rig_expect(f.db, "key-000006", "v");
-    rig_expect(f.db, "key-000007", NULL);
-    rig_expect(f.db, "shared", LONG_VALUE);
+    fixture_kill(&f);
+    fixture_open(&f);
+    rig_expect_value(f.db, "key-000006", "v");
+    rig_expect_absent(f.db, "key-000007");
+    rig_expect_value(f.db, "shared", LONG_VALUE);
     fixture_deinit(&f);
 }
 
 /* The delete must be durable before the entry that it hides is removed. Otherwise a power cut
  * could lose both the delete and the write before it. */
-TEST_LOOP(sweep_waits_for_the_log, 0, 2)
+TEST_EACH(sweep_waits_for_the_log, style, compaction_styles)
 {
     struct fixture f;
     uint64_t segment_id = 0;
-    fixture_init(&f);
-    f.options.compaction = policies[_i];
-    die(&f);
-    reopen(&f);
+    fixture_open_new_store(&f);
+    f.options.compaction = style->compaction;
+    fixture_kill(&f);
+    fixture_open(&f);
     rig_put(f.db, "a", "old", VARVE_SYNC_ON);
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     rig_put(f.db, "b", "new", VARVE_SYNC_OFF);
     must_ok(varve_delete(f.db, varve_slice_str("a"), VARVE_SYNC_OFF, NULL));
     must_ok(manual_flush_begin(&f.db->manual, &segment_id));
     ck_assert(sweep_free_space(&f.db->sweep));
-    struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
+    struct crash_env *image = crash_env_copy_after_power_cut(f.crash, 1, CRASH_LOSE_UNSYNCED);
     struct varve_db *db = rig_open(crash_env_env(image), &f.options);
-    rig_expect(db, "a", NULL);
-    rig_expect(db, "b", "new");
+    rig_expect_absent(db, "a");
+    rig_expect_value(db, "b", "new");
     db_abandon(db);
     crash_env_free(image);
     fixture_deinit(&f);
@@ -122,16 +120,16 @@ TEST_LOOP(sweep_waits_for_the_log, 0, 2)
 TEST(sweep_drops_tombstones_that_hide_nothing)
 {
     struct fixture f;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
     rig_put(f.db, "m", LONG_VALUE, VARVE_SYNC_OFF);
     rig_put(f.db, "z", "v", VARVE_SYNC_OFF);
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     must_ok(varve_delete(f.db, varve_slice_str("m"), VARVE_SYNC_OFF, NULL));
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     ck_assert(sweep_free_space(&f.db->sweep));
     ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 2);
-    rig_expect(f.db, "m", NULL);
+    rig_expect_absent(f.db, "m");
     fixture_deinit(&f);
 }
 
@@ -145,15 +143,15 @@ static void enlarge_disk_after_a_table(void *fixture, enum varve_log_level level
 TEST(sweep_ends_when_somebody_else_has_made_room)
 {
     struct fixture f;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     f.options.log = enlarge_disk_after_a_table;
     f.options.log_context = &f;
     f.options.level0_trigger = 8;
-    die(&f);
-    reopen(&f);
+    fixture_kill(&f);
+    fixture_open(&f);
     for (unsigned i = 0; i < 4; i++) {
         rig_put(f.db, "shared", LONG_VALUE, VARVE_SYNC_OFF);
-        must_ok(varve_flush(f.db, true));
+        rig_flush(f.db);
     }
 
     crash_env_set_capacity(f.crash, (uint64_t)1 << 30);
@@ -171,14 +169,14 @@ TEST(sweep_for_deletes_starts_once_a_table_fits)
 {
     const uint64_t capacity = (uint64_t)1 << 20;
     struct fixture f;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     f.options.memtable_bytes = 256 << 10; /* for a reserve of several blocks */
-    die(&f);
+    fixture_kill(&f);
     fake_clock_install(f.env, 1);
-    reopen(&f);
+    fixture_open(&f);
     rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
     rig_put(f.db, "b", LONG_VALUE, VARVE_SYNC_OFF);
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_ON, NULL));
     rig_run_jobs(f.db);
 
@@ -203,18 +201,17 @@ TEST(idle_store_sweeps_with_the_reserve)
 {
     const uint64_t capacity = (uint64_t)1 << 20;
     struct fixture f;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
     rig_put(f.db, "b", LONG_VALUE, VARVE_SYNC_OFF);
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL));
     crash_env_set_capacity(f.crash, capacity);
     crash_env_set_capacity(f.crash, capacity - crash_env_free_bytes(f.crash));
     rig_run_jobs(f.db);
     core_no_space(&f.db->core, CORE_NO_SPACE_LOG, "writing to the WAL");
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    rig_run_idle_work(f.db);
     ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 1);
-    rig_expect(f.db, "a", "v");
+    rig_expect_value(f.db, "a", "v");
     fixture_deinit(&f);
 }

@@ -27,39 +27,21 @@ static void pass(struct fixture *f, uint64_t seconds)
     crash_env_pass_ms(f->crash, seconds * 1000);
 }
 
-/* Runs the idle work and all queued background jobs. */
-static void settle(struct fixture *f)
-{
-    db_idle(f->db);
-    rig_run_jobs(f->db);
-}
-
 static void set_up(struct fixture *f, uint64_t wall_s)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     wall_set(f, wall_s);
-    reopen(f);
+    fixture_open(f);
 }
 
 /* Closes the store (if `clean`) or cuts the power, then reopens the store `seconds` later. */
 static void machine_off(struct fixture *f, bool clean, uint64_t seconds)
 {
     if (clean)
-        shut(f);
-    power_cut(f, CRASH_CUT_NONE);
+        fixture_close(f);
+    fixture_cut_power(f, CRASH_LOSE_UNSYNCED);
     wall_set(f, wall_now_s + seconds);
-    reopen(f);
-}
-
-static void put_at(struct fixture *f, const char *key, uint64_t expires_at)
-{
-    struct varve_batch *batch = NULL;
-    ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
-    ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str("v"),
-                                          &(struct varve_attributes){.expires_at_ms = expires_at}),
-                     VARVE_OK);
-    ck_assert_int_eq(varve_write(f->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
-    varve_batch_free(batch);
+    fixture_open(f);
 }
 
 /*
@@ -68,7 +50,7 @@ static void put_at(struct fixture *f, const char *key, uint64_t expires_at)
  */
 static void put_for(struct fixture *f, const char *key, uint64_t seconds)
 {
-    put_at(f, key, (wall_now_s + seconds) * 1000);
+    rig_put_expiring_at(f->db, key, "v", (wall_now_s + seconds) * 1000);
 }
 
 /* Checks that the key expires in `seconds` by the wall clock, or is absent if `seconds` is 0. */
@@ -96,7 +78,7 @@ static void expect_left(struct fixture *f, const char *key, uint64_t seconds)
 static void expect_times_hold(struct fixture *f)
 {
     put_for(f, "new", 2);
-    put_at(f, "new by duration", varve_expiry_after_ms(f->db, 2000));
+    rig_put_expiring_at(f->db, "new by duration", "v", varve_expiry_after_ms(f->db, 2000));
     pass(f, 1);
     expect_left(f, "new", 1);
     expect_left(f, "new by duration", 1);
@@ -139,7 +121,7 @@ TEST_LOOP(clock_step_that_is_corrected, 0, COUNT_OF(steps))
     ck_assert_int_eq(stats.clock_offset_ms, lost_s * 1000);
     ck_assert_uint_eq(stats.clock_steps, 2);
     expect_times_hold(&f);
-    settle(&f);
+    rig_run_idle_work(f.db);
     for (int clean = 0; clean < 2; clean++) {
         machine_off(&f, clean, 2);
         expect_left(&f, "short", 0);
@@ -147,7 +129,7 @@ TEST_LOOP(clock_step_that_is_corrected, 0, COUNT_OF(steps))
         expect_left(&f, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s - (clean ? 8 : 4));
         expect_times_hold(&f);
     }
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Expiry is correct even if the write is the first operation after a clock step. */
@@ -160,7 +142,7 @@ TEST_LOOP(first_write_after_a_clock_step, 0, COUNT_OF(steps))
         put_for(&f, "k", 5);
         expect_left(&f, "k", 5);
     }
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* If the clock keeps jumping an hour forward and back, store time gains that hour only once. */
@@ -179,7 +161,7 @@ TEST(clock_that_jumps_back_and_forth)
     expect_left(&f, "k", 1);
     pass(&f, 1);
     expect_left(&f, "k", 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A device without a clock battery starts in 1970 each time and sets its clock later. */
@@ -206,7 +188,7 @@ TEST(device_without_a_clock_battery)
         expect_left(&f, "second", 2 * HOUR_S - (clean ? 47 : 23));
         pass(&f, 2);
     }
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /*
@@ -230,7 +212,7 @@ TEST(old_store_with_time_far_ahead)
     expect_left(&f, "k", 1);
     expect_times_hold(&f);
     expect_left(&f, "k", 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A key that expired by a clock step and was read as absent stays absent, even if the process
@@ -248,15 +230,15 @@ TEST(keys_read_as_expired_stay_absent)
     ck_assert_int_eq(varve_get(f.db, varve_slice_str("k"), snapshot, &value), VARVE_OK);
     varve_value_release(&value);
     varve_snapshot_release(f.db, snapshot);
-    settle(&f);
+    rig_run_idle_work(f.db);
     db_abandon(f.db);
     wall_set(&f, START_S);
-    reopen(&f);
+    fixture_open(&f);
     expect_left(&f, "k", 0);
     expect_times_hold(&f);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     expect_left(&f, "k", 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Expiry times stay correct across a clock correction, both in a batch that is written again and in
@@ -276,7 +258,7 @@ TEST(expiries_of_batches_in_flight)
                      VARVE_OK);
     ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     wall_set(&f, START_S);
-    put_at(&f, "b", expires_at);
+    rig_put_expiring_at(f.db, "b", "v", expires_at);
     ck_assert_int_eq(varve_batch_put_with(
                          batch, varve_slice_str("c"), varve_slice_str("v"),
                          &(struct varve_attributes){.expires_at_ms = (wall_now_s + 5) * 1000ull}),
@@ -290,7 +272,7 @@ TEST(expiries_of_batches_in_flight)
     pass(&f, 1);
     for (const char *const *key = (const char *const[]){"a", "b", "c", NULL}; *key != NULL; key++)
         expect_left(&f, *key, 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 #define READERS 4u

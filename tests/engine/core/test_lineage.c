@@ -78,7 +78,7 @@ TEST_LOOP(copies_share_no_revision, 0, 2)
         else
             ck_assert_int_eq(varve_checkpoint(origin, paths[c], NULL), VARVE_OK);
         copies[c] = store_open(env, paths[c]);
-        rig_expect(copies[c], "doc", "in all of them");
+        rig_expect_value(copies[c], "doc", "in all of them");
         histories[c] = history_of(copies[c]);
     }
     histories[COPIES] = history_of(origin);
@@ -145,7 +145,7 @@ TEST_LOOP(files_copied_with_other_tools, 0, 2)
     if (_i % 2 == 1)
         origin = rig_open(env, NULL);
     struct varve_db *copy = store_open(env, "/copy");
-    rig_expect(copy, "doc", "in both");
+    rig_expect_value(copy, "doc", "in both");
     ck_assert_uint_ne(history_of(copy), history_of(origin));
     uint64_t given = put(origin, "origin"), leap = (LINEAGE_REVISION_LIMIT >> 12) - WRITES;
     ck_assert_uint_lt(given, WRITES);
@@ -179,7 +179,7 @@ TEST_LOOP(history_of_a_copy_survives_power_cuts, 0, 2)
         rig_options(&options);
         if (_i == 1)
             crash_env_set_capacity(crash, 1);
-        crash_env_set_cut_after(crash, crash_env_operations(crash) + k);
+        crash_env_cut_power_after(crash, crash_env_operations(crash) + k);
         if (db_open("/copy", &options, crash_env_env(crash), true, &db, NULL) == VARVE_OK) {
             history = history_of(db);
             ck_assert_int_eq(core_state(&db->core),
@@ -187,12 +187,13 @@ TEST_LOOP(history_of_a_copy_survives_power_cuts, 0, 2)
             crash_env_set_capacity(crash, 0);
             enum varve_status status = varve_put(db, varve_slice_str("doc"),
                                                  varve_slice_str("copy"), VARVE_SYNC_ON, &revision);
-            done = status == VARVE_OK && !crash_env_is_cut(crash);
+            done = status == VARVE_OK && !crash_env_has_lost_power(crash);
             revision = status == VARVE_OK ? revision : 0;
             db_abandon(db);
         }
-        for (int mode = CRASH_CUT_NONE; mode <= CRASH_CUT_RANDOM; mode++) {
-            struct crash_env *image = crash_env_cut(crash, k + 1, (enum crash_cut)mode);
+        for (int mode = CRASH_LOSE_UNSYNCED; mode <= CRASH_LOSE_SOME_UNSYNCED; mode++) {
+            struct crash_env *image =
+                crash_env_copy_after_power_cut(crash, k + 1, (enum crash_loss)mode);
             db = store_open(crash_env_env(image), "/copy");
             ck_assert_uint_gt(put(db, "later"), revision > given ? revision : given);
             if (revision != 0)
@@ -222,7 +223,7 @@ TEST(a_copy_continues_above_a_given_revision)
     rig_options(&options);
     options.revisions_above = LINEAGE_REVISION_LIMIT / 4; /* more than any skip of a copy */
     ck_assert_int_eq(db_open("/copy", &options, env, true, &copy, NULL), VARVE_OK);
-    rig_expect(copy, "doc", "in both");
+    rig_expect_value(copy, "doc", "in both");
     ck_assert_uint_gt(put(copy, "copy"), options.revisions_above + UINT32_MAX);
 
     /* A store that is no copy ignores the option. */
@@ -241,9 +242,9 @@ TEST(revisions_of_lost_commits_are_not_reused)
     for (unsigned i = 0; i < WRITES; i++)
         seen = put(db, "not synced");
     for (uint64_t i = 0; i < 2; i++) {
-        struct crash_env *image = crash_env_cut(crash, 7 + i, CRASH_CUT_NONE);
+        struct crash_env *image = crash_env_copy_after_power_cut(crash, 7 + i, CRASH_LOSE_UNSYNCED);
         struct varve_db *after = rig_open(crash_env_env(image), NULL);
-        rig_expect(after, "doc", NULL);
+        rig_expect_absent(after, "doc");
         revisions[i] = put(after, "new");
         ck_assert_uint_gt(revisions[i], seen + UINT32_MAX);
         expect_conflict(after, seen);

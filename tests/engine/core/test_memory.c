@@ -19,12 +19,10 @@
 #include "must.h"
 #include "os/env_posix.h"
 #include "os/heap.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
-
-#define KIB(n) ((size_t)(n) << 10)
-#define MIB(n) ((size_t)(n) << 20)
 
 TEST(budget_accounting)
 {
@@ -123,7 +121,7 @@ TEST(counters_of_each_kind)
     ck_assert_uint_ge(filled.memory_memtable_bytes, 200 * VALUE_BYTES);
     ck_assert_uint_ge(filled.memory_memtable_bytes, filled.memtable_bytes);
     ck_assert_uint_eq(filled.memory_queue_bytes, 0);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
 
     struct varve_iterator *it = NULL;
     struct varve_iterator_options unkept = {.fill_cache = false};
@@ -155,13 +153,13 @@ TEST(pinned_blocks_of_dropped_tables)
     options_make(&options);
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     put_many(db, 0, 200);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     struct varve_value value = {0};
     uint64_t key = __builtin_bswap64(5);
     ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
     ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
     put_many(db, 0, 200);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK); /* replaces the table */
+    rig_compact_fully(db); /* replaces the table */
     ck_assert_uint_ge(rig_stats(db).memory_cache_bytes, VALUE_BYTES);
     ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
     ck_assert_uint_eq(value.data.size, VALUE_BYTES);
@@ -186,7 +184,7 @@ TEST(pinned_bytes_of_a_value)
     ck_assert_uint_eq(rig_stats(db).memtables, 2);
     ck_assert_uint_eq(varve_value_pinned_bytes(&value), rig_stats(db).memtable_bytes);
     varve_value_release(&value);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
     ck_assert_uint_ge(varve_value_pinned_bytes(&value), VALUE_BYTES);
     ck_assert_uint_lt(varve_value_pinned_bytes(&value), 3 * VALUE_BYTES);
@@ -235,7 +233,7 @@ TEST(pinned_memtables)
         if (!is_over)
             ck_assert_int_eq(varve_iterator_seek_first(pins[i]), VARVE_OK);
         refused += is_over;
-        ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+        rig_flush(db);
         rig_run_jobs(db);
     }
     ck_assert_uint_gt(refused, 0);
@@ -309,7 +307,7 @@ TEST(cache_shrinks_first)
     options.block_cache_bytes = MIB(3);
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     put_many(db, 0, 4000);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     rig_run_jobs(db);
     for (uint64_t i = 0; i < 4000; i++)
         get(db, i);
@@ -321,7 +319,7 @@ TEST(cache_shrinks_first)
         put_many(db, number, 200);
         number += 200;
         pins[i] = pin(db);
-        ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+        rig_flush(db);
     }
     put_many(db, number, 100);
     struct varve_stats tight = rig_stats(db);
@@ -375,7 +373,7 @@ static void put_all_long(struct varve_db *db)
 {
     for (uint64_t i = 0; i < LONG_KEYS; i++)
         put_long(db, i);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     rig_run_jobs(db);
 }
 
@@ -536,7 +534,7 @@ TEST(spare_chunks_are_freed_when_idle)
     struct varve_db *db = rig_open(env, &options);
     put_many(db, 0, 3 * KIB(256) / VALUE_BYTES);
     ck_assert_uint_gt(rig_stats(db).memory_memtable_bytes, 3 * KIB(256));
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     rig_run_jobs(db);
     clock_us += idle_us - 1;
     db_idle(db);
@@ -630,7 +628,7 @@ TEST(paused_iterators_keep_at_most_an_eighth_of_the_budget)
     const struct varve_slice value = make_large_value();
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = open_with_large_value(crash, value);
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
 
     struct varve_iterator *iterators[32];
     for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
@@ -672,7 +670,7 @@ TEST_LOOP(paused_backward_scans_of_keys_keep_no_copy_of_a_large_value, 0, 2)
 
     /* The copies would take 64 MiB. A quarter of that leaves room for what malloc keeps. */
     ck_assert_uint_le(resident_bytes(), before + MIB(16));
-    must_ok(varve_flush(db, true)); /* the value moves into a block of its own */
+    rig_flush(db); /* the value moves into a block of its own */
     for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
         must_ok(varve_iterator_resume(iterators[i]));
         ck_assert_uint_eq(varve_iterator_value_bytes(iterators[i]), PAUSED_VALUE_BYTES);
@@ -690,14 +688,14 @@ TEST(iterator_releases_a_large_value_when_it_moves_on)
     const struct varve_slice value = make_large_value();
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = open_with_large_value(crash, value);
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
 
     /* Each table gets a key at either end, so the iterator needs them all until its last keys. */
     const char *const tables[][2] = {{"a1", "z1"}, {"b1", "z2"}, {"c1", "z3"}};
     for (size_t t = 0; t < ARRAY_COUNT(tables); t++) {
         for (size_t k = 0; k < ARRAY_COUNT(tables[t]); k++)
             must_ok(varve_put(db, varve_slice_str(tables[t][k]), value, VARVE_SYNC_OFF, NULL));
-        must_ok(varve_flush(db, true));
+        rig_flush(db);
     }
 
     struct varve_iterator *iterator = NULL;

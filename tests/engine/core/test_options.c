@@ -13,6 +13,7 @@
 #include "fault_env.h"
 #include "fixture.h"
 #include "must.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
@@ -57,7 +58,7 @@ TEST(sizes_of_keys_and_values)
         ck_assert(varve_slice_compare(value.data, varve_slice_of(large, 16u << 20)) == 0);
         varve_value_release(&value);
         if (round == 0)
-            ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+            rig_flush(db);
         if (round == 1) {
             db_abandon(db);
             db = rig_open(crash_env_env(crash), &options);
@@ -113,7 +114,7 @@ TEST(invalid_batches_are_rejected)
                      VARVE_OK);
     ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, NULL), VARVE_TOO_LARGE);
     ck_assert_int_eq(varve_write_async(db, &request), VARVE_TOO_LARGE);
-    rig_expect(db, "c", NULL);
+    rig_expect_absent(db, "c");
     varve_batch_free(batch);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     crash_env_free(crash);
@@ -128,12 +129,12 @@ TEST(closing_store_refuses_writes)
     ck_assert_int_eq(
         varve_put(db, varve_slice_str("b"), varve_slice_str("2"), VARVE_SYNC_OFF, NULL),
         VARVE_CLOSED);
-    rig_expect(db, "a", "1");
+    rig_expect_value(db, "a", "1");
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     ck_assert_int_eq(varve_close(NULL), VARVE_OK);
     db = rig_open(crash_env_env(crash), NULL);
-    rig_expect(db, "a", "1");
-    rig_expect(db, "b", NULL);
+    rig_expect_value(db, "a", "1");
+    rig_expect_absent(db, "b");
     db_abandon(db);
     crash_env_free(crash);
 }
@@ -241,8 +242,8 @@ TEST(statistics_are_plausible)
     rig_put(db, "a", "12345", VARVE_SYNC_ON);
     rig_put(db, "b", "1", VARVE_SYNC_OFF);
     ck_assert_int_eq(varve_delete(db, varve_slice_str("b"), VARVE_SYNC_OFF, NULL), VARVE_OK);
-    rig_expect(db, "a", "12345");
-    rig_expect(db, "b", NULL);
+    rig_expect_value(db, "a", "12345");
+    rig_expect_absent(db, "b");
     struct varve_stats stats = rig_stats(db);
     ck_assert_uint_eq(stats.revision, 3);
     ck_assert_uint_eq(stats.puts, 2);
@@ -253,7 +254,7 @@ TEST(statistics_are_plausible)
     ck_assert_uint_eq(stats.memtable_entries, 3);
     ck_assert_uint_eq(stats.wal_groups, 3);
     ck_assert_uint_eq(stats.wal_syncs, 1);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     stats = rig_stats(db);
     ck_assert_uint_eq(stats.memtable_entries, 0);
     ck_assert_uint_eq(stats.flushes, 1);
@@ -279,8 +280,8 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
                                     .pattern = _i == 0   ? "*.sst"
                                                : _i == 1 ? "*.wal"
                                                          : "man*",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_NO_SPACE};
     rig_put(db, "a", "1", VARVE_SYNC_ON);
     fault_env_set_rule(fault, &rule);
@@ -291,7 +292,7 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
     ck_assert_int_ne(status, VARVE_OK);
     ck_assert_int_eq(stats.state, VARVE_STATE_NO_SPACE);
     ck_assert_int_ne(stats.state_reason[0], '\0');
-    rig_expect(db, "a", "1");
+    rig_expect_value(db, "a", "1");
     fault_env_set_rule(fault, NULL);
     /* The store must recover without any write. If it does not, the test times out. */
     while (stats.state != VARVE_STATE_OK) {
@@ -299,12 +300,12 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
         nanosleep(&pause, NULL);
         stats = rig_stats(db);
     }
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     rig_put(db, "b", "2", VARVE_SYNC_ON);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     db = rig_open(crash_env_env(crash), &options);
-    rig_expect(db, "a", "1");
-    rig_expect(db, "b", "2");
+    rig_expect_value(db, "a", "1");
+    rig_expect_value(db, "b", "2");
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     fault_env_free(fault);
     crash_env_free(crash);
@@ -353,7 +354,7 @@ TEST(few_descriptors)
     ck_assert_int_eq(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL), VARVE_OK);
     for (unsigned i = 0; i < 2 * TABLES_MIN; i++)
         put_table(db, i);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+    rig_compact_fully(db);
     for (unsigned i = 0; i < 2 * TABLES_MIN; i++)
         get_table(db, i);
     struct varve_stats stats = rig_stats(db);
@@ -365,8 +366,6 @@ TEST(few_descriptors)
 }
 
 /* Memory limits */
-
-#define MIB(n) ((size_t)(n) << 20)
 
 static uint64_t limit_of_256_mib(struct env *env)
 {
@@ -395,7 +394,7 @@ TEST_LOOP(opening_shrinks_only_default_sizes_to_the_memory_limit, 0, ARRAY_COUNT
 {
     const struct store_sizes *set = &fittings[_i].set, *expected = &fittings[_i].expected;
     struct fixture f;
-    fixture_prepare(&f, 1);
+    fixture_prepare(&f);
     fixture_add_clock(&f);
     f.ops->memory_limit = limit_of_256_mib;
     varve_options_init(&f.options);
@@ -405,20 +404,20 @@ TEST_LOOP(opening_shrinks_only_default_sizes_to_the_memory_limit, 0, ARRAY_COUNT
         f.options.block_cache_bytes = MIB(set->cache);
     f.options.memory_budget_bytes = MIB(set->budget);
 
-    reopen(&f);
+    fixture_open(&f);
 
     const struct varve_options *used = &f.db->core.options;
     ck_assert_uint_eq(used->memtable_bytes, MIB(expected->memtable));
     ck_assert_uint_eq(used->block_cache_bytes, MIB(expected->cache));
     ck_assert_uint_eq(used->memory_budget_bytes, MIB(expected->budget));
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A simulation has to run the same way on every machine. */
 TEST(only_the_real_environment_has_a_memory_limit)
 {
     struct fixture f;
-    fixture_prepare(&f, 1);
+    fixture_prepare(&f);
 
     const uint64_t simulated = env_memory_limit(f.env), real = env_memory_limit(env_posix());
 

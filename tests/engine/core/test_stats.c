@@ -17,19 +17,20 @@
 /* Opens a store in which only manual compactions run. */
 static void set_up(struct fixture *f, size_t bloom_bits)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_clock(f);
     f->options.level0_trigger = 60;
     f->options.level0_stop = 64;
     f->options.bloom_bits_per_key = bloom_bits;
     f->options.compression_bottom = VARVE_COMPRESSION_NONE;
-    reopen(f);
+    fixture_open(f);
 }
 
 /* Puts keys of 8 bytes with values of 100 bytes, and flushes them to one table. */
 static void fill(struct fixture *f, char letter, unsigned count)
 {
-    rig_flush_letter(f->db, letter, count, 2, 100);
+    rig_put_and_flush(
+        f->db, (struct rig_keys){.letter = letter, .count = count, .step = 2, .value_bytes = 100});
 }
 
 static size_t reason_find(const char *name)
@@ -61,7 +62,7 @@ TEST(statistics_of_an_empty_store)
     ck_assert_double_eq(stats.amplification.blocks_per_get, 0);
     ck_assert_double_eq(stats.amplification.space, 0);
     ck_assert_double_eq(stats.amplification.false_positives, 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(sync_of_a_rotation_is_timed)
@@ -73,7 +74,7 @@ TEST(sync_of_a_rotation_is_timed)
     varve_latency_read(f.db, VARVE_LATENCY_SYNC, &syncs);
     ck_assert_uint_eq(rig_stats(f.db).wal_syncs, 1);
     ck_assert_uint_eq(syncs.count, 1);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(compactions_by_level_and_reason)
@@ -88,7 +89,7 @@ TEST(compactions_by_level_and_reason)
     ck_assert_uint_eq(before.user_write_bytes, 2 * KEYS * 108);
     ck_assert_uint_eq(compaction_count(&before), 0);
 
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     struct varve_stats after = rig_stats(f.db);
     const struct varve_compaction_stats *compacted =
         &after.compactions_by_level[VARVE_LEVELS_MAX - 1][manual];
@@ -107,7 +108,7 @@ TEST(compactions_by_level_and_reason)
     ck_assert_double_eq_tol(after.amplification.write, written / in, 1e-9);
     ck_assert_double_eq_tol(after.amplification.write_with_wal,
                             (written + (double)after.wal_bytes) / in, 1e-9);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Runs all queued jobs. Returns the number of bytes that the largest compaction among them read. */
@@ -129,8 +130,8 @@ TEST(no_compaction_includes_the_whole_store)
     enum { NUMBERS = 40000, EVERY = 100 };
     const unsigned writes = (unsigned)budget_choose(80000, 200000, 200000);
     struct fixture f;
-    fixture_prepare(&f, 1);
-    reopen(&f);
+    fixture_prepare(&f);
+    fixture_open(&f);
     struct prng prng = prng_make(1);
     uint64_t largest = 0;
     for (unsigned i = 0; i < NUMBERS + writes; i++) {
@@ -149,7 +150,7 @@ TEST(no_compaction_includes_the_whole_store)
     ck_assert_uint_gt(stats.levels[VARVE_LEVELS_MAX - 1].tables, 10);
     ck_assert_msg(largest < stats.table_bytes / 4 * 3,
                   "a compaction of %" PRIu64 " of %" PRIu64 " bytes", largest, stats.table_bytes);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(moves_do_not_count_as_compactions)
@@ -160,13 +161,13 @@ TEST(moves_do_not_count_as_compactions)
     fill(&f, 'b', KEYS);
     struct varve_stats before = rig_stats(f.db);
     ck_assert_double_eq_tol(before.amplification.space, 1, 1e-9); /* the ranges do not overlap */
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     struct varve_stats after = rig_stats(f.db);
     ck_assert_uint_eq(after.trivial_moves, 1);
     ck_assert_uint_eq(compaction_count(&after), 0);
     ck_assert_uint_eq(after.levels[0].tables, 0);
     ck_assert_double_eq(after.amplification.write, before.amplification.write);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Takes a sample, and stops before the compactions that it may ask for. */
@@ -185,7 +186,7 @@ TEST(space_amplification)
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
     ck_assert_double_eq_tol(sampled_space_amplification(&f), 3, 0.05);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     ck_assert_double_eq_tol(sampled_space_amplification(&f), 1, 1e-9);
 
     /* New keys count as live before the next sample. */
@@ -198,9 +199,9 @@ TEST(space_amplification)
         snprintf(key, sizeof key, "a%07u", 2 * i);
         ck_assert_int_eq(varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL), VARVE_OK);
     }
-    ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
+    rig_flush(f.db);
     ck_assert_double_eq_tol(sampled_space_amplification(&f), 1.38, 0.05);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 static void get_missing(struct fixture *f, unsigned count)
@@ -228,14 +229,14 @@ TEST(runs_and_blocks_of_a_get)
     ck_assert_uint_eq(stats.get_blocks, 150);
     ck_assert_double_eq_tol(stats.amplification.runs_per_get, 3, 1e-9);
     ck_assert_double_eq_tol(stats.amplification.blocks_per_get, 3, 1e-9);
-    rig_expect(f.db, "a", NULL); /* outside the key ranges of all tables */
+    rig_expect_absent(f.db, "a"); /* outside the key ranges of all tables */
     ck_assert_uint_eq(rig_stats(f.db).get_runs, 150);
     struct varve_value value = {0};
     ck_assert_int_eq(varve_get(f.db, varve_slice_str("a0000000"), NULL, &value), VARVE_OK);
     varve_value_release(&value);
     ck_assert_uint_eq(rig_stats(f.db).get_runs, 151); /* the newest run contains the key */
     ck_assert_uint_eq(rig_stats(f.db).get_blocks, 151);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST_LOOP(filters_avoid_block_reads, 0, 2)
@@ -244,7 +245,7 @@ TEST_LOOP(filters_avoid_block_reads, 0, 2)
     size_t bits = _i == 0 ? 10 : 1;
     set_up(&f, bits);
     fill(&f, 'a', KEYS);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     get_missing(&f, MISSING);
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.get_runs, MISSING);
@@ -255,7 +256,7 @@ TEST_LOOP(filters_avoid_block_reads, 0, 2)
                             (double)stats.bloom_false_positives / MISSING, 1e-9);
     if (bits == 10)
         ck_assert_double_lt(stats.amplification.false_positives, 0.03);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 static char log_text[512]; /* concatenated log lines about stalls */
@@ -272,12 +273,12 @@ static void note_line(void *context, enum varve_log_level level, const char *tex
 static void stall_fixture_init(struct fixture *f, size_t trigger, size_t stop)
 {
     log_text[0] = '\0';
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_clock(f);
     f->options.level0_trigger = trigger;
     f->options.level0_stop = stop;
     f->options.log = note_line;
-    reopen(f);
+    fixture_open(f);
 }
 
 static void expect_stall(struct fixture *f, enum varve_stall stall, enum varve_stall_cause cause,
@@ -293,7 +294,7 @@ static void expect_stall(struct fixture *f, enum varve_stall stall, enum varve_s
 static void run_add(struct fixture *f)
 {
     rig_put(f->db, "key", "value", VARVE_SYNC_OFF);
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+    rig_flush(f->db);
 }
 
 TEST(level_0_slows_writes)
@@ -312,7 +313,7 @@ TEST(level_0_slows_writes)
     ck_assert_str_eq(log_text, "slowed down: level 0 has too many runs\n"); /* reported only once */
 
     /* The stall ends, but starts again so soon that its end is not logged. */
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     clock_us += 4999999;
     db_idle(f.db);
@@ -323,13 +324,13 @@ TEST(level_0_slows_writes)
     db_idle(f.db);
     ck_assert_str_eq(log_text, "slowed down: level 0 has too many runs\n");
 
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_compact_fully(f.db);
     clock_us += 5000000;
     db_idle(f.db);
     ck_assert_str_eq(log_text,
                      "slowed down: level 0 has too many runs\n"
                      "no longer stalled: in a period of 64999 ms, they waited 0 ms in total\n");
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* The fixture of the current test, for the callback note_waiting. note_waiting
@@ -352,7 +353,7 @@ TEST(memtables_stop_writes)
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     f.options.max_memtables = 2;
     f.options.log = note_waiting;
-    reopen(&f);
+    fixture_open(&f);
     waiting = &f;
     while (log_text[0] == '\0')
         ck_assert_int_eq(varve_put(f.db, varve_slice_str("key"),
@@ -361,7 +362,7 @@ TEST(memtables_stop_writes)
     ck_assert_str_eq(log_text, "waiting: memtables are waiting to be flushed\n");
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     ck_assert_uint_eq(rig_stats(f.db).stalls, 1);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Selects the files for which open_or_fail fails or is slow, and records the write wait time that
@@ -438,8 +439,7 @@ TEST(refused_writes_are_reported)
     expect_writes(&f, VARVE_WOULD_BLOCK, VARVE_NO_MEMORY);
     /* The reported failure clears as soon as the tables are readable, without a write. */
     opening.suffix = NULL;
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    rig_run_idle_work(f.db);
     expect_writes(&f, VARVE_WOULD_BLOCK, VARVE_OK);
     expect_writes(&f, VARVE_OK, VARVE_OK);
 
@@ -462,7 +462,7 @@ TEST(refused_writes_are_reported)
     expect_writes(&f, VARVE_NO_FILES, VARVE_NO_FILES);
     opening.suffix = NULL;
     expect_writes(&f, VARVE_OK, VARVE_OK);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(waiting_writes_are_reported)
@@ -476,7 +476,7 @@ TEST(waiting_writes_are_reported)
         expect_writes(&f, VARVE_OK, VARVE_OK);
     ck_assert_uint_eq(opening.seen_wait_ms, 7000);
     opening.looked_at = NULL;
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 static size_t delivered_count;
@@ -500,7 +500,7 @@ TEST(writes_waiting_in_the_queue_are_reported)
     opening_fixture_init(&f, 60, 1000);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     f.options.group_bytes = 64 << 10;
-    reopen(&f);
+    fixture_open(&f);
     for (size_t i = 0; i < REQUESTS; i++) {
         ck_assert_int_eq(varve_batch_new(&requests[i].batch), VARVE_OK);
         ck_assert_int_eq(varve_batch_put(requests[i].batch, varve_slice_str("key"),
@@ -521,5 +521,5 @@ TEST(writes_waiting_in_the_queue_are_reported)
     for (size_t i = 0; i < REQUESTS; i++)
         varve_batch_free(requests[i].batch);
     expect_writes(&f, VARVE_OK, VARVE_OK);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }

@@ -381,7 +381,7 @@ TEST(stores_share_scarce_descriptors)
     for (size_t i = 0; i < 3; i++) {
         stores[i] = open_store(in_dir(names[i]));
         fill(stores[i], 'a');
-        ck_assert_int_eq(varve_compact(stores[i], true), VARVE_OK);
+        rig_compact_fully(stores[i]);
         close_store(stores[i]);
     }
 
@@ -505,8 +505,8 @@ TEST(recovery_follows_no_symbolic_links)
     must(rmdir(in_dir("elsewhere")) == 0); /* succeeds only if nothing was written there */
     must(unlink(in_dir("store/lost")) == 0);
     db = open_store(in_dir("store"));
-    rig_expect(db, "a", "kept");
-    rig_expect(db, "b", NULL);
+    rig_expect_value(db, "a", "kept");
+    rig_expect_absent(db, "b");
     ck_assert(exists("store/lost"));
     close_store(db);
 }
@@ -553,10 +553,10 @@ TEST(name_of_a_new_store_is_durable)
                 must_ok(env_make_dir(crash_env_env(crash), "/store"));
             must_ok(db_open(paths[i], &options, crash_env_env(crash), true, &db, NULL));
             rig_put(db, "a", "1", VARVE_SYNC_ON);
-            struct crash_env *image = crash_env_cut(crash, 1, CRASH_CUT_NONE);
+            struct crash_env *image = crash_env_copy_after_power_cut(crash, 1, CRASH_LOSE_UNSYNCED);
             db_abandon(db);
             db = rig_open(crash_env_env(image), &options);
-            rig_expect(db, "a", "1");
+            rig_expect_value(db, "a", "1");
             db_abandon(db);
             crash_env_free(image);
             crash_env_free(crash);
@@ -572,13 +572,13 @@ static bool outcomes_hold(unsigned operations, enum varve_status fault, uint64_t
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *faults = fault_env_new(crash_env_env(crash));
     const struct fault_rule rule = {
-        .operations = operations, .at = k, .for_good = true, .status = fault};
+        .operations = operations, .nth_call = k, .is_permanent = true, .status = fault};
     char value[2000];
     memset(value, 'v', sizeof value);
     rig_options(&options);
     struct varve_db *db = rig_open(fault_env_env(faults), &options);
     fill(db, 'a');
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
     fault_env_set_rule(faults, &rule);
     for (int i = 0; i < KEYS; i++) {
         char key[16];
@@ -597,7 +597,7 @@ static bool outcomes_hold(unsigned operations, enum varve_status fault, uint64_t
                           varve_status_name(fault), (unsigned long long)k, o, i,
                           varve_status_name(outcomes[o]));
     }
-    bool reached = fault_env_chosen(faults) > 0;
+    bool reached = fault_env_selected_calls(faults) > 0;
     fault_env_set_rule(faults, NULL);
     db_abandon(db);
     fault_env_free(faults);

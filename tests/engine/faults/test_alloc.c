@@ -97,8 +97,7 @@ static void settle(struct script *script)
     clock_us += 10000000;
     if (script->db == NULL)
         return;
-    db_idle(script->db);
-    rig_run_jobs(script->db);
+    rig_run_idle_work(script->db);
 }
 
 static void script_put(struct script *script, unsigned number)
@@ -244,7 +243,7 @@ static void script_run(struct script *script)
                   varve_status_name(status));
     allocations.fail_at = 0;
     TRY(script_open(script));
-    rig_expect_model(script->db, NULL, &script->model, false);
+    rig_expect_model_ignoring_revisions(script->db, &script->model);
     ck_assert_int_eq(varve_close(script->db), VARVE_OK);
 }
 
@@ -353,8 +352,8 @@ static void script_run_stopped(struct script *script)
     TRY(store_repair(&script->env, script->path, &options, &result, NULL));
     TRY(script_open(script));
     allocations.fail_at = 0;
-    rig_expect(script->db, "\x09", "v");
-    rig_expect(script->db, "\x13", NULL);
+    rig_expect_value(script->db, "\x09", "v");
+    rig_expect_absent(script->db, "\x13");
     db_abandon(script->db);
 }
 
@@ -369,7 +368,7 @@ static void script_run_repaired(struct script *script)
     for (unsigned i = 1; i < 60; i++) {
         script_put(script, i);
         if (i % 20 == 0)
-            must_ok(varve_flush(script->db, true));
+            rig_flush(script->db);
     }
     const struct manifest *manifest = &script->db->versions.manifest;
     const struct manifest_table *table = &manifest->mu.state.version->by_id.tables[0]->meta;
@@ -381,7 +380,7 @@ static void script_run_repaired(struct script *script)
     allocations.fail_at = fail_at;
     TRY(store_repair(&script->env, script->path, &options, &result, NULL));
     must_ok(script_open(script));
-    rig_expect_model(script->db, NULL, &script->model, false);
+    rig_expect_model_ignoring_revisions(script->db, &script->model);
     must_ok(varve_close(script->db));
 }
 
@@ -409,7 +408,7 @@ TEST_LOOP(every_allocation_fails_once, 0, 5)
                                                        script_run_without_a_table,
                                                        script_run_stopped, script_run_repaired};
     uint64_t calls = run_once(scripts[_i], UINT64_MAX);
-    uint64_t runs = budget_number("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
+    uint64_t runs = number_from_environment("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
     if (_i > 0) /* fewer runs: most calls are the same as in the first script */
         runs = runs / 4 + 1;
     uint64_t stride = calls / runs + 1, done = 0;

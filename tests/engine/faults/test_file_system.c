@@ -119,7 +119,7 @@ static void key_expect(struct fault_run *run, struct varve_db *db, uint32_t numb
     key_make(key, number);
     enum varve_status status = varve_get(db, varve_slice_str(key), NULL, &value);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND) {
-        RUN_ASSERT(run, fault_env_chosen(run->fault) > 0 && status < 0,
+        RUN_ASSERT(run, fault_env_selected_calls(run->fault) > 0 && status < 0,
                    "get of %s returns %s without a fault", key, varve_status_name(status));
         return;
     }
@@ -161,8 +161,8 @@ static void scan_check(struct fault_run *run, struct varve_db *db)
     enum varve_status status = rig_try_read(db, NULL, &found);
     size_t count = 0;
     if (status != VARVE_OK) {
-        RUN_ASSERT(run, fault_env_chosen(run->fault) > 0, "a scan returns %s without a fault",
-                   varve_status_name(status));
+        RUN_ASSERT(run, fault_env_selected_calls(run->fault) > 0,
+                   "a scan returns %s without a fault", varve_status_name(status));
     } else {
         for (uint32_t i = 0; i < KEYS; i++)
             count += run->keys[i].may[0] != 0;
@@ -186,7 +186,7 @@ static void write_account(struct fault_run *run, enum varve_status status, const
     }
     RUN_ASSERT(run, status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN || is_refusal(status),
                "operation %u: a write returns %s", operation, varve_status_name(status));
-    RUN_ASSERT(run, status == VARVE_OK || fault_env_chosen(run->fault) > 0,
+    RUN_ASSERT(run, status == VARVE_OK || fault_env_selected_calls(run->fault) > 0,
                "operation %u: a write returns %s without a fault", operation,
                varve_status_name(status));
     run->acknowledged += status == VARVE_OK;
@@ -234,7 +234,7 @@ static bool store_open(struct fault_run *run, struct env *env)
     run->db = NULL;
     struct varve_error error = {0};
     enum varve_status status = rig_try_open(env, &options, &run->db, &error);
-    RUN_ASSERT(run, status == VARVE_OK || fault_env_chosen(run->fault) > 0,
+    RUN_ASSERT(run, status == VARVE_OK || fault_env_selected_calls(run->fault) > 0,
                "the open returns %s: %s (%s at %" PRIu64 ")", varve_status_name(status), error.text,
                error.path, error.offset);
     return status == VARVE_OK;
@@ -266,7 +266,7 @@ static void states_settle(struct fault_run *run)
 static bool store_reopen_whole(struct fault_run *run)
 {
     fault_env_set_rule(run->fault, NULL);
-    RUN_ASSERT(run, fault_env_handles(run->fault) == 0, "handles were not closed");
+    RUN_ASSERT(run, fault_env_open_handles(run->fault) == 0, "handles were not closed");
     if (!store_open(run, fault_env_env(run->fault)))
         return false;
     keys_check(run, run->db, false);
@@ -302,12 +302,13 @@ static void script(struct fault_run *run)
         else if (i > OPERATIONS / 3 && i % 3 == 0) {
             (void)varve_close(run->db);
             run->db = NULL;
-            RUN_ASSERT(run, fault_env_handles(run->fault) == 0, "the close leaves handles open");
+            RUN_ASSERT(run, fault_env_open_handles(run->fault) == 0,
+                       "the close leaves handles open");
             if (!store_open(run, fault_env_env(run->fault)))
                 return;
             keys_check(run, run->db, false);
             states_settle(run);
-            rig_use_feed(run->db);
+            rig_enable_change_feed(run->db);
         }
     }
 }
@@ -321,8 +322,8 @@ static void end_check(struct fault_run *run)
     if (run->db == NULL)
         return;
     struct varve_stats stats = rig_stats(run->db);
-    if (run->rule.operations == FAULT_SYNC && run->rule.status == VARVE_IO && run->rule.for_good &&
-        fault_env_chosen(run->fault) > 0)
+    if (run->rule.operations == FAULT_SYNC && run->rule.status == VARVE_IO &&
+        run->rule.is_permanent && fault_env_selected_calls(run->fault) > 0)
         RUN_ASSERT(run, stats.state == VARVE_STATE_READ_ONLY, "a failed sync is not reported");
     fault_env_set_rule(run->fault, NULL);
     keys_check(run, run->db, true);
@@ -340,9 +341,10 @@ static void end_check(struct fault_run *run)
 /* After a power cut at this point everything durable must be there. */
 static void power_cut_check(struct fault_run *run)
 {
-    static const enum crash_cut modes[] = {CRASH_CUT_NONE, CRASH_CUT_RANDOM};
+    static const enum crash_loss modes[] = {CRASH_LOSE_UNSYNCED, CRASH_LOSE_SOME_UNSYNCED};
     for (size_t m = 0; m < sizeof modes / sizeof modes[0]; m++) {
-        struct crash_env *image = crash_env_cut(run->crash, run->rule.at, modes[m]);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(run->crash, run->rule.nth_call, modes[m]);
         struct varve_options options;
         struct varve_error error = {0};
         struct varve_db *db = NULL;
@@ -364,8 +366,7 @@ static void recovers_check(struct fault_run *run)
     if (stats.state == VARVE_STATE_READ_ONLY)
         return;
     clock_us += 10000000;
-    db_idle(run->db);
-    rig_run_jobs(run->db);
+    rig_run_idle_work(run->db);
     stats = rig_stats(run->db);
     RUN_ASSERT(run, stats.state == VARVE_STATE_OK, "the state of the idle store remains %d (%s)",
                (int)stats.state, stats.state_reason);
@@ -390,10 +391,11 @@ static void recovers_check(struct fault_run *run)
  */
 static uint64_t run_once(const struct fault_rule *rule, const char *kind)
 {
-    struct fault_run run = {.rule = *rule, .prng = prng_make(budget_number("VARVE_SEED", 5))};
+    struct fault_run run = {.rule = *rule,
+                            .prng = prng_make(number_from_environment("VARVE_SEED", 5))};
     snprintf(run.name, sizeof run.name, "%s %s at %" PRIu64 "%s%s", kind,
-             varve_status_name(rule->status), rule->at, rule->for_good ? " permanently" : "",
-             rule->short_write ? " (half written)" : "");
+             varve_status_name(rule->status), rule->nth_call,
+             rule->is_permanent ? " permanently" : "", rule->short_write ? " (half written)" : "");
     run.crash = crash_env_new(3);
     run.fault = fault_env_new(crash_env_env(run.crash));
     fake_clock_install(fault_env_env(run.fault), 1);
@@ -403,12 +405,12 @@ static uint64_t run_once(const struct fault_rule *rule, const char *kind)
     fault_env_set_rule(run.fault, rule);
     if (store_open(&run, fault_env_env(run.fault)))
         script(&run);
-    uint64_t matched = fault_env_matched(run.fault);
+    uint64_t matched = fault_env_matched_calls(run.fault);
     power_cut_check(&run);
     if (run.db != NULL) {
         end_check(&run);
         recovers_check(&run);
-        if (rule->at % 2 == 0)
+        if (rule->nth_call % 2 == 0)
             (void)varve_close(run.db);
         else
             db_abandon(run.db);
@@ -419,8 +421,8 @@ static uint64_t run_once(const struct fault_rule *rule, const char *kind)
     } else {
         RUN_ASSERT(&run, false, "the store does not open after the fault");
     }
-    RUN_ASSERT(&run, fault_env_handles(run.fault) == 0, "handles were not closed");
-    RUN_ASSERT(&run, crash_env_handles(run.crash) == 0, "handles were not closed");
+    RUN_ASSERT(&run, fault_env_open_handles(run.fault) == 0, "handles were not closed");
+    RUN_ASSERT(&run, crash_env_open_handles(run.crash) == 0, "handles were not closed");
     fault_env_free(run.fault);
     crash_env_free(run.crash);
     return matched;
@@ -447,11 +449,12 @@ static void runs_of_way(enum varve_status status, bool short_write)
 {
     /* Each k gets two runs: in the first only the k-th call fails, in the second all calls from
      * there on. */
-    uint64_t runs_per_kind = budget_number("VARVE_FAULT_RUNS", budget_choose(1, 8, 100000));
+    uint64_t runs_per_kind =
+        number_from_environment("VARVE_FAULT_RUNS", budget_choose(1, 8, 100000));
     uint64_t runs = 0;
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         struct fault_rule rule = {.operations = kinds[i].operation,
-                                  .at = UINT64_MAX,
+                                  .nth_call = UINT64_MAX,
                                   .status = status,
                                   .short_write = short_write};
         if (short_write && kinds[i].operation != FAULT_WRITE)
@@ -459,10 +462,10 @@ static void runs_of_way(enum varve_status status, bool short_write)
         uint64_t calls = run_once(&rule, kinds[i].name);
         uint64_t stride = calls / runs_per_kind + 1;
         for (uint64_t k = 1 + budget_offset(stride); k <= calls; k += stride) {
-            rule.at = k;
-            rule.for_good = false;
+            rule.nth_call = k;
+            rule.is_permanent = false;
             run_once(&rule, kinds[i].name);
-            rule.for_good = true;
+            rule.is_permanent = true;
             run_once(&rule, kinds[i].name);
             runs += 2;
         }
@@ -481,7 +484,7 @@ TEST_LOOP(every_file_system_call_fails_once, 0, COUNT_OF(ways))
 TEST(failed_preallocation_refuses_the_write)
 {
     static const uint8_t value[40000];
-    const struct fault_rule rule = {.operations = FAULT_WRITE, .at = 1, .status = VARVE_IO};
+    const struct fault_rule rule = {.operations = FAULT_WRITE, .nth_call = 1, .status = VARVE_IO};
     struct varve_options options;
     struct crash_env *crash = crash_env_new(3);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));

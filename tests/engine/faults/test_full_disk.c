@@ -46,60 +46,60 @@ static void remove_free_space(struct fixture *f, uint64_t capacity)
 #define FREE_BYTES ((uint64_t)40 << 10) /* less than the reserve needs */
 #define DELETES 100u
 
-TEST_LOOP(open_on_a_full_disk, 0, POLICY_COUNT)
+TEST_EACH(open_on_a_full_disk, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, policies[_i]);
-    unsigned next = fill(&f, 0, VARVE_SYNC_ON, &model);
+    fixture_open_on_small_disk(&f, style->compaction);
+    unsigned next = put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &model);
     ck_assert_uint_gt(model.count, 100);
     ck_assert_int_eq(state_of(&f), VARVE_STATE_NO_SPACE);
-    rig_expect_model(f.db, NULL, &model, true);
+    rig_expect_model(f.db, &model);
 
     for (int i = 0; i < 3; i++) {
-        die(&f);
+        fixture_kill(&f);
         remove_all_space(&f);
-        reopen(&f);
+        fixture_open(&f);
         ck_assert_int_eq(state_of(&f), VARVE_STATE_NO_SPACE);
-        rig_expect_model(f.db, NULL, &model, true);
-        ck_assert_int_eq(number_put(&f, next, VARVE_SYNC_ON, &model), VARVE_NO_SPACE);
-        rig_expect_model(f.db, NULL, &model, true);
+        rig_expect_model(f.db, &model);
+        ck_assert_int_eq(put_numbered_key(&f, next, VARVE_SYNC_ON, &model), VARVE_NO_SPACE);
+        rig_expect_model(f.db, &model);
     }
     crash_env_set_capacity(f.crash, 16 * DISK_BYTES);
-    settle(&f);
+    idle_for_four_seconds(&f);
     ck_assert_int_eq(state_of(&f), VARVE_STATE_OK);
     for (unsigned i = 0; i < 100; i++)
-        ck_assert_int_eq(number_put(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);
-    rig_expect_model(f.db, NULL, &model, true);
-    die(&f);
-    reopen(&f);
-    rig_expect_model(f.db, NULL, &model, true);
+        ck_assert_int_eq(put_numbered_key(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);
+    rig_expect_model(f.db, &model);
+    fixture_kill(&f);
+    fixture_open(&f);
+    rig_expect_model(f.db, &model);
     fixture_deinit(&f);
     model_deinit(&model);
 }
 
 /* The disk becomes full after a clean close. */
-TEST_LOOP(open_on_a_full_disk_after_a_clean_close, 0, POLICY_COUNT)
+TEST_EACH(open_on_a_full_disk_after_a_clean_close, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, policies[_i]);
+    fixture_open_on_small_disk(&f, style->compaction);
     for (unsigned i = 0; i < 20; i++)
-        ck_assert_int_eq(number_put(&f, i, VARVE_SYNC_OFF, &model), VARVE_OK);
-    shut(&f);
+        ck_assert_int_eq(put_numbered_key(&f, i, VARVE_SYNC_OFF, &model), VARVE_OK);
+    fixture_close(&f);
     for (int i = 0; i < 3; i++) {
         remove_all_space(&f);
-        reopen(&f);
-        rig_expect_model(f.db, NULL, &model, true);
+        fixture_open(&f);
+        rig_expect_model(f.db, &model);
         crash_env_set_capacity(f.crash, DISK_BYTES);
-        ck_assert_int_eq(number_put(&f, 100 + (unsigned)i, VARVE_SYNC_ON, &model), VARVE_OK);
+        ck_assert_int_eq(put_numbered_key(&f, 100 + (unsigned)i, VARVE_SYNC_ON, &model), VARVE_OK);
         if (i == 0)
-            die(&f);
+            fixture_kill(&f);
         else
-            shut(&f);
+            fixture_close(&f);
     }
-    reopen(&f);
-    rig_expect_model(f.db, NULL, &model, true);
+    fixture_open(&f);
+    rig_expect_model(f.db, &model);
     fixture_deinit(&f);
     model_deinit(&model);
 }
@@ -109,35 +109,35 @@ TEST_LOOP(open_on_a_full_disk_after_a_clean_close, 0, POLICY_COUNT)
 TEST(torn_tail_is_saved_once_there_is_space)
 {
     struct fixture f;
-    fixture_init(&f);
-    uint64_t id = active_segment(&f);
+    fixture_open_new_store(&f);
+    uint64_t id = active_wal_segment(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
-    die(&f);
-    struct wal_frame torn = frame_find(&f, id, 1);
-    ck_assert(crash_env_flip_byte(f.crash, segment_path(id),
+    fixture_kill(&f);
+    struct wal_frame torn = find_wal_frame(&f, id, 1);
+    ck_assert(crash_env_flip_byte(f.crash, wal_segment_path(id),
                                   torn.offset + WAL_FRAME_HEADER_BYTES + 2, 1));
     for (int i = 0; i < 2; i++) {
         remove_all_space(&f);
-        reopen(&f);
-        rig_expect(f.db, "a", "1");
-        rig_expect(f.db, "b", NULL);
-        ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), 0);
+        fixture_open(&f);
+        rig_expect_value(f.db, "a", "1");
+        rig_expect_absent(f.db, "b");
+        ck_assert_uint_eq(count_files(&f, RIG_STORE "/lost/", ".wal-"), 0);
         if (i == 0)
-            die(&f);
+            fixture_kill(&f);
     }
     crash_env_set_capacity(f.crash, 0);
-    settle(&f);
+    idle_for_four_seconds(&f);
     rig_put(f.db, "c", "3", VARVE_SYNC_ON);
-    struct search lost = {0};
-    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", &lost), 1);
+    struct found_files lost = {0};
+    ck_assert_uint_eq(find_files(&f, RIG_STORE "/lost/", ".wal-", &lost), 1);
     ck_assert_uint_eq(lost.content.size, torn.end_offset - torn.offset);
     buf_deinit(&lost.content);
-    die(&f);
-    reopen(&f);
-    rig_expect(f.db, "a", "1");
-    rig_expect(f.db, "b", NULL);
-    rig_expect(f.db, "c", "3");
+    fixture_kill(&f);
+    fixture_open(&f);
+    rig_expect_value(f.db, "a", "1");
+    rig_expect_absent(f.db, "b");
+    rig_expect_value(f.db, "c", "3");
     fixture_deinit(&f);
 }
 
@@ -149,34 +149,34 @@ TEST_LOOP(two_unsealed_segments, 0, 2)
 {
     struct fixture f;
     uint64_t full = 0;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     rig_put(f.db, "b", "2", VARVE_SYNC_OFF);
     must_ok(manual_flush_begin(&f.db->manual, &full));
     rig_put(f.db, "c", "3", VARVE_SYNC_OFF);
-    power_cut(&f, CRASH_CUT_ALL);
+    fixture_cut_power(&f, CRASH_KEEP_UNSYNCED);
     /* Damages the end of the first segment, so that recovery drops the second segment too. */
     if (_i == 1)
-        frame_damage(&f, full, 1);
+        damage_wal_frame(&f, full, 1);
     for (int i = 0; i < 2; i++) {
         remove_all_space(&f);
-        reopen(&f);
-        rig_expect(f.db, "a", "1");
-        rig_expect(f.db, "b", _i == 0 ? "2" : NULL);
-        rig_expect(f.db, "c", _i == 0 ? "3" : NULL);
+        fixture_open(&f);
+        rig_expect_value(f.db, "a", "1");
+        rig_expect_value(f.db, "b", _i == 0 ? "2" : NULL);
+        rig_expect_value(f.db, "c", _i == 0 ? "3" : NULL);
         if (i == 0)
-            die(&f);
+            fixture_kill(&f);
     }
     crash_env_set_capacity(f.crash, 0);
     rig_put(f.db, "d", "4", VARVE_SYNC_ON);
-    ck_assert_uint_eq(files_find(&f, RIG_STORE "/lost/", ".wal-", NULL), _i == 0 ? 0 : 2);
+    ck_assert_uint_eq(count_files(&f, RIG_STORE "/lost/", ".wal-"), _i == 0 ? 0 : 2);
     for (int i = 0; i < 2; i++) {
-        rig_expect(f.db, "a", "1");
-        rig_expect(f.db, "b", _i == 0 ? "2" : NULL);
-        rig_expect(f.db, "c", _i == 0 ? "3" : NULL);
-        rig_expect(f.db, "d", "4");
-        die(&f);
-        reopen(&f);
+        rig_expect_value(f.db, "a", "1");
+        rig_expect_value(f.db, "b", _i == 0 ? "2" : NULL);
+        rig_expect_value(f.db, "c", _i == 0 ? "3" : NULL);
+        rig_expect_value(f.db, "d", "4");
+        fixture_kill(&f);
+        fixture_open(&f);
     }
     fixture_deinit(&f);
 }
@@ -185,13 +185,13 @@ TEST_LOOP(two_unsealed_segments, 0, 2)
  * Cuts the power at each operation while a store opens on a full disk, and while it recovers after
  * space is freed.
  */
-TEST_LOOP(power_cuts_on_a_full_disk, 0, POLICY_COUNT)
+TEST_EACH(power_cuts_on_a_full_disk, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, policies[_i]);
-    unsigned next = fill(&f, 0, VARVE_SYNC_ON, &model);
-    die(&f);
+    fixture_open_on_small_disk(&f, style->compaction);
+    unsigned next = put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &model);
+    fixture_kill(&f);
     struct crash_env *base = f.crash;
     uint64_t images = 0, step = budget_choose(25, 5, 1);
     for (uint64_t k = 0;; k += step) {
@@ -200,25 +200,25 @@ TEST_LOOP(power_cuts_on_a_full_disk, 0, POLICY_COUNT)
         model_clone(&model, &now);
         f.crash = crash_env_clone(base);
         f.env = crash_env_env(f.crash);
-        clock_take(f.env);
+        install_ticking_clock(f.env);
         crash_env_set_capacity(f.crash, 1);
-        crash_env_set_cut_after(f.crash, k);
+        crash_env_cut_power_after(f.crash, k);
         bool opened = rig_try_open(f.env, &f.options, &db, NULL) == VARVE_OK;
         unsigned tried = next;
         if (opened) {
             f.db = db;
-            (void)number_put(&f, tried++, VARVE_SYNC_ON, &now);
+            (void)put_numbered_key(&f, tried++, VARVE_SYNC_ON, &now);
             crash_env_set_capacity(f.crash, 0);
-            settle(&f);
+            idle_for_four_seconds(&f);
             for (unsigned i = 0; i < 3; i++)
-                (void)number_put(&f, tried++, VARVE_SYNC_ON, &now);
-            settle(&f);
-            die(&f);
+                (void)put_numbered_key(&f, tried++, VARVE_SYNC_ON, &now);
+            idle_for_four_seconds(&f);
+            fixture_kill(&f);
         }
-        bool whole = !crash_env_is_cut(f.crash);
+        bool whole = !crash_env_has_lost_power(f.crash);
         for (uint64_t seed = 0; seed < 2; seed++) {
-            struct crash_env *image =
-                crash_env_cut(f.crash, k + seed, seed == 0 ? CRASH_CUT_NONE : CRASH_CUT_RANDOM);
+            struct crash_env *image = crash_env_copy_after_power_cut(
+                f.crash, k + seed, seed == 0 ? CRASH_LOSE_UNSYNCED : CRASH_LOSE_SOME_UNSYNCED);
             struct model found = {0};
             db = rig_open(crash_env_env(image), &f.options);
             ck_assert_int_eq(rig_try_read(db, NULL, &found), VARVE_OK);
@@ -246,14 +246,14 @@ TEST_LOOP(power_cuts_on_a_full_disk, 0, POLICY_COUNT)
 }
 
 /* Deletes succeed while puts are refused, and puts can use the space that the deletes free. */
-TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
+TEST_EACH(deletes_succeed_on_a_full_disk, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, policies[_i]);
-    unsigned next = fill(&f, 0, VARVE_SYNC_ON, &model);
-    settle(&f);
-    while (number_put(&f, next, VARVE_SYNC_ON, &model) == VARVE_OK)
+    fixture_open_on_small_disk(&f, style->compaction);
+    unsigned next = put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &model);
+    idle_for_four_seconds(&f);
+    while (put_numbered_key(&f, next, VARVE_SYNC_ON, &model) == VARVE_OK)
         next++;
     remove_free_space(&f, DISK_BYTES);
     uint64_t left = model.count / 10;
@@ -269,22 +269,22 @@ TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
                              VARVE_OK);
         }
         if (model.count == left + 20) { /* deletes must succeed after a restart too */
-            die(&f);
-            reopen(&f);
+            fixture_kill(&f);
+            fixture_open(&f);
         }
     }
-    rig_expect_model(f.db, NULL, &model, true);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    rig_expect_model(f.db, &model);
+    rig_compact_fully(f.db);
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_lt(stats.table_bytes, 2 * model.count * VALUE_BYTES);
     for (unsigned i = 0; i < 20; i++)
-        ck_assert_int_eq(number_put(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);
+        ck_assert_int_eq(put_numbered_key(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);
     stats = rig_stats(f.db);
     ck_assert_int_eq(stats.state, VARVE_STATE_OK);
-    rig_expect_model(f.db, NULL, &model, true);
-    die(&f);
-    reopen(&f);
-    rig_expect_model(f.db, NULL, &model, true);
+    rig_expect_model(f.db, &model);
+    fixture_kill(&f);
+    fixture_open(&f);
+    rig_expect_model(f.db, &model);
     fixture_deinit(&f);
     model_deinit(&model);
 }
@@ -293,21 +293,21 @@ TEST_LOOP(deletes_succeed_on_a_full_disk, 0, POLICY_COUNT)
  * The process was killed while its disk reserve was released, and other programs have taken that
  * space. The store must not spend the few free bytes on a flush for each delete.
  */
-TEST_LOOP(deletes_succeed_without_a_reserve, 0, POLICY_COUNT)
+TEST_EACH(deletes_succeed_without_a_reserve, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
     char path[FILENAME_BYTES_MAX];
-    disk_init(&f, policies[_i]);
-    (void)fill(&f, 0, VARVE_SYNC_ON, &model);
-    settle(&f);
-    die(&f);
+    fixture_open_on_small_disk(&f, style->compaction);
+    (void)put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &model);
+    idle_for_four_seconds(&f);
+    fixture_kill(&f);
     ck_assert_int_eq(filename_path(path, RIG_STORE, FILE_RESERVE, 0), VARVE_OK);
     enum varve_status removed = env_remove(f.env, path);
     ck_assert(removed == VARVE_OK || removed == VARVE_NOT_FOUND);
     f.options.memtable_bytes = (size_t)256 << 10;
     remove_free_space(&f, DISK_BYTES + FREE_BYTES);
-    reopen(&f);
+    fixture_open(&f);
     for (unsigned i = 0; i < DELETES; i++)
         ck_assert_int_eq(varve_delete(f.db, model.entries[i]->key, VARVE_SYNC_ON, NULL), VARVE_OK);
     fixture_deinit(&f);
@@ -316,23 +316,23 @@ TEST_LOOP(deletes_succeed_without_a_reserve, 0, POLICY_COUNT)
 
 /* To free space, the store drops deleted entries from tables while their tombstones are only in the
  * WAL. The test cuts the power during this work. */
-TEST_LOOP(power_cuts_while_deletes_free_space, 0, POLICY_COUNT)
+TEST_EACH(power_cuts_while_deletes_free_space, style, compaction_styles)
 {
     struct fixture f;
     struct model all = {0};
-    disk_init(&f, policies[_i]);
-    (void)fill(&f, 0, VARVE_SYNC_ON, &all);
-    settle(&f);
-    die(&f);
+    fixture_open_on_small_disk(&f, style->compaction);
+    (void)put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &all);
+    idle_for_four_seconds(&f);
+    fixture_kill(&f);
     struct crash_env *base = f.crash;
     uint64_t free_bytes = crash_env_free_bytes(base), step = budget_choose(101, 23, 1), images = 0;
     for (uint64_t k = 3;; k += step) {
         size_t deleted = 0;
         f.crash = crash_env_clone(base);
         f.env = crash_env_env(f.crash);
-        clock_take(f.env);
+        install_ticking_clock(f.env);
         crash_env_set_capacity(f.crash, DISK_BYTES - free_bytes);
-        crash_env_set_cut_after(f.crash, k);
+        crash_env_cut_power_after(f.crash, k);
         if (rig_try_open(f.env, &f.options, &f.db, NULL) == VARVE_OK) {
             /* Every second delete is not synced. Only the last deletes may be lost, and only
              * unsynced ones. */
@@ -340,12 +340,13 @@ TEST_LOOP(power_cuts_while_deletes_free_space, 0, POLICY_COUNT)
             for (; status == VARVE_OK && deleted < all.count / 2; deleted++)
                 status = varve_delete(f.db, all.entries[deleted]->key,
                                       deleted % 2 == 0 ? VARVE_SYNC_ON : VARVE_SYNC_OFF, NULL);
-            ck_assert(status == VARVE_OK || crash_env_is_cut(f.crash));
+            ck_assert(status == VARVE_OK || crash_env_has_lost_power(f.crash));
             deleted -= status != VARVE_OK;
-            die(&f);
+            fixture_kill(&f);
         }
-        bool whole = !crash_env_is_cut(f.crash);
-        struct crash_env *image = crash_env_cut(f.crash, k, CRASH_CUT_RANDOM);
+        bool whole = !crash_env_has_lost_power(f.crash);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(f.crash, k, CRASH_LOSE_SOME_UNSYNCED);
         struct varve_db *db = rig_open(crash_env_env(image), &f.options);
         struct model found = {0};
         ck_assert_int_eq(rig_try_read(db, NULL, &found), VARVE_OK);
@@ -388,42 +389,43 @@ static void moment_keep(void *context)
  * then the power fails. The manifest may lose that record, but all files that it then names must
  * exist.
  */
-TEST_LOOP(orphans_are_removed_after_the_manifest_is_durable, 0, POLICY_COUNT)
+TEST_EACH(orphans_are_removed_after_the_manifest_is_durable, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, policies[_i]);
+    fixture_open_on_small_disk(&f, style->compaction);
     struct moments moments = {.crash = f.crash};
     const struct fault_rule rule = {.operations = FAULT_SYNC,
                                     .pattern = "manifest-*",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .hook = moment_keep,
                                     .context = &moments};
     struct fault_env *fault = fault_env_new(f.env);
-    die(&f);
+    fixture_kill(&f);
     f.db = rig_open(fault_env_env(fault), &f.options);
     for (unsigned i = 0; i < 60; i++)
-        ck_assert_int_eq(number_put(&f, i % 40, VARVE_SYNC_ON, &model), VARVE_OK);
-    must_ok(varve_flush(f.db, true));
+        ck_assert_int_eq(put_numbered_key(&f, i % 40, VARVE_SYNC_ON, &model), VARVE_OK);
+    rig_flush(f.db);
     for (unsigned i = 0; i < 20; i++)
-        ck_assert_int_eq(number_put(&f, i, VARVE_SYNC_ON, &model), VARVE_OK);
-    must_ok(varve_flush(f.db, true));
+        ck_assert_int_eq(put_numbered_key(&f, i, VARVE_SYNC_ON, &model), VARVE_OK);
+    rig_flush(f.db);
     for (unsigned i = 0; i < 5; i++)
-        ck_assert_int_eq(number_put(&f, i, VARVE_SYNC_ON, &model), VARVE_OK);
+        ck_assert_int_eq(put_numbered_key(&f, i, VARVE_SYNC_ON, &model), VARVE_OK);
     fault_env_set_rule(fault, &rule);
-    must_ok(varve_compact(f.db, true));
+    rig_compact_fully(f.db);
     fault_env_set_rule(fault, NULL);
-    die(&f);
+    fixture_kill(&f);
     fault_env_free(fault);
     ck_assert_uint_ge(moments.count, 2);
     for (size_t i = 0; i < moments.count; i++) {
         crash_env_set_capacity(moments.at[i], 1);
         db_abandon(rig_open(crash_env_env(moments.at[i]), &f.options));
         for (uint64_t seed = 0; seed < 8; seed++) {
-            struct crash_env *image = crash_env_cut(moments.at[i], seed, CRASH_CUT_RANDOM);
+            struct crash_env *image =
+                crash_env_copy_after_power_cut(moments.at[i], seed, CRASH_LOSE_SOME_UNSYNCED);
             struct varve_db *db = rig_open(crash_env_env(image), &f.options);
-            rig_expect_model(db, NULL, &model, false);
+            rig_expect_model_ignoring_revisions(db, &model);
             db_abandon(db);
             crash_env_free(image);
         }
@@ -438,14 +440,14 @@ TEST(puts_of_a_group_are_refused_individually)
 {
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, VARVE_COMPACTION_TIERED);
-    unsigned next = fill(&f, 0, VARVE_SYNC_ON, &model);
+    fixture_open_on_small_disk(&f, VARVE_COMPACTION_TIERED);
+    unsigned next = put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &model);
     remove_free_space(&f, DISK_BYTES);
     struct varve_batch *batches[3] = {0};
     struct varve_write_request requests[3] = {0};
     struct collector collector = {.receiver.deliver = collect};
     char key[32], value[VALUE_BYTES + 1];
-    value_make(value, next);
+    numbered_value_make(value, next);
     for (int i = 0; i < 3; i++) {
         must_ok(varve_batch_new(&batches[i]));
         if (i == 1)
@@ -462,9 +464,9 @@ TEST(puts_of_a_group_are_refused_individually)
     ck_assert_int_eq(requests[0].status, VARVE_OK);
     ck_assert_int_eq(requests[1].status, VARVE_NO_SPACE);
     ck_assert_int_eq(requests[2].status, VARVE_OK);
-    rig_expect(f.db, "new", NULL);
-    key_make(key, 0);
-    rig_expect(f.db, key, NULL);
+    rig_expect_absent(f.db, "new");
+    numbered_key_make(key, 0);
+    rig_expect_absent(f.db, key);
     for (int i = 0; i < 3; i++)
         varve_batch_free(batches[i]);
     fixture_deinit(&f);
@@ -472,21 +474,21 @@ TEST(puts_of_a_group_are_refused_individually)
 }
 
 /* One key is overwritten many times. Almost no data is live, so the disk never becomes full. */
-TEST_LOOP(overwrites_need_no_space, 0, POLICY_COUNT)
+TEST_EACH(overwrites_need_no_space, style, compaction_styles)
 {
     struct fixture f;
-    disk_init(&f, policies[_i]);
+    fixture_open_on_small_disk(&f, style->compaction);
     crash_env_set_capacity(f.crash, 3 * f.options.memtable_bytes);
     f.options.wal_segments_spare = 4;
-    die(&f);
-    reopen(&f);
+    fixture_kill(&f);
+    fixture_open(&f);
     char value[VALUE_BYTES + 1];
     for (unsigned i = 0; i < 2000; i++) {
-        value_make(value, i);
+        numbered_value_make(value, i);
         enum varve_status status = VARVE_BUSY;
         for (int tries = 0; tries < 3 && status == VARVE_BUSY; tries++) {
             if (tries > 0) /* simulates the caller's wait between attempts */
-                settle(&f);
+                idle_for_four_seconds(&f);
             status = varve_put(f.db, varve_slice_str("one"), varve_slice_str(value), VARVE_SYNC_ON,
                                NULL);
         }
@@ -495,9 +497,9 @@ TEST_LOOP(overwrites_need_no_space, 0, POLICY_COUNT)
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_int_eq(stats.state, VARVE_STATE_OK);
     ck_assert_uint_gt(stats.reserve_bytes, 0);
-    die(&f);
-    reopen(&f);
-    rig_expect(f.db, "one", value);
+    fixture_kill(&f);
+    fixture_open(&f);
+    rig_expect_value(f.db, "one", value);
     fixture_deinit(&f);
 }
 
@@ -505,22 +507,22 @@ TEST_LOOP(overwrites_need_no_space, 0, POLICY_COUNT)
  * The disk is too small for the log of a full memtable. The store must flush early, while there is
  * still space for the table.
  */
-TEST_LOOP(log_leaves_space_for_the_flush, 0, POLICY_COUNT)
+TEST_EACH(log_leaves_space_for_the_flush, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, policies[_i]);
-    die(&f);
+    fixture_open_on_small_disk(&f, style->compaction);
+    fixture_kill(&f);
     f.options.memtable_bytes = 2 * DISK_BYTES;
-    reopen(&f);
+    fixture_open(&f);
     for (unsigned i = 0; i < 3000; i++) {
-        ck_assert_int_eq(number_put(&f, i, VARVE_SYNC_OFF, &model), VARVE_OK);
+        ck_assert_int_eq(put_numbered_key(&f, i, VARVE_SYNC_OFF, &model), VARVE_OK);
         if (model.count <= 20)
             continue;
         must_ok(varve_delete(f.db, model.entries[0]->key, VARVE_SYNC_OFF, NULL));
         ck_assert(model_delete(&model, model.entries[0]->key));
     }
-    rig_expect_model(f.db, NULL, &model, true);
+    rig_expect_model(f.db, &model);
     fixture_deinit(&f);
     model_deinit(&model);
 }
@@ -529,26 +531,26 @@ TEST_LOOP(log_leaves_space_for_the_flush, 0, POLICY_COUNT)
  * With two levels and scattered keys, each compaction rewrites the whole store. Such a compaction
  * stops fitting long before the disk is full. Level 0 then grows, and must not stop the puts.
  */
-TEST_LOOP(puts_continue_when_compactions_stop_fitting, 0, POLICY_COUNT)
+TEST_EACH(puts_continue_when_compactions_stop_fitting, style, compaction_styles)
 {
     const uint64_t disk_bytes = 8 * DISK_BYTES;
     struct fixture f;
     struct model model = {0};
-    disk_init(&f, policies[_i]);
-    die(&f);
+    fixture_open_on_small_disk(&f, style->compaction);
+    fixture_kill(&f);
     crash_env_set_capacity(f.crash, disk_bytes);
     f.options.max_levels = 2;
     f.options.level0_stop = f.options.level0_trigger + 1;
-    reopen(&f);
+    fixture_open(&f);
 
     for (unsigned i = 0; i < disk_bytes / 2 / VALUE_BYTES; i++) {
-        ck_assert_int_eq(number_put(&f, i * 7919 % 10007, VARVE_SYNC_OFF, &model), VARVE_OK);
+        ck_assert_int_eq(put_numbered_key(&f, i * 7919 % 10007, VARVE_SYNC_OFF, &model), VARVE_OK);
         if (i % 20 == 0)
-            settle(&f);
+            idle_for_four_seconds(&f);
     }
     ck_assert_uint_gt(atomic_load(&f.db->core.figures.level0_runs), f.options.level0_stop);
 
-    rig_expect_model(f.db, NULL, &model, true);
+    rig_expect_model(f.db, &model);
     fixture_deinit(&f);
     model_deinit(&model);
 }
@@ -558,7 +560,7 @@ TEST(refused_puts_write_nothing)
 {
     static const uint8_t value[128 << 10];
     struct fixture f;
-    disk_init(&f, VARVE_COMPACTION_TIERED);
+    fixture_open_on_small_disk(&f, VARVE_COMPACTION_TIERED);
 
     /* The segment ends with a whole block, and 80 KiB are free. The puts become smaller. */
     crash_env_set_capacity(f.crash, DISK_BYTES - crash_env_free_bytes(f.crash) + (80 << 10));
@@ -577,14 +579,14 @@ TEST(refused_puts_write_nothing)
 TEST(spare_segments_are_kept_with_enough_space)
 {
     struct fixture f;
-    disk_init(&f, VARVE_COMPACTION_TIERED);
+    fixture_open_on_small_disk(&f, VARVE_COMPACTION_TIERED);
     crash_env_set_capacity(f.crash, (uint64_t)64 << 20);
     char value[VALUE_BYTES + 1];
     for (unsigned i = 0; i < 1000; i++) {
-        value_make(value, i);
+        numbered_value_make(value, i);
         rig_put(f.db, "one", value, VARVE_SYNC_OFF);
     }
-    settle(&f);
+    idle_for_four_seconds(&f);
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_gt(stats.wal_segments_recycled, 0);
     ck_assert_uint_ge(stats.wal_spare_bytes, f.options.memtable_bytes);
@@ -596,32 +598,32 @@ TEST(reserve_keeps_its_size_if_it_cannot_grow)
 {
     const struct fault_rule quota = {.operations = FAULT_WRITE,
                                      .pattern = "RESERVE",
-                                     .at = 1,
-                                     .for_good = true,
+                                     .nth_call = 1,
+                                     .is_permanent = true,
                                      .status = VARVE_NO_SPACE,
                                      .short_write = true};
     struct fixture f;
     struct env_file_info info = {0};
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     uint64_t bytes = rig_stats(f.db).reserve_bytes;
     ck_assert_uint_gt(bytes, 0);
-    die(&f);
+    fixture_kill(&f);
     struct fault_env *fault = fault_env_new(f.env);
     fault_env_set_rule(fault, &quota);
     f.options.memtable_bytes *= 4; /* asks for a larger reserve */
     f.db = rig_open(fault_env_env(fault), &f.options);
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
-    must_ok(varve_flush(f.db, true));
-    ck_assert_uint_gt(fault_env_chosen(fault), 0);
+    rig_flush(f.db);
+    ck_assert_uint_gt(fault_env_selected_calls(fault), 0);
     ck_assert_uint_eq(rig_stats(f.db).reserve_bytes, bytes);
     must_ok(env_info(f.env, RIG_STORE "/RESERVE", &info));
     ck_assert_uint_eq(info.size_bytes, bytes);
 
     fault_env_set_rule(fault, NULL);
     rig_put(f.db, "a", "2", VARVE_SYNC_ON);
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     ck_assert_uint_gt(rig_stats(f.db).reserve_bytes, bytes);
-    die(&f);
+    fixture_kill(&f);
     fault_env_free(fault);
     fixture_deinit(&f);
 }

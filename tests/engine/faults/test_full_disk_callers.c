@@ -45,7 +45,7 @@ static void *caller_run(void *context)
         bool deletes = prng_below(&prng, 3) == 0;
         enum varve_sync sync = prng_below(&prng, 2) == 0 ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
         caller_key(key, caller, at);
-        value_make(value, i);
+        numbered_value_make(value, i);
         enum varve_status status =
             deletes
                 ? varve_delete(caller->db, varve_slice_str(key), sync, NULL)
@@ -68,7 +68,7 @@ static void caller_check(struct varve_db *db, const struct caller *caller)
         char key[32], value[VALUE_BYTES + 1];
         struct varve_value found = {0};
         caller_key(key, caller, at);
-        value_make(value, caller->holds[at]);
+        numbered_value_make(value, caller->holds[at]);
         enum varve_status status = varve_get(db, varve_slice_str(key), NULL, &found);
         ck_assert(status == VARVE_OK || status == VARVE_NOT_FOUND);
         bool right = caller->holds[at] == 0

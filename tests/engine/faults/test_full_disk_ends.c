@@ -146,8 +146,8 @@ TEST(flushes_continue_once_there_is_space)
     struct rig rig;
     const struct fault_rule rule = {.operations = FAULT_OPEN,
                                     .pattern = "*.sst",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_NO_SPACE};
     rig_init(&rig);
     fill_under(&rig, &rule, VARVE_NO_SPACE);
@@ -161,8 +161,8 @@ TEST(manifest_continues_once_there_is_space)
     struct rig rig;
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "manifest-*",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_NO_SPACE};
     rig_init(&rig);
     fill_under(&rig, &rule, VARVE_NO_SPACE);
@@ -175,7 +175,7 @@ TEST(read_only_store_refuses_compactions)
 {
     struct rig rig;
     const struct fault_rule rule = {
-        .operations = FAULT_SYNC, .pattern = "*.wal", .at = 1, .status = VARVE_IO};
+        .operations = FAULT_SYNC, .pattern = "*.wal", .nth_call = 1, .status = VARVE_IO};
     rig_init(&rig);
     ck_assert_int_eq(put(&rig), VARVE_OK);
     ck_assert_int_eq(varve_flush(rig.db, true), VARVE_OK);

@@ -21,9 +21,9 @@
 #include "fake_clock.h"
 #include "must.h"
 #include "recovery_rig.h"
+#include "sizes.h"
 #include "suite.h"
 
-#define MIB ((uint64_t)1 << 20)
 #define TICK_MS 250u
 #define PATIENCE_MS 30000u
 #define KEYS_MAX (1u << 21)
@@ -141,9 +141,9 @@ static void options_choose(struct history *h)
         options->level0_trigger = 3;
         options->level0_stop = 8;
     }
-    options->block_cache_bytes = MIB;
+    options->block_cache_bytes = MIB(1);
     options->compaction_workers = h->habits.workers;
-    options->log = budget_number("VARVE_LOG", 0) ? log_print : NULL;
+    options->log = number_from_environment("VARVE_LOG", 0) ? log_print : NULL;
     options->log_context = h;
     options->compaction = h->habits.leveled ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED;
     if (h->habits.two_levels)
@@ -192,7 +192,7 @@ static void history_init(struct history *h, const struct habits *habits, uint64_
     *h = (struct history){.seed = seed,
                           .prng = prng_make(~seed),
                           .habits = *habits,
-                          .disk_bytes = habits->disk_mib * MIB};
+                          .disk_bytes = MIB(habits->disk_mib)};
     clock_us = 0; /* so that earlier histories do not shift this one's timers */
     options_choose(h);
     h->keys = must_calloc(KEYS_MAX, sizeof *h->keys);
@@ -203,9 +203,9 @@ static void history_init(struct history *h, const struct habits *habits, uint64_
     must_ok(varve_batch_new(&h->batch));
     h->f.crash = crash_env_new(seed);
     disk_attach(h);
-    reopen(&h->f);
+    fixture_open(&h->f);
     if (h->seed % 2 == 0)
-        rig_use_feed(h->f.db);
+        rig_enable_change_feed(h->f.db);
 }
 
 static void history_deinit(struct history *h)
@@ -241,8 +241,7 @@ static void time_pass(struct history *h, unsigned ms)
     for (unsigned passed = 0; passed < ms; passed += TICK_MS) {
         clock_us += TICK_MS * 1000;
         crash_env_pass_ms(h->f.crash, TICK_MS);
-        db_idle(h->f.db);
-        rig_run_jobs(h->f.db);
+        rig_run_idle_work(h->f.db);
     }
 }
 
@@ -348,21 +347,21 @@ static void restart(struct history *h)
         h->f.db = NULL;
         break;
     case 1:
-        die(&h->f);
+        fixture_kill(&h->f);
         break;
     default:
         must_ok(env_file_sync(h->f.db->wal.writer.file));
         must(wal_seal(&h->f.db->wal) != VARVE_READ_ONLY); /* syncs, even without space to seal */
-        crash_env_set_cut_after(h->f.crash,
-                                crash_env_operations(h->f.crash) + prng_below(&h->prng, 60));
+        crash_env_cut_power_after(h->f.crash,
+                                  crash_env_operations(h->f.crash) + prng_below(&h->prng, 60));
         time_pass(h, 2000);
-        die(&h->f);
-        power_cut(&h->f, CRASH_CUT_RANDOM);
+        fixture_kill(&h->f);
+        fixture_cut_power(&h->f, CRASH_LOSE_SOME_UNSYNCED);
         disk_attach(h);
     }
-    reopen(&h->f);
+    fixture_open(&h->f);
     if (h->seed % 2 == 0)
-        rig_use_feed(h->f.db);
+        rig_enable_change_feed(h->f.db);
 }
 
 static void mishap_happen(struct history *h, enum mishap mishap)
@@ -569,9 +568,9 @@ static bool fits_the_budget(const struct habits *habits)
 /* Seeds that are too slow for the budget are passed over, unless VARVE_HISTORIES is set. */
 TEST_LOOP(random_histories, 0, 2)
 {
-    const bool takes_any = budget_number("VARVE_HISTORIES", 0) > 0;
-    uint64_t left = budget_number("VARVE_HISTORIES", budget_choose(1, 4, 2000));
-    for (uint64_t seed = budget_number("VARVE_SEED", 1); left > 0; seed++) {
+    const bool takes_any = number_from_environment("VARVE_HISTORIES", 0) > 0;
+    uint64_t left = number_from_environment("VARVE_HISTORIES", budget_choose(1, 4, 2000));
+    for (uint64_t seed = number_from_environment("VARVE_SEED", 1); left > 0; seed++) {
         struct prng prng = prng_make(seed);
         struct habits habits = habits_choose(&prng);
         if (!takes_any && !fits_the_budget(&habits))

@@ -23,15 +23,14 @@ static void settle(struct fixture *f)
 {
     for (int i = 0; i < 4; i++) {
         clock_us += 11000000;
-        db_idle(f->db);
-        rig_run_jobs(f->db);
+        rig_run_idle_work(f->db);
     }
 }
 
 /* Continues with the disk as the killed process left it. */
 static void disk_take_over(struct fixture *f)
 {
-    power_cut(f, CRASH_CUT_ALL);
+    fixture_cut_power(f, CRASH_KEEP_UNSYNCED);
     fake_clock_install(f->env, 10);
     crash_env_set_capacity(f->crash, DISK_BYTES);
 }
@@ -50,29 +49,27 @@ static enum varve_status write_any(struct fixture *f, struct prng *prng)
 static void live(struct fixture *f, struct prng *prng)
 {
     uint64_t until = crash_env_operations(f->crash) + 1 + prng_below(prng, 3000);
-    crash_env_set_cut_after(f->crash, until);
-    for (unsigned i = 0; i < WRITES && !crash_env_is_cut(f->crash); i++) {
+    crash_env_cut_power_after(f->crash, until);
+    for (unsigned i = 0; i < WRITES && !crash_env_has_lost_power(f->crash); i++) {
         enum varve_status status = write_any(f, prng);
         if (status == VARVE_BUSY || status == VARVE_NO_SPACE)
             settle(f);
         else
-            ck_assert(status == VARVE_OK || crash_env_is_cut(f->crash));
+            ck_assert(status == VARVE_OK || crash_env_has_lost_power(f->crash));
     }
-    die(f);
+    fixture_kill(f);
 }
 
-TEST_LOOP(deletes_always_succeed, 0, 2)
+TEST_EACH(deletes_always_succeed, style, compaction_styles)
 {
-    static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED,
-                                                   VARVE_COMPACTION_LEVELED};
     static const size_t memtables[] = {64 << 10, 256 << 10, 1 << 20};
-    uint64_t seed = budget_number("VARVE_SEED", 1), count = budget_choose(2, 7, 1000);
+    uint64_t seed = number_from_environment("VARVE_SEED", 1), count = budget_choose(2, 7, 1000);
     for (uint64_t i = 0; i < count; i++) {
         struct fixture f;
         struct prng prng = prng_make(seed + i);
-        fixture_init(&f);
-        f.options.compaction = styles[_i];
-        die(&f);
+        fixture_open_new_store(&f);
+        f.options.compaction = style->compaction;
+        fixture_kill(&f);
         for (unsigned life = 0; life < LIVES; life++) {
             f.options.memtable_bytes = memtables[prng_below(&prng, 3)];
             disk_take_over(&f);

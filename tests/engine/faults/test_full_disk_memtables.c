@@ -17,58 +17,58 @@
 /* Fills the disk with the logs of memtables that cannot be flushed for lack of space. */
 static unsigned memtables_fill(struct fixture *f, struct model *model, enum varve_compaction policy)
 {
-    disk_init(f, policy);
-    die(f);
+    fixture_open_on_small_disk(f, policy);
+    fixture_kill(f);
     f->options.memtable_bytes = DISK_BYTES / 3;
-    reopen(f);
-    return fill(f, 0, VARVE_SYNC_ON, model);
+    fixture_open(f);
+    return put_until_disk_is_full(f, 0, VARVE_SYNC_ON, model);
 }
 
 /* A flush needs no disk space if all keys of its memtable have been deleted since. */
-TEST_LOOP(flush_of_deleted_keys_needs_no_space, 0, POLICY_COUNT)
+TEST_EACH(flush_of_deleted_keys_needs_no_space, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0};
-    unsigned next = memtables_fill(&f, &model, policies[_i]);
+    unsigned next = memtables_fill(&f, &model, style->compaction);
     while (model.count > 0) {
         struct varve_slice key = model.entries[0]->key;
         ck_assert_int_eq(varve_delete(f.db, key, VARVE_SYNC_ON, NULL), VARVE_OK);
         ck_assert(model_delete(&model, key));
     }
-    settle(&f);
+    idle_for_four_seconds(&f);
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_msg(stats.state == VARVE_STATE_OK, "%s", stats.state_reason);
     for (unsigned i = 0; i < 20; i++)
-        ck_assert_int_eq(number_put(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);
-    rig_expect_model(f.db, NULL, &model, true);
-    die(&f);
-    reopen(&f);
-    rig_expect_model(f.db, NULL, &model, true);
+        ck_assert_int_eq(put_numbered_key(&f, next + i, VARVE_SYNC_ON, &model), VARVE_OK);
+    rig_expect_model(f.db, &model);
+    fixture_kill(&f);
+    fixture_open(&f);
+    rig_expect_model(f.db, &model);
     fixture_deinit(&f);
     model_deinit(&model);
 }
 
 /* A flush omits entries that a later, unsynced batch deletes. After a power cut, that batch must
  * still be atomic: either all of its keys are deleted or none. */
-TEST_LOOP(entries_omitted_by_a_flush_are_durably_deleted, 0, POLICY_COUNT)
+TEST_EACH(entries_omitted_by_a_flush_are_durably_deleted, style, compaction_styles)
 {
     struct fixture f;
     struct model model = {0}, found = {0};
-    unsigned deleted = memtables_fill(&f, &model, policies[_i]) * 3 / 4;
+    unsigned deleted = memtables_fill(&f, &model, style->compaction) * 3 / 4;
     char key[32];
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     for (unsigned i = 0; i < deleted; i++) {
-        key_make(key, i);
+        numbered_key_make(key, i);
         must_ok(varve_batch_delete(batch, varve_slice_str(key)));
     }
     ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_OFF, NULL), VARVE_OK);
     varve_batch_free(batch);
-    work(&f, false); /* no idle work, which would sync the deletes */
-    die(&f);
-    power_cut(&f, CRASH_CUT_NONE);
-    clock_take(f.env);
-    reopen(&f);
+    retry_jobs_for_four_seconds(&f); /* no idle work, which would sync the deletes */
+    fixture_kill(&f);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+    install_ticking_clock(f.env);
+    fixture_open(&f);
     ck_assert_int_eq(rig_try_read(f.db, NULL, &found), VARVE_OK);
     ck_assert_msg(found.count == model.count || found.count == model.count - deleted,
                   "%zu of %zu keys remain, %u were deleted by one batch", found.count, model.count,
@@ -88,53 +88,53 @@ static void delete_large_values(enum varve_compaction policy, size_t bytes)
     char key[32], *value = must_calloc(1, bytes);
     enum varve_status status = VARVE_OK;
     unsigned count = 0;
-    disk_init(&f, policy);
-    die(&f);
+    fixture_open_on_small_disk(&f, policy);
+    fixture_kill(&f);
     f.options.memtable_bytes = LARGE_DISK_BYTES / 2;
     crash_env_set_capacity(f.crash, LARGE_DISK_BYTES);
-    reopen(&f);
+    fixture_open(&f);
     struct prng prng = prng_make(1);
     prng_bytes(&prng, value, bytes);
     for (; status == VARVE_OK; count++) {
-        key_make(key, count);
+        numbered_key_make(key, count);
         status = varve_put(f.db, varve_slice_str(key), varve_slice_of(value, bytes), VARVE_SYNC_OFF,
                            NULL);
     }
     ck_assert_int_eq(status, VARVE_NO_SPACE);
     for (unsigned i = 0; i < count; i++) {
-        key_make(key, i);
+        numbered_key_make(key, i);
         status = varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL);
         ck_assert_msg(status == VARVE_OK, "values of %zu bytes: delete %u of %u returns %s", bytes,
                       i, count, varve_status_name(status));
     }
-    settle(&f);
+    idle_for_four_seconds(&f);
     ck_assert_int_eq(core_state(&f.db->core), VARVE_STATE_OK);
     fixture_deinit(&f);
     free(value);
 }
 
-TEST_LOOP(large_values_can_be_deleted, 0, POLICY_COUNT)
+TEST_EACH(large_values_can_be_deleted, style, compaction_styles)
 {
     for (size_t bytes = LARGE_DISK_BYTES / 16; bytes < LARGE_DISK_BYTES / 4; bytes += 14321)
-        delete_large_values(policies[_i], bytes);
+        delete_large_values(style->compaction, bytes);
 }
 
 /* The memtable is so large that its log alone could fill the disk. */
-TEST_LOOP(small_values_can_be_deleted_from_a_small_disk, 0, POLICY_COUNT)
+TEST_EACH(small_values_can_be_deleted_from_a_small_disk, style, compaction_styles)
 {
     struct fixture f;
     struct prng prng = prng_make(1);
     enum varve_status status = VARVE_OK;
     char key[32], value[300];
     unsigned count = 0;
-    disk_init(&f, policies[_i]);
-    die(&f);
+    fixture_open_on_small_disk(&f, style->compaction);
+    fixture_kill(&f);
     f.options.memtable_bytes = 32 * LARGE_DISK_BYTES;
     f.options.memtable_entries = 1000000;
     crash_env_set_capacity(f.crash, LARGE_DISK_BYTES);
-    reopen(&f);
+    fixture_open(&f);
     for (; status == VARVE_OK; count++) {
-        key_make(key, count);
+        numbered_key_make(key, count);
         prng_bytes(&prng, value, sizeof value);
         status = varve_put(f.db, varve_slice_str(key), varve_slice_of(value, sizeof value),
                            VARVE_SYNC_OFF, NULL);
@@ -142,14 +142,14 @@ TEST_LOOP(small_values_can_be_deleted_from_a_small_disk, 0, POLICY_COUNT)
     }
     ck_assert_int_eq(status, VARVE_NO_SPACE);
     for (unsigned i = 0; i < count; i++) {
-        key_make(key, i);
+        numbered_key_make(key, i);
         status = varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL);
         ck_assert_msg(status == VARVE_OK, "delete %u of %u returns %s", i, count,
                       varve_status_name(status));
         if (i % 100 == 0)
-            work(&f, false);
+            retry_jobs_for_four_seconds(&f);
     }
-    settle(&f);
+    idle_for_four_seconds(&f);
     ck_assert_int_eq(core_state(&f.db->core), VARVE_STATE_OK);
     fixture_deinit(&f);
 }
@@ -187,14 +187,14 @@ TEST(puts_do_not_use_the_reserve)
     rig_put(db, "small", "value", VARVE_SYNC_OFF); /* ends the state NO_SPACE */
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "*.wal",
-                                    .at = 1,
+                                    .nth_call = 1,
                                     .status = VARVE_OK,
                                     .hook = reserve_release,
                                     .context = &db->reserve};
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(varve_put(db, varve_slice_str("large"), value, VARVE_SYNC_OFF, NULL),
                      VARVE_NO_SPACE);
-    ck_assert_uint_eq(fault_env_chosen(fault), 1);
+    ck_assert_uint_eq(fault_env_selected_calls(fault), 1);
     fault_env_set_rule(fault, NULL);
     rig_put(db, "small", "value", VARVE_SYNC_OFF);
     ck_assert_uint_eq(atomic_load(&db->reserve.bytes), reserve_bytes);

@@ -59,8 +59,8 @@ static void set_up(struct fixture *f, enum varve_status remove_status)
     f->main_thread = pthread_self();
     const struct fault_rule rule = {.operations = FAULT_REMOVE,
                                     .pattern = "*.sst",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = remove_status,
                                     .hook = note_remove,
                                     .context = f};
@@ -69,7 +69,7 @@ static void set_up(struct fixture *f, enum varve_status remove_status)
 
 static void tear_down(struct fixture *f)
 {
-    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(f->fault), 0);
     fault_env_free(f->fault);
     tmpdir_remove(&f->dir);
 }

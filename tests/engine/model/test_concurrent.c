@@ -459,7 +459,7 @@ static void storm_run(uint64_t writes, enum varve_compaction style, bool is_cram
     struct varve_options options;
     rig_options(&options);
     if (is_cramped)
-        rig_options_cramp(&options);
+        rig_options_shrink_caches(&options);
     options.compaction = style;
     options.max_memtables = 2;
     options.group_bytes = 4 << 10;
@@ -499,7 +499,7 @@ static void storm_run(uint64_t writes, enum varve_compaction style, bool is_cram
     ck_assert_int_eq(varve_close(storm->db), VARVE_OK);
     for (unsigned i = 0; i < WRITERS; i++)
         free(storm->revisions[i]);
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
     crash_env_free(crash);
     free(storm);
 }

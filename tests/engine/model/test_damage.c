@@ -303,7 +303,7 @@ static void do_read_unsteadily(struct history *h)
 {
     const struct fault_rule rule = {.operations = FAULT_READ,
                                     .pattern = "*.sst",
-                                    .at = 1 + pick(h, 5),
+                                    .nth_call = 1 + pick(h, 5),
                                     .every = 2 + pick(h, 9),
                                     .status = prng_chance(&h->prng, 50) ? VARVE_IO : VARVE_OK,
                                     .read = FAULT_READ_DAMAGED};
@@ -522,7 +522,7 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
     h.fault = fault_env_new(crash_env_env(h.crash));
     rig_options(&h.options);
     if (seed % 2 == 1)
-        rig_options_cramp(&h.options);
+        rig_options_shrink_caches(&h.options);
     if (seed % 4 < 2) /* so that tables can be moved to the last level */
         h.options.compression_bottom = h.options.compression;
     h.options.compaction = style;
@@ -543,7 +543,7 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
     do_read(&h);
     store_leave(&h);
     totals->quarantined += had_quarantine;
-    EXPECT(&h, fault_env_handles(h.fault) == 0);
+    EXPECT(&h, fault_env_open_handles(h.fault) == 0);
     for (size_t i = 0; i < GOOD_FILES; i++)
         buf_deinit(&h.good[i].content);
     replica_deinit(&h.replica);
@@ -555,8 +555,9 @@ TEST_LOOP(histories_with_damage, 0, 2)
 {
     const enum varve_compaction style =
         _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
-    const uint64_t seed = budget_number("VARVE_SEED", 1);
-    const uint64_t count = budget_number("VARVE_HISTORIES", budget_choose(20, 100, 20000));
+    const uint64_t seed = number_from_environment("VARVE_SEED", 1);
+    const uint64_t count =
+        number_from_environment("VARVE_HISTORIES", budget_choose(20, 100, 20000));
     struct totals totals = {0};
     for (uint64_t i = 0; i < count; i++)
         history_run(seed + i, style, &totals);

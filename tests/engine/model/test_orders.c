@@ -337,7 +337,7 @@ static void shape_entries(const struct world *world, struct entry_iterator *it, 
         uint64_t tag = entry_key_tag(it->key), seen = 0;
         for (size_t i = 0; i < world->held_count; i++)
             seen += entry_tag_sequence(tag) <= world->held[i].snapshot->sequence;
-        const uint64_t expires_ms = stored_decode(it->key, it->value).attributes.expires_at_ms;
+        const uint64_t expires_ms = stored_put_decode(it->key, it->value).attributes.expires_at_ms;
         must_ok(buf_append_slice(shape, entry_user_key(it->key)));
         shape_number(shape, entry_tag_kind(tag));
         shape_number(shape, seen);
@@ -404,7 +404,7 @@ static uint64_t order_run(const struct style *style, const struct order *order, 
     stats->compactions += some.compactions;
     stats->trivial_moves += some.trivial_moves;
     world_abandon(&world);
-    EXPECT(&world, crash_env_handles(world.crash) == 0);
+    EXPECT(&world, crash_env_open_handles(world.crash) == 0);
     crash_env_free(world.crash);
     varve_batch_free(world.batch);
     return hash;
@@ -526,7 +526,7 @@ static void orders_of(const struct style *style)
         return;
     }
     bool is_long = budget_is_long();
-    orders_all(style, budget_number("VARVE_STEPS", budget_choose(4, 5, 7)), true);
+    orders_all(style, number_from_environment("VARVE_STEPS", budget_choose(4, 5, 7)), true);
     if (is_long)
         orders_all(style, STEPS_LONG_UNMERGED, false);
 }

@@ -167,7 +167,7 @@ static void options_pick(struct walk *walk, struct varve_options *options)
     options->block_cache_bytes = 1 << 20;
     options->max_open_tables = 16;
     if (walk->crash != NULL && prng_chance(prng, 50))
-        rig_options_cramp(options);
+        rig_options_shrink_caches(options);
     options->level0_trigger = prng_between(prng, 2, 6);
     options->level0_stop = options->level0_trigger + prng_between(prng, 1, 5);
     options->compaction =
@@ -340,7 +340,7 @@ static void do_snapshot(struct walk *walk)
 {
     struct held_snapshot *held = &walk->snapshots[prng_below(&walk->prng, SNAPSHOTS)];
     if (held->snapshot != NULL) {
-        rig_expect_model(walk->db, held->snapshot, &held->model, true);
+        rig_expect_snapshot(walk->db, held->snapshot, &held->model);
         snapshot_drop(walk, held);
         return;
     }
@@ -539,7 +539,7 @@ static void do_follow(struct walk *walk)
         const uint64_t commits = replica->commits;
         rig_run_jobs(walk->db);
         const bool is_woken = replica->is_woken;
-        replica_expect(replica);
+        replica_catch_up_and_expect_equal(replica);
         WALK_ASSERT(walk, is_woken || replica->commits == commits);
     } else {
         (void)replica_follow(replica, prng_below(&walk->prng, 200 >> 2 * index));
@@ -551,7 +551,7 @@ static void replicas_finish(struct walk *walk)
     for (struct replica *replica = walk->replicas; replica < walk->replicas + REPLICAS; replica++) {
         if (replica->db == NULL)
             (void)replica_attach(replica, walk->db);
-        replica_expect(replica);
+        replica_catch_up_and_expect_equal(replica);
         WALK_ASSERT(walk, replica->commits > 0 || replica->resets > 0);
         replica_deinit(replica);
     }
@@ -587,7 +587,7 @@ static void stats_gather(struct walk *walk)
 static void do_reopen(struct walk *walk)
 {
     walk_release(walk);
-    rig_expect_model(walk->db, NULL, &walk->model, true);
+    rig_expect_model(walk->db, &walk->model);
     stats_gather(walk);
     bool clean = prng_chance(&walk->prng, 50);
     if (clean)
@@ -597,7 +597,7 @@ static void do_reopen(struct walk *walk)
     walk->revision_may_skip = walk->revision_may_skip || !clean;
     walk_open(walk);
     stats_gather(walk);
-    rig_expect_model(walk->db, NULL, &walk->model, true);
+    rig_expect_model(walk->db, &walk->model);
 }
 
 static void do_rarely(struct walk *walk)
@@ -620,7 +620,7 @@ static void do_rarely(struct walk *walk)
             db_idle(walk->db);
         break;
     case 7:
-        rig_expect_model(walk->db, NULL, &walk->model, true);
+        rig_expect_model(walk->db, &walk->model);
         break;
     case 8:
     case 9:
@@ -680,7 +680,7 @@ static void walk_run(uint64_t seed, struct crash_env *crash, const char *path, b
         walk_step(&walk);
     replicas_finish(&walk);
     walk_release(&walk);
-    rig_expect_model(walk.db, NULL, &walk.model, true);
+    rig_expect_model(walk.db, &walk.model);
     stats_gather(&walk);
     WALK_STATUS(&walk, varve_close(walk.db), VARVE_OK);
     printf("seed %" PRIu64 ": %zu operations, %" PRIu64 " flushes, %" PRIu64
@@ -701,13 +701,13 @@ static void walk_in_memory(uint64_t seed, bool stepped, size_t operations)
     struct crash_env *crash = crash_env_new(seed);
     crash_env_set_wall_ms(crash, 1700000000123);
     walk_run(seed, crash, RIG_STORE, stepped, operations);
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
     crash_env_free(crash);
 }
 
 static uint64_t seed_first(void)
 {
-    return budget_number("VARVE_SEED", 20240701);
+    return number_from_environment("VARVE_SEED", 20240701);
 }
 
 SERIAL_TEST(random_walks_without_threads)

@@ -168,7 +168,7 @@ static struct varve_position position_of(const struct node *node)
 
 static bool is_cut(const struct node *node)
 {
-    return node->crash != NULL && crash_env_is_cut(node->crash);
+    return node->crash != NULL && crash_env_has_lost_power(node->crash);
 }
 
 static void hash_expect(const struct varve_position *position)
@@ -252,8 +252,9 @@ static void node_crash(struct node *node)
     struct varve_position synced = {0};
     ck_assert(varve_replica_position(node->db, NULL, &synced));
     struct crash_env *image =
-        node->crash != NULL ? crash_env_cut(node->crash, below(1000), (enum crash_cut)below(3))
-                            : NULL;
+        node->crash != NULL
+            ? crash_env_copy_after_power_cut(node->crash, below(1000), (enum crash_loss)below(3))
+            : NULL;
     db_abandon(node->db);
     if (image != NULL)
         disk_take(node, image);
@@ -337,7 +338,7 @@ static void node_fetch(struct node *node, struct node *peer)
     if (status != VARVE_OK || is_cut(peer))
         return;
     if (peer->crash != NULL)
-        crash_env_set_cut_after(peer->crash, CRASH_NEVER);
+        crash_env_cut_power_after(peer->crash, CRASH_NEVER);
     if (node->db != NULL)
         db_abandon(node->db);
     files_copy(node, peer, from);
@@ -363,7 +364,7 @@ static void node_disturb(struct node *node)
         disk_fill(node, 1 + below(60000));
         break;
     case 1:
-        crash_env_set_cut_after(node->crash, crash_env_operations(node->crash) + below(30));
+        crash_env_cut_power_after(node->crash, crash_env_operations(node->crash) + below(30));
         break;
     case 2:
         crash_env_set_wall_ms(node->crash, BEGIN_MS + below(2000000) - 1000000);
@@ -400,7 +401,7 @@ static void node_act(struct node *node)
         const bool must_rotate = node->db->wal.must_rotate; /* then the close seals nothing */
         const enum varve_status status = varve_close(node->db);
         if (node->crash != NULL)
-            disk_take(node, crash_env_cut(node->crash, 1, CRASH_CUT_ALL));
+            disk_take(node, crash_env_copy_after_power_cut(node->crash, 1, CRASH_KEEP_UNSYNCED));
         node_open(node);
         ck_assert(status != VARVE_OK || must_rotate || position_of(node).version == version);
     } else if (node->crash != NULL) {
@@ -441,7 +442,7 @@ static void world_finish(void)
     for (struct node *node = world.nodes; node < world.nodes + NODES; node++) {
         if (node->crash != NULL) {
             crash_env_set_capacity(node->crash, 0);
-            crash_env_set_cut_after(node->crash, CRASH_NEVER);
+            crash_env_cut_power_after(node->crash, CRASH_NEVER);
         } else {
             node_crash(node); /* its failed jobs would be retried in real time */
         }
@@ -465,7 +466,7 @@ static void world_finish(void)
 TEST(replicas_stay_equal)
 {
     const uint64_t count = budget_choose(3, 12, 3000),
-                   first = budget_number("VARVE_SEED", 0) * count;
+                   first = number_from_environment("VARVE_SEED", 0) * count;
     for (uint64_t seed = first; seed < first + count; seed++) {
         printf("seed %" PRIu64 "\n", seed);
         fflush(stdout);

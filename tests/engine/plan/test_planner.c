@@ -101,7 +101,7 @@ static void sim_whole(uint64_t seed, enum sim_history history, uint64_t *plans, 
         if (prng_chance(&sim.prng, 25))
             sim_pick_policy(&sim);
         if (history == SIM_DAMAGED && prng_chance(&sim.prng, 25))
-            sim_damage(&sim);
+            sim_quarantine_random_table(&sim);
         sim_compact_all(&sim);
         if (!any_shape && sim.policy.mode == COMPACTION_ON_REQUEST && round == 0 &&
             policy_wants_all(&sim.policy))
@@ -114,7 +114,7 @@ static void sim_whole(uint64_t seed, enum sim_history history, uint64_t *plans, 
 
 static void sims(enum sim_history history)
 {
-    uint64_t seed = budget_number("VARVE_SEED", 20240229), plans = 0, moves = 0;
+    uint64_t seed = number_from_environment("VARVE_SEED", 20240229), plans = 0, moves = 0;
     unsigned count = (unsigned)budget_choose(30, 200, 20000);
     for (unsigned i = 0; i < count; i++)
         sim_whole(seed + i, history, &plans, &moves);
@@ -196,7 +196,7 @@ static void walk_run(uint64_t seed, bool damaged, struct walk *total)
         sim->policy.running = walk.running;
         uint64_t roll = prng_below(&sim->prng, 100);
         if (damaged && sim->policy.running_count == 0 && prng_chance(&sim->prng, 20))
-            sim_damage(sim); /* no running compaction can use the damaged table */
+            sim_quarantine_random_table(sim); /* no running compaction can use the damaged table */
         if (roll < 35)
             sim_add_run(sim, 0);
         else if (roll < 75)
@@ -215,7 +215,7 @@ static void walk_run(uint64_t seed, bool damaged, struct walk *total)
 
 static void walks(bool damaged)
 {
-    uint64_t seed = budget_number("VARVE_SEED", 20240301);
+    uint64_t seed = number_from_environment("VARVE_SEED", 20240301);
     unsigned count = (unsigned)budget_choose(60, 400, 20000);
     struct walk total = {0};
     for (unsigned i = 0; i < count; i++)

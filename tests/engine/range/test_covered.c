@@ -23,11 +23,11 @@ static void keys_delete(struct fixture *f, unsigned first, unsigned end, enum va
 /* A store with 200 keys in tables, in which a range of more than five keys is not small. */
 static void set_up(struct fixture *f, uint64_t seed)
 {
-    fixture_prepare(f, seed);
-    reopen(f);
+    fixture_prepare_with_seed(f, seed);
+    fixture_open(f);
     for (unsigned i = 0; i < 200; i++)
         key_put(f, i, &f->model);
-    must_ok(varve_compact(f->db, true));
+    rig_compact_fully(f->db);
     f->db->core.options.memtable_entries = 50;
 }
 
@@ -57,15 +57,15 @@ TEST_LOOP(a_lost_cover_brings_no_older_deletion_back, 0, 2)
     set_up(&f, 1);
     keys_delete(&f, 0, 20, VARVE_SYNC_ON);
     if (_i == 1)
-        must_ok(varve_flush(f.db, true));
+        rig_flush(f.db);
     model_clone(&f.model, &durable);
     keys_delete(&f, 0, 40, VARVE_SYNC_OFF);
     keys_delete(&f, 0, 60, VARVE_SYNC_OFF);
     rig_run_jobs(f.db);
 
-    power_cut(&f, CRASH_CUT_NONE);
-    reopen(&f);
-    rig_expect_model(f.db, NULL, &durable, true);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+    fixture_open(&f);
+    rig_expect_model(f.db, &durable);
     model_deinit(&durable);
     fixture_deinit(&f);
 }
@@ -98,22 +98,22 @@ TEST(random_nested_ranges)
                     model_clone(&f.model, &seen[s]);
                 }
             } else if (choice < 92) {
-                must_ok(varve_flush(f.db, true));
+                rig_flush(f.db);
             } else {
                 (void)db_step(f.db);
             }
-            rig_expect_model(f.db, NULL, &f.model, true);
+            rig_expect_model(f.db, &f.model);
             if (snapshots[s] != NULL)
-                rig_expect_model(f.db, snapshots[s], &seen[s], true);
+                rig_expect_snapshot(f.db, snapshots[s], &seen[s]);
         }
 
         for (size_t s = 0; s < SNAPSHOTS; s++) {
             varve_snapshot_release(f.db, snapshots[s]);
             model_deinit(&seen[s]);
         }
-        die(&f);
-        reopen(&f);
-        rig_expect_model(f.db, NULL, &f.model, true);
+        fixture_kill(&f);
+        fixture_open(&f);
+        rig_expect_model(f.db, &f.model);
         fixture_deinit(&f);
     }
 }
@@ -141,12 +141,12 @@ TEST_LOOP(the_work_of_a_queue_stays_level, 0, 4)
     const struct varve_snapshot *snapshot = NULL;
     uint64_t work[6] = {0}, listed = 0;
     struct fixture f;
-    fixture_prepare(&f, 1);
+    fixture_prepare(&f);
     varve_options_init(&f.options);
-    reopen(&f);
+    fixture_open(&f);
     for (unsigned i = 0; has_backlog && i < turns; i++)
         key_put(&f, i, NULL);
-    must_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     if (_i == 2)
         must_ok(varve_snapshot_acquire(f.db, &snapshot));
 

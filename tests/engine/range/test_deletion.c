@@ -34,31 +34,31 @@ static enum varve_status keys_delete(struct fixture *f, unsigned first, unsigned
 /* A store with KEYS keys in tables of the last level. */
 static void set_up(struct fixture *f)
 {
-    fixture_init(f);
-    die(f);
+    fixture_open_new_store(f);
+    fixture_kill(f);
     fake_clock_install(f->env, 1);
     f->options.memtable_entries = 4000;
     f->options.memtable_bytes = 1 << 20;
-    reopen(f);
+    fixture_open(f);
     keys_put(f, 0, KEYS / 2);
     keys_put(f, 0, KEYS); /* overlaps, so that tables are rewritten */
-    ck_ok(varve_compact(f->db, true));
+    rig_compact_fully(f->db);
     rig_run_jobs(f->db);
 }
 
 static void tear_down(struct fixture *f)
 {
-    rig_expect_model(f->db, NULL, &f->model, true);
-    die(f);
+    rig_expect_model(f->db, &f->model);
+    fixture_kill(f);
     ck_ok(store_verify(f->env, RIG_STORE, NULL, NULL, NULL, NULL));
-    reopen(f);
-    rig_expect_model(f->db, NULL, &f->model, true);
+    fixture_open(f);
+    rig_expect_model(f->db, &f->model);
     fixture_deinit(f);
 }
 
 static struct varve_stats flushed(struct fixture *f)
 {
-    ck_ok(varve_flush(f->db, true));
+    rig_flush(f->db);
     rig_run_jobs(f->db);
     return rig_stats(f->db);
 }
@@ -67,8 +67,7 @@ static struct varve_stats after_a_quiet_minute(struct fixture *f)
 {
     for (int i = 0; i < 60; i++) {
         clock_us += 1000000;
-        db_idle(f->db);
-        rig_run_jobs(f->db);
+        rig_run_idle_work(f->db);
     }
     return rig_stats(f->db);
 }
@@ -108,7 +107,7 @@ TEST(a_batch_deletes_its_earlier_writes_only)
                              c = varve_slice_str("c");
     struct fixture f;
     struct varve_batch *batch = NULL;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     rig_put(f.db, "b", "old", VARVE_SYNC_OFF);
     ck_ok(varve_batch_new(&batch));
     ck_ok(varve_batch_put(batch, a, a));
@@ -122,10 +121,10 @@ TEST(a_batch_deletes_its_earlier_writes_only)
     ck_assert_uint_eq(rig_stats(f.db).range_deletes, 1);
     ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 1);
     for (int i = 0; i < 2; i++) {
-        rig_expect(f.db, "a", NULL);
-        rig_expect(f.db, "b", "b");
-        rig_expect(f.db, "c", "c");
-        ck_ok(varve_flush(f.db, true));
+        rig_expect_absent(f.db, "a");
+        rig_expect_value(f.db, "b", "b");
+        rig_expect_value(f.db, "c", "c");
+        rig_flush(f.db);
     }
     fixture_deinit(&f);
 }
@@ -173,7 +172,7 @@ TEST_LOOP(scans_seek_over_the_gap, 0, 2)
     keys_put(&f, 100, 3000);
     ck_ok(keys_delete(&f, 1, KEYS - 1));
     if (_i == 1)
-        ck_ok(varve_flush(f.db, true));
+        rig_flush(f.db);
     const uint64_t lookups = rig_stats(f.db).cache_lookups;
     ck_ok(varve_iterator_new(f.db, &(struct varve_iterator_options){.max_hidden = 5}, &it));
     ck_ok(varve_iterator_seek_first(it));
@@ -196,10 +195,10 @@ TEST(a_snapshot_keeps_the_keys_until_it_is_released)
     model_clone(&f.model, &before);
     ck_ok(keys_delete(&f, 0, 10));
     ck_ok(keys_delete(&f, 10, KEYS));
-    ck_ok(varve_compact(f.db, true));
+    rig_compact_fully(f.db);
     ck_assert_uint_eq(after_a_quiet_minute(&f).range_tombstones, 1);
-    rig_expect_model(f.db, snapshot, &before, true);
-    rig_expect_model(f.db, NULL, &f.model, true);
+    rig_expect_snapshot(f.db, snapshot, &before);
+    rig_expect_model(f.db, &f.model);
     varve_snapshot_release(f.db, snapshot);
     const struct varve_stats stats = after_a_quiet_minute(&f);
     ck_assert_uint_eq(stats.range_tombstones, 0);
@@ -221,7 +220,7 @@ TEST(covered_tables_are_removed_unread)
     ck_assert_uint_eq(after.tables, 0);
     ck_assert_uint_eq(after.range_tombstones, 0);
     ck_assert_uint_eq(after.compaction_bytes_read, before.compaction_bytes_read);
-    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", NULL), 0);
+    ck_assert_uint_eq(count_files(&f, RIG_STORE, ".sst"), 0);
     tear_down(&f);
 }
 
@@ -233,14 +232,14 @@ TEST_LOOP(tables_that_are_mostly_covered_are_rewritten, 0, 2)
     f.db->core.options.memtable_entries = 1000; /* so that a tenth is no small range */
     const unsigned entries = (unsigned)last_run(&f)->tables[0]->meta.entry_count;
     ck_ok(keys_delete(&f, 10, 10 + entries / 10 * (_i == 0 ? 1 : 9)));
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     const struct varve_stats before = rig_stats(f.db);
     ck_assert_uint_eq(before.range_tombstones, 1);
     const struct varve_stats stats = after_a_quiet_minute(&f);
     ck_assert_uint_eq(stats.range_tombstones, _i == 0);
     ck_assert_uint_lt(stats.live_bytes_estimate, before.live_bytes_estimate);
     ck_assert_int_eq(stats.compaction_bytes_written == before.compaction_bytes_written, _i == 0);
-    ck_ok(varve_compact(f.db, true));
+    rig_compact_fully(f.db);
     ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 0);
     ck_assert_uint_eq(last_run(&f)->totals.entries, f.model.count);
     tear_down(&f);
@@ -254,8 +253,8 @@ TEST_LOOP(small_ranges_become_point_tombstones, 0, 2)
     for (unsigned i = 1; i <= 30; i++)
         ck_ok(keys_delete(&f, 0, 10 * i));
     if (_i == 1) {
-        die(&f);
-        reopen(&f);
+        fixture_kill(&f);
+        fixture_open(&f);
     }
     const struct varve_stats stats = flushed(&f);
     ck_assert_uint_eq(stats.range_tombstones, 0);
@@ -267,17 +266,20 @@ TEST_LOOP(small_ranges_become_point_tombstones, 0, 2)
 TEST(a_flush_does_not_read_the_same_keys_for_many_ranges)
 {
     struct fixture f;
-    const struct fault_rule reads = {
-        .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .every = 1, .status = VARVE_OK};
+    const struct fault_rule reads = {.operations = FAULT_READ,
+                                     .pattern = "*.sst",
+                                     .nth_call = 1,
+                                     .every = 1,
+                                     .status = VARVE_OK};
     set_up(&f);
-    die(&f);
+    fixture_kill(&f);
     fixture_add_faults(&f);
-    reopen(&f);
+    fixture_open(&f);
     for (unsigned i = 0; i < 400; i++)
         ck_ok(keys_delete(&f, i, i + 300));
     fault_env_set_rule(f.fault, &reads);
-    ck_ok(varve_flush(f.db, true));
-    ck_assert_uint_lt(fault_env_chosen(f.fault), 100);
+    rig_flush(f.db);
+    ck_assert_uint_lt(fault_env_selected_calls(f.fault), 100);
     fault_env_set_rule(f.fault, NULL);
     tear_down(&f);
 }
@@ -311,7 +313,7 @@ TEST(a_full_list_refuses_only_range_deletions_and_drains)
     keys_put(&f, 0, 50);
     ck_ok(rig_stats(f.db).writes_failure);
     rig_run_jobs(f.db);
-    rig_expect_model(f.db, NULL, &f.model, true);
+    rig_expect_model(f.db, &f.model);
 
     varve_snapshot_release(f.db, snapshot);
     ck_ok(keys_delete(&f, 0, 20)); /* asks for the compactions, and waits for the first */
@@ -340,11 +342,9 @@ TEST(many_tombstones_are_retired_without_another_write)
     ck_assert_uint_eq(sum, COUNT * (COUNT + 1) / 2);
 
     /* The clock stands still, so nothing happens because the store is quiet. */
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    rig_run_idle_work(f.db);
     varve_snapshot_release(f.db, snapshot);
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    rig_run_idle_work(f.db);
     ck_assert_uint_lt(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MANY);
     tear_down(&f);
 }
@@ -400,21 +400,21 @@ TEST(deleting_its_keys_gets_rid_of_a_damaged_table)
     const unsigned first = (unsigned)run->tables[0]->meta.entry_count;
     const unsigned end = first + (unsigned)run->tables[1]->meta.entry_count;
     ck_ok(filename_path(path, RIG_STORE, FILE_TABLE, run->tables[1]->meta.file_id));
-    die(&f);
+    fixture_kill(&f);
     ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 1, 4));
-    reopen(&f);
+    fixture_open(&f);
     ck_status(varve_get(f.db, varve_slice_str(rig_key(first)), NULL, &value), VARVE_CORRUPT);
     rig_run_jobs(f.db);
 
     ck_ok(keys_delete(&f, first, first + 3)); /* small, but cannot be read */
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     const struct varve_stats stats = after_a_quiet_minute(&f);
     ck_assert_uint_eq(stats.tables_damaged, 1);
     ck_assert_uint_eq(stats.range_tombstones, 1);
-    rig_expect(f.db, rig_key(first), NULL);
+    rig_expect_absent(f.db, rig_key(first));
 
     ck_ok(keys_delete(&f, first + 3, end));
-    rig_expect_model(f.db, NULL, &f.model, true);
+    rig_expect_model(f.db, &f.model);
     ck_assert_uint_eq(flushed(&f).tables_damaged, 0);
     ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 0);
     tear_down(&f);
@@ -429,7 +429,7 @@ TEST(checkpoints_and_backups_have_the_tombstones)
     set_up(&f);
     ck_ok(varve_snapshot_acquire(f.db, &snapshot));
     ck_ok(keys_delete(&f, 100, 5000));
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     ck_ok(keys_delete(&f, 9000, 15000));
     ck_ok(varve_checkpoint(f.db, "/checkpoint", NULL));
     ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
@@ -441,8 +441,8 @@ TEST(checkpoints_and_backups_have_the_tombstones)
         ck_ok(store_verify(f.env, path, NULL, NULL, &report, NULL));
         ck_assert_uint_ge(report.range_tombstones, 1);
         ck_ok(db_open(path, &f.options, f.env, true, &copy, NULL));
-        rig_expect_model(copy, NULL, &f.model, true);
-        ck_assert_uint_eq(files_find(&f, path, "LIVE", NULL), 1);
+        rig_expect_model(copy, &f.model);
+        ck_assert_uint_eq(count_files(&f, path, "LIVE"), 1);
         db_abandon(copy);
     }
     tear_down(&f);

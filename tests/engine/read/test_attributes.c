@@ -71,7 +71,7 @@ TEST_LOOP(times_survive_recovery_and_changes_of_the_clock, 0, 3)
     crash_env_set_wall_ms(crash, START_MS - 2 * HOUR_MS);
 
     if (_i == 1)
-        ck_ok(varve_compact(db, true));
+        rig_compact_fully(db);
     if (_i == 2) {
         db_abandon(db);
         db = rig_open(crash_env_env(crash), &options);

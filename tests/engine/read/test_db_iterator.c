@@ -10,10 +10,10 @@
 #include "engine/memtable/memtable.h"
 #include "engine/read/db_iterator.h"
 #include "engine/table/merge_iterator.h"
+#include "inserting_iterator.h"
 #include "prng.h"
 #include "stored.h"
 #include "suite.h"
-#include "unsteady_iterator.h"
 
 #define CHILDREN_MAX 4u
 #define NOW_MS 1000000u
@@ -77,7 +77,7 @@ static void add_entry(struct fixture *f, struct varve_slice key, uint64_t sequen
     if (may_expire)
         attributes.expires_at_ms = prng_between(&f->prng, NOW_MS - 2, NOW_MS + 3);
     if (kind == ENTRY_PUT)
-        stored_make(&stored, attributes, varve_slice_of(value, 8 + prng_below(&f->prng, 8)));
+        stored_put_make(&stored, attributes, varve_slice_of(value, 8 + prng_below(&f->prng, 8)));
 
     uint64_t tag = entry_tag(sequence, kind);
     array_add(&f->parts[prng_below(&f->prng, f->count)], key, tag, buf_slice(&stored));
@@ -93,7 +93,7 @@ static void add(struct fixture *f, struct varve_slice key, uint64_t sequence, en
 /* True for a tombstone, and for a put that has expired. */
 static bool is_dead(const struct array_entry *entry)
 {
-    const struct put put = stored_decode(buf_slice(&entry->key), buf_slice(&entry->value));
+    const struct put put = stored_put_decode(buf_slice(&entry->key), buf_slice(&entry->value));
     return entry_tag_kind(entry_key_tag(buf_slice(&entry->key))) == ENTRY_DELETE ||
            expiry_has_passed(put.attributes.expires_at_ms, NOW_MS);
 }
@@ -122,7 +122,7 @@ static void build_model(struct fixture *f)
         if (is_dead(entry) || !within_bounds(f, key))
             continue;
         struct varve_slice value =
-            stored_decode(buf_slice(&entry->key), buf_slice(&entry->value)).value;
+            stored_put_decode(buf_slice(&entry->key), buf_slice(&entry->value)).value;
         f->shown[f->shown_count++] = (struct shown){entry, key, value, entry_tag_sequence(tag)};
     }
 }
@@ -133,7 +133,7 @@ static struct entry_iterator *merge_parts(struct fixture *f, bool may_fail)
     for (size_t i = 0; i < f->count; i++) {
         array_sort(&f->parts[i]);
         if (f->unsteady && i == 0)
-            children[i] = unsteady_iterator_new(f->pool, &f->parts[i], &f->prng, f->sequence);
+            children[i] = inserting_iterator_new(f->pool, &f->parts[i], &f->prng, f->sequence);
         else
             children[i] =
                 array_iterator_new(&f->parts[i], &f->moves, may_fail ? &f->fail_after : NULL);

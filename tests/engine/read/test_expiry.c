@@ -21,9 +21,9 @@
 
 static void set_up(struct fixture *f)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     crash_env_set_wall_ms(f->crash, START_S * 1000ull);
-    reopen(f);
+    fixture_open(f);
 }
 
 /* clock_before sets the clock to one millisecond before `second`, and clock_at exactly to it. */
@@ -38,43 +38,26 @@ static void clock_at(struct fixture *f, uint64_t second)
 
 static void restart(struct fixture *f)
 {
-    shut(f);
-    reopen(f);
+    fixture_close(f);
+    fixture_open(f);
 }
 
 /* Cuts the power, which loses unsynced data, and reopens the store. */
 static void restart_after_power_cut(struct fixture *f)
 {
-    power_cut(f, CRASH_CUT_NONE);
-    reopen(f);
+    fixture_cut_power(f, CRASH_LOSE_UNSYNCED);
+    fixture_open(f);
 }
 
 static void process_dies(struct fixture *f)
 {
-    die(f);
-    reopen(f);
-}
-
-static void flush(struct fixture *f)
-{
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
-}
-
-static void compact(struct fixture *f)
-{
-    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
+    fixture_kill(f);
+    fixture_open(f);
 }
 
 static void put_until(struct fixture *f, const char *key, const char *value, uint64_t second)
 {
-    struct varve_batch *batch = NULL;
-    ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
-    ck_assert_int_eq(
-        varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(value),
-                             &(struct varve_attributes){.expires_at_ms = MS_AT(second)}),
-        VARVE_OK);
-    ck_assert_int_eq(varve_write(f->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
-    varve_batch_free(batch);
+    rig_put_expiring_at(f->db, key, value, MS_AT(second));
 }
 
 static void put(struct fixture *f, const char *key, const char *value)
@@ -241,7 +224,7 @@ TEST(batches_with_expiries)
                      VARVE_OK);
     ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_TOO_LARGE);
     varve_batch_free(batch);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* What happens between a write and a read. */
@@ -253,10 +236,10 @@ static void move(struct fixture *f, enum move how)
     case MOVES:
         break;
     case FLUSH:
-        flush(f);
+        rig_flush(f->db);
         break;
     case COMPACT:
-        compact(f);
+        rig_compact_fully(f->db);
         break;
     case REOPEN:
         restart(f);
@@ -292,7 +275,7 @@ TEST_LOOP(absent_from_the_expiry_second_on, 0, MOVES)
     expect(&f, NULL, "late", "value", UINT64_MAX / 1000 - START_S);
     expect(&f, NULL, "a", "always", 0);
     expect(&f, NULL, "z", "always", 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(visible_in_older_snapshots)
@@ -314,18 +297,18 @@ TEST(visible_in_older_snapshots)
         ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_OK);
         ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms, MS_AT(10));
         if (i == 0)
-            flush(&f);
+            rig_flush(f.db);
         else
-            compact(&f);
+            rig_compact_fully(f.db);
     }
     expect_counts(&f, 1, 1, 0, 1);
     varve_iterator_free(it);
     varve_snapshot_release(f.db, early);
-    compact(&f);
+    rig_compact_fully(f.db);
     expect(&f, late, "k", NULL, 0);
     expect_counts(&f, 0, 0, 0, 0);
     varve_snapshot_release(f.db, late);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /*
@@ -341,14 +324,14 @@ TEST(expired_keys_are_dropped_like_tombstones)
     put(&f, "k", "older");
     for (char key[2] = "a"; key[0] < 'z'; key[0]++)
         put(&f, key, "much more than the tiers' share of the last level");
-    compact(&f);
+    rig_compact_fully(f.db);
     expect_counts(&f, 1, 25, 0, 0);
     put_until(&f, "k", "value", 10);
-    flush(&f);
+    rig_flush(f.db);
     expect_counts(&f, 2, 26, 0, 1);
     clock_at(&f, 10);
     put(&f, "l", "newer");
-    flush(&f);
+    rig_flush(f.db);
     ck_assert_uint_eq(version_now(&f)->levels[0].run_count, 2);
     /* Compacts level 0 into level 1. The old "k" stays in the last level. */
     while (version_now(&f)->levels[0].run_count > 0)
@@ -358,11 +341,11 @@ TEST(expired_keys_are_dropped_like_tombstones)
     expect(&f, NULL, "k", NULL, 0);
     restart(&f);
     expect(&f, NULL, "k", NULL, 0);
-    compact(&f);
+    rig_compact_fully(f.db);
     expect_counts(&f, 1, 24, 0, 0);
     expect(&f, NULL, "k", NULL, 0);
     expect(&f, NULL, "l", "newer", 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* A flush turns expired entries into tombstones and never drops them. */
@@ -371,15 +354,15 @@ TEST(flush_keeps_a_tombstone)
     struct fixture f;
     set_up(&f);
     put(&f, "k", "older");
-    compact(&f);
+    rig_compact_fully(f.db);
     put_until(&f, "k", "value", 10);
     clock_at(&f, 10);
-    flush(&f);
+    rig_flush(f.db);
     expect_counts(&f, 2, 2, 1, 0);
     expect(&f, NULL, "k", NULL, 0);
-    compact(&f);
+    rig_compact_fully(f.db);
     expect_counts(&f, 0, 0, 0, 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Writes 100 keys to the last level. Key number i expires at second i + 1. */
@@ -390,7 +373,7 @@ static void garbage_fill(struct fixture *f)
         snprintf(key, sizeof key, "k%03u", i);
         put_until(f, key, "value", i + 1);
     }
-    compact(f);
+    rig_compact_fully(f->db);
     expect_counts(f, 1, 100, 0, 100);
 }
 
@@ -407,8 +390,7 @@ static void housekeep_for_a_minute(struct fixture *f)
 {
     for (unsigned i = 0; i < 6; i++) {
         clock_us += 10000000;
-        db_idle(f->db);
-        rig_run_jobs(f->db);
+        rig_run_idle_work(f->db);
     }
 }
 
@@ -417,10 +399,10 @@ TEST(expired_entries_are_compacted_when_that_pays)
 {
     struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
-    fixture_prepare(&f, 1);
+    fixture_prepare(&f);
     fixture_add_clock(&f);
     clock_at(&f, 0);
-    reopen(&f);
+    fixture_open(&f);
     garbage_fill(&f);
     clock_at(&f, 5);
     housekeep_for_a_minute(&f);
@@ -444,11 +426,10 @@ TEST(expired_entries_are_compacted_when_that_pays)
 
     clock_at(&f, 100);
     restart(&f); /* the first housekeeping after an open takes a sample */
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    rig_run_idle_work(f.db);
     ck_assert_uint_eq(garbage_compactions(&f), 1);
     expect_counts(&f, 0, 0, 0, 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST_LOOP(clock_set_back, 0, 2 * MOVES)
@@ -457,11 +438,11 @@ TEST_LOOP(clock_set_back, 0, 2 * MOVES)
     const struct varve_snapshot *snapshot = NULL;
     set_up(&f);
     put(&f, "k", "older");
-    compact(&f);
+    rig_compact_fully(f.db);
     put_until(&f, "k", "value", 10);
     put_until(&f, "l", "value", 20);
     if (_i % 2 == 1)
-        flush(&f);
+        rig_flush(f.db);
     clock_at(&f, 10);
     expect(&f, NULL, "k", NULL, 0);
     clock_at(&f, 0);
@@ -477,13 +458,13 @@ TEST_LOOP(clock_set_back, 0, 2 * MOVES)
     const uint64_t lease_s = core_store_time_ms(&f.db->core) / 1000 - (START_S + 10);
     ck_assert_uint_le(lease_s, 1);
     expect(&f, NULL, "l", "value", 10 - lease_s);
-    compact(&f);
+    rig_compact_fully(f.db);
     expect(&f, NULL, "k", NULL, 0);
     expect_counts(&f, 1, 2, 0, 1);
     clock_at(&f, 11);
     expect(&f, NULL, "k", NULL, 0);
     expect(&f, NULL, "l", "value", 20);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Each compaction that evaluates expiry records its time in the manifest, even if nothing is
@@ -494,16 +475,16 @@ TEST(clock_set_back_after_a_compaction)
     set_up(&f);
     put_until(&f, "k", "value", 10);
     put_until(&f, "l", "value", 20);
-    flush(&f);
+    rig_flush(f.db);
     clock_at(&f, 10);
-    compact(&f);
+    rig_compact_fully(f.db);
     expect_counts(&f, 1, 1, 0, 1);
     clock_at(&f, 0);
     restart_after_power_cut(&f);
     ck_assert_uint_eq(core_store_time_ms(&f.db->core), MS_AT(10) + STORE_CLOCK_LEASE_MS);
     expect(&f, NULL, "k", NULL, 0);
     expect(&f, NULL, "l", "value", 9);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* Two writes of a key, with every combination of events between and after them. */
@@ -533,7 +514,7 @@ TEST(overwrites_with_and_without_expiry)
             move(&f, (enum move)m);
         }
         expect_counts(&f, 1, 2, 0, 1);
-        fixture_finish(&f);
+        fixture_close_and_deinit(&f);
     }
 }
 
@@ -546,7 +527,7 @@ TEST(statistics_of_expiring_entries)
     put_until(&f, "c", "value", 20);
     put_until(&f, "d", "value", 40);
     ck_assert_int_eq(varve_delete(f.db, varve_slice_str("e"), VARVE_SYNC_ON, NULL), VARVE_OK);
-    flush(&f);
+    rig_flush(f.db);
     for (unsigned i = 0; i < 3; i++) {
         struct counts counts = counts_read(&f);
         expect_counts(&f, 1, 5, 1, 3);
@@ -555,15 +536,15 @@ TEST(statistics_of_expiring_entries)
         move(&f, i == 0 ? REOPEN : CUT);
     }
     clock_at(&f, 20);
-    compact(&f);
+    rig_compact_fully(f.db);
     struct counts counts = counts_read(&f);
     expect_counts(&f, 1, 3, 0, 2);
     ck_assert_uint_eq(counts.expiry_min_ms, MS_AT(30));
     clock_at(&f, 40);
-    compact(&f);
+    rig_compact_fully(f.db);
     expect_counts(&f, 1, 1, 0, 0);
     ck_assert_uint_eq(counts_read(&f).expiry_max_ms, 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /*
@@ -602,7 +583,7 @@ TEST(many_keys)
             ck_assert_int_eq(status, VARVE_END);
             varve_iterator_free(it);
             ck_assert_uint_eq(alive, keys / 100 * (100 - second));
-            compact(&f);
+            rig_compact_fully(f.db);
         }
         varve_stats_read(f.db, &stats);
         uint64_t entries = 0;
@@ -612,7 +593,7 @@ TEST(many_keys)
     }
     ck_assert_uint_eq(stats.table_bytes, 0);
     varve_batch_free(batch);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 enum witness { BY_GET, BY_SCAN, BY_REVERSE_SCAN, BY_CONDITION, WITNESSES };
@@ -662,14 +643,14 @@ TEST_LOOP(a_key_read_as_expired_stays_so_after_a_crash, 0, 2 * WITNESSES)
         set_up(&f);
         session_put(f.db, seconds);
         if (_i >= WITNESSES)
-            flush(&f);
+            rig_flush(f.db);
         crash_env_pass_ms(f.crash, seconds * 1000);
         ck_assert(is_seen_as_expired(f.db, (enum witness)(_i % WITNESSES)));
         crash_env_set_wall_ms(f.crash, (START_S - 3600) * 1000ull);
         restart_after_power_cut(&f);
         restart_after_power_cut(&f);
-        rig_expect(f.db, "session", NULL);
-        fixture_finish(&f);
+        rig_expect_absent(f.db, "session");
+        fixture_close_and_deinit(&f);
     }
 }
 
@@ -683,12 +664,12 @@ TEST(the_time_is_saved_only_when_a_read_depends_on_it)
     rig_run_jobs(f.db);
     const uint64_t operations = crash_env_operations(f.crash);
     crash_env_pass_ms(f.crash, 59000);
-    rig_expect(f.db, "session", "valid");
+    rig_expect_value(f.db, "session", "valid");
     crash_env_pass_ms(f.crash, 1000);
     ck_status(varve_get_with(f.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
               VARVE_WOULD_BLOCK);
     ck_assert_uint_eq(crash_env_operations(f.crash), operations);
-    rig_expect(f.db, "session", NULL);
+    rig_expect_absent(f.db, "session");
     const uint64_t after_saving = crash_env_operations(f.crash);
     crash_env_pass_ms(f.crash, 60000);
     ck_status(varve_get_with(f.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
@@ -698,18 +679,8 @@ TEST(the_time_is_saved_only_when_a_read_depends_on_it)
     /* With a clock that is right, a crash costs no key any time. */
     session_put(f.db, 1);
     restart_after_power_cut(&f);
-    rig_expect(f.db, "session", "valid");
-    fixture_finish(&f);
-}
-
-static void put_until_ms(struct fixture *f, const char *key, uint64_t expires_at_ms)
-{
-    struct varve_batch *batch = NULL;
-    ck_ok(varve_batch_new(&batch));
-    ck_ok(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(key),
-                               &(struct varve_attributes){.expires_at_ms = expires_at_ms}));
-    ck_ok(varve_write(f->db, batch, VARVE_SYNC_ON, NULL));
-    varve_batch_free(batch);
+    rig_expect_value(f.db, "session", "valid");
+    fixture_close_and_deinit(&f);
 }
 
 /* The milliseconds that the key has left; 0 if it is absent. */
@@ -731,28 +702,28 @@ TEST_LOOP(milliseconds_are_exact, 0, 6)
     put(&f, "other", "1");
     if (_i >= 3)
         crash_env_set_wall_ms(f.crash, START_S * 1000ull - 12345);
-    put_until_ms(&f, "after", varve_expiry_after_ms(f.db, 1500));
-    put_until_ms(&f, "at", varve_store_time_ms(f.db) + 1500);
+    rig_put_expiring_at(f.db, "after", "after", varve_expiry_after_ms(f.db, 1500));
+    rig_put_expiring_at(f.db, "at", "at", varve_store_time_ms(f.db) + 1500);
     ck_assert_uint_eq(varve_expiry_unix_ms(f.db, varve_expiry_after_ms(f.db, 7)),
                       varve_store_time_ms(f.db) + 7);
     if (_i % 3 == 1)
-        compact(&f);
+        rig_compact_fully(f.db);
     if (_i % 3 == 2) {
-        flush(&f); /* saves the step of the clock */
-        put_until_ms(&f, "at", varve_store_time_ms(f.db) + 1500);
+        rig_flush(f.db); /* saves the step of the clock */
+        rig_put_expiring_at(f.db, "at", "at", varve_store_time_ms(f.db) + 1500);
         process_dies(&f);
     }
     crash_env_pass_ms(f.crash, 1499);
-    compact(&f);
+    rig_compact_fully(f.db);
     ck_assert_uint_eq(ms_left(&f, "after"), 1);
     ck_assert_uint_eq(ms_left(&f, "at"), 1);
     crash_env_pass_ms(f.crash, 1);
     expect(&f, NULL, "after", NULL, 0);
     expect(&f, NULL, "at", NULL, 0);
     crash_env_pass_ms(f.crash, 1000);
-    compact(&f);
+    rig_compact_fully(f.db);
     ck_assert_uint_eq(rig_stats(f.db).expiring_entries, 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* The step back is too small to count as a step of the clock. The log is so long that recovery
@@ -763,7 +734,7 @@ TEST(a_key_that_expired_before_a_commit_stays_expired_to_the_millisecond)
     set_up(&f);
     for (size_t i = 0; i <= f.options.memtable_entries; i++)
         put(&f, "k", "");
-    put_until_ms(&f, "lock", varve_expiry_after_ms(f.db, 40));
+    rig_put_expiring_at(f.db, "lock", "lock", varve_expiry_after_ms(f.db, 40));
     crash_env_pass_ms(f.crash, 50);
     ck_assert_uint_eq(ms_left(&f, "lock"), 0);
     put(&f, "taken over", "1");
@@ -771,5 +742,5 @@ TEST(a_key_that_expired_before_a_commit_stays_expired_to_the_millisecond)
     restart_after_power_cut(&f);
     ck_assert_uint_ge(core_store_time_ms(&f.db->core), START_S * 1000ull + 50);
     ck_assert_uint_eq(ms_left(&f, "lock"), 0);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }

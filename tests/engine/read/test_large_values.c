@@ -38,7 +38,7 @@ static void store_fill(bool compresses)
         const struct varve_slice value = varve_slice_of(body, i % 3 == 1 ? sizeof body : 100);
         must_ok(varve_put(db, key_of(key, i / 3, parts[i % 3]), value, VARVE_SYNC_OFF, NULL));
     }
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
 }
 
 static void store_close(void)
@@ -150,7 +150,7 @@ TEST(overwritten_values_are_not_read)
 
     for (int i = 0; i < OBJECTS; i++)
         range_expect(i, "", "z", 3);
-    must_ok(varve_compact(db, true));
+    rig_compact_fully(db);
     store_close();
 }
 

@@ -48,14 +48,16 @@ static void put_and_flush(void)
 {
     rig_put(db, "k", "v", VARVE_SYNC_OFF);
     rig_put(db, "m", "v", VARVE_SYNC_OFF);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
 }
 
 /* Simulates a page cache that contains nothing if `cold` is true, and everything otherwise. */
 static void page_cache_set(bool cold)
 {
-    static const struct fault_rule rule = {
-        .operations = FAULT_READ_CACHED, .at = 1, .for_good = true, .status = VARVE_WOULD_BLOCK};
+    static const struct fault_rule rule = {.operations = FAULT_READ_CACHED,
+                                           .nth_call = 1,
+                                           .is_permanent = true,
+                                           .status = VARVE_WOULD_BLOCK};
     fault_env_set_rule(fault, cold ? &rule : NULL);
 }
 
@@ -96,18 +98,18 @@ TEST(cold_blocks_would_block)
     put_and_flush();
     page_cache_set(true);
     ck_assert_int_eq(cached("k"), VARVE_WOULD_BLOCK); /* the table is not even open */
-    rig_expect(db, "l", NULL);                        /* opens it; the filter excludes the key */
+    rig_expect_absent(db, "l");                       /* opens it; the filter excludes the key */
     uint64_t reads = fault_env_calls(fault, FAULT_READ);
     ck_assert_int_eq(cached("k"), VARVE_WOULD_BLOCK);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_READ), reads);
-    rig_expect(db, "k", "v"); /* a blocking get, which caches the block */
+    rig_expect_value(db, "k", "v"); /* a blocking get, which caches the block */
     ck_assert_int_eq(cached("k"), VARVE_OK);
 }
 
 TEST(blocks_in_the_page_cache_are_read)
 {
     put_and_flush();
-    rig_expect(db, "l", NULL);
+    rig_expect_absent(db, "l");
     page_cache_set(false);
     ck_assert_int_eq(cached("k"), VARVE_OK);
 }
@@ -149,7 +151,7 @@ TEST(conditions_that_would_block_write_nothing)
     ck_assert_int_eq(varve_write_async(db, &request), VARVE_OK);
     ck_assert_ptr_eq(delivered, &request);
     ck_assert_int_eq(request.status, VARVE_OK);
-    rig_expect(db, "k", NULL);
+    rig_expect_absent(db, "k");
     varve_batch_free(request.batch);
 }
 

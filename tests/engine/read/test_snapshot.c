@@ -13,37 +13,18 @@
 
 static void set_up(struct fixture *f, enum varve_compaction style)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_faults(f);
     f->options.compaction = style;
     f->options.level0_trigger = 60; /* only manual compactions run */
     f->options.level0_stop = 64;
     f->options.compression_bottom = VARVE_COMPRESSION_NONE; /* so that tables can be moved there */
-    reopen(f);
-}
-
-static void flush(struct fixture *f)
-{
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
-}
-
-static void compact(struct fixture *f)
-{
-    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
+    fixture_open(f);
 }
 
 static void key_delete(struct fixture *f, const char *key)
 {
     ck_assert_int_eq(varve_delete(f->db, varve_slice_str(key), VARVE_SYNC_OFF, NULL), VARVE_OK);
-}
-
-static uint64_t entries_of(struct fixture *f)
-{
-    struct varve_stats stats = rig_stats(f->db);
-    uint64_t entries = 0;
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        entries += stats.levels[l].entries;
-    return entries;
 }
 
 /* Each round overwrites or deletes every key, then flushes. Every second round also compacts. */
@@ -59,9 +40,9 @@ static void turn_over(struct fixture *f, unsigned rounds)
             else
                 rig_put(f->db, key, value, VARVE_SYNC_OFF);
         }
-        flush(f);
+        rig_flush(f->db);
         if (round % 2 == 1)
-            compact(f);
+            rig_compact_fully(f->db);
     }
 }
 
@@ -83,13 +64,13 @@ TEST_LOOP(snapshots_do_not_change, 0, 2)
     static const size_t order[] = {2, 0, 4, 1, 3};
     for (size_t i = 0; i < 5; i++) {
         for (size_t k = i; k < 5; k++)
-            rig_expect_model(f.db, snapshots[order[k]], &models[order[k]], true);
+            rig_expect_snapshot(f.db, snapshots[order[k]], &models[order[k]]);
         varve_snapshot_release(f.db, snapshots[order[i]]);
         turn_over(&f, 2);
     }
     for (size_t i = 0; i < 5; i++)
         model_deinit(&models[i]);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(entries_of_released_snapshots_are_dropped)
@@ -100,15 +81,15 @@ TEST(entries_of_released_snapshots_are_dropped)
     turn_over(&f, 1);
     ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshot), VARVE_OK);
     turn_over(&f, 2);
-    compact(&f);
-    uint64_t held = entries_of(&f);
+    rig_compact_fully(f.db);
+    uint64_t held = rig_table_entries(f.db);
     ck_assert_uint_gt(held, 100);
     varve_snapshot_release(f.db, snapshot);
     rig_put(f.db, "key-000", "x", VARVE_SYNC_OFF);
     rig_put(f.db, "key-099", "x", VARVE_SYNC_OFF);
-    compact(&f);
-    ck_assert_uint_le(entries_of(&f), 100);
-    fixture_finish(&f);
+    rig_compact_fully(f.db);
+    ck_assert_uint_le(rig_table_entries(f.db), 100);
+    fixture_close_and_deinit(&f);
 }
 
 /* A snapshot keeps one version of each key, however many are written after it. */
@@ -123,9 +104,9 @@ TEST(versions_between_snapshots_are_dropped)
     ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshots[0]), VARVE_OK);
     ck_assert_int_eq(rig_try_read(f.db, NULL, &models[0]), VARVE_OK);
     turn_over(&f, 20);
-    compact(&f);
-    ck_assert_uint_le(entries_of(&f), 2 * KEYS);
-    rig_expect_model(f.db, snapshots[0], &models[0], true);
+    rig_compact_fully(f.db);
+    ck_assert_uint_le(rig_table_entries(f.db), 2 * KEYS);
+    rig_expect_snapshot(f.db, snapshots[0], &models[0]);
     for (size_t i = 1; i < SNAPSHOTS; i++) {
         rig_put(f.db, i % 2 == 0 ? "key-000" : "key-099", "x", VARVE_SYNC_OFF);
         rig_put(f.db, "key-050", i % 3 == 0 ? "y" : "z", VARVE_SYNC_OFF);
@@ -134,11 +115,11 @@ TEST(versions_between_snapshots_are_dropped)
     }
     turn_over(&f, 4);
     for (size_t i = 0; i < SNAPSHOTS; i++) {
-        rig_expect_model(f.db, snapshots[i], &models[i], true);
+        rig_expect_snapshot(f.db, snapshots[i], &models[i]);
         varve_snapshot_release(f.db, snapshots[i]);
         model_deinit(&models[i]);
     }
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* An iterator still returns its original content after all its tables were compacted or moved.
@@ -178,7 +159,7 @@ TEST(iterators_outlive_compactions)
         ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_REMOVE), files);
         model_deinit(&model);
     }
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 /* An iterator can still read a table that it has not opened yet, even after that table was moved to
@@ -189,18 +170,18 @@ TEST(moved_table_stays_for_older_iterators)
     struct varve_iterator *it = NULL;
     set_up(&f, VARVE_COMPACTION_TIERED);
     rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
-    flush(&f);
+    rig_flush(f.db);
     ck_assert_int_eq(varve_iterator_new(f.db, NULL, &it), VARVE_OK);
-    compact(&f);
+    rig_compact_fully(f.db);
     ck_assert_uint_eq(rig_stats(f.db).trivial_moves, 1);
     rig_put(f.db, "a", "2", VARVE_SYNC_OFF);
-    flush(&f);
-    compact(&f);
+    rig_flush(f.db);
+    rig_compact_fully(f.db);
     ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_OK);
     ck_assert(varve_slice_compare(varve_iterator_value(it), varve_slice_str("1")) == 0);
     varve_iterator_free(it);
     ck_assert_uint_eq(rig_stats(f.db).tables, 1);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST(values_stay_valid_after_a_delete)
@@ -209,20 +190,20 @@ TEST(values_stay_valid_after_a_delete)
     struct varve_value in_memory = {0}, in_table = {0};
     set_up(&f, VARVE_COMPACTION_TIERED);
     rig_put(f.db, "t", "of a table", VARVE_SYNC_OFF);
-    flush(&f);
+    rig_flush(f.db);
     rig_put(f.db, "m", "of a memtable", VARVE_SYNC_OFF);
     ck_assert_int_eq(varve_get(f.db, varve_slice_str("t"), NULL, &in_table), VARVE_OK);
     ck_assert_int_eq(varve_get(f.db, varve_slice_str("m"), NULL, &in_memory), VARVE_OK);
     key_delete(&f, "t");
     key_delete(&f, "m");
-    compact(&f);
+    rig_compact_fully(f.db);
     turn_over(&f, 4);
     ck_assert(varve_slice_compare(in_table.data, varve_slice_str("of a table")) == 0);
     ck_assert(varve_slice_compare(in_memory.data, varve_slice_str("of a memtable")) == 0);
     varve_value_release(&in_table);
     varve_value_release(&in_memory);
-    rig_expect(f.db, "t", NULL);
-    fixture_finish(&f);
+    rig_expect_absent(f.db, "t");
+    fixture_close_and_deinit(&f);
 }
 
 /* A tombstone is kept while an older table may contain its key. The tombstone and the older entry
@@ -233,19 +214,19 @@ TEST(tombstones_are_dropped_when_nothing_is_below)
     set_up(&f, VARVE_COMPACTION_TIERED);
     rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
     rig_put(f.db, "b", "1", VARVE_SYNC_OFF);
-    flush(&f);
+    rig_flush(f.db);
     key_delete(&f, "a");
-    flush(&f);
-    ck_assert_uint_eq(entries_of(&f), 3);
-    rig_expect(f.db, "a", NULL);
-    compact(&f);
-    ck_assert_uint_eq(entries_of(&f), 1);
-    rig_expect(f.db, "a", NULL);
-    rig_expect(f.db, "b", "1");
+    rig_flush(f.db);
+    ck_assert_uint_eq(rig_table_entries(f.db), 3);
+    rig_expect_absent(f.db, "a");
+    rig_compact_fully(f.db);
+    ck_assert_uint_eq(rig_table_entries(f.db), 1);
+    rig_expect_absent(f.db, "a");
+    rig_expect_value(f.db, "b", "1");
     key_delete(&f, "b");
-    compact(&f);
-    ck_assert_uint_eq(entries_of(&f), 0);
+    rig_compact_fully(f.db);
+    ck_assert_uint_eq(rig_table_entries(f.db), 0);
     ck_assert_uint_eq(rig_stats(f.db).tables, 0);
-    rig_expect(f.db, "b", NULL);
-    fixture_finish(&f);
+    rig_expect_absent(f.db, "b");
+    fixture_close_and_deinit(&f);
 }

@@ -70,6 +70,6 @@ TEST(log_becomes_a_table)
     ck_assert_uint_eq(level->run_count, 1);
     ck_assert_uint_eq(level->runs[0].totals.entries, 2);
     parts_drop(&p);
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
     crash_env_free(crash);
 }

@@ -97,11 +97,11 @@ static struct varve_db *store_make(struct bytes *bytes, struct prng *prng)
     for (size_t i = 0; i < TABLE_COMMITS; i++) {
         commit(bytes, db, prng, false);
         if (i == TABLE_COMMITS / 2)
-            ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+            rig_flush(db);
         if (i == TABLE_COMMITS * 3 / 4)
-            ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
+            rig_compact_fully(db);
     }
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
     bytes->log_from = bytes->commits;
     return db;
 }
@@ -159,7 +159,7 @@ static void check_opened(struct bytes *bytes, struct varve_db *db, const char *p
         ck_assert_msg(status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED,
                       "%s at %" PRIu64 " %s: reading returns %s", path, offset, what,
                       varve_status_name(status));
-    } else if (model_equal(&found, full, false)) {
+    } else if (model_equal_ignoring_revisions(&found, full)) {
         bytes->right++;
     } else {
         const struct model_entry *entry = model_get(&found, varve_slice_str("number"));
@@ -170,7 +170,7 @@ static void check_opened(struct bytes *bytes, struct varve_db *db, const char *p
                           is_valid_truncation(bytes, offset, behind, commits),
                       "%s at %" PRIu64 " %s: %" PRIu64 " commits remain", path, offset, what,
                       commits);
-        ck_assert_msg(model_equal(&found, &bytes->at[commits], false),
+        ck_assert_msg(model_equal_ignoring_revisions(&found, &bytes->at[commits]),
                       "%s at %" PRIu64 " %s: wrong content", path, offset, what);
         bytes->cut++;
     }
@@ -207,7 +207,8 @@ static void repairs_try(const struct bytes *bytes, struct crash_env *image, cons
     const struct model_entry *entry = model_get(&found, varve_slice_str("number"));
     if (entry != NULL && entry->value.size == sizeof commits)
         memcpy(&commits, entry->value.data, sizeof commits);
-    ck_assert_msg(commits <= bytes->commits && model_equal(&found, &bytes->at[commits], false),
+    ck_assert_msg(commits <= bytes->commits &&
+                      model_equal_ignoring_revisions(&found, &bytes->at[commits]),
                   "%s at %" PRIu64 " %s: no earlier state", path, offset, what);
     model_deinit(&found);
     db_abandon(db);
@@ -234,7 +235,7 @@ static void image_try(struct bytes *bytes, struct crash_env *image, const char *
         if (strcmp(path, bytes->log_path) == 0)
             repairs_try(bytes, image, path, offset, what);
     }
-    ck_assert_uint_eq(crash_env_handles(image), 0);
+    ck_assert_uint_eq(crash_env_open_handles(image), 0);
 }
 
 struct file {
@@ -285,7 +286,7 @@ static void file_cut(struct bytes *bytes, const struct file *file, uint64_t stri
     uint64_t end = file->used + 16 < file->bytes ? file->used + 16 : file->bytes;
     for (uint64_t left = budget_offset(stride); left < end; left += stride) {
         struct crash_env *image = crash_env_clone(bytes->crash);
-        ck_assert(crash_env_cut_file(image, file->path, left));
+        ck_assert(crash_env_truncate_file(image, file->path, left));
         image_try(bytes, image, file->path, left, UINT64_MAX, "cut");
         crash_env_free(image);
     }

@@ -173,7 +173,7 @@ static struct varve_db *image_open(struct script *script, struct env *env)
     struct varve_error error = {0};
     rig_options(&options);
     if (script->seed % 2 == 1)
-        rig_options_cramp(&options);
+        rig_options_shrink_caches(&options);
     if (script->seed % 4 < 2) /* so that tables can be moved to the last level */
         options.compression_bottom = options.compression;
     options.changes_keep_bytes = 400 << 10;
@@ -199,10 +199,11 @@ static size_t image_verify(struct script *script, struct varve_db *db, size_t le
                   "must be there",
                   script->seed, script->images, prefix, least, script->issued);
     model_at(script, prefix, &expected);
-    ck_assert_msg(
-        model_equal(&found, &expected, false) && model_attributes_equal(&found, &expected),
-        "seed %" PRIu64 ", image %" PRIu64 ": the content is not the state after %zu commits",
-        script->seed, script->images, prefix);
+    ck_assert_msg(model_equal_ignoring_revisions(&found, &expected) &&
+                      model_attributes_equal(&found, &expected),
+                  "seed %" PRIu64 ", image %" PRIu64
+                  ": the content is not the state after %zu commits",
+                  script->seed, script->images, prefix);
     model_deinit(&found);
     model_deinit(&expected);
     return prefix;
@@ -216,7 +217,7 @@ static void image_follow(struct script *script, struct varve_db *db, size_t pref
     replica_clone(&script->replica, &replica);
     const bool is_ahead = model_prefix(&replica.model) > prefix;
     ck_assert_int_eq(replica_attach(&replica, db), is_ahead ? VARVE_HISTORY_CHANGED : VARVE_OK);
-    replica_expect(&replica);
+    replica_catch_up_and_expect_equal(&replica);
     ck_assert_uint_eq(replica.resets, is_ahead);
     replica_deinit(&replica);
     ++*(is_ahead ? &script->refused : &script->resumed);
@@ -254,10 +255,11 @@ static void second_cut_hook(void *context)
 {
     struct second_cut *second = context;
     struct script *script = second->script;
-    enum crash_cut mode = prng_chance(&script->image_prng, 70)   ? CRASH_CUT_RANDOM
-                          : prng_chance(&script->image_prng, 50) ? CRASH_CUT_NONE
-                                                                 : CRASH_CUT_ALL;
-    struct crash_env *image = crash_env_cut(second->image, prng_next(&script->image_prng), mode);
+    enum crash_loss mode = prng_chance(&script->image_prng, 70)   ? CRASH_LOSE_SOME_UNSYNCED
+                           : prng_chance(&script->image_prng, 50) ? CRASH_LOSE_UNSYNCED
+                                                                  : CRASH_KEEP_UNSYNCED;
+    struct crash_env *image =
+        crash_env_copy_after_power_cut(second->image, prng_next(&script->image_prng), mode);
     struct varve_db *db = image_open(script, crash_env_env(image));
     image_follow(script, db, image_verify(script, db, second->least));
     db_abandon(db);
@@ -265,14 +267,15 @@ static void second_cut_hook(void *context)
     script->second_images++;
 }
 
-static void image_check(struct script *script, enum crash_cut mode, size_t least)
+static void image_check(struct script *script, enum crash_loss mode, size_t least)
 {
-    struct crash_env *image = crash_env_cut(script->crash, prng_next(&script->image_prng), mode);
+    struct crash_env *image =
+        crash_env_copy_after_power_cut(script->crash, prng_next(&script->image_prng), mode);
     struct fault_env *fault = fault_env_new(crash_env_env(image));
     struct second_cut second = {.script = script, .image = image, .least = least};
     const struct fault_rule rule = {.operations = CHANGES,
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_OK,
                                     .hook = second_cut_hook,
                                     .context = &second};
@@ -291,7 +294,7 @@ static void image_check(struct script *script, enum crash_cut mode, size_t least
     } else {
         db_abandon(db);
     }
-    ck_assert_uint_eq(fault_env_handles(fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
     fault_env_free(fault);
     crash_env_free(image);
 }
@@ -303,11 +306,11 @@ static void image_hook(void *context)
     script->moments++;
     if (script->moments % script->image_stride != budget_offset(script->image_stride))
         return;
-    image_check(script, CRASH_CUT_NONE, script->durable);
+    image_check(script, CRASH_LOSE_UNSYNCED, script->durable);
     if (script->moments / script->image_stride % 4 == 0)
-        image_check(script, CRASH_CUT_ALL, script->acknowledged);
+        image_check(script, CRASH_KEEP_UNSYNCED, script->acknowledged);
     for (unsigned i = 0; i < script->random_images; i++)
-        image_check(script, CRASH_CUT_RANDOM, script->durable);
+        image_check(script, CRASH_LOSE_SOME_UNSYNCED, script->durable);
 }
 
 static enum varve_status op_add(struct varve_batch *batch, const struct op *op)
@@ -379,8 +382,8 @@ static void script_run(struct script *script, struct varve_stats *ret_stats)
 {
     struct varve_batch *batch = NULL;
     const struct fault_rule rule = {.operations = CHANGES,
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .status = VARVE_OK,
                                     .hook = image_hook,
                                     .context = script};
@@ -399,18 +402,18 @@ static void script_run(struct script *script, struct varve_stats *ret_stats)
         if (prng_chance(&script->prng, 4))
             db_idle(script->db);
         if (prng_chance(&script->prng, 1) || i % (script->commit_max / 12) == 0) {
-            ck_assert_int_eq(varve_flush(script->db, true), VARVE_OK);
+            rig_flush(script->db);
             script->durable = script->acknowledged;
             rig_mark_garbage(script->db, i);
         }
         if (i == script->commit_max / 2) /* at least one compaction for every seed */
-            ck_assert_int_eq(varve_compact(script->db, true), VARVE_OK);
+            rig_compact_fully(script->db);
         if (i == script->commit_max / 3 || i == script->commit_max * 4 / 5)
             script_reopen(script);
         if (i == script->commit_max * 2 / 3) /* before the second reopening resets the counters */
             varve_stats_read(script->db, ret_stats);
     }
-    ck_assert_int_eq(varve_compact(script->db, true), VARVE_OK);
+    rig_compact_fully(script->db);
     script->durable = script->acknowledged;
     fault_env_set_rule(script->fault, NULL);
     image_verify(script, script->db, script->issued);
@@ -449,7 +452,7 @@ static void script_whole(uint64_t seed, size_t commits, unsigned random_images,
     ck_assert_uint_ge(stats.compactions, 1);
     ck_assert(script.resumed > 0 && script.refused > 0);
     ck_assert_uint_ge(script.second_images, budget_choose(20, 200, 200));
-    ck_assert_uint_eq(crash_env_handles(script.crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(script.crash), 0);
     fault_env_free(script.fault);
     crash_env_free(script.crash);
     model_deinit(&script.base);
@@ -458,7 +461,7 @@ static void script_whole(uint64_t seed, size_t commits, unsigned random_images,
 
 TEST(power_cut_at_every_operation)
 {
-    uint64_t seed = budget_number("VARVE_SEED", 20240229);
+    uint64_t seed = number_from_environment("VARVE_SEED", 20240229);
     uint64_t scripts = budget_choose(1, 1, 4);
     for (uint64_t i = 0; i < scripts; i++)
         script_whole(seed + i, budget_choose(500, 1400, 1600), (unsigned)budget_choose(1, 1, 4),

@@ -78,7 +78,7 @@ static void assert_at_entry(const struct fixture *f, const struct entry_iterator
     const struct entry *entry = &f->entries[at];
     ck_assert(it->valid);
     ck_assert_int_eq(varve_slice_compare(it->key, buf_slice(&entry->key)), 0);
-    ck_assert_int_eq(varve_slice_compare(stored_decode(it->key, it->value).value,
+    ck_assert_int_eq(varve_slice_compare(stored_put_decode(it->key, it->value).value,
                                          varve_slice_of(f->log.data + entry->offset, entry->size)),
                      0);
 }
@@ -122,7 +122,7 @@ static void tear_down(struct fixture *f)
     entries_forget(f);
     replay_buffer_deinit(&f->buffer);
     buf_deinit(&f->log);
-    ck_assert_uint_eq(crash_env_handles(f->crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(f->crash), 0);
     crash_env_free(f->crash);
 }
 
@@ -145,9 +145,9 @@ TEST(entries_in_order)
     ck_assert_int_eq(replay_buffer_open_segment(&f.buffer, f.env, LOG), VARVE_OK);
     add(&f, varve_slice_str("a"), ENTRY_PUT, 9, 900);
     assert_pass(&f);
-    ck_assert_uint_eq(crash_env_handles(f.crash), 2);
+    ck_assert_uint_eq(crash_env_open_handles(f.crash), 2);
     replay_buffer_clear(&f.buffer);
-    ck_assert_uint_eq(crash_env_handles(f.crash), 1);
+    ck_assert_uint_eq(crash_env_open_handles(f.crash), 1);
     ck_assert_int_eq(replay_buffer_open_segment(&f.buffer, f.env, "/none"), VARVE_NOT_FOUND);
     tear_down(&f);
 }
@@ -163,7 +163,7 @@ TEST(changed_value_fails_the_scan)
         add(&f, varve_slice_str("a"), ENTRY_PUT, 100, 10);
         add(&f, varve_slice_str("b"), ENTRY_PUT, 1000, 600);
         if (cut)
-            ck_assert(crash_env_cut_file(f.crash, LOG, 1599));
+            ck_assert(crash_env_truncate_file(f.crash, LOG, 1599));
         else
             ck_assert(crash_env_flip_byte(f.crash, LOG, 1599, 0x10));
         ck_assert_int_eq(replay_buffer_sort(&f.buffer, &it), VARVE_OK);

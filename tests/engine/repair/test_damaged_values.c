@@ -68,29 +68,29 @@ static void value_damage(struct fixture *f, uint64_t table_id, int offset)
 /* Leaves a closed store. An older table has b, and a newer one has large values for a, b and c. */
 static void store_make(struct fixture *f, int damaged_offset)
 {
-    fixture_init(f);
-    shut(f);
+    fixture_open_new_store(f);
+    fixture_close(f);
     f->options.compression = VARVE_COMPRESSION_NONE;
     f->options.log = log_keep;
-    reopen(f);
+    fixture_open(f);
 
     rig_put(f->db, "b", "older", VARVE_SYNC_ON);
-    must_ok(varve_compact(f->db, true));
+    rig_compact_fully(f->db);
     rig_put(f->db, "a", large_value('a'), VARVE_SYNC_ON);
     rig_put(f->db, "b", large_value('b'), VARVE_SYNC_ON);
     rig_put(f->db, "c", large_value('c'), VARVE_SYNC_ON);
-    must_ok(varve_flush(f->db, true));
+    rig_flush(f->db);
 
     const struct version *version = f->db->versions.manifest.mu.state.version;
     const uint64_t table_id = version->levels[0].runs[0].tables[0]->meta.file_id;
-    shut(f);
+    fixture_close(f);
     value_damage(f, table_id, damaged_offset);
 }
 
 static void neighbors_expect(struct varve_db *db)
 {
-    rig_expect(db, "a", large_value('a'));
-    rig_expect(db, "c", large_value('c'));
+    rig_expect_value(db, "a", large_value('a'));
+    rig_expect_value(db, "c", large_value('c'));
 }
 
 /* Checks the keys that a scan shows, as one string, and how it ends. */
@@ -119,7 +119,7 @@ TEST_LOOP(only_reads_of_that_value_fail, 0, 2)
     struct fixture f;
     struct varve_value value = {0};
     store_make(&f, 100);
-    reopen(&f);
+    fixture_open(&f);
 
     ck_status(varve_get(f.db, varve_slice_str("b"), NULL, &value), VARVE_CORRUPT);
     ck_ok(varve_get_with(f.db, varve_slice_str("b"), NULL, VARVE_GET_NO_VALUE, &value));
@@ -143,7 +143,7 @@ TEST_LOOP(a_salvage_scan_names_the_key, 0, 2)
 {
     struct fixture f;
     store_make(&f, 100);
-    reopen(&f);
+    fixture_open(&f);
     scan_expect(f.db, (struct varve_iterator_options){.skip_damaged = true}, _i, _i ? "ca" : "ac",
                 VARVE_END);
     fixture_deinit(&f);
@@ -159,7 +159,7 @@ TEST(a_verification_and_a_backup_name_the_key)
     ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, &report, &error), VARVE_CORRUPT);
     ck_assert_ptr_nonnull(strstr(error.text, QUOTED_KEY));
 
-    reopen(&f);
+    fixture_open(&f);
     error = (struct varve_error){0};
     ck_status(varve_backup_create(f.db, "/backup", 0, NULL, &error), VARVE_CORRUPT);
     ck_assert_ptr_nonnull(strstr(error.text, QUOTED_KEY));
@@ -169,7 +169,7 @@ TEST(a_verification_and_a_backup_name_the_key)
 
 static void discard(struct fixture *f)
 {
-    reopen(f);
+    fixture_open(f);
     ck_status(varve_compact(f->db, true), VARVE_CORRUPT);
     buf_clear(&lines);
     ck_ok(varve_discard_damaged(f->db, true, loss_keep, NULL));
@@ -180,7 +180,7 @@ static uint64_t repair(struct fixture *f)
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_keep};
     struct repair_result result;
     ck_ok(store_repair(f->env, RIG_STORE, &options, &result, NULL));
-    reopen(f);
+    fixture_open(f);
     return result.losses;
 }
 
@@ -195,9 +195,9 @@ TEST_LOOP(giving_the_value_up_deletes_its_key, 0, 2)
     lines_expect("from " QUOTED_KEY " up to " QUOTED_KEY);
 
     for (int compacted = 0; compacted < 2; compacted++) {
-        rig_expect(f.db, "b", NULL);
+        rig_expect_absent(f.db, "b");
         neighbors_expect(f.db);
-        ck_ok(varve_compact(f.db, true));
+        rig_compact_fully(f.db);
     }
     fixture_deinit(&f);
     buf_deinit(&lines);
@@ -212,7 +212,7 @@ TEST_LOOP(a_damaged_prefix_is_no_loss, 0, VALUE_PREFIX_STORED_BYTES)
     ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, &report, NULL), VARVE_CORRUPT);
 
     ck_assert_uint_eq(repair(&f), 0);
-    rig_expect(f.db, "b", large_value('b'));
+    rig_expect_value(f.db, "b", large_value('b'));
     neighbors_expect(f.db);
     fixture_deinit(&f);
     buf_deinit(&lines);

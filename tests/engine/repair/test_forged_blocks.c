@@ -81,16 +81,16 @@ static void forgery_seal(struct buf *table, struct varve_slice forgery, enum for
 
 static void store_make(struct fixture *f, struct varve_slice forgery)
 {
-    fixture_init(f);
-    shut(f);
+    fixture_open_new_store(f);
+    fixture_close(f);
     f->options.compression = f->options.compression_bottom = VARVE_COMPRESSION_NONE;
-    reopen(f);
+    fixture_open(f);
 
     rig_put(f->db, "a", "1", VARVE_SYNC_ON);
     must_ok(varve_put(f->db, varve_slice_str("guest/x"), forgery, VARVE_SYNC_ON, NULL));
     rig_put(f->db, "z", "1", VARVE_SYNC_ON);
-    must_ok(varve_compact(f->db, true));
-    shut(f);
+    rig_compact_fully(f->db);
+    fixture_close(f);
 }
 
 TEST_LOOP(a_value_does_not_become_keys, 0, FORGERS *HARMS)
@@ -99,12 +99,12 @@ TEST_LOOP(a_value_does_not_become_keys, 0, FORGERS *HARMS)
     const enum harm harm = (enum harm)(_i % HARMS);
     struct fixture f;
     struct buf forgery = {0};
-    struct search table = {0}, manifest = {0};
+    struct found_files table = {0}, manifest = {0};
     forgery_make(&forgery, strlen("forged"));
     store_make(&f, buf_slice(&forgery));
 
-    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", &table), 1);
-    ck_assert_uint_eq(files_find(&f, RIG_STORE, "manifest", &manifest), 1);
+    ck_assert_uint_eq(find_files(&f, RIG_STORE, ".sst", &table), 1);
+    ck_assert_uint_eq(find_files(&f, RIG_STORE, "manifest", &manifest), 1);
     forgery_seal(&table.content, buf_slice(&forgery), forger);
     if (harm >= HARM_MANIFEST)
         must_ok(env_remove(f.env, manifest.path));
@@ -112,7 +112,7 @@ TEST_LOOP(a_value_does_not_become_keys, 0, FORGERS *HARMS)
         table.content.data[0]++;
     if (harm >= HARM_FOOTER)
         table.content.data[table.content.size - 1]++;
-    file_write(&f, table.path, table.content.data, table.content.size);
+    fixture_write_file(&f, table.path, table.content.data, table.content.size);
 
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS};
     struct repair_result result;
@@ -121,8 +121,8 @@ TEST_LOOP(a_value_does_not_become_keys, 0, FORGERS *HARMS)
 
     /* With the manifest, the header and the footer, the salt is lost too. */
     const bool succeeds = forger == FORGER_WITH_THE_SALT && harm != HARM_FOOTER;
-    reopen(&f);
-    rig_expect(f.db, "root/role", succeeds ? "forged" : NULL);
+    fixture_open(&f);
+    rig_expect_value(f.db, "root/role", succeeds ? "forged" : NULL);
 
     buf_deinit(&forgery);
     buf_deinit(&table.content);
@@ -135,22 +135,22 @@ TEST(a_value_block_does_not_pass_for_a_data_block)
 {
     struct fixture f;
     struct buf forgery = {0};
-    struct search table = {0};
+    struct found_files table = {0};
     forgery_make(&forgery, 9000);
     forgery.size -= SSTABLE_BLOCK_TRAILER_BYTES;
     store_make(&f, buf_slice(&forgery));
 
-    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", &table), 1);
+    ck_assert_uint_eq(find_files(&f, RIG_STORE, ".sst", &table), 1);
     table.content.data[offset_of(&table.content, buf_slice(&forgery)) - 1]++;
-    file_write(&f, table.path, table.content.data, table.content.size);
+    fixture_write_file(&f, table.path, table.content.data, table.content.size);
 
     const struct repair_options options = {.mode = REPAIR_LOSSLESS};
     struct repair_result result;
     ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
     ck_assert_uint_eq(result.losses, 0);
-    reopen(&f);
-    rig_expect(f.db, "root/role", NULL);
-    rig_expect(f.db, "z", "1");
+    fixture_open(&f);
+    rig_expect_absent(f.db, "root/role");
+    rig_expect_value(f.db, "z", "1");
 
     buf_deinit(&forgery);
     buf_deinit(&table.content);
@@ -186,27 +186,27 @@ static void end_forge(struct buf *table, bool is_other_version)
 TEST_LOOP(a_forged_end_does_not_cost_the_intact_blocks, 0, 4)
 {
     struct fixture f;
-    struct search table = {0};
+    struct found_files table = {0};
     store_make(&f, varve_slice_str("1"));
-    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", &table), 1);
+    ck_assert_uint_eq(find_files(&f, RIG_STORE, ".sst", &table), 1);
     end_forge(&table.content, _i % 2);
-    file_write(&f, table.path, table.content.data, table.content.size);
+    fixture_write_file(&f, table.path, table.content.data, table.content.size);
 
     if (_i / 2 == 0) {
         const struct repair_options options = {.mode = REPAIR_LOSSLESS};
         struct repair_result result;
         ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
-        reopen(&f);
+        fixture_open(&f);
     } else {
         f.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
-        reopen(&f);
+        fixture_open(&f);
         ck_assert(status_is_damage(
             varve_get(f.db, varve_slice_str("a"), NULL, &(struct varve_value){0})));
         rig_run_jobs(f.db);
         ck_ok(varve_discard_damaged(f.db, true, NULL, NULL));
     }
-    rig_expect(f.db, "a", "1");
-    rig_expect(f.db, "z", "1");
+    rig_expect_value(f.db, "a", "1");
+    rig_expect_value(f.db, "z", "1");
 
     buf_deinit(&table.content);
     fixture_deinit(&f);

@@ -22,12 +22,12 @@ static struct deletion deletion_write(struct fixture *f, bool in_tables)
 {
     struct model model = {0};
     struct varve_batch *batch = NULL;
-    disk_init(f, VARVE_COMPACTION_TIERED);
-    die(f);
+    fixture_open_on_small_disk(f, VARVE_COMPACTION_TIERED);
+    fixture_kill(f);
     if (!in_tables)
         f->options.memtable_bytes = DISK_BYTES / 3;
-    reopen(f);
-    (void)fill(f, 0, VARVE_SYNC_ON, &model);
+    fixture_open(f);
+    (void)put_until_disk_is_full(f, 0, VARVE_SYNC_ON, &model);
     struct deletion deletion = {.keys_before = model.count};
     must_ok(varve_batch_new(&batch));
     for (size_t i = 0; i < model.count; i++)
@@ -35,7 +35,7 @@ static struct deletion deletion_write(struct fixture *f, bool in_tables)
             must_ok(varve_batch_delete(batch, model.entries[i]->key));
     deletion.keys_after = model.count - varve_batch_count(batch);
     ck_ok(varve_write(f->db, batch, VARVE_SYNC_ON, NULL));
-    strcpy(deletion.segment, segment_path(active_segment(f)));
+    strcpy(deletion.segment, wal_segment_path(active_wal_segment(f)));
     deletion.offset = f->db->wal.writer.offset - 20;
     varve_batch_free(batch);
     model_deinit(&model);
@@ -69,14 +69,14 @@ static void images_check(void *context)
 {
     const struct repair_options stop = {.mode = REPAIR_ACCEPT_LOSS, .stop_at_damage = true};
     struct watch *watch = context;
-    struct fixture image = fixture_image(watch->f, CRASH_CUT_ALL);
+    struct fixture image = fixture_copy_after_power_cut(watch->f, CRASH_KEEP_UNSYNCED);
     struct varve_error error = {0};
     struct model found = {0};
 
     (void)crash_env_flip_byte(image.crash, watch->deletion.segment, watch->deletion.offset, 1);
     crash_env_set_capacity(image.crash, 4 * DISK_BYTES);
     if (store_repair(image.env, RIG_STORE, &stop, &(struct repair_result){0}, &error) == VARVE_OK) {
-        reopen(&image);
+        fixture_open(&image);
         ck_ok(rig_try_read(image.db, NULL, &found));
         ck_assert_msg(found.count == watch->deletion.keys_before ||
                           found.count == watch->deletion.keys_after,
@@ -84,7 +84,7 @@ static void images_check(void *context)
                       watch->deletion.keys_after);
     } else {
         ck_assert_msg(strstr(error.text, "a part of lost batches") != NULL, "%s", error.text);
-        expect_refused(&image, VARVE_CORRUPT, "varve-tool repair", 0);
+        expect_open_fails(&image, VARVE_CORRUPT, "varve-tool repair", ANY_OFFSET);
         repair_check(&image);
         watch->refused++;
     }
@@ -100,20 +100,20 @@ TEST_LOOP(a_damaged_batch_never_shows_in_part, 0, 2)
     struct fault_env *fault = fault_env_new(f.env);
     const struct fault_rule rule = {.operations = FAULT_SYNC,
                                     .pattern = "manifest-*",
-                                    .at = 1,
-                                    .for_good = true,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
                                     .hook = images_check,
                                     .context = &watch};
-    die(&f);
+    fixture_kill(&f);
     fault_env_set_rule(fault, &rule);
     f.db = rig_open(fault_env_env(fault), &f.options);
-    settle(&f);
+    idle_for_four_seconds(&f);
     ck_assert_uint_gt(watch.refused, 0);
 
     /* Once the batch is flushed, the tables need no log. */
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     ck_assert_uint_eq(f.db->versions.manifest.mu.state.needed_sequence, 0);
-    die(&f);
+    fixture_kill(&f);
     fault_env_free(fault);
     fixture_deinit(&f);
 }

@@ -22,23 +22,23 @@ static void second_write_damage(struct fixture *f, enum damage damage)
     struct fixture live;
     uint64_t first = 0;
     if (damage == LAST_SEGMENT_DAMAGED) {
-        fixture_init(&live);
-        first = active_segment(&live);
+        fixture_open_new_store(&live);
+        first = active_wal_segment(&live);
         for (const char *key = "abc"; *key != '\0'; key++)
             rig_put(live.db, (const char[]){*key, '\0'}, "1", VARVE_SYNC_ON);
     } else {
-        first = three_segments(&live);
+        first = fixture_open_with_three_segments(&live);
     }
-    *f = fixture_image(&live, CRASH_CUT_ALL);
+    *f = fixture_copy_after_power_cut(&live, CRASH_KEEP_UNSYNCED);
     fixture_deinit(&live);
     if (damage == LAST_SEGMENT_DAMAGED)
-        frame_damage(f, first, 1);
+        damage_wal_frame(f, first, 1);
     else if (damage == SEGMENT_MISSING)
-        must_ok(env_remove(f->env, segment_path(first + 1)));
+        must_ok(env_remove(f->env, wal_segment_path(first + 1)));
     else
         ck_assert(crash_env_flip_byte(
-            f->crash, segment_path(first + 1),
-            damage == HEADER_DAMAGED ? 9 : frame_find(f, first + 1, 0).offset + 50, 1));
+            f->crash, wal_segment_path(first + 1),
+            damage == HEADER_DAMAGED ? 9 : find_wal_frame(f, first + 1, 0).offset + 50, 1));
 }
 
 static void file_account(void *context, const char *path, struct varve_slice content)
@@ -83,7 +83,7 @@ static enum varve_status repair(struct env *env, enum repair_mode mode, bool sto
 /* Checks that exactly the reported writes are lost, and that the old log is in lost/. */
 static void expect_reported_loss(struct fixture *f, const struct report *report)
 {
-    reopen(f);
+    fixture_open(f);
     for (unsigned revision = 1; revision <= REVISIONS; revision++) {
         const char key[] = {"abc"[revision - 1], '\0'};
         struct varve_value value = {0};
@@ -91,7 +91,7 @@ static void expect_reported_loss(struct fixture *f, const struct report *report)
                   report->is_lost[revision] ? VARVE_NOT_FOUND : VARVE_OK);
         varve_value_release(&value);
     }
-    ck_assert_uint_gt(files_find(f, RIG_STORE "/lost/repair-", ".wal", NULL), 0);
+    ck_assert_uint_gt(count_files(f, RIG_STORE "/lost/repair-", ".wal"), 0);
 }
 
 TEST_LOOP(a_damaged_log_is_refused_until_it_is_repaired, 0, 2 * DAMAGES)
@@ -103,9 +103,9 @@ TEST_LOOP(a_damaged_log_is_refused_until_it_is_repaired, 0, 2 * DAMAGES)
     second_write_damage(&f, damage);
     const uint32_t before = files_sum(&f);
 
-    expect_refused(&f, VARVE_CORRUPT, "varve-tool repair --dry-run", 0);
+    expect_open_fails(&f, VARVE_CORRUPT, "varve-tool repair --dry-run", ANY_OFFSET);
     f.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
-    expect_refused(&f, VARVE_CORRUPT, "--stop-at-damage", 0);
+    expect_open_fails(&f, VARVE_CORRUPT, "--stop-at-damage", ANY_OFFSET);
     f.options.recovery_mode = VARVE_RECOVERY_STRICT;
 
     /* A damaged header loses no write, so there is nothing to stop at. */
@@ -139,14 +139,15 @@ TEST_LOOP(a_repair_of_the_log_survives_power_cuts, 0, 2)
 
     for (uint64_t k = 0; !done; k++) {
         struct crash_env *crash = crash_env_clone(base.crash);
-        crash_env_set_cut_after(crash, crash_env_operations(crash) + k);
+        crash_env_cut_power_after(crash, crash_env_operations(crash) + k);
         done = repair(crash_env_env(crash), REPAIR_ACCEPT_LOSS, stop_requested, &ignored) ==
                    VARVE_OK &&
-               !crash_env_is_cut(crash);
+               !crash_env_has_lost_power(crash);
 
-        for (int mode = CRASH_CUT_NONE; mode <= CRASH_CUT_RANDOM; mode++) {
-            struct fixture f = {.crash = crash_env_cut(crash, k + 1, (enum crash_cut)mode),
-                                .options = base.options};
+        for (int mode = CRASH_LOSE_UNSYNCED; mode <= CRASH_LOSE_SOME_UNSYNCED; mode++) {
+            struct fixture f = {
+                .crash = crash_env_copy_after_power_cut(crash, k + 1, (enum crash_loss)mode),
+                .options = base.options};
             f.env = crash_env_env(f.crash);
             ck_ok(repair(f.env, REPAIR_ACCEPT_LOSS, stop_requested, &ignored));
             expect_reported_loss(&f, &expected);
@@ -170,8 +171,8 @@ static bool failure_try(const struct fixture *base, const struct fault_rule *rul
 
     fault_env_set_rule(fault, rule);
     (void)repair(fault_env_env(fault), REPAIR_ACCEPT_LOSS, stop_requested, &first);
-    const bool chosen = fault_env_chosen(fault) > 0;
-    ck_assert_uint_eq(fault_env_handles(fault), 0);
+    const bool chosen = fault_env_selected_calls(fault) > 0;
+    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
     fault_env_free(fault);
 
     /* The second repair finds the damage only if the first has changed nothing. */
@@ -187,16 +188,16 @@ TEST_LOOP(a_repair_of_the_log_survives_failures, 0, 2)
 {
     static const struct fault_rule rules[] = {
         {.operations = FAULT_ANY & ~FAULT_CLOSE, .status = VARVE_IO},
-        {.operations = FAULT_ANY & ~FAULT_CLOSE, .status = VARVE_NO_SPACE, .for_good = true},
+        {.operations = FAULT_ANY & ~FAULT_CLOSE, .status = VARVE_NO_SPACE, .is_permanent = true},
         {.operations = FAULT_READ, .read = FAULT_READ_DAMAGED}};
     struct fixture base;
     second_write_damage(&base, FRAME_DAMAGED);
 
     for (size_t i = 0; i < ARRAY_COUNT(rules); i++) {
         struct fault_rule rule = rules[i];
-        rule.at = 1;
+        rule.nth_call = 1;
         while (failure_try(&base, &rule, _i == 1))
-            rule.at++;
+            rule.nth_call++;
     }
     fixture_deinit(&base);
 }

@@ -43,9 +43,9 @@ static void round_write(struct varve_db *db, struct prng *prng, struct model *mo
 /* True if the table file that `harm` would choose has point tombstones. */
 static bool first_table_has_points(struct fixture *f, const struct version *version)
 {
-    struct search file = {0};
+    struct found_files file = {0};
     bool has_points = false;
-    if (files_find(f, RIG_STORE, ".sst", &file) == 0)
+    if (find_files(f, RIG_STORE, ".sst", &file) == 0)
         return false;
     for (size_t i = 0; i < version->by_id.count; i++) {
         const struct manifest_table *meta = &version->by_id.tables[i]->meta;
@@ -64,7 +64,7 @@ static uint64_t store_write(struct fixture *f, struct prng *prng, struct model *
 {
     struct fault_env *fault = fault_env_new(f->env);
     const struct fault_rule obsolete_files_stay = {
-        .operations = FAULT_REMOVE, .pattern = "0*", .at = 1, .every = 2, .status = VARVE_IO};
+        .operations = FAULT_REMOVE, .pattern = "0*", .nth_call = 1, .every = 2, .status = VARVE_IO};
     fault_env_set_rule(fault, &obsolete_files_stay);
     struct varve_db *db = rig_open(fault_env_env(fault), &f->options);
     for (uint64_t rounds = prng_between(prng, 2, 8); rounds > 0; rounds--) {
@@ -88,8 +88,8 @@ static uint64_t store_write(struct fixture *f, struct prng *prng, struct model *
 /* Harms the first file of a kind. Returns false if there is none. */
 static bool harm(struct fixture *f, const char *part, bool removes, struct prng *prng)
 {
-    struct search file = {0};
-    if (files_find(f, RIG_STORE, part, &file) == 0)
+    struct found_files file = {0};
+    if (find_files(f, RIG_STORE, part, &file) == 0)
         return false;
     if (removes)
         must_ok(env_remove(f->env, file.path));
@@ -110,8 +110,8 @@ TEST_LOOP(deleted_ranges_stay_deleted, 0, HARMS)
         struct fixture f;
         struct model model = {0}, found = {0};
         struct repair_result result;
-        fixture_init(&f);
-        die(&f);
+        fixture_open_new_store(&f);
+        fixture_kill(&f);
         bool has_points = false;
         tombstones += store_write(&f, &prng, &model, &has_points);
 
@@ -121,14 +121,13 @@ TEST_LOOP(deleted_ranges_stay_deleted, 0, HARMS)
         if (!is_spared &&
             harm(&f, _i == TABLE_DAMAGED ? ".sst" : "manifest", _i == MANIFEST_LOST, &prng))
             ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
-        reopen(&f);
+        fixture_open(&f);
         ck_ok(rig_try_read(f.db, NULL, &found));
         for (size_t i = 0; i < found.count; i++)
             ck_assert_msg(model_get(&model, found.entries[i]->key) != NULL, "seed %" PRIu64, seed);
-        ck_assert_msg(_i == TABLE_DAMAGED || model_equal(&found, &model, true), "seed %" PRIu64,
-                      seed);
+        ck_assert_msg(_i == TABLE_DAMAGED || model_equal(&found, &model), "seed %" PRIu64, seed);
         rig_put(f.db, "0500", "new", VARVE_SYNC_OFF); /* no tombstone is newer than a new write */
-        rig_expect(f.db, "0500", "new");
+        rig_expect_value(f.db, "0500", "new");
         model_deinit(&model);
         model_deinit(&found);
         fixture_deinit(&f);
@@ -144,13 +143,13 @@ TEST(an_operation_of_a_newer_version_is_unsupported)
     struct repair_result result;
     struct prng prng = prng_make(1);
     struct fixture f;
-    fixture_init(&f);
+    fixture_open_new_store(&f);
     struct wal_writer *writer = &f.db->wal.writer;
     ck_ok(wal_writer_begin(writer, 1, (struct commit_time){0, 1}));
     ck_ok(wal_writer_add(writer, varve_slice_of(batch, sizeof batch)));
     ck_ok(wal_writer_commit(writer));
-    die(&f);
-    expect_refused(&f, VARVE_UNSUPPORTED, "newer version", WAL_HEADER_BLOCK_BYTES);
+    fixture_kill(&f);
+    expect_open_fails(&f, VARVE_UNSUPPORTED, "newer version", WAL_HEADER_BLOCK_BYTES);
     ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, NULL, NULL), VARVE_UNSUPPORTED);
     ck_assert(harm(&f, "manifest", false, &prng));
     ck_status(store_repair(f.env, RIG_STORE, &options, &result, NULL), VARVE_UNSUPPORTED);

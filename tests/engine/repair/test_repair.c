@@ -25,21 +25,21 @@
     ck_assert_msg(condition, "%s: not %s\n%s", (t)->name, #condition, (t)->report)
 
 struct loss {
-    struct scene_file file;
+    struct recorded_file file;
     uint64_t first_revision, last_revision;
     int first_key, last_key;
 };
 
 struct trial {
-    const struct scene *scene;
+    const struct recorded_store *recorded;
     struct crash_env *disk;
     struct env *env;
     char name[200], report[8000];
-    struct scene_file harmed[3];
+    struct recorded_file harmed[3];
     size_t harmed_count;
     bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain, stops_at_damage;
-    bool is_lost[SCENE_WRITES];     /* indexed like scene->entries */
-    bool lacks_value[SCENE_WRITES]; /* only the entry's value block is lost */
+    bool is_lost[RECORDED_WRITES];     /* indexed like recorded->entries */
+    bool lacks_value[RECORDED_WRITES]; /* only the entry's value block is lost */
     struct loss losses[LOSSES_MAX], doubts[LOSSES_MAX];
     size_t loss_count, doubt_count;
 };
@@ -50,43 +50,46 @@ static struct {
     unsigned doubted, uncertain, beyond;
 } totals;
 
-static void trial_init(struct trial *t, const struct scene *scene, uint64_t seed)
+static void trial_init(struct trial *t, const struct recorded_store *recorded, uint64_t seed)
 {
-    *t = (struct trial){.scene = scene, .disk = crash_env_clone(scene->disk)};
+    *t = (struct trial){.recorded = recorded, .disk = crash_env_clone(recorded->disk)};
     t->env = crash_env_env(t->disk);
     snprintf(t->name, sizeof t->name, "seed %" PRIu64, seed);
 }
 
-static bool same_file(struct scene_file a, struct scene_file b)
+static bool same_file(struct recorded_file a, struct recorded_file b)
 {
     return a.kind == b.kind && a.id == b.id;
 }
 
-static void trial_note(struct trial *t, struct scene_file file)
+static void trial_note(struct trial *t, struct recorded_file file)
 {
     t->harmed[t->harmed_count++] = file;
     t->lacks_manifest = t->lacks_manifest || file.kind == FILE_MANIFEST;
-    for (size_t i = 0; i < t->scene->entry_count; i++) {
-        const struct scene_entry *e = &t->scene->entries[i];
+    for (size_t i = 0; i < t->recorded->entry_count; i++) {
+        const struct recorded_entry *e = &t->recorded->entries[i];
         if (!same_file(e->file, file))
             continue;
-        const bool has_entry = scene_is_whole(t->scene, t->env, file, e->offset, e->end_offset);
-        t->lacks_value[i] = has_entry && e->value_block.size != 0 &&
-                            !scene_is_whole(t->scene, t->env, file, e->value_block.offset,
-                                            block_handle_end(e->value_block));
+        const bool has_entry =
+            recorded_range_is_intact(t->recorded, t->env, file, e->offset, e->end_offset);
+        t->lacks_value[i] =
+            has_entry && e->value_block.size != 0 &&
+            !recorded_range_is_intact(t->recorded, t->env, file, e->value_block.offset,
+                                      block_handle_end(e->value_block));
         t->is_lost[i] = !has_entry || t->lacks_value[i];
     }
 }
 
-static void trial_harm(struct trial *t, enum file_kind kind, enum harm harm, struct prng *prng)
+static void trial_harm(struct trial *t, enum file_kind kind, enum file_damage harm,
+                       struct prng *prng)
 {
-    struct scene_file file = scene_harm(t->scene, t->env, kind, harm, prng);
+    struct recorded_file file = recorded_store_damage_file(t->recorded, t->env, kind, harm, prng);
     size_t at = strlen(t->name);
-    snprintf(t->name + at, sizeof t->name - at, ", harm %d to %s", harm, scene_path(file));
+    snprintf(t->name + at, sizeof t->name - at, ", harm %d to %s", harm, recorded_path(file));
     trial_note(t, file);
 }
 
-static bool is_harmed(const struct trial *t, struct scene_file file)
+static bool is_harmed(const struct trial *t, struct recorded_file file)
 {
     for (size_t i = 0; i < t->harmed_count; i++)
         if (same_file(t->harmed[i], file))
@@ -115,7 +118,7 @@ static void finding_add(void *context, const struct finding *found, const char *
                               found->first_revision,
                               found->last_revision,
                               key_number(found->first_key, -1),
-                              key_number(found->last_key, SCENE_KEYS)};
+                              key_number(found->last_key, RECORDED_KEYS)};
     must(t->loss_count < LOSSES_MAX && t->doubt_count < LOSSES_MAX);
     if (found->is_loss)
         t->losses[t->loss_count++] = loss;
@@ -137,7 +140,7 @@ static enum varve_status repair(struct trial *t, struct env *env, enum repair_mo
 
 /* True if the reported loss includes entry `e`. Segment ids are not compared: if several segments
  * are lost together, the report names only one of them. */
-static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
+static bool loss_covers(const struct loss *loss, const struct recorded_entry *e)
 {
     return loss->file.kind == e->file.kind &&
            (e->file.kind == FILE_WAL || loss->file.id == e->file.id) &&
@@ -148,11 +151,12 @@ static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
 /* True if the end of the manifest is intact, so that it may still name the live segments. */
 static bool has_manifest_end(const struct trial *t)
 {
-    struct scene_file file = {FILE_MANIFEST, 0};
+    struct recorded_file file = {FILE_MANIFEST, 0};
     struct env_file_info info = {0};
-    must_ok(store_check_current(&t->scene->files, &file.id, NULL));
-    must_ok(env_info(t->scene->files.env, scene_path(file), &info));
-    return scene_is_whole(t->scene, t->env, file, info.size_bytes - 16, info.size_bytes);
+    must_ok(store_check_current(&t->recorded->files, &file.id, NULL));
+    must_ok(env_info(t->recorded->files.env, recorded_path(file), &info));
+    return recorded_range_is_intact(t->recorded, t->env, file, info.size_bytes - 16,
+                                    info.size_bytes);
 }
 
 /*
@@ -161,21 +165,21 @@ static bool has_manifest_end(const struct trial *t)
  */
 static bool is_unnoticeable(const struct trial *t, size_t at)
 {
-    const struct scene *scene = t->scene;
-    struct scene_file file = scene->entries[at].file;
+    const struct recorded_store *recorded = t->recorded;
+    struct recorded_file file = recorded->entries[at].file;
     struct env_file_info info = {0};
-    for (size_t i = file.kind == FILE_WAL ? at : 0; i < scene->entry_count; i++)
-        if (!t->is_lost[i] && (file.kind == FILE_WAL || same_file(scene->entries[i].file, file)))
+    for (size_t i = file.kind == FILE_WAL ? at : 0; i < recorded->entry_count; i++)
+        if (!t->is_lost[i] && (file.kind == FILE_WAL || same_file(recorded->entries[i].file, file)))
             return false;
     if (file.kind == FILE_TABLE)
-        return t->is_uncertain && !scene_is_traced(scene, t->env, file.id);
+        return t->is_uncertain && !recorded_table_is_referenced(recorded, t->env, file.id);
     /* If the manifest's tail is lost too, it looks like an earlier crash. */
     if (t->lacks_manifest && !t->is_uncertain)
         return true;
     if (t->lacks_manifest && !has_manifest_end(t))
         return false;
-    return manifest_state_sealed_length(&scene->state, file.id) == 0 &&
-           env_info(t->env, scene_path(file), &info) == VARVE_OK &&
+    return manifest_state_sealed_length(&recorded->state, file.id) == 0 &&
+           env_info(t->env, recorded_path(file), &info) == VARVE_OK &&
            info.size_bytes >= WAL_BYTES_MIN;
 }
 
@@ -183,19 +187,19 @@ static bool is_unnoticeable(const struct trial *t, size_t at)
  * Checks that the report names each lost entry that was the newest of its key, unless another file
  * has a copy. With `is_exact` the report must name no intact entry.
  */
-static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bool is_exact)
+static void expect_report(struct trial *t, const bool is_current[RECORDED_KEYS], bool is_exact)
 {
-    for (size_t i = 0; i < t->scene->entry_count; i++) {
-        const struct scene_entry *e = &t->scene->entries[i];
+    for (size_t i = 0; i < t->recorded->entry_count; i++) {
+        const struct recorded_entry *e = &t->recorded->entries[i];
         bool is_named = false, is_newest = t->is_lost[i];
         for (const struct loss *loss = t->losses; loss < t->losses + t->loss_count; loss++) {
             bool is_bound = (int)e->key == loss->first_key || (int)e->key == loss->last_key;
             is_named = is_named || loss_covers(loss, e);
             expect(t, !is_exact || t->is_lost[i] || is_bound || !loss_covers(loss, e));
         }
-        for (size_t j = 0; is_newest && j < t->scene->entry_count; j++)
-            is_newest =
-                t->scene->entries[j].key != e->key || t->scene->entries[j].revision <= e->revision;
+        for (size_t j = 0; is_newest && j < t->recorded->entry_count; j++)
+            is_newest = t->recorded->entries[j].key != e->key ||
+                        t->recorded->entries[j].revision <= e->revision;
         if (is_newest && !is_named && !is_current[e->key]) {
             for (size_t j = 0; j < t->doubt_count; j++)
                 is_named = is_named || loss_covers(&t->doubts[j], e);
@@ -209,16 +213,16 @@ static void expect_report(struct trial *t, const bool is_current[SCENE_KEYS], bo
  * True if a compaction replaced this table, and a later table is gone together with every record
  * that names it. The data is lost, and the report can only name it by the compaction's inputs.
  */
-static bool is_input_of_lost_table(const struct trial *t, struct scene_file input)
+static bool is_input_of_lost_table(const struct trial *t, struct recorded_file input)
 {
-    const struct version *version = t->scene->state.version;
+    const struct version *version = t->recorded->state.version;
     struct env_file_info info = {0};
     if (!t->lacks_manifest || input.kind != FILE_TABLE || version_find(version, input.id) != NULL)
         return false;
-    for (const struct scene_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
+    for (const struct recorded_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
         if (file->kind == FILE_TABLE && file->id > input.id &&
-            env_info(t->env, scene_path(*file), &info) == VARVE_NOT_FOUND &&
-            !scene_is_traced(t->scene, t->env, file->id))
+            env_info(t->env, recorded_path(*file), &info) == VARVE_NOT_FOUND &&
+            !recorded_table_is_referenced(t->recorded, t->env, file->id))
             return true;
     return false;
 }
@@ -231,15 +235,15 @@ static void expect_no_false_loss(struct trial *t)
 {
     for (const struct loss *loss = t->losses; loss < t->losses + t->loss_count; loss++) {
         bool has_entry = false;
-        for (size_t i = 0; i < t->scene->entry_count; i++) {
-            struct scene_entry e = t->scene->entries[i];
+        for (size_t i = 0; i < t->recorded->entry_count; i++) {
+            struct recorded_entry e = t->recorded->entries[i];
             if (t->lacks_manifest && loss->file.kind == FILE_WAL)
                 e.file = loss->file; /* it is unknown whether the segment was flushed */
             has_entry = has_entry || (t->is_lost[i] && loss_covers(loss, &e));
         }
         bool is_unfinished = loss->file.kind == FILE_TABLE &&
-                             loss->file.id == t->scene->files.scan.id_max &&
-                             version_find(t->scene->state.version, loss->file.id) == NULL;
+                             loss->file.id == t->recorded->files.scan.id_max &&
+                             version_find(t->recorded->state.version, loss->file.id) == NULL;
         expect(t, has_entry || is_unfinished || is_input_of_lost_table(t, loss->file) ||
                       (is_harmed(t, loss->file) &&
                        (loss->last_revision == UINT64_MAX || t->lacks_manifest)));
@@ -256,9 +260,9 @@ static bool lacks_input(const struct trial *t)
     bool lacks = false;
     if (env_read_file(t->env, RIG_STORE "/LIVE", LIVE_LIST_BYTES_MAX, &bytes) == VARVE_OK)
         must_ok(live_list_decode(buf_slice(&bytes), &live));
-    for (const struct scene_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
-        lacks = lacks || (file->kind == FILE_TABLE && file->id < t->scene->files.scan.id_max &&
-                          version_find(t->scene->state.version, file->id) == NULL &&
+    for (const struct recorded_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
+        lacks = lacks || (file->kind == FILE_TABLE && file->id < t->recorded->files.scan.id_max &&
+                          version_find(t->recorded->state.version, file->id) == NULL &&
                           !live_list_excludes(&live, file->id));
     buf_deinit(&bytes);
     return lacks;
@@ -271,26 +275,27 @@ static bool lacks_input(const struct trial *t)
  */
 static bool expect_key(struct trial *t, unsigned key, const struct varve_value *value)
 {
-    const struct scene *scene = t->scene;
+    const struct recorded_store *recorded = t->recorded;
     uint64_t whole = 0, lost = 0, emptied = 0;
-    for (size_t i = 0; i < scene->entry_count; i++) {
+    for (size_t i = 0; i < recorded->entry_count; i++) {
         uint64_t *newest = t->is_lost[i] ? &lost : &whole;
-        if (scene->entries[i].key == key && *newest < scene->entries[i].revision)
-            *newest = scene->entries[i].revision;
-        if (scene->entries[i].key == key && t->lacks_value[i])
-            emptied = max_u64(emptied, scene->entries[i].revision);
+        if (recorded->entries[i].key == key && *newest < recorded->entries[i].revision)
+            *newest = recorded->entries[i].revision;
+        if (recorded->entries[i].key == key && t->lacks_value[i])
+            emptied = max_u64(emptied, recorded->entries[i].revision);
     }
     bool is_last = value == NULL, is_earlier = value == NULL && (whole == 0 || emptied > whole);
-    for (const struct scene_entry *w = scene->writes; w < scene->writes + scene->write_count; w++)
+    for (const struct recorded_entry *w = recorded->writes;
+         w < recorded->writes + recorded->write_count; w++)
         if (w->key == key) {
             is_last = w->deletes ? value == NULL : value != NULL && value->revision == w->revision;
             is_earlier = is_earlier || (is_last && w->revision >= max_u64(whole, emptied));
         }
     expect(t, is_last || (is_earlier && (lost > whole || (t->lacks_manifest && lacks_input(t)))));
     expect(t, value == NULL ||
-                  varve_slice_compare(value->data, scene_value(key, value->revision)) == 0);
+                  varve_slice_compare(value->data, recorded_value(key, value->revision)) == 0);
     if (value != NULL) {
-        const struct varve_attributes given = scene_attributes(value->revision);
+        const struct varve_attributes given = recorded_attributes(value->revision);
         const uint64_t modified_ms = value->attributes.modified_at_ms;
         expect(t, value->attributes.expires_at_ms == given.expires_at_ms);
         expect(t,
@@ -302,7 +307,7 @@ static bool expect_key(struct trial *t, unsigned key, const struct varve_value *
 static bool is_in_harmed_table(const struct trial *t, unsigned key)
 {
     for (size_t i = 0; i < t->harmed_count; i++) {
-        const struct table *table = version_find(t->scene->state.version, t->harmed[i].id);
+        const struct table *table = version_find(t->recorded->state.version, t->harmed[i].id);
         if (t->harmed[i].kind == FILE_TABLE && table == NULL && t->lacks_manifest)
             return true; /* a truncated manifest still names replaced tables */
         if (t->harmed[i].kind == FILE_TABLE && table != NULL &&
@@ -316,19 +321,19 @@ static bool is_in_harmed_table(const struct trial *t, unsigned key)
 /* Checks all keys against the model, and that a new write gets a higher revision than all earlier
  * ones. Then abandons `db`. If it was not repaired, reads of damaged tables may fail. */
 static void expect_content(struct trial *t, struct varve_db *db, bool keeps_damage,
-                           bool ret_is_current[SCENE_KEYS])
+                           bool ret_is_current[RECORDED_KEYS])
 {
     uint64_t revision = 0;
-    for (unsigned key = 0; key < SCENE_KEYS; key++) {
+    for (unsigned key = 0; key < RECORDED_KEYS; key++) {
         struct varve_value value = {0};
-        enum varve_status status = varve_get(db, scene_key(key), NULL, &value);
+        enum varve_status status = varve_get(db, recorded_key(key), NULL, &value);
         bool refused = keeps_damage && status == VARVE_CORRUPT && is_in_harmed_table(t, key);
         expect(t, refused || status == VARVE_OK || status == VARVE_NOT_FOUND);
         ret_is_current[key] = refused || expect_key(t, key, status == VARVE_OK ? &value : NULL);
         varve_value_release(&value);
     }
-    must_ok(varve_delete(db, scene_key(0), VARVE_SYNC_OFF, &revision));
-    expect(t, revision > t->scene->writes[t->scene->write_count - 1].revision);
+    must_ok(varve_delete(db, recorded_key(0), VARVE_SYNC_OFF, &revision));
+    expect(t, revision > t->recorded->writes[t->recorded->write_count - 1].revision);
     db_abandon(db);
 }
 
@@ -348,12 +353,12 @@ static void sum_add(void *context, const char *path, struct varve_slice content)
 /* Repairs the store on `disk`, checks its files and keys after a power cut, and frees `disk`. The
  * repair must preserve the content of each original file somewhere on the disk. */
 static void expect_repaired(struct trial *t, struct crash_env *disk, struct env *env,
-                            bool ret_is_current[SCENE_KEYS])
+                            bool ret_is_current[RECORDED_KEYS])
 {
     struct sums before = {0}, after = {0};
     expect(t, repair(t, env, REPAIR_ACCEPT_LOSS) == VARVE_OK);
-    expect(t, crash_env_handles(disk) == 0);
-    struct crash_env *durable = crash_env_cut(disk, 0, CRASH_CUT_NONE);
+    expect(t, crash_env_open_handles(disk) == 0);
+    struct crash_env *durable = crash_env_copy_after_power_cut(disk, 0, CRASH_LOSE_UNSYNCED);
     crash_env_each_file(t->disk, sum_add, &before);
     crash_env_each_file(durable, sum_add, &after);
     for (size_t i = 0; i < before.count; i++)
@@ -376,7 +381,7 @@ static bool has_harmed(const struct trial *t, enum file_kind kind)
 /* Recovery mode missing-tables opens the store whatever happened to its tables. */
 static void expect_opened_without_tables(struct trial *t, struct env *env)
 {
-    bool is_current[SCENE_KEYS];
+    bool is_current[RECORDED_KEYS];
     struct varve_options options;
     struct varve_error error = {0};
     struct varve_db *db = NULL;
@@ -398,21 +403,22 @@ static void expect_opened_without_tables(struct trial *t, struct env *env)
     expect_report(t, is_current, false);
 }
 
-/* Returns the latest revision at which the scene had exactly the content of `db`, or -1. */
-static int64_t state_find(const struct scene *scene, struct varve_db *db)
+/* Returns the latest revision at which the recorded store had exactly the content of `db`, or -1.
+ */
+static int64_t state_find(const struct recorded_store *recorded, struct varve_db *db)
 {
-    uint64_t found[SCENE_KEYS] = {0}, then[SCENE_KEYS] = {0}; /* revisions; 0: absent */
-    for (unsigned key = 0; key < SCENE_KEYS; key++) {
+    uint64_t found[RECORDED_KEYS] = {0}, then[RECORDED_KEYS] = {0}; /* revisions; 0: absent */
+    for (unsigned key = 0; key < RECORDED_KEYS; key++) {
         struct varve_value value = {0};
-        enum varve_status status = varve_get(db, scene_key(key), NULL, &value);
+        enum varve_status status = varve_get(db, recorded_key(key), NULL, &value);
         must(status == VARVE_OK || status == VARVE_NOT_FOUND);
         found[key] = value.revision;
         varve_value_release(&value);
     }
 
     int64_t latest = memcmp(found, then, sizeof then) == 0 ? 0 : -1;
-    const struct scene_entry *end = scene->writes + scene->write_count;
-    for (const struct scene_entry *w = scene->writes; w < end; w++) {
+    const struct recorded_entry *end = recorded->writes + recorded->write_count;
+    for (const struct recorded_entry *w = recorded->writes; w < end; w++) {
         then[w->key] = w->deletes ? 0 : w->revision;
         const bool ends_batch = w + 1 == end || w[1].revision != w->revision;
         if (ends_batch && memcmp(found, then, sizeof then) == 0)
@@ -435,16 +441,16 @@ static void expect_stopped(struct trial *t, struct env *env)
     expect(t, status == VARVE_OK);
 
     struct varve_db *db = rig_open(env, NULL);
-    const int64_t revision = state_find(t->scene, db);
+    const int64_t revision = state_find(t->recorded, db);
     db_abandon(db);
     expect(t, revision >= 0);
 
     uint64_t first_lost = UINT64_MAX;
-    for (size_t i = 0; i < t->scene->entry_count; i++)
+    for (size_t i = 0; i < t->recorded->entry_count; i++)
         if (t->is_lost[i])
-            first_lost = min_u64(first_lost, t->scene->entries[i].revision);
-    for (size_t i = 0; !t->lacks_manifest && i < t->scene->write_count; i++) {
-        const uint64_t written = t->scene->writes[i].revision;
+            first_lost = min_u64(first_lost, t->recorded->entries[i].revision);
+    for (size_t i = 0; !t->lacks_manifest && i < t->recorded->write_count; i++) {
+        const uint64_t written = t->recorded->writes[i].revision;
         expect(t, written >= first_lost || written <= (uint64_t)revision);
     }
     if (t->loss_count > 0)
@@ -455,17 +461,17 @@ static void expect_stopped(struct trial *t, struct env *env)
 static bool has_old_manifest(const struct trial *t)
 {
     const struct store_files files = {.env = t->env, .dir = RIG_STORE};
-    struct scene_file file = {FILE_MANIFEST, 0};
+    struct recorded_file file = {FILE_MANIFEST, 0};
     struct manifest_state state = {0};
     struct manifest_replay replay = {.state = &state};
     uint64_t torn_offset = 0;
     must_ok(manifest_state_init(&state));
-    must_ok(store_check_current(&t->scene->files, &file.id, NULL));
+    must_ok(store_check_current(&t->recorded->files, &file.id, NULL));
     enum varve_status status = store_check_manifest(&files, file.id, &replay, &torn_offset, NULL);
     manifest_replay_deinit(&replay);
     manifest_state_deinit(&state);
     return status == VARVE_OK && torn_offset == UINT64_MAX &&
-           !scene_is_whole(t->scene, t->env, file, 0, SCENE_VALUE_BYTES);
+           !recorded_range_is_intact(t->recorded, t->env, file, 0, RECORDED_VALUE_BYTES);
 }
 
 /*
@@ -474,14 +480,15 @@ static bool has_old_manifest(const struct trial *t)
  */
 static bool is_beyond_repair(const struct trial *t)
 {
-    const struct scene *scene = t->scene;
+    const struct recorded_store *recorded = t->recorded;
 
     /* A segment's salt is lost together with its first frame. */
-    const struct scene_file file = t->harmed[0];
+    const struct recorded_file file = t->harmed[0];
     return t->harmed_count == 2 && file.kind == FILE_WAL && same_file(file, t->harmed[1]) &&
-           !scene_is_whole(scene, t->env, file, WAL_HEADER_SALT, WAL_HEADER_SALT + 8) &&
-           !scene_is_whole(scene, t->env, file, WAL_HEADER_BLOCK_BYTES,
-                           WAL_HEADER_BLOCK_BYTES + SCENE_VALUE_BYTES);
+           !recorded_range_is_intact(recorded, t->env, file, WAL_HEADER_SALT,
+                                     WAL_HEADER_SALT + 8) &&
+           !recorded_range_is_intact(recorded, t->env, file, WAL_HEADER_BLOCK_BYTES,
+                                     WAL_HEADER_BLOCK_BYTES + RECORDED_VALUE_BYTES);
 }
 
 /*
@@ -491,13 +498,13 @@ static bool is_beyond_repair(const struct trial *t)
  */
 static void old_manifest_run(struct trial *t)
 {
-    bool is_current[SCENE_KEYS];
-    struct crash_env *copy = crash_env_clone(t->scene->disk);
+    bool is_current[RECORDED_KEYS];
+    struct crash_env *copy = crash_env_clone(t->recorded->disk);
     for (size_t i = 0; i < t->harmed_count; i++) {
         struct env_file_info info = {0};
-        const char *path = scene_path(t->harmed[i]);
+        const char *path = recorded_path(t->harmed[i]);
         if (t->harmed[i].kind == FILE_MANIFEST && env_info(t->env, path, &info) == VARVE_OK)
-            crash_env_cut_file(copy, path, info.size_bytes);
+            crash_env_truncate_file(copy, path, info.size_bytes);
     }
     crash_env_free(t->disk);
     t->disk = crash_env_clone(copy);
@@ -509,7 +516,7 @@ static void old_manifest_run(struct trial *t)
 
 static void trial_run(struct trial *t)
 {
-    bool is_current[SCENE_KEYS];
+    bool is_current[RECORDED_KEYS];
     struct sums before = {0}, after = {0};
     crash_env_each_file(t->disk, sum_add, &before);
     expect(t, repair(t, t->env, REPAIR_DRY_RUN) == VARVE_OK);
@@ -527,7 +534,7 @@ static void trial_run(struct trial *t)
     expect(t, !t->is_uncertain || t->lacks_manifest);
     *(foretold[0] != '\0' ? &totals.damaged : &totals.unaffected) += 1;
     totals.with_loss += t->loss_count > 0;
-    for (size_t i = 0; i < t->scene->entry_count; i++)
+    for (size_t i = 0; i < t->recorded->entry_count; i++)
         *(t->is_lost[i] ? &totals.lost : &totals.whole) += 1;
     free(foretold);
 
@@ -544,17 +551,17 @@ static void scene_run(uint64_t seed)
 {
     static const enum file_kind kinds[] = {FILE_TABLE, FILE_WAL,      FILE_MANIFEST, FILE_TABLE,
                                            FILE_WAL,   FILE_MANIFEST, FILE_CURRENT,  FILE_LIVE};
-    struct scene *scene = scene_new(seed);
+    struct recorded_store *recorded = recorded_store_new(seed);
     struct prng prng = prng_make(~seed);
     for (unsigned i = 0; i < TRIALS_PER_SCENE; i++) {
         struct trial t;
-        trial_init(&t, scene, seed);
+        trial_init(&t, recorded, seed);
         enum file_kind kind = kinds[i % 8];
-        trial_harm(&t, kind, (enum harm)prng_below(&prng, HARM_COUNT), &prng);
+        trial_harm(&t, kind, (enum file_damage)prng_below(&prng, DAMAGE_KINDS), &prng);
         /* LIVE and the manifest are never both damaged: only they say which files are obsolete. */
         if (i >= 8)
             trial_harm(&t, kinds[prng_below(&prng, kind == FILE_LIVE ? 2 : 7)],
-                       (enum harm)prng_below(&prng, HARM_COUNT), &prng);
+                       (enum file_damage)prng_below(&prng, DAMAGE_KINDS), &prng);
         if (is_beyond_repair(&t))
             totals.beyond++;
         else if (has_old_manifest(&t))
@@ -563,13 +570,13 @@ static void scene_run(uint64_t seed)
             trial_run(&t);
         crash_env_free(t.disk);
     }
-    scene_free(scene);
+    recorded_store_free(recorded);
 }
 
 TEST(damaged_stores_match_the_model)
 {
-    uint64_t stores = budget_number("VARVE_STORES", budget_choose(30, 120, 20000));
-    for (uint64_t seed = budget_number("VARVE_SEED", 1); totals.damaged < stores; seed++)
+    uint64_t stores = number_from_environment("VARVE_STORES", budget_choose(30, 120, 20000));
+    for (uint64_t seed = number_from_environment("VARVE_SEED", 1); totals.damaged < stores; seed++)
         scene_run(seed);
     printf("stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened "
            "without a repair; %u returned to an earlier state\n"
@@ -584,7 +591,7 @@ TEST(damaged_stores_match_the_model)
     printf("%u were left out, since a repair cannot know what they have lost\n", totals.beyond);
 }
 
-/* In each of these scenes, one store meets a limit of what a repair can know. */
+/* In each of these recorded stores, one store meets a limit of what a repair can know. */
 TEST(the_model_knows_the_limits_of_a_repair)
 {
     scene_run(138030); /* zeros at the end of the log, and damage in the middle of the manifest */
@@ -603,22 +610,23 @@ TEST(an_outdated_manifest_whose_files_all_exist_is_noticed)
  */
 TEST(a_damaged_last_frame_is_named)
 {
-    struct scene *scene = scene_new(2);
-    const struct scene_entry *last = &scene->entries[scene->entry_count - 1];
+    struct recorded_store *recorded = recorded_store_new(2);
+    const struct recorded_entry *last = &recorded->entries[recorded->entry_count - 1];
     struct trial t;
-    while (last->file.id == scene->state.last_segment && last->file.kind == FILE_WAL)
+    while (last->file.id == recorded->state.last_segment && last->file.kind == FILE_WAL)
         last--;
     must(last->file.kind == FILE_WAL);
-    trial_init(&t, scene, 2);
-    must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset - 1, 1));
-    must(crash_env_flip_byte(t.disk, scene_path(last->file), last->end_offset + WAL_FRAME_SEGMENT,
+    trial_init(&t, recorded, 2);
+    must(crash_env_flip_byte(t.disk, recorded_path(last->file), last->end_offset - 1, 1));
+    must(crash_env_flip_byte(t.disk, recorded_path(last->file),
+                             last->end_offset + WAL_FRAME_SEGMENT,
                              1)); /* damages the sync marker after the frame */
     trial_note(&t, last->file);
     trial_run(&t);
     must_ok(repair(&t, t.env, REPAIR_DRY_RUN));
     expect(&t, t.loss_count == 1 && loss_covers(t.losses, last));
     crash_env_free(t.disk);
-    scene_free(scene);
+    recorded_store_free(recorded);
 }
 
 /*
@@ -628,27 +636,27 @@ TEST(a_damaged_last_frame_is_named)
 TEST(a_blank_segment_is_named_without_a_manifest)
 {
     static const uint8_t zeros[WAL_BYTES_MIN];
-    struct scene *scene = scene_new(2);
-    const struct scene_file segment = {FILE_WAL, scene->state.first_live_segment};
-    struct scene_file manifest = {FILE_MANIFEST, 0};
+    struct recorded_store *recorded = recorded_store_new(2);
+    const struct recorded_file segment = {FILE_WAL, recorded->state.first_live_segment};
+    struct recorded_file manifest = {FILE_MANIFEST, 0};
     struct env_file_info info = {0};
-    must(segment.id < scene->state.last_segment);
-    must_ok(store_check_current(&scene->files, &manifest.id, NULL));
-    must_ok(env_info(scene->files.env, scene_path(manifest), &info));
+    must(segment.id < recorded->state.last_segment);
+    must_ok(store_check_current(&recorded->files, &manifest.id, NULL));
+    must_ok(env_info(recorded->files.env, recorded_path(manifest), &info));
 
     /* What the repair knows of the segment depends on which of the last records is lost. */
     for (uint64_t from_end = 1; from_end < 400; from_end += 40) {
         struct trial t;
-        trial_init(&t, scene, from_end);
-        must_ok(env_replace_file(t.env, RIG_STORE, scene_path(segment),
+        trial_init(&t, recorded, from_end);
+        must_ok(env_replace_file(t.env, RIG_STORE, recorded_path(segment),
                                  varve_slice_of(zeros, sizeof zeros)));
         trial_note(&t, segment);
-        must(crash_env_flip_byte(t.disk, scene_path(manifest), info.size_bytes - from_end, 1));
+        must(crash_env_flip_byte(t.disk, recorded_path(manifest), info.size_bytes - from_end, 1));
         trial_note(&t, manifest);
         trial_run(&t);
         crash_env_free(t.disk);
     }
-    scene_free(scene);
+    recorded_store_free(recorded);
 }
 
 /*
@@ -657,24 +665,24 @@ TEST(a_blank_segment_is_named_without_a_manifest)
  */
 TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
 {
-    struct scene *scene = scene_new(2);
+    struct recorded_store *recorded = recorded_store_new(2);
     struct prng prng = prng_make(1);
-    bool is_current[SCENE_KEYS];
+    bool is_current[RECORDED_KEYS];
     uint64_t stride = budget_choose(5, 1, 1);
     struct trial t;
-    trial_init(&t, scene, 2);
-    must(crash_env_flip_byte(t.disk, scene_path(scene->entries[0].file), SSTABLE_HEADER_BYTES + 9,
-                             1));
-    trial_note(&t, scene->entries[0].file);
+    trial_init(&t, recorded, 2);
+    must(crash_env_flip_byte(t.disk, recorded_path(recorded->entries[0].file),
+                             SSTABLE_HEADER_BYTES + 9, 1));
+    trial_note(&t, recorded->entries[0].file);
     if (_i == 1)
-        trial_harm(&t, FILE_MANIFEST, HARM_REMOVE, &prng);
+        trial_harm(&t, FILE_MANIFEST, DAMAGE_REMOVE, &prng);
     for (uint64_t k = budget_offset(stride), done = 0; !done; k += stride) {
         struct crash_env *disk = crash_env_clone(t.disk);
-        crash_env_set_cut_after(disk, crash_env_operations(disk) + k);
+        crash_env_cut_power_after(disk, crash_env_operations(disk) + k);
         done = repair(&t, crash_env_env(disk), REPAIR_ACCEPT_LOSS) == VARVE_OK;
-        expect(&t, done ? k > 20 : crash_env_is_cut(disk));
-        for (int cut = CRASH_CUT_ALL; cut <= CRASH_CUT_RANDOM; cut++) {
-            struct crash_env *image = crash_env_cut(disk, k, (enum crash_cut)cut);
+        expect(&t, done ? k > 20 : crash_env_has_lost_power(disk));
+        for (int cut = CRASH_KEEP_UNSYNCED; cut <= CRASH_LOSE_SOME_UNSYNCED; cut++) {
+            struct crash_env *image = crash_env_copy_after_power_cut(disk, k, (enum crash_loss)cut);
             expect_repaired(&t, image, crash_env_env(image), is_current);
         }
         crash_env_free(disk);
@@ -683,18 +691,18 @@ TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
         struct fault_env *fault = fault_env_new(crash_env_env(disk));
         const struct fault_rule full = {.operations = FAULT_WRITE | FAULT_SYNC | FAULT_MAKE_DIR |
                                                       FAULT_RENAME,
-                                        .at = k + 1,
-                                        .for_good = true,
+                                        .nth_call = k + 1,
+                                        .is_permanent = true,
                                         .status = VARVE_NO_SPACE,
                                         .short_write = true};
         fault_env_set_rule(fault, &full);
         enum varve_status status = repair(&t, fault_env_env(fault), REPAIR_ACCEPT_LOSS);
-        expect(&t, status == (fault_env_chosen(fault) > 0 ? VARVE_NO_SPACE : VARVE_OK));
+        expect(&t, status == (fault_env_selected_calls(fault) > 0 ? VARVE_NO_SPACE : VARVE_OK));
         fault_env_free(fault);
         expect_repaired(&t, disk, crash_env_env(disk), is_current);
     }
     crash_env_free(t.disk);
-    scene_free(scene);
+    recorded_store_free(recorded);
 }
 
 /*
@@ -708,10 +716,10 @@ TEST_LOOP(a_compaction_without_output_keeps_keys_deleted, 0, 2)
     struct varve_db *db = rig_open(crash_env_env(disk), NULL);
     struct trial t = {.env = crash_env_env(disk)};
     rig_put(db, "key", "value", VARVE_SYNC_ON);
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
     must_ok(env_link(t.env, RIG_STORE "/000002.sst", "/kept"));
     must_ok(varve_delete(db, varve_slice_str("key"), VARVE_SYNC_ON, NULL));
-    must_ok(varve_compact(db, true));
+    rig_compact_fully(db);
     db_abandon(db);
     must_ok(env_link(t.env, "/kept", RIG_STORE "/000002.sst"));
     must_ok(env_remove(t.env, RIG_STORE "/manifest-000001"));
@@ -719,7 +727,7 @@ TEST_LOOP(a_compaction_without_output_keeps_keys_deleted, 0, 2)
         must_ok(env_remove(t.env, RIG_STORE "/LIVE"));
     ck_assert_int_eq(repair(&t, t.env, REPAIR_LOSSLESS), VARVE_OK);
     db = rig_open(t.env, NULL);
-    rig_expect(db, "key", _i == 0 ? NULL : "value");
+    rig_expect_value(db, "key", _i == 0 ? NULL : "value");
     expect(&t, _i == 0 || strstr(t.report, "deleted keys") != NULL);
     must_ok(varve_close(db));
     crash_env_free(disk);
@@ -755,7 +763,7 @@ TEST(a_table_that_is_being_written_is_live)
     uint64_t id = 0;
     must_ok(live_files_new_table(&db->versions.live, &db->versions.manifest, &id));
     must_ok(varve_delete(db, varve_slice_str("key"), VARVE_SYNC_ON, NULL));
-    must_ok(varve_compact(db, true));
+    rig_compact_fully(db);
     must_ok(varve_close(db));
     must_ok(env_read_file(crash_env_env(disk), RIG_STORE "/LIVE", LIVE_LIST_BYTES_MAX, &bytes));
     must_ok(live_list_decode(buf_slice(&bytes), &list));
@@ -767,23 +775,23 @@ TEST(a_table_that_is_being_written_is_live)
 /* Makes each sector unreadable in turn: of a table if `_i` is 0, otherwise of a WAL segment. */
 TEST_LOOP(unreadable_sectors_are_damage, 0, 2)
 {
-    struct scene *scene = scene_new(2);
-    struct scene_file file = scene->entries[_i == 0 ? 0 : scene->entry_count - 1].file;
-    char *name = must_strdup(strrchr(scene_path(file), '/') + 1);
+    struct recorded_store *recorded = recorded_store_new(2);
+    struct recorded_file file = recorded->entries[_i == 0 ? 0 : recorded->entry_count - 1].file;
+    char *name = must_strdup(strrchr(recorded_path(file), '/') + 1);
     struct env_file_info info = {0};
-    bool is_current[SCENE_KEYS];
+    bool is_current[RECORDED_KEYS];
     must(file.kind == (_i == 0 ? FILE_TABLE : FILE_WAL));
-    must_ok(env_info(scene->files.env, scene_path(file), &info));
+    must_ok(env_info(recorded->files.env, recorded_path(file), &info));
     for (uint64_t at = 0; at < info.size_bytes; at += 4096) {
         const struct fault_rule bad = {.operations = FAULT_READ,
                                        .pattern = name,
-                                       .at = 1,
-                                       .for_good = true,
+                                       .nth_call = 1,
+                                       .is_permanent = true,
                                        .status = VARVE_IO,
                                        .offset = at,
                                        .end_offset = at + 4096};
         struct trial t;
-        trial_init(&t, scene, at);
+        trial_init(&t, recorded, at);
         struct crash_env *disks[] = {t.disk, crash_env_clone(t.disk), crash_env_clone(t.disk)};
         struct fault_env *faults[3];
         for (size_t i = 0; i < 3; i++) {
@@ -804,5 +812,5 @@ TEST_LOOP(unreadable_sectors_are_damage, 0, 2)
         crash_env_free(disks[2]);
     }
     free(name);
-    scene_free(scene);
+    recorded_store_free(recorded);
 }

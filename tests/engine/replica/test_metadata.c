@@ -11,7 +11,6 @@
 #include "full_disk_rig.h"
 #include "suite.h"
 
-#define S(text) varve_slice_str(text)
 #define FAR ((uint64_t)1 << 32)
 
 static struct fixture f;
@@ -19,10 +18,10 @@ static struct varve_batch *batch, *decoded;
 
 static void setup(void)
 {
-    fixture_init(&f);
-    shut(&f);
+    fixture_open_new_store(&f);
+    fixture_close(&f);
     f.options.replica = true;
-    reopen(&f);
+    fixture_open(&f);
     ck_ok(varve_replica_begin(f.db));
     ck_ok(varve_batch_new(&batch));
     ck_ok(varve_batch_new(&decoded));
@@ -58,14 +57,14 @@ static enum varve_status propose(uint64_t metadata_revision)
 
 static void put(const char *key)
 {
-    ck_ok(varve_batch_put(batch, S(key), S("v")));
+    ck_ok(varve_batch_put(batch, varve_slice_str(key), varve_slice_str("v")));
     ck_ok(propose(varve_metadata_revision(f.db)));
 }
 
 static enum varve_status metadata_change(const char *text, uint64_t above, bool begins_epoch)
 {
-    ck_ok(varve_batch_set_metadata(batch,
-                                   &(struct varve_metadata_change){S(text), above, begins_epoch}));
+    ck_ok(varve_batch_set_metadata(
+        batch, &(struct varve_metadata_change){varve_slice_str(text), above, begins_epoch}));
     return propose(varve_metadata_revision(f.db));
 }
 
@@ -100,12 +99,13 @@ TEST(a_batch_is_applied_only_with_its_metadata)
     ck_assert_ptr_null(varve_metadata_acquire(f.db));
     ck_ok(metadata_change("one", 0, true));
     for (uint64_t other = 0; other < 4; other += 1 + (other == 1)) {
-        ck_ok(varve_batch_put(batch, S("b"), S("v")));
+        ck_ok(varve_batch_put(batch, varve_slice_str("b"), varve_slice_str("v")));
         ck_status(propose(other), VARVE_MOVED);
-        ck_ok(varve_batch_set_metadata(batch, &(struct varve_metadata_change){S("two")}));
+        ck_ok(varve_batch_set_metadata(batch,
+                                       &(struct varve_metadata_change){varve_slice_str("two")}));
         ck_status(propose(other), VARVE_MOVED);
     }
-    rig_expect(f.db, "b", NULL);
+    rig_expect_absent(f.db, "b");
     metadata_expect(f.db, "one", 2, 2);
     put("b");
     ck_assert_uint_eq(rig_stats(f.db).revision, 3);
@@ -116,16 +116,16 @@ TEST(a_metadata_is_alone_in_its_batch_and_its_entry)
 {
     struct varve_proposal proposal = {0};
     ck_status(varve_batch_set_metadata(batch, &(struct varve_metadata_change){0}), VARVE_INVALID);
-    ck_status(
-        varve_batch_set_metadata(batch, &(struct varve_metadata_change){S("x"), (uint64_t)1 << 52}),
-        VARVE_INVALID);
-    ck_ok(varve_batch_set_metadata(batch, &(struct varve_metadata_change){S("one")}));
+    ck_status(varve_batch_set_metadata(
+                  batch, &(struct varve_metadata_change){varve_slice_str("x"), (uint64_t)1 << 52}),
+              VARVE_INVALID);
+    ck_ok(varve_batch_set_metadata(batch, &(struct varve_metadata_change){varve_slice_str("one")}));
     ck_ok(varve_batch_encode(f.db, batch, &proposal));
     ck_assert(proposal.begins_entry && proposal.ends_entry && !proposal.has_puts);
     ck_ok(varve_batch_decode(decoded, proposal.bytes));
     struct varve_applied twice[] = {{decoded}, {decoded}};
     ck_status(varve_apply(f.db, &(struct varve_position){1}, twice, 2), VARVE_INVALID);
-    ck_ok(varve_batch_put(batch, S("a"), S("v")));
+    ck_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str("v")));
     ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_INVALID);
 }
 
@@ -138,14 +138,14 @@ TEST_LOOP(every_position_survives_a_restart, 0, 4)
     if (_i == 3)
         rig_run_jobs(f.db);
     if (_i == 2)
-        shut(&f);
+        fixture_close(&f);
     else
-        power_cut(&f, _i == 0 ? CRASH_CUT_NONE : CRASH_CUT_ALL);
+        fixture_cut_power(&f, _i == 0 ? CRASH_LOSE_UNSYNCED : CRASH_KEEP_UNSYNCED);
     struct varve_verify_report report = {0};
     ck_ok(store_verify(f.env, RIG_STORE, NULL, NULL, &report, NULL));
     ck_assert_uint_eq(report.revision, FAR + 2);
     f.options.recovery_mode = VARVE_RECOVERY_STRICT;
-    reopen(&f);
+    fixture_open(&f);
     metadata_expect(f.db, "three", FAR + 2, 0);
     ck_assert_uint_eq(version(), 4);
     put("b");
@@ -167,10 +167,10 @@ TEST(a_rotation_after_a_skip_leaves_no_torn_tail)
     ck_ok(wal_rotate_locked(&f.db->wal));
     mutex_unlock(&f.db->wal.lock);
     put("b");
-    power_cut(&f, CRASH_CUT_ALL);
+    fixture_cut_power(&f, CRASH_KEEP_UNSYNCED);
     f.options.recovery_mode = VARVE_RECOVERY_STRICT;
-    reopen(&f);
-    rig_expect(f.db, "b", "v");
+    fixture_open(&f);
+    rig_expect_value(f.db, "b", "v");
 }
 
 /* Fails each call of the commit in turn. Then the store goes on, or loses power. */
@@ -180,25 +180,25 @@ TEST_LOOP(metadata_and_position_change_together, 0, 4)
     for (uint64_t k = 1; has_failed; k++) {
         teardown();
         setup();
-        shut(&f);
+        fixture_close(&f);
         struct fault_env *fault = fault_env_new(f.env);
         f.db = rig_open(fault_env_env(fault), &f.options);
         ck_ok(metadata_change("one", 0, true));
         put("a");
         fault_env_set_rule(fault,
                            &(struct fault_rule){.operations = FAULT_ANY,
-                                                .at = k,
-                                                .for_good = _i != 2,
+                                                .nth_call = k,
+                                                .is_permanent = _i != 2,
                                                 .status = _i < 2 ? VARVE_IO : VARVE_NO_SPACE});
         enum varve_status status = metadata_change("two", FAR, true);
-        has_failed = fault_env_chosen(fault) > 0;
+        has_failed = fault_env_selected_calls(fault) > 0;
         if (status == VARVE_NO_SPACE && _i == 2) {
             metadata_expect(f.db, "one", 1, 1);
             ck_ok(status = metadata_change("two", FAR, true));
         }
-        power_cut(&f, _i % 2 == 0 ? CRASH_CUT_NONE : CRASH_CUT_ALL);
+        fixture_cut_power(&f, _i % 2 == 0 ? CRASH_LOSE_UNSYNCED : CRASH_KEEP_UNSYNCED);
         fault_env_free(fault);
-        reopen(&f);
+        fixture_open(&f);
         ck_assert(status != VARVE_OK || version() == 3);
         if (version() == 1)
             put("a");
@@ -206,7 +206,7 @@ TEST_LOOP(metadata_and_position_change_together, 0, 4)
             ck_ok(metadata_change("two", FAR, true));
         metadata_expect(f.db, "two", FAR + 1, FAR + 1);
         ck_assert_uint_eq(rig_stats(f.db).revision, FAR + 1);
-        rig_expect(f.db, "a", "v");
+        rig_expect_value(f.db, "a", "v");
     }
 }
 
@@ -220,7 +220,7 @@ TEST(copies_and_repairs_keep_the_metadata)
     ck_ok(backup_restore("/backup", "/restored", f.env, NULL, NULL));
     ck_ok(varve_replica_copy(f.db, "/fetched", NULL, NULL));
     ck_ok(env_remove(f.env, "/fetched/BACKUP"));
-    die(&f);
+    fixture_kill(&f);
     ck_ok(env_remove(f.env, RIG_STORE "/CURRENT"));
     ck_ok(store_repair(f.env, RIG_STORE, &(struct repair_options){REPAIR_LOSSLESS}, &result, NULL));
     const char *const paths[] = {"/restored", "/fetched", RIG_STORE};
@@ -228,7 +228,7 @@ TEST(copies_and_repairs_keep_the_metadata)
         struct varve_db *db = NULL;
         ck_ok(db_open(paths[i], &f.options, f.env, true, &db, NULL));
         metadata_expect(db, "one", FAR + 1, FAR + 1);
-        rig_expect(db, "b", "v");
+        rig_expect_value(db, "b", "v");
         ck_ok(varve_close(db));
     }
 }
@@ -241,7 +241,8 @@ static void count_wake(void *context)
 TEST(an_epoch_ends_subscribers_and_every_metadata_wakes_watches)
 {
     unsigned wakes = 0;
-    const struct varve_interest interest = {S("k"), .one_key = true, count_wake, &wakes};
+    const struct varve_interest interest = {varve_slice_str("k"), .one_key = true, count_wake,
+                                            &wakes};
     const struct varve_snapshot *snapshot = NULL;
     struct varve_watch *watch = NULL;
     struct varve_changes *changes = NULL, *other = NULL;
@@ -281,7 +282,7 @@ TEST(a_commit_ends_with_its_last_selected_change)
     struct varve_changes *changes = NULL;
     struct varve_change change = {0};
     ck_ok(varve_changes_open(f.db, &(struct varve_changes_options){.selects = is_not_c}, &changes));
-    ck_ok(varve_batch_put(batch, S("b"), S("v")));
+    ck_ok(varve_batch_put(batch, varve_slice_str("b"), varve_slice_str("v")));
     put("c");
     ck_ok(varve_changes_next(changes, &change));
     ck_assert(slice_is(change.key, "b") && !change.more);

@@ -7,7 +7,6 @@
 #include "full_disk_rig.h"
 #include "suite.h"
 
-#define S(text) varve_slice_str(text)
 #define WALL_MS ((uint64_t)1800000000000)
 
 static struct fixture f;
@@ -15,13 +14,13 @@ static struct varve_batch *batch, *decoded;
 
 static void setup(void)
 {
-    fixture_init(&f);
-    shut(&f);
-    clock_take(f.env);
+    fixture_open_new_store(&f);
+    fixture_close(&f);
+    install_ticking_clock(f.env);
     crash_env_set_wall_ms(f.crash, WALL_MS);
     f.options.replica = true;
     f.options.compression_bottom = VARVE_COMPRESSION_NONE; /* so that tables can be moved there */
-    reopen(&f);
+    fixture_open(&f);
     ck_ok(varve_replica_begin(f.db));
     ck_ok(varve_batch_new(&batch));
     ck_ok(varve_batch_new(&decoded));
@@ -64,8 +63,8 @@ static enum varve_status propose(void)
 static void put(const char *key, uint64_t ttl_ms)
 {
     ck_ok(ttl_ms == 0
-              ? varve_batch_put(batch, S(key), S("v"))
-              : varve_batch_put_with(batch, S(key), S("v"),
+              ? varve_batch_put(batch, varve_slice_str(key), varve_slice_str("v"))
+              : varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str("v"),
                                      &(struct varve_attributes){
                                          .expires_at_ms = varve_expiry_after_ms(f.db, ttl_ms)}));
     ck_ok(propose());
@@ -79,8 +78,7 @@ static void second_pass(void)
     const uint64_t now_ms = varve_replica_clock_ms(f.db, &clock_offset_ms);
     ck_ok(entry_apply(now_ms, clock_offset_ms, 0));
     ck_ok(varve_replica_sync(f.db));
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    rig_run_idle_work(f.db);
 }
 
 static void plain_expect(const char *path, struct varve_stats before)
@@ -90,21 +88,22 @@ static void plain_expect(const char *path, struct varve_stats before)
     ck_assert(!varve_replica_position(db, NULL, NULL));
     ck_assert_uint_ne(rig_stats(db).history, before.history);
     ck_assert_uint_gt(rig_stats(db).revision, before.revision + ((uint64_t)1 << 40));
-    rig_expect(db, "a", "v");
+    rig_expect_value(db, "a", "v");
     rig_put(db, "b", "v", VARVE_SYNC_ON);
     ck_ok(varve_close(db));
 }
 
 TEST(only_the_log_changes_a_replica)
 {
-    ck_status(varve_put(f.db, S("a"), S("v"), VARVE_SYNC_ON, NULL), VARVE_READ_ONLY);
+    ck_status(varve_put(f.db, varve_slice_str("a"), varve_slice_str("v"), VARVE_SYNC_ON, NULL),
+              VARVE_READ_ONLY);
     ck_status(varve_apply(f.db, &(struct varve_position){2}, NULL, 0), VARVE_INVALID);
-    shut(&f);
+    fixture_close(&f);
     f.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
-    expect_refused(&f, VARVE_INVALID, "recovery_mode tail or strict", 0);
+    expect_open_fails(&f, VARVE_INVALID, "recovery_mode tail or strict", ANY_OFFSET);
     f.options.recovery_mode = VARVE_RECOVERY_TAIL;
     f.options.replica = false;
-    expect_refused(&f, VARVE_INVALID, "varve-tool cluster leave", 0);
+    expect_open_fails(&f, VARVE_INVALID, "varve-tool cluster leave", ANY_OFFSET);
 }
 
 TEST(a_batch_travels_compressed)
@@ -112,11 +111,11 @@ TEST(a_batch_travels_compressed)
     static char value[5000];
     struct varve_proposal proposal = {0};
     memset(value, 'v', sizeof value - 1);
-    ck_ok(varve_batch_put(batch, S("a"), S(value)));
+    ck_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str(value)));
     ck_ok(varve_batch_encode(f.db, batch, &proposal));
     ck_assert(proposal.bytes.size < 100 && proposal.unpacked_bytes > sizeof value);
     ck_ok(propose());
-    rig_expect(f.db, "a", value);
+    rig_expect_value(f.db, "a", value);
 }
 
 TEST(copies_are_plain_stores)
@@ -134,7 +133,7 @@ TEST_LOOP(leaving_and_repairing_give_a_plain_store, 0, 2)
     struct repair_result result;
     put("a", 0);
     const struct varve_stats before = rig_stats(f.db);
-    die(&f);
+    fixture_kill(&f);
     if (_i == 0) {
         ck_ok(db_replica_leave(RIG_STORE, f.env, NULL));
     } else {
@@ -142,7 +141,7 @@ TEST_LOOP(leaving_and_repairing_give_a_plain_store, 0, 2)
         ck_ok(store_repair(f.env, RIG_STORE, &(struct repair_options){REPAIR_LOSSLESS}, &result,
                            NULL));
     }
-    power_cut(&f, CRASH_CUT_NONE);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
     plain_expect(RIG_STORE, before);
     ck_status(db_replica_leave(RIG_STORE, f.env, NULL), VARVE_INVALID);
 }
@@ -150,42 +149,42 @@ TEST_LOOP(leaving_and_repairing_give_a_plain_store, 0, 2)
 TEST(a_replay_finds_what_expired_after_the_synced_position)
 {
     put("a", 1000);
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     ck_ok(entry_apply(WALL_MS + 5000, 0, 0));
-    rig_expect(f.db, "a", NULL);
-    ck_ok(varve_compact(f.db, true));
-    power_cut(&f, CRASH_CUT_NONE);
+    rig_expect_absent(f.db, "a");
+    rig_compact_fully(f.db);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
     crash_env_pass_ms(f.crash, 100000);
-    reopen(&f);
+    fixture_open(&f);
     ck_assert_uint_eq(position().version, 1);
-    rig_expect(f.db, "a", "v");
+    rig_expect_value(f.db, "a", "v");
 }
 
 TEST(an_idle_replica_collects_expired_keys_and_keeps_its_log_short)
 {
     char key[32];
     f.options.changes_keep_ms = 60000;
-    shut(&f);
-    reopen(&f);
+    fixture_close(&f);
+    fixture_open(&f);
     for (unsigned i = 0; i < 3000; i++) {
-        key_make(key, i);
+        numbered_key_make(key, i);
         put(key, 2000);
     }
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     for (unsigned i = 0; i < 5000; i++)
         second_pass();
     ck_assert(core_is_idle(&f.db->core));
-    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", NULL), 0);
-    ck_assert_uint_le(files_find(&f, RIG_STORE, ".wal", NULL), 3);
+    ck_assert_uint_eq(count_files(&f, RIG_STORE, ".sst"), 0);
+    ck_assert_uint_le(count_files(&f, RIG_STORE, ".wal"), 3);
     ck_assert_uint_lt(f.db->wal.writer.offset, 200 * 1000);
 }
 
 static enum varve_status put_numbered(unsigned number)
 {
     char key[32], value[VALUE_BYTES + 1];
-    key_make(key, number);
-    value_make(value, number);
-    ck_ok(varve_batch_put(batch, S(key), S(value)));
+    numbered_key_make(key, number);
+    numbered_value_make(value, number);
+    ck_ok(varve_batch_put(batch, varve_slice_str(key), varve_slice_str(value)));
     return propose();
 }
 
@@ -197,11 +196,11 @@ TEST(deletes_pass_on_a_full_disk)
     for (unsigned i = 0; status == VARVE_OK; i++)
         status = put_numbered(i);
     ck_status(status, VARVE_NO_SPACE);
-    key_make(key, 0);
-    ck_ok(varve_batch_delete(batch, S(key)));
+    numbered_key_make(key, 0);
+    ck_ok(varve_batch_delete(batch, varve_slice_str(key)));
     ck_ok(propose());
     ck_ok(varve_replica_sync(f.db));
-    rig_expect(f.db, key, NULL);
+    rig_expect_absent(f.db, key);
 }
 
 TEST(puts_within_the_room_fit_and_reclaiming_brings_it_back)
@@ -212,7 +211,7 @@ TEST(puts_within_the_room_fit_and_reclaiming_brings_it_back)
         ck_ok(put_numbered(count++));
     ck_assert_uint_gt((uint64_t)count * VALUE_BYTES, DISK_BYTES / 4);
 
-    ck_ok(varve_batch_delete_range(batch, S(""), S("")));
+    ck_ok(varve_batch_delete_range(batch, varve_slice_str(""), varve_slice_str("")));
     ck_ok(propose());
     for (unsigned i = 0; i < 20; i++) {
         ck_ok(varve_replica_reclaim(f.db));
@@ -243,16 +242,16 @@ TEST(the_limit_on_range_tombstones_applies_before_proposing)
     for (unsigned i = 0; status == VARVE_OK && i < 2000; i++) {
         snprintf(start, sizeof start, "a%u", i);
         snprintf(end, sizeof end, "z%u", i);
-        ck_ok(varve_batch_delete_range(batch, S(start), S(end)));
+        ck_ok(varve_batch_delete_range(batch, varve_slice_str(start), varve_slice_str(end)));
         status = propose();
     }
     ck_status(status, VARVE_BUSY);
     ck_ok(entry_apply(0, 0, 1)); /* as if a peer had proposed it */
     ck_assert_uint_gt(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MAX);
     varve_snapshot_release(f.db, snapshot);
-    power_cut(&f, CRASH_CUT_ALL);
-    reopen(&f);
-    rig_expect(f.db, "m0", NULL);
+    fixture_cut_power(&f, CRASH_KEEP_UNSYNCED);
+    fixture_open(&f);
+    rig_expect_absent(f.db, "m0");
 }
 
 TEST(setting_the_wall_clock_expires_nothing_and_clock_offsets_converge)
@@ -260,7 +259,7 @@ TEST(setting_the_wall_clock_expires_nothing_and_clock_offsets_converge)
     put("a", 10000);
     crash_env_set_wall_ms(f.crash, WALL_MS + 3600000);
     second_pass();
-    rig_expect(f.db, "a", "v");
+    rig_expect_value(f.db, "a", "v");
     ck_assert_int_eq(position().clock_offset_ms, -3600000);
     ck_ok(entry_apply(position().time_ms, -3599990, 0)); /* a peer with the same wall clock */
     ck_ok(entry_apply(position().time_ms, -3600020, 0));
@@ -270,9 +269,9 @@ TEST(setting_the_wall_clock_expires_nothing_and_clock_offsets_converge)
 
     int64_t clock_offset_ms = 0;
     const uint64_t stored_ms = position().time_ms;
-    power_cut(&f, CRASH_CUT_NONE);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
     crash_env_pass_ms(f.crash, 5000);
-    reopen(&f);
+    fixture_open(&f);
     ck_assert_uint_eq(position().time_ms, stored_ms);
     const struct varve_time_estimates estimates = varve_replica_estimate_time(f.db);
     ck_assert_uint_eq(estimates.by_uptime_ms, stored_ms);
@@ -285,16 +284,16 @@ TEST(setting_the_wall_clock_expires_nothing_and_clock_offsets_converge)
 static void expect_expiry_at(const char *key, uint64_t time_ms)
 {
     ck_ok(entry_apply(time_ms - 1, 0, 0));
-    rig_expect(f.db, key, "v");
+    rig_expect_value(f.db, key, "v");
     ck_ok(entry_apply(time_ms, 0, 0));
-    rig_expect(f.db, key, NULL);
+    rig_expect_absent(f.db, key);
 }
 
 TEST(a_time_to_live_counts_from_its_entry)
 {
     const struct varve_attributes lock = {.expires_at_ms = varve_expiry_after_ms(f.db, 10000)};
     ck_ok(entry_apply(WALL_MS + 60000, 0, 0)); /* this machine's clock has stood still */
-    ck_ok(varve_batch_put_with(batch, S("lock"), S("v"), &lock));
+    ck_ok(varve_batch_put_with(batch, varve_slice_str("lock"), varve_slice_str("v"), &lock));
     ck_ok(propose());
     expect_expiry_at("lock", WALL_MS + 70000);
 }
@@ -303,9 +302,9 @@ TEST(an_expiry_is_kept_while_the_wall_clock_is_set)
 {
     struct varve_value old = {0};
     put("a", 10000);
-    ck_ok(varve_get_with(f.db, S("a"), NULL, VARVE_GET_NO_VALUE, &old));
+    ck_ok(varve_get_with(f.db, varve_slice_str("a"), NULL, VARVE_GET_NO_VALUE, &old));
     crash_env_set_wall_ms(f.crash, WALL_MS + 3600000);
-    ck_ok(varve_batch_put_with(batch, S("a"), S("v"),
+    ck_ok(varve_batch_put_with(batch, varve_slice_str("a"), varve_slice_str("v"),
                                &(struct varve_attributes){.expires_at_ms = old.same_expiry}));
     ck_ok(propose());
     expect_expiry_at("a", WALL_MS + 10000);
@@ -316,11 +315,11 @@ TEST(a_subscriber_resumes_after_a_power_cut)
     struct varve_changes *changes = NULL;
     struct varve_change change = {0};
     put("a", 0);
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     second_pass();
     put("b", 0);
-    power_cut(&f, CRASH_CUT_NONE);
-    reopen(&f);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+    fixture_open(&f);
     put("b", 0);
     second_pass();
     put("c", 0);

@@ -3,7 +3,6 @@
 #include "full_disk_rig.h"
 #include "suite.h"
 
-#define S(text) varve_slice_str(text)
 #define BATCHES_MAX 8u
 
 static struct fixture f;
@@ -28,7 +27,7 @@ static void propose(void)
 
 static void propose_put(struct varve_slice value)
 {
-    ck_ok(varve_batch_put(batch, S("n"), value));
+    ck_ok(varve_batch_put(batch, varve_slice_str("n"), value));
     propose();
 }
 
@@ -36,7 +35,7 @@ static void propose_sum(int64_t amount, uint64_t ttl_ms)
 {
     const struct varve_attributes attributes = {
         .expires_at_ms = ttl_ms != 0 ? varve_expiry_after_ms(f.db, ttl_ms) : 0};
-    ck_ok(varve_batch_put_with(batch, S("n"), S(""), &attributes));
+    ck_ok(varve_batch_put_with(batch, varve_slice_str("n"), varve_slice_str(""), &attributes));
     varve_batch_make_sum(batch, amount);
     propose();
 }
@@ -69,9 +68,9 @@ TEST(a_sum_sees_the_earlier_batches_of_its_entry)
 {
     propose_sum(5, 0);
     propose_sum(-7, 0);
-    propose_put(S("40"));
+    propose_put(varve_slice_str("40"));
     propose_sum(2, 0);
-    ck_ok(varve_batch_delete(batch, S("n")));
+    ck_ok(varve_batch_delete(batch, varve_slice_str("n")));
     propose();
     propose_sum(1, 0);
     apply(0);
@@ -80,17 +79,17 @@ TEST(a_sum_sees_the_earlier_batches_of_its_entry)
     expect_sum(3, 42);
     expect_sum(5, 1);
 
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
     propose_sum(1, 0);
     apply(0);
-    rig_expect(f.db, "n", "2");
+    rig_expect_value(f.db, "n", "2");
 }
 
 TEST(a_refused_sum_leaves_its_neighbours_alone)
 {
-    propose_put(S("1.5"));
+    propose_put(varve_slice_str("1.5"));
     propose_sum(1, 0);
-    propose_put(S("1"));
+    propose_put(varve_slice_str("1"));
     propose_sum(INT64_MAX, 0);
     propose_sum(1, 0);
     apply(0);
@@ -112,7 +111,7 @@ TEST(a_sum_keeps_the_expiry_and_begins_anew_after_it)
     apply(1);
     expect_sum(0, 1);
     apply(100000);
-    rig_expect(f.db, "n", "1");
+    rig_expect_value(f.db, "n", "1");
 }
 
 TEST(a_long_value_is_not_read)
@@ -121,7 +120,7 @@ TEST(a_long_value_is_not_read)
     memset(value, '1', sizeof value);
     propose_put(varve_slice_of(value, sizeof value));
     apply(0);
-    ck_ok(varve_flush(f.db, true));
+    rig_flush(f.db);
 
     const uint64_t before = rig_stats(f.db).block_reads;
     propose_sum(1, 0);
@@ -135,23 +134,23 @@ TEST(an_entry_that_is_applied_again_adds_once)
     propose_sum(1, 0);
     propose_sum(1, 0);
     ck_ok(try_apply(0));
-    power_cut(&f, CRASH_CUT_NONE);
-    reopen(&f);
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+    fixture_open(&f);
     ck_assert_uint_eq(position().version, 0);
     apply(0);
-    rig_expect(f.db, "n", "2");
+    rig_expect_value(f.db, "n", "2");
 }
 
 TEST(only_a_replica_takes_a_sum_and_only_of_one_put)
 {
     struct varve_proposal proposal = {0};
-    ck_ok(varve_batch_delete(batch, S("n")));
+    ck_ok(varve_batch_delete(batch, varve_slice_str("n")));
     varve_batch_make_sum(batch, 1);
     ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_INVALID);
 
     struct varve_db *plain = NULL;
     varve_batch_clear(batch);
-    ck_ok(varve_batch_put(batch, S("n"), S("")));
+    ck_ok(varve_batch_put(batch, varve_slice_str("n"), varve_slice_str("")));
     varve_batch_make_sum(batch, 1);
     ck_ok(db_open("/plain", &f.options, f.env, true, &plain, NULL));
     ck_status(varve_write(plain, batch, VARVE_SYNC_OFF, NULL), VARVE_INVALID);
@@ -160,11 +159,11 @@ TEST(only_a_replica_takes_a_sum_and_only_of_one_put)
 
 static void setup(void)
 {
-    fixture_init(&f);
-    shut(&f);
-    clock_take(f.env);
+    fixture_open_new_store(&f);
+    fixture_close(&f);
+    install_ticking_clock(f.env);
     f.options.replica = true;
-    reopen(&f);
+    fixture_open(&f);
     ck_ok(varve_replica_begin(f.db));
     ck_ok(varve_batch_new(&batch));
     for (size_t i = 0; i < BATCHES_MAX; i++)

@@ -24,6 +24,7 @@ void array_deinit(struct array *array);
 /* Copies the entry. Entries can be added in any order; call array_sort before using the array. */
 void array_add(struct array *array, struct varve_slice user_key, uint64_t tag,
                struct varve_slice value);
+/* Sorts the entries by their internal keys. */
 void array_sort(struct array *array);
 /* Index of the first entry >= the internal key. */
 size_t array_lower_bound(const struct array *array, struct varve_slice internal_key);

@@ -20,9 +20,11 @@
 #define LOAD_KEYS 300u /* per thread */
 #define LOAD_BATCH_MAX 4u
 #define LOAD_VALUE_MAX 200u
-#define LOAD_AHEAD 6000u /* how many writes the threads may run ahead of copy_load_advance */
+#define LOAD_AHEAD                                                                                 \
+    6000u /* how many writes the threads may run ahead of writer_threads_wait_for_writes */
 
-void copy_expect(struct env *env, const char *path, const struct model *model, uint64_t revision)
+void expect_usable_copy(struct env *env, const char *path, const struct model *model,
+                        uint64_t revision)
 {
     struct varve_options options;
     struct varve_error error = {0};
@@ -39,7 +41,7 @@ void copy_expect(struct env *env, const char *path, const struct model *model, u
                       error.text, error.path);
         if (round > 0)
             break;
-        rig_expect_model(db, NULL, model, true);
+        rig_expect_model(db, model);
         varve_stats_read(db, &stats);
         ck_assert_uint_gt(stats.revision, revision); /* a new copy skips some revision numbers */
         history = stats.history;
@@ -47,36 +49,10 @@ void copy_expect(struct env *env, const char *path, const struct model *model, u
         rig_put(db, "behind", "it", VARVE_SYNC_ON);
         ck_assert_int_eq(varve_close(db), VARVE_OK);
     }
-    rig_expect(db, "behind", "it");
+    rig_expect_value(db, "behind", "it");
     varve_stats_read(db, &stats);
     ck_assert_uint_eq(stats.history, history);
     db_abandon(db);
-}
-
-bool copy_exists(struct env *env, const char *path)
-{
-    struct env_file_info info = {0};
-    return env_info(env, path, &info) == VARVE_OK;
-}
-
-struct file_counter {
-    const char *ending;
-    unsigned count;
-};
-
-static enum varve_status file_count(void *context, const char *name)
-{
-    struct file_counter *counter = context;
-    size_t size = strlen(name), ending = strlen(counter->ending);
-    counter->count += size >= ending && strcmp(name + size - ending, counter->ending) == 0;
-    return VARVE_OK;
-}
-
-unsigned copy_count_files(struct env *env, const char *dir, const char *ending)
-{
-    struct file_counter counter = {.ending = ending};
-    ck_assert_int_eq(env_list(env, dir, file_count, &counter), VARVE_OK);
-    return counter.count;
 }
 
 struct load_write {
@@ -86,18 +62,18 @@ struct load_write {
 
 struct load_thread {
     pthread_t thread;
-    struct copy_load *load;
+    struct writer_threads *load;
     unsigned number;
     struct prng prng;
     struct load_write *writes;
     size_t count, capacity;
 };
 
-struct copy_load {
+struct writer_threads {
     struct varve_db *db;
     _Atomic uint64_t done, wanted;
     _Atomic bool stop;
-    struct load_thread threads[COPY_LOAD_THREADS];
+    struct load_thread threads[WRITER_THREADS];
 };
 
 /* Called for each write of a batch. `put` is NULL for a deletion. */
@@ -128,7 +104,7 @@ static void op_to_batch(void *context, struct varve_slice key, const struct varv
 static void *load_run(void *context)
 {
     struct load_thread *thread = context;
-    struct copy_load *load = thread->load;
+    struct writer_threads *load = thread->load;
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     while (!atomic_load(&load->stop)) {
@@ -152,11 +128,11 @@ static void *load_run(void *context)
     return NULL;
 }
 
-struct copy_load *copy_load_start(struct varve_db *db, uint64_t seed)
+struct writer_threads *writer_threads_start(struct varve_db *db, uint64_t seed)
 {
-    struct copy_load *load = must_calloc(1, sizeof *load);
+    struct writer_threads *load = must_calloc(1, sizeof *load);
     load->db = db;
-    for (unsigned i = 0; i < COPY_LOAD_THREADS; i++) {
+    for (unsigned i = 0; i < WRITER_THREADS; i++) {
         struct load_thread *thread = &load->threads[i];
         *thread = (struct load_thread){.load = load, .number = i, .prng = prng_make(seed + i)};
         must(pthread_create(&thread->thread, NULL, load_run, thread) == 0);
@@ -164,7 +140,7 @@ struct copy_load *copy_load_start(struct varve_db *db, uint64_t seed)
     return load;
 }
 
-void copy_load_advance(struct copy_load *load, uint64_t writes)
+void writer_threads_wait_for_writes(struct writer_threads *load, uint64_t writes)
 {
     uint64_t target = atomic_load(&load->done) + writes;
     atomic_store(&load->wanted, target);
@@ -172,10 +148,10 @@ void copy_load_advance(struct copy_load *load, uint64_t writes)
         sleep_us(200);
 }
 
-void copy_load_stop(struct copy_load *load)
+void writer_threads_stop(struct writer_threads *load)
 {
     atomic_store(&load->stop, true);
-    for (unsigned i = 0; i < COPY_LOAD_THREADS; i++)
+    for (unsigned i = 0; i < WRITER_THREADS; i++)
         pthread_join(load->threads[i].thread, NULL);
 }
 
@@ -193,10 +169,11 @@ static void op_to_model(void *context, struct varve_slice key, const struct varv
         (void)model_delete(op->model, key);
 }
 
-void copy_load_model(const struct copy_load *load, uint64_t revision, struct model *model)
+void writer_threads_model_at(const struct writer_threads *load, uint64_t revision,
+                             struct model *model)
 {
     /* Each thread has its own keys, so the logs can be replayed one after the other. */
-    for (unsigned i = 0; i < COPY_LOAD_THREADS; i++) {
+    for (unsigned i = 0; i < WRITER_THREADS; i++) {
         const struct load_thread *thread = &load->threads[i];
         for (size_t w = 0; w < thread->count && thread->writes[w].revision <= revision; w++) {
             struct model_op op = {.model = model, .revision = thread->writes[w].revision};
@@ -205,23 +182,23 @@ void copy_load_model(const struct copy_load *load, uint64_t revision, struct mod
     }
 }
 
-void copy_load_free(struct copy_load *load)
+void writer_threads_free(struct writer_threads *load)
 {
-    for (unsigned i = 0; i < COPY_LOAD_THREADS; i++)
+    for (unsigned i = 0; i < WRITER_THREADS; i++)
         free(load->threads[i].writes);
     free(load);
 }
 
-void copy_fixture_init(struct fixture *f)
+void fixture_open_with_faults(struct fixture *f)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_faults(f);
     f->prng = prng_make(7);
     f->options.max_memtables = 6;
-    reopen(f);
+    fixture_open(f);
 }
 
-void copy_fixture_fill(struct fixture *f, unsigned writes)
+void fixture_write_random_keys(struct fixture *f, unsigned writes)
 {
     uint8_t value[300];
     char key[32];

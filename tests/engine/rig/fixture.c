@@ -3,7 +3,12 @@
 
 #include <check.h>
 
-void fixture_prepare(struct fixture *f, uint64_t seed)
+void fixture_prepare(struct fixture *f)
+{
+    fixture_prepare_with_seed(f, 1);
+}
+
+void fixture_prepare_with_seed(struct fixture *f, uint64_t seed)
 {
     *f = (struct fixture){.crash = crash_env_new(seed), .prng = prng_make(seed)};
     f->env = crash_env_env(f->crash);
@@ -19,71 +24,70 @@ void fixture_add_faults(struct fixture *f)
 void fixture_add_clock(struct fixture *f)
 {
     f->ops = fake_clock_install(crash_env_env(f->crash), 0);
-    clock_us = 1000000;
+    clock_us = SECOND_US;
 }
 
-void fixture_init(struct fixture *f)
+void fixture_open_new_store(struct fixture *f)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     f->options.wal_segments_spare = 0;
-    reopen(f);
+    fixture_open(f);
 }
 
 void fixture_deinit(struct fixture *f)
 {
     if (f->db != NULL)
-        die(f);
+        fixture_kill(f);
     if (f->fault != NULL) {
-        ck_assert_uint_eq(fault_env_handles(f->fault), 0);
+        ck_assert_uint_eq(fault_env_open_handles(f->fault), 0);
         fault_env_free(f->fault);
     }
-    ck_assert_uint_eq(crash_env_handles(f->crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(f->crash), 0);
     crash_env_free(f->crash);
     model_deinit(&f->model);
 }
 
-void fixture_finish(struct fixture *f)
+void fixture_close_and_deinit(struct fixture *f)
 {
-    shut(f);
+    fixture_close(f);
     fixture_deinit(f);
 }
 
-void seconds_pass(struct fixture *f, unsigned seconds)
+void fixture_pass_seconds(struct fixture *f, unsigned seconds)
 {
     for (; seconds > 0; seconds--) {
-        clock_us += 1000000;
+        clock_us += SECOND_US;
         crash_env_pass_ms(f->crash, 1000);
-        db_idle(f->db);
-        rig_run_jobs(f->db);
+        rig_run_idle_work(f->db);
     }
 }
 
-void reopen(struct fixture *f)
+void fixture_open(struct fixture *f)
 {
     f->db = rig_open(f->env, &f->options);
 }
 
-void shut(struct fixture *f)
+void fixture_close(struct fixture *f)
 {
     ck_assert_int_eq(varve_close(f->db), VARVE_OK);
     f->db = NULL;
 }
 
-void die(struct fixture *f)
+void fixture_kill(struct fixture *f)
 {
     db_abandon(f->db);
     f->db = NULL;
 }
 
-struct fixture fixture_image(const struct fixture *f, enum crash_cut cut)
+struct fixture fixture_copy_after_power_cut(const struct fixture *f, enum crash_loss loss)
 {
-    struct crash_env *image = crash_env_cut(f->crash, 1, cut);
+    struct crash_env *image = crash_env_copy_after_power_cut(f->crash, 1, loss);
     return (struct fixture){.crash = image, .env = crash_env_env(image), .options = f->options};
 }
 
-void power_cut(struct fixture *f, enum crash_cut cut)
+void fixture_cut_power(struct fixture *f, enum crash_loss loss)
 {
-    struct fixture image = fixture_image(f, cut);
+    struct fixture image = fixture_copy_after_power_cut(f, loss);
     fixture_deinit(f);
     *f = image;
 }

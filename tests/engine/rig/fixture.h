@@ -3,14 +3,14 @@
  * has no threads: the test runs its jobs (store_rig.h). Failures fail the test.
  *
  *     struct fixture f;
- *     fixture_prepare(&f, 1);
+ *     fixture_prepare(&f);
  *     f.options.level0_trigger = 2;
- *     reopen(&f);
+ *     fixture_open(&f);
  *     rig_put(f.db, rig_key(7), "value", VARVE_SYNC_ON);
- *     power_cut(&f, CRASH_CUT_NONE);
- *     reopen(&f);
- *     rig_expect(f.db, rig_key(7), "value");
- *     fixture_finish(&f);
+ *     fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+ *     fixture_open(&f);
+ *     rig_expect_value(f.db, rig_key(7), "value");
+ *     fixture_close_and_deinit(&f);
  */
 #ifndef TESTS_ENGINE_RIG_FIXTURE_H
 #define TESTS_ENGINE_RIG_FIXTURE_H
@@ -34,33 +34,41 @@ struct fixture {
     uint64_t revision; /* of the last write */
 };
 
-/* An empty disk and rig_options. The store is not open yet. */
-void fixture_prepare(struct fixture *f, uint64_t seed);
-/* Call these two before the store is opened. The first lets the test make file operations fail. The
- * second makes `clock_us` the monotonic clock, which stands at one second until the test moves it.
- */
+/* Creates an empty disk, and sets `options` by rig_options. The store is not open yet. */
+void fixture_prepare(struct fixture *f);
+/* The same, with a seed for `prng` and for the disk's random source. The default is 1. */
+void fixture_prepare_with_seed(struct fixture *f, uint64_t seed);
+
+/* Lets the test make file operations fail, through `fault`. Call it before the store is opened. */
 void fixture_add_faults(struct fixture *f);
+/* Makes `clock_us` the monotonic clock, which stands at one second until the test moves it. Call it
+ * before the store is opened. */
 void fixture_add_clock(struct fixture *f);
 
-/* Prepares the fixture, and opens a store without spare WAL segments. */
-void fixture_init(struct fixture *f);
-/* Abandons the store if it is open, checks that no file is left open, and frees everything. */
+/* Prepares the fixture, and opens an empty store without spare WAL segments. */
+void fixture_open_new_store(struct fixture *f);
+
+/* Opens the store with `options`, for the first time or again. That must succeed. */
+void fixture_open(struct fixture *f);
+/* Closes the store. That must succeed. */
+void fixture_close(struct fixture *f);
+/* Abandons the store as if its process were killed. The disk keeps all unsynced data. */
+void fixture_kill(struct fixture *f);
+
+/* Kills the store if it is open, checks that no file is left open, and frees everything. */
 void fixture_deinit(struct fixture *f);
-/* The same, but the store must close without an error. */
-void fixture_finish(struct fixture *f);
+/* Closes the store, which must succeed, and then calls fixture_deinit. */
+void fixture_close_and_deinit(struct fixture *f);
 
-/* Lets both clocks advance, with housekeeping and all jobs after each second. Needs
+/* Advances both clocks, and runs the housekeeping and all jobs after each second. Needs
  * fixture_add_clock. */
-void seconds_pass(struct fixture *f, unsigned seconds);
+void fixture_pass_seconds(struct fixture *f, unsigned seconds);
 
-void reopen(struct fixture *f); /* opens the store, also for the first time */
-void shut(struct fixture *f);   /* closes the store */
-void die(struct fixture *f);    /* simulates the death of the process */
-
-/* A second fixture, not open, with the options and with the files that a power cut would leave now.
- * CRASH_CUT_ALL keeps all unsynced data, as if the process were killed before its next job. */
-struct fixture fixture_image(const struct fixture *f, enum crash_cut cut);
-/* Replaces `f` with fixture_image(f, cut). */
-void power_cut(struct fixture *f, enum crash_cut cut);
+/* Returns a second fixture, not open, with the same options and with the files that a power cut
+ * would leave now. It has no faults, no fake clock and an empty model. With CRASH_KEEP_UNSYNCED,
+ * the files are as if the process were killed before its next job. */
+struct fixture fixture_copy_after_power_cut(const struct fixture *f, enum crash_loss loss);
+/* Frees `f`, and replaces it with such a copy. */
+void fixture_cut_power(struct fixture *f, enum crash_loss loss);
 
 #endif

@@ -134,7 +134,7 @@ void sim_add_run(struct sim *sim, uint32_t level)
     manifest_edit_deinit(&edit);
 }
 
-void sim_damage(struct sim *sim)
+void sim_quarantine_random_table(struct sim *sim)
 {
     struct manifest_edit edit = {0};
     uint32_t level = (uint32_t)prng_below(&sim->prng, VARVE_LEVELS_MAX);

@@ -4,7 +4,7 @@
  * layouts that any combination of options can produce. One or several compactions run at a time.
  * Each plan must keep the versions of each key in order, and tables of the output's run must not
  * overlap. After each compaction, a read must find the key's newest entry; deleted and expired keys
- * must stay absent. Failures abort the program.
+ * must stay absent. Failures fail the test.
  */
 #ifndef TESTS_ENGINE_RIG_PLAN_SIM_H
 #define TESTS_ENGINE_RIG_PLAN_SIM_H
@@ -34,12 +34,15 @@ struct sim {
     uint64_t plans, moves;
 };
 
+/* Fails the test unless `condition` holds, and prints the seed and the plan, which may be NULL. */
 #define SIM_EXPECT(sim, plan, condition) sim_expect(sim, plan, condition, #condition, __LINE__)
 void sim_expect(const struct sim *sim, const struct compaction_plan *plan, bool condition,
                 const char *what, int line);
 
+/* Begins with an empty version. */
 void sim_init(struct sim *sim, uint64_t seed);
 void sim_deinit(struct sim *sim);
+/* One of the SIM_KEYS keys. Each has one byte, and they sort by number. */
 struct varve_slice sim_key(unsigned number);
 
 /* Adds a run of random new entries, like the output of a flush, to `level`. */
@@ -47,7 +50,7 @@ void sim_add_run(struct sim *sim, uint32_t level);
 
 /* Quarantines a random table, if there is one. The read checks still see its entries, but no
  * compaction reads them. */
-void sim_damage(struct sim *sim);
+void sim_quarantine_random_table(struct sim *sim);
 
 /* A running compaction: its plan, and the edit that will complete it. */
 struct sim_compaction {
@@ -57,6 +60,7 @@ struct sim_compaction {
 };
 /* Plans and starts a compaction. Returns false if none can start now. */
 bool sim_compaction_begin(struct sim *sim, struct sim_compaction *merge);
+/* Installs the output of the compaction in the version. */
 void sim_compaction_end(struct sim *sim, struct sim_compaction *merge);
 
 /* Runs compactions, one at a time, until the planner finds none. */

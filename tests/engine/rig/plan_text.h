@@ -40,6 +40,7 @@ struct compaction_policy plan_text_policy(char *words);
 /* The caller releases the version with version_unref. */
 struct version *plan_text_version(const char *text);
 
+/* Prints the plan into `text`, in the notation above. */
 void plan_text_print(const struct compaction_plan *plan, struct buf *text);
 
 #endif

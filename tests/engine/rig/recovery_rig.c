@@ -11,7 +11,8 @@
 
 #define PATH_BYTES 64
 
-void expect_refused(struct fixture *f, enum varve_status status, const char *name, uint64_t offset)
+void expect_open_fails(struct fixture *f, enum varve_status status, const char *name,
+                       uint64_t offset)
 {
     for (int i = 0; i < 2; i++) {
         struct varve_error error = {0};
@@ -21,18 +22,18 @@ void expect_refused(struct fixture *f, enum varve_status status, const char *nam
         ck_assert_int_eq(error.status, status);
         ck_assert_msg(strstr(error.path, name) != NULL || strstr(error.text, name) != NULL,
                       "the error does not name %s: %s, %s", name, error.path, error.text);
-        if (offset != 0)
+        if (offset != ANY_OFFSET)
             ck_assert_uint_eq(error.offset, offset);
     }
     f->db = NULL;
 }
 
-uint64_t active_segment(struct fixture *f)
+uint64_t active_wal_segment(struct fixture *f)
 {
     return rig_stats(f->db).wal_segment;
 }
 
-const char *segment_path(uint64_t id)
+const char *wal_segment_path(uint64_t id)
 {
     static char path[4][PATH_BYTES];
     static unsigned turn;
@@ -41,11 +42,11 @@ const char *segment_path(uint64_t id)
     return at;
 }
 
-struct wal_frame frame_find(struct fixture *f, uint64_t segment, size_t n)
+struct wal_frame find_wal_frame(struct fixture *f, uint64_t segment, size_t n)
 {
     struct wal_reader reader = {0};
     struct wal_frame frame = {0};
-    ck_assert_int_eq(wal_reader_open(&reader, f->env, segment_path(segment), segment, 0, NULL),
+    ck_assert_int_eq(wal_reader_open(&reader, f->env, wal_segment_path(segment), segment, 0, NULL),
                      VARVE_OK);
     for (size_t i = 0; i <= n; i++)
         ck_assert_int_eq(wal_reader_next(&reader, &frame), VARVE_OK);
@@ -53,15 +54,15 @@ struct wal_frame frame_find(struct fixture *f, uint64_t segment, size_t n)
     return frame;
 }
 
-void frame_damage(struct fixture *f, uint64_t segment, size_t n)
+void damage_wal_frame(struct fixture *f, uint64_t segment, size_t n)
 {
-    uint64_t offset = frame_find(f, segment, n).offset;
-    ck_assert(crash_env_flip_byte(f->crash, segment_path(segment), offset + 50, 1));
+    uint64_t offset = find_wal_frame(f, segment, n).offset;
+    ck_assert(crash_env_flip_byte(f->crash, wal_segment_path(segment), offset + 50, 1));
 }
 
 static void search_each(void *context, const char *path, struct varve_slice content)
 {
-    struct search *search = context;
+    struct found_files *search = context;
     if (strncmp(path, search->prefix, strlen(search->prefix)) != 0 ||
         strstr(path, search->part) == NULL)
         return;
@@ -70,18 +71,24 @@ static void search_each(void *context, const char *path, struct varve_slice cont
     snprintf(search->path, sizeof search->path, "%s", path);
     must_ok(buf_assign(&search->content, content));
 }
-size_t files_find(struct fixture *f, const char *prefix, const char *part, struct search *ret)
+
+size_t find_files(struct fixture *f, const char *prefix, const char *part, struct found_files *ret)
 {
-    struct search search = {.prefix = prefix, .part = part};
+    struct found_files search = {.prefix = prefix, .part = part};
     crash_env_each_file(f->crash, search_each, &search);
-    if (ret != NULL)
-        *ret = search;
-    else
-        buf_deinit(&search.content);
+    *ret = search;
     return search.count;
 }
 
-void file_write(struct fixture *f, const char *path, const void *data, size_t size)
+size_t count_files(struct fixture *f, const char *prefix, const char *part)
+{
+    struct found_files found;
+    find_files(f, prefix, part, &found);
+    buf_deinit(&found.content);
+    return found.count;
+}
+
+void fixture_write_file(struct fixture *f, const char *path, const void *data, size_t size)
 {
     struct env_file *file = NULL;
     must_ok(env_open(f->env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_TRUNCATE, &file));
@@ -90,15 +97,15 @@ void file_write(struct fixture *f, const char *path, const void *data, size_t si
     must_ok(env_file_close(file));
 }
 
-uint64_t three_segments(struct fixture *f)
+uint64_t fixture_open_with_three_segments(struct fixture *f)
 {
-    fixture_init(f);
-    uint64_t first = active_segment(f);
+    fixture_open_new_store(f);
+    uint64_t first = active_wal_segment(f);
     rig_put(f->db, "a", "1", VARVE_SYNC_OFF);
     ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
     rig_put(f->db, "b", "2", VARVE_SYNC_OFF);
     ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
     rig_put(f->db, "c", "3", VARVE_SYNC_ON);
-    ck_assert_uint_eq(active_segment(f), first + 2);
+    ck_assert_uint_eq(active_wal_segment(f), first + 2);
     return first;
 }

@@ -17,31 +17,31 @@
 
 #define FILE_BYTES_MAX ((size_t)16 << 20)
 
-struct varve_slice scene_key(unsigned key)
+struct varve_slice recorded_key(unsigned key)
 {
     static char text[16];
     snprintf(text, sizeof text, "%03u-key", key);
     return varve_slice_str(text);
 }
 
-struct varve_slice scene_value(unsigned key, uint64_t revision)
+struct varve_slice recorded_value(unsigned key, uint64_t revision)
 {
-    static uint8_t bytes[SCENE_VALUE_BYTES];
-    struct prng prng = prng_make(revision * SCENE_KEYS + key);
+    static uint8_t bytes[RECORDED_VALUE_BYTES];
+    struct prng prng = prng_make(revision * RECORDED_KEYS + key);
     size_t size = (size_t)prng_below(&prng, prng_below(&prng, 100) == 0 ? sizeof bytes : 150);
     memset(bytes, (int)(key % 3), size);
     prng_bytes(&prng, bytes, size / 2);
     return varve_slice_of(bytes, size);
 }
 
-const char *scene_path(struct scene_file file)
+const char *recorded_path(struct recorded_file file)
 {
     static char path[FILENAME_BYTES_MAX];
     must_ok(filename_path(path, RIG_STORE, file.kind, file.id));
     return path;
 }
 
-struct varve_attributes scene_attributes(uint64_t revision)
+struct varve_attributes recorded_attributes(uint64_t revision)
 {
     return (struct varve_attributes){.expires_at_ms =
                                          revision % 5 == 0 ? 4000000000000u + revision % 1000 : 0,
@@ -49,33 +49,35 @@ struct varve_attributes scene_attributes(uint64_t revision)
 }
 
 /*
- * Puts or deletes the key, and records the write in the scene. A third of the deletes are written
- * as puts that expire before the next round of writes_run.
+ * Puts or deletes the key, and records the write in the recorded store. A third of the deletes are
+ * written as puts that expire before the next round of writes_run.
  */
-static void write_one(struct scene *scene, struct varve_db *db, unsigned key, bool deletes)
+static void write_one(struct recorded_store *recorded, struct varve_db *db, unsigned key,
+                      bool deletes)
 {
     const struct varve_snapshot *now = NULL;
     must_ok(varve_snapshot_acquire(db, &now));
     uint64_t revision = varve_snapshot_revision(now) + 1;
     varve_snapshot_release(db, now);
-    struct varve_attributes attributes = scene_attributes(revision);
+    struct varve_attributes attributes = recorded_attributes(revision);
     if (deletes)
         attributes.expires_at_ms = varve_expiry_after_ms(db, 5000);
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     if (deletes && revision % 3 != 0)
-        must_ok(varve_batch_delete(batch, scene_key(key)));
+        must_ok(varve_batch_delete(batch, recorded_key(key)));
     else
-        must_ok(
-            varve_batch_put_with(batch, scene_key(key), scene_value(key, revision), &attributes));
+        must_ok(varve_batch_put_with(batch, recorded_key(key), recorded_value(key, revision),
+                                     &attributes));
     must_ok(varve_write(db, batch, VARVE_SYNC_ON, NULL));
     varve_batch_free(batch);
-    scene->writes[scene->write_count++] =
-        (struct scene_entry){.key = key, .revision = revision, .deletes = deletes};
+    recorded->writes[recorded->write_count++] =
+        (struct recorded_entry){.key = key, .revision = revision, .deletes = deletes};
     db_idle(db);
 }
 
-static struct varve_db *writes_run(struct scene *scene, struct env *env, struct prng *prng)
+static struct varve_db *writes_run(struct recorded_store *recorded, struct env *env,
+                                   struct prng *prng)
 {
     struct varve_options options;
     rig_options(&options);
@@ -87,7 +89,7 @@ static struct varve_db *writes_run(struct scene *scene, struct env *env, struct 
     struct varve_db *db = rig_open(env, &options);
     const struct varve_snapshot *snapshot = NULL;
     if (prng_chance(prng, 50))
-        rig_use_feed(db);
+        rig_enable_change_feed(db);
     for (unsigned round = 0; round < 10; round++) {
         if (round > 0)
             must_ok(varve_flush(db, round < 8 || prng_chance(prng, 30)));
@@ -101,32 +103,32 @@ static struct varve_db *writes_run(struct scene *scene, struct env *env, struct 
         }
         if (round == 6)
             must_ok(varve_snapshot_acquire(db, &snapshot));
-        unsigned first = (unsigned)prng_below(prng, SCENE_KEYS / 2);
-        for (uint64_t i = prng_between(prng, 20, SCENE_WRITES / 10); i > 0; i--)
-            write_one(scene, db, first + (unsigned)prng_below(prng, SCENE_KEYS / 2),
+        unsigned first = (unsigned)prng_below(prng, RECORDED_KEYS / 2);
+        for (uint64_t i = prng_between(prng, 20, RECORDED_WRITES / 10); i > 0; i--)
+            write_one(recorded, db, first + (unsigned)prng_below(prng, RECORDED_KEYS / 2),
                       prng_chance(prng, 30));
-        crash_env_pass_ms(scene->disk, 10000);
+        crash_env_pass_ms(recorded->disk, 10000);
     }
     varve_snapshot_release(db, snapshot);
     return db;
 }
 
-static struct crash_env *disk_write(struct scene *scene, uint64_t seed)
+static struct crash_env *disk_write(struct recorded_store *recorded, uint64_t seed)
 {
     struct prng prng = prng_make(seed);
-    struct crash_env *disk = scene->disk = crash_env_new(seed);
+    struct crash_env *disk = recorded->disk = crash_env_new(seed);
     struct fault_env *fault = fault_env_new(crash_env_env(disk));
     const struct fault_rule obsolete_files_stay = {
-        .operations = FAULT_REMOVE, .pattern = "0*", .at = 1, .every = 3, .status = VARVE_IO};
+        .operations = FAULT_REMOVE, .pattern = "0*", .nth_call = 1, .every = 3, .status = VARVE_IO};
     fault_env_set_rule(fault, prng_chance(&prng, 70) ? &obsolete_files_stay : NULL);
-    struct varve_db *db = writes_run(scene, fault_env_env(fault), &prng);
+    struct varve_db *db = writes_run(recorded, fault_env_env(fault), &prng);
     if (seed % 3 == 0) {
-        crash_env_set_cut_after(disk, crash_env_operations(disk) + prng_below(&prng, 70));
-        must(varve_compact(db, true) == VARVE_OK || crash_env_is_cut(disk));
+        crash_env_cut_power_after(disk, crash_env_operations(disk) + prng_below(&prng, 70));
+        must(varve_compact(db, true) == VARVE_OK || crash_env_has_lost_power(disk));
     }
     if (seed % 3 == 1)
         must_ok(varve_close(db));
-    struct crash_env *image = crash_env_cut(disk, seed, CRASH_CUT_ALL);
+    struct crash_env *image = crash_env_copy_after_power_cut(disk, seed, CRASH_KEEP_UNSYNCED);
     if (seed % 3 != 1)
         db_abandon(db);
     fault_env_free(fault);
@@ -134,24 +136,24 @@ static struct crash_env *disk_write(struct scene *scene, uint64_t seed)
     return image;
 }
 
-static void entry_add(struct scene *scene, uint64_t revision, struct scene_file file,
+static void entry_add(struct recorded_store *recorded, uint64_t revision, struct recorded_file file,
                       uint64_t offset, uint64_t end_offset)
 {
     size_t i = 0;
-    while (scene->writes[i].revision != revision)
-        must(++i < scene->write_count);
-    struct scene_entry *entry = &scene->entries[scene->entry_count++];
-    *entry = scene->writes[i];
+    while (recorded->writes[i].revision != revision)
+        must(++i < recorded->write_count);
+    struct recorded_entry *entry = &recorded->entries[recorded->entry_count++];
+    *entry = recorded->writes[i];
     entry->file = file;
     entry->offset = offset;
     entry->end_offset = end_offset;
 }
 
-static void table_list(struct scene *scene, const struct manifest_table *meta)
+static void table_list(struct recorded_store *recorded, const struct manifest_table *meta)
 {
     struct sstable_reader *reader = NULL;
     struct block_iterator it = {0};
-    must_ok(table_open(scene->files.env, RIG_STORE, meta, &reader, NULL));
+    must_ok(table_open(recorded->files.env, RIG_STORE, meta, &reader, NULL));
     for (size_t i = 0; i < sstable_reader_index(reader)->count; i++) {
         struct block_handle at = sstable_index_handle(sstable_reader_index(reader), i);
         uint8_t *data = NULL;
@@ -159,11 +161,12 @@ static void table_list(struct scene *scene, const struct manifest_table *meta)
         must_ok(sstable_reader_read_block(reader, at, &data, &size));
         must_ok(block_iterator_init(&it, varve_slice_of(data, size)));
         for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it)) {
-            entry_add(scene, entry_tag_sequence(entry_key_tag(it.base.key)),
-                      (struct scene_file){FILE_TABLE, meta->file_id}, at.offset,
+            entry_add(recorded, entry_tag_sequence(entry_key_tag(it.base.key)),
+                      (struct recorded_file){FILE_TABLE, meta->file_id}, at.offset,
                       block_handle_end(at));
-            const struct put put = stored_decode(it.base.key, it.base.value);
-            scene->entries[scene->entry_count - 1].value_block = value_block_handle(&put.reference);
+            const struct put put = stored_put_decode(it.base.key, it.base.value);
+            recorded->entries[recorded->entry_count - 1].value_block =
+                value_block_handle(&put.reference);
         }
         buffer_free(data);
     }
@@ -171,43 +174,43 @@ static void table_list(struct scene *scene, const struct manifest_table *meta)
     sstable_reader_free(reader);
 }
 
-static void segment_list(struct scene *scene, uint64_t id)
+static void segment_list(struct recorded_store *recorded, uint64_t id)
 {
-    const struct scene_file file = {FILE_WAL, id};
+    const struct recorded_file file = {FILE_WAL, id};
     struct wal_reader reader = {0};
     struct wal_frame frame = {0};
-    must_ok(wal_reader_open(&reader, scene->files.env, scene_path(file), id, 0, NULL));
+    must_ok(wal_reader_open(&reader, recorded->files.env, recorded_path(file), id, 0, NULL));
     while (wal_reader_next(&reader, &frame) == VARVE_OK)
         if (frame.batch_count > 0)
-            entry_add(scene, frame.first_sequence, file, frame.offset, frame.end_offset);
+            entry_add(recorded, frame.first_sequence, file, frame.offset, frame.end_offset);
     wal_reader_close(&reader);
 }
 
-struct scene *scene_new(uint64_t seed)
+struct recorded_store *recorded_store_new(uint64_t seed)
 {
-    struct scene *scene = must_calloc(1, sizeof *scene);
-    struct manifest_replay replay = {.state = &scene->state};
+    struct recorded_store *recorded = must_calloc(1, sizeof *recorded);
+    struct manifest_replay replay = {.state = &recorded->state};
     uint64_t manifest_id = 0, torn_offset = 0;
-    scene->disk = disk_write(scene, seed);
-    scene->files = (struct store_files){.env = crash_env_env(scene->disk), .dir = RIG_STORE};
-    must_ok(store_scan_read(scene->files.env, RIG_STORE, &scene->files.scan));
-    must_ok(manifest_state_init(&scene->state));
-    must_ok(store_check_current(&scene->files, &manifest_id, NULL));
-    must_ok(store_check_manifest(&scene->files, manifest_id, &replay, &torn_offset, NULL));
+    recorded->disk = disk_write(recorded, seed);
+    recorded->files = (struct store_files){.env = crash_env_env(recorded->disk), .dir = RIG_STORE};
+    must_ok(store_scan_read(recorded->files.env, RIG_STORE, &recorded->files.scan));
+    must_ok(manifest_state_init(&recorded->state));
+    must_ok(store_check_current(&recorded->files, &manifest_id, NULL));
+    must_ok(store_check_manifest(&recorded->files, manifest_id, &replay, &torn_offset, NULL));
     manifest_replay_deinit(&replay);
-    for (size_t i = 0; i < scene->state.version->by_id.count; i++)
-        table_list(scene, &scene->state.version->by_id.tables[i]->meta);
-    for (uint64_t id = scene->state.first_live_segment; id <= scene->state.last_segment; id++)
-        segment_list(scene, id);
-    return scene;
+    for (size_t i = 0; i < recorded->state.version->by_id.count; i++)
+        table_list(recorded, &recorded->state.version->by_id.tables[i]->meta);
+    for (uint64_t id = recorded->state.first_live_segment; id <= recorded->state.last_segment; id++)
+        segment_list(recorded, id);
+    return recorded;
 }
 
-void scene_free(struct scene *scene)
+void recorded_store_free(struct recorded_store *recorded)
 {
-    manifest_state_deinit(&scene->state);
-    store_scan_deinit(&scene->files.scan);
-    crash_env_free(scene->disk);
-    free(scene);
+    manifest_state_deinit(&recorded->state);
+    store_scan_deinit(&recorded->files.scan);
+    crash_env_free(recorded->disk);
+    free(recorded);
 }
 
 static uint64_t id_choose(const struct id_list *list, struct prng *prng)
@@ -216,21 +219,21 @@ static uint64_t id_choose(const struct id_list *list, struct prng *prng)
 }
 
 /* Picks a random file of this kind, usually a live one. */
-static struct scene_file file_choose(const struct scene *scene, enum file_kind kind,
-                                     struct prng *prng)
+static struct recorded_file file_choose(const struct recorded_store *recorded, enum file_kind kind,
+                                        struct prng *prng)
 {
-    const struct store_scan *scan = &scene->files.scan;
+    const struct store_scan *scan = &recorded->files.scan;
     if (kind == FILE_CURRENT || kind == FILE_LIVE)
-        return (struct scene_file){kind, 0};
+        return (struct recorded_file){kind, 0};
     if (kind == FILE_MANIFEST)
-        return (struct scene_file){kind, id_choose(&scan->manifests, prng)};
+        return (struct recorded_file){kind, id_choose(&scan->manifests, prng)};
     for (int tries = prng_chance(prng, 90) ? 50 : 0; tries > 0; tries--) {
-        struct scene_file file = scene->entries[prng_below(prng, scene->entry_count)].file;
+        struct recorded_file file = recorded->entries[prng_below(prng, recorded->entry_count)].file;
         if (file.kind == kind)
             return file;
     }
-    return (struct scene_file){kind,
-                               id_choose(kind == FILE_WAL ? &scan->segments : &scan->tables, prng)};
+    return (struct recorded_file){
+        kind, id_choose(kind == FILE_WAL ? &scan->segments : &scan->tables, prng)};
 }
 
 /*
@@ -245,30 +248,31 @@ static size_t offset_choose(size_t size, struct prng *prng)
                                           : size - 1 - prng_below(prng, 500));
 }
 
-struct scene_file scene_harm(const struct scene *scene, struct env *env, enum file_kind kind,
-                             enum harm harm, struct prng *prng)
+struct recorded_file recorded_store_damage_file(const struct recorded_store *recorded,
+                                                struct env *env, enum file_kind kind,
+                                                enum file_damage damage, struct prng *prng)
 {
-    struct scene_file file = file_choose(scene, kind, prng), from = file;
+    struct recorded_file file = file_choose(recorded, kind, prng), from = file;
     struct buf bytes = {0};
-    if (harm == HARM_OVERWRITE)
-        from = file_choose(scene, kind == FILE_WAL ? kind : FILE_TABLE, prng);
-    enum varve_status status = env_read_file(env, scene_path(from), FILE_BYTES_MAX, &bytes);
+    if (damage == DAMAGE_OVERWRITE)
+        from = file_choose(recorded, kind == FILE_WAL ? kind : FILE_TABLE, prng);
+    enum varve_status status = env_read_file(env, recorded_path(from), FILE_BYTES_MAX, &bytes);
     must(status == VARVE_OK || status == VARVE_NOT_FOUND);
     if (bytes.size > 0) {
         size_t at = offset_choose(bytes.size, prng), size = (size_t)prng_between(prng, 1, 3000);
-        if (harm == HARM_FLIP)
+        if (damage == DAMAGE_FLIP_BIT)
             bytes.data[at] ^= (uint8_t)(1u << prng_below(prng, 8));
-        else if (harm == HARM_ZEROS)
+        else if (damage == DAMAGE_WRITE_ZEROS)
             memset(bytes.data + at, 0, size < bytes.size - at ? size : bytes.size - at);
-        else if (harm == HARM_CUT)
+        else if (damage == DAMAGE_TRUNCATE)
             bytes.size = at;
-        else if (harm == HARM_DOUBLE && file.id != 0)
+        else if (damage == DAMAGE_DUPLICATE && file.id != 0)
             file.id += 100;
-        else if (harm == HARM_DOUBLE)
+        else if (damage == DAMAGE_DUPLICATE)
             file.kind = kind == FILE_LIVE ? FILE_LIVE_TEMPORARY : FILE_CURRENT_TEMPORARY;
-        must_ok(harm == HARM_REMOVE
-                    ? env_remove(env, scene_path(file))
-                    : env_replace_file(env, RIG_STORE, scene_path(file), buf_slice(&bytes)));
+        must_ok(damage == DAMAGE_REMOVE
+                    ? env_remove(env, recorded_path(file))
+                    : env_replace_file(env, RIG_STORE, recorded_path(file), buf_slice(&bytes)));
     }
     must_ok(env_sync_dir(env, RIG_STORE));
     buf_deinit(&bytes);
@@ -291,31 +295,32 @@ static void gap_skip(void *context, uint64_t offset, uint64_t size)
     (void)size;
 }
 
-bool scene_is_traced(const struct scene *scene, struct env *env, uint64_t table_id)
+bool recorded_table_is_referenced(const struct recorded_store *recorded, struct env *env,
+                                  uint64_t table_id)
 {
-    struct scene_file file = {FILE_MANIFEST, 0};
+    struct recorded_file file = {FILE_MANIFEST, 0};
     struct live_list live = {0};
     struct buf bytes = {0};
     bool is_listed = env_read_file(env, RIG_STORE "/LIVE", FILE_BYTES_MAX, &bytes) == VARVE_OK &&
                      live_list_decode(buf_slice(&bytes), &live) == VARVE_OK &&
                      table_id < live.next_file_id;
     buf_deinit(&bytes);
-    must_ok(store_check_current(&scene->files, &file.id, NULL));
-    enum varve_status status = manifest_read_around_damage(env, scene_path(file), file.id,
+    must_ok(store_check_current(&recorded->files, &file.id, NULL));
+    enum varve_status status = manifest_read_around_damage(env, recorded_path(file), file.id,
                                                            edit_search, gap_skip, &table_id, NULL);
     must(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NOT_FOUND);
     return is_listed || table_id == 0;
 }
 
-bool scene_is_whole(const struct scene *scene, struct env *env, struct scene_file file,
-                    uint64_t offset, uint64_t end_offset)
+bool recorded_range_is_intact(const struct recorded_store *recorded, struct env *env,
+                              struct recorded_file file, uint64_t offset, uint64_t end_offset)
 {
-    static uint8_t bytes[2][2 * SCENE_VALUE_BYTES];
+    static uint8_t bytes[2][2 * RECORDED_VALUE_BYTES];
     size_t sizes[2] = {0};
     must(end_offset - offset <= sizeof bytes[0]);
     for (size_t i = 0; i < 2; i++) {
         struct env_file *open = NULL;
-        if (env_open(i == 0 ? scene->files.env : env, scene_path(file), 0, &open) != VARVE_OK)
+        if (env_open(i == 0 ? recorded->files.env : env, recorded_path(file), 0, &open) != VARVE_OK)
             return false;
         enum varve_status status =
             env_file_read(open, offset, bytes[i], (size_t)(end_offset - offset), &sizes[i]);

@@ -153,7 +153,7 @@ enum varve_status replica_follow(struct replica *replica, uint64_t commits)
     return follow(replica, commits, false);
 }
 
-void replica_expect(struct replica *replica)
+void replica_catch_up_and_expect_equal(struct replica *replica)
 {
     struct model store = {0};
 
@@ -162,7 +162,7 @@ void replica_expect(struct replica *replica)
     ck_assert_uint_eq(replica->position, rig_stats(replica->db).revision);
     range_read(replica, NULL, &store);
     model_expire(&replica->model, varve_store_time_ms(replica->db));
-    ck_assert_msg(model_equal(&replica->model, &store, true), "the replica differs at %" PRIu64,
+    ck_assert_msg(model_equal(&replica->model, &store), "the replica differs at %" PRIu64,
                   replica->position);
     must(model_attributes_equal(&replica->model, &store));
     model_deinit(&store);

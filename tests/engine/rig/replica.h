@@ -25,9 +25,10 @@ struct replica {
 /* Follows `db` from the replica's position. If that is refused, returns VARVE_HISTORY_GONE or
  * VARVE_HISTORY_CHANGED, and begins again with a snapshot. */
 enum varve_status replica_attach(struct replica *replica, struct varve_db *db);
+/* Stops following, and keeps the content and the position. */
 void replica_detach(struct replica *replica);
 void replica_deinit(struct replica *replica);
-/* A detached copy. */
+/* Makes a copy with the same content and position, which is detached. */
 void replica_clone(const struct replica *replica, struct replica *ret_copy);
 
 /* Applies up to `commits` whole commits, from memory if possible. Returns VARVE_OK, VARVE_END, or
@@ -35,6 +36,6 @@ void replica_clone(const struct replica *replica, struct replica *ret_copy);
 enum varve_status replica_follow(struct replica *replica, uint64_t commits);
 /* Follows to the end, and checks that the replica equals the store, with revisions and expiries.
  * Nobody may write meanwhile. */
-void replica_expect(struct replica *replica);
+void replica_catch_up_and_expect_equal(struct replica *replica);
 
 #endif

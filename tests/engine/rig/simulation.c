@@ -47,7 +47,7 @@ void simulation_pass_time(struct simulation *sim, uint64_t us)
 
 static void store_open(struct simulation *sim)
 {
-    reopen(&sim->f);
+    fixture_open(&sim->f);
     sim->client.db = sim->f.db;
     sim->f.db->core.options.table_bytes = sim->table_bytes; /* no job has run yet */
 }
@@ -59,9 +59,9 @@ void simulation_restart(struct simulation *sim, enum simulation_stop stop)
         must_ok(varve_flush(sim->f.db, /* wait */ true));
     const struct varve_stats before = rig_stats(sim->f.db);
     if (stop == STOP_BY_CLOSE)
-        shut(&sim->f);
+        fixture_close(&sim->f);
     else
-        die(&sim->f);
+        fixture_kill(&sim->f);
     store_open(sim);
 
     sim->flushed_before += before.flush_bytes;
@@ -170,9 +170,9 @@ void simulation_check_shape(struct simulation *sim)
 /* What a full compaction would leave. */
 static uint64_t live_bytes(struct simulation *sim)
 {
-    struct fixture copy = fixture_image(&sim->f, CRASH_CUT_ALL);
+    struct fixture copy = fixture_copy_after_power_cut(&sim->f, CRASH_KEEP_UNSYNCED);
     copy.options.log = NULL; /* its compactions do not count */
-    reopen(&copy);
+    fixture_open(&copy);
     must_ok(varve_compact(copy.db, true));
     const uint64_t bytes = rig_stats(copy.db).table_bytes;
     fixture_deinit(&copy);
@@ -293,7 +293,7 @@ void simulation_empty_and_check(struct simulation *sim)
 static void simulation_begin(struct simulation *sim)
 {
     struct fixture *f = &sim->f;
-    fixture_prepare(f, sim->seed);
+    fixture_prepare_with_seed(f, sim->seed);
     fixture_add_clock(f);
 
     /* The order turns after each ten seeds, for tests in which the last digit selects a case. */
@@ -311,15 +311,15 @@ static void simulation_begin(struct simulation *sim)
 
 void simulations_run(void (*life)(struct simulation *sim), uint64_t usual_seeds)
 {
-    const uint64_t first = budget_number("VARVE_SEED", 0);
-    const uint64_t count = budget_number("VARVE_SEEDS", usual_seeds);
+    const uint64_t first = number_from_environment("VARVE_SEED", 0);
+    const uint64_t count = number_from_environment("VARVE_SEEDS", usual_seeds);
     struct bounds_used used = {0};
     for (uint64_t seed = first; seed < first + count; seed++) {
         struct simulation sim = {
             .seed = seed, .phase = "at first", .rest_limit = INFINITY, .used = &used};
         simulation_begin(&sim);
         life(&sim);
-        fixture_finish(&sim.f);
+        fixture_close_and_deinit(&sim.f);
     }
     printf("%" PRIu64 " seeds from %" PRIu64 "; the most that was used of each bound: space %.2f, "
            "at rest %.2f, writes %.2f, the rewrite after a rest %.2f, runs %.2f, files %.2f\n",

@@ -14,8 +14,6 @@
 #include "fixture.h"
 #include "workloads.h"
 
-#define SECOND_US ((uint64_t)1000000)
-#define MINUTE_US (60 * SECOND_US)
 #define DAY_US (24 * 60 * MINUTE_US)
 /* No key of a simulation that expires lives longer than this. */
 #define LIFETIME_US_MAX (10 * MINUTE_US)
@@ -46,6 +44,7 @@ struct simulation {
     struct bounds_used *used;
 };
 
+/* Fails the test unless `condition` holds, and prints the seed, the phase and the time. */
 #define EXPECT(sim, condition, format, ...)                                                        \
     do {                                                                                           \
         if (!(condition))                                                                          \

@@ -1,7 +1,6 @@
 /* Reads by forward scan, backward scan and get, to find a bug that affects only one of them. */
 #include "store_rig.h"
 
-#include <check.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -22,7 +21,7 @@ void rig_options(struct varve_options *options)
     options->block_cache_bytes = 1 << 20;
 }
 
-void rig_options_cramp(struct varve_options *options)
+void rig_options_shrink_caches(struct varve_options *options)
 {
     options->block_cache_bytes = (32 << 10) + 24 * options->block_bytes;
     options->max_open_tables = 2;
@@ -69,23 +68,35 @@ struct varve_slice rig_letter_key(uint64_t number)
     return varve_slice_of(&letters[number], 1);
 }
 
-void rig_flush_letter(struct varve_db *db, char letter, unsigned count, unsigned step,
-                      size_t value_bytes)
+void rig_put_and_flush(struct varve_db *db, struct rig_keys keys)
 {
     char key[16], value[1000] = {0};
-    ck_assert_uint_lt(value_bytes, sizeof value);
-    memset(value, letter, value_bytes);
-    for (unsigned i = 0; i < count; i++) {
-        snprintf(key, sizeof key, "%c%07u", letter, i * step);
+    ck_assert_uint_lt(keys.value_bytes, sizeof value);
+    memset(value, keys.letter, keys.value_bytes);
+    for (unsigned i = 0; i < keys.count; i++) {
+        snprintf(key, sizeof key, "%c%07u", keys.letter, i * keys.step);
         rig_put(db, key, value, VARVE_SYNC_OFF);
     }
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
+    rig_flush(db);
 }
 
 void rig_put(struct varve_db *db, const char *key, const char *value, enum varve_sync sync)
 {
     ck_assert_int_eq(varve_put(db, varve_slice_str(key), varve_slice_str(value), sync, NULL),
                      VARVE_OK);
+}
+
+void rig_put_expiring_at(struct varve_db *db, const char *key, const char *value,
+                         uint64_t expires_at_ms)
+{
+    const struct varve_attributes attributes = {.expires_at_ms = expires_at_ms};
+    struct varve_batch *batch = NULL;
+    ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
+    ck_assert_int_eq(
+        varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(value), &attributes),
+        VARVE_OK);
+    ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    varve_batch_free(batch);
 }
 
 enum varve_status rig_delete_range(struct varve_db *db, const char *start, const char *end,
@@ -102,7 +113,7 @@ enum varve_status rig_delete_range(struct varve_db *db, const char *start, const
     return status;
 }
 
-void rig_expect(struct varve_db *db, const char *key, const char *value)
+void rig_expect_value(struct varve_db *db, const char *key, const char *value)
 {
     struct varve_value found = {0};
     enum varve_status status = varve_get(db, varve_slice_str(key), NULL, &found);
@@ -114,6 +125,11 @@ void rig_expect(struct varve_db *db, const char *key, const char *value)
     varve_value_release(&found);
 }
 
+void rig_expect_absent(struct varve_db *db, const char *key)
+{
+    rig_expect_value(db, key, NULL);
+}
+
 struct varve_stats rig_stats(struct varve_db *db)
 {
     struct varve_stats stats = {0};
@@ -121,7 +137,16 @@ struct varve_stats rig_stats(struct varve_db *db)
     return stats;
 }
 
-void rig_use_feed(struct varve_db *db)
+uint64_t rig_table_entries(struct varve_db *db)
+{
+    const struct varve_stats stats = rig_stats(db);
+    uint64_t entries = 0;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        entries += stats.levels[l].entries;
+    return entries;
+}
+
+void rig_enable_change_feed(struct varve_db *db)
 {
     struct varve_changes *changes = NULL;
     ck_assert_int_eq(varve_changes_open(db, &(struct varve_changes_options){0}, &changes),
@@ -143,10 +168,42 @@ void rig_mark_garbage(struct varve_db *db, uint64_t salt)
     background_schedule_compaction(&db->background);
 }
 
+bool rig_path_exists(struct env *env, const char *path)
+{
+    struct env_file_info info = {0};
+    return env_info(env, path, &info) == VARVE_OK;
+}
+
+struct file_counter {
+    const char *ending;
+    unsigned count;
+};
+
+static enum varve_status file_count(void *context, const char *name)
+{
+    struct file_counter *counter = context;
+    size_t size = strlen(name), ending = strlen(counter->ending);
+    counter->count += size >= ending && strcmp(name + size - ending, counter->ending) == 0;
+    return VARVE_OK;
+}
+
+unsigned rig_count_files(struct env *env, const char *dir, const char *ending)
+{
+    struct file_counter counter = {.ending = ending};
+    ck_assert_int_eq(env_list(env, dir, file_count, &counter), VARVE_OK);
+    return counter.count;
+}
+
 void rig_run_jobs(struct varve_db *db)
 {
     while (db_step(db))
         ;
+}
+
+void rig_run_idle_work(struct varve_db *db)
+{
+    db_idle(db);
+    rig_run_jobs(db);
 }
 
 static enum varve_status get_check(struct varve_db *db, const struct varve_snapshot *snapshot,
@@ -205,13 +262,31 @@ static void expect_backwards(struct varve_db *db, const struct varve_snapshot *s
     varve_iterator_free(it);
 }
 
-void rig_expect_model(struct varve_db *db, const struct varve_snapshot *snapshot,
-                      const struct model *model, bool revisions)
+static void expect_content(struct varve_db *db, const struct varve_snapshot *snapshot,
+                           const struct model *model,
+                           bool (*is_equal)(const struct model *a, const struct model *b))
 {
     struct model found = {0};
     ck_assert_int_eq(rig_try_read(db, snapshot, &found), VARVE_OK);
-    ck_assert_msg(model_equal(&found, model, revisions), "has %zu keys instead of %zu", found.count,
+    ck_assert_msg(is_equal(&found, model),
+                  "the store differs from the model; it has %zu keys, the model %zu", found.count,
                   model->count);
     model_deinit(&found);
     expect_backwards(db, snapshot, model);
+}
+
+void rig_expect_model(struct varve_db *db, const struct model *model)
+{
+    expect_content(db, NULL, model, model_equal);
+}
+
+void rig_expect_model_ignoring_revisions(struct varve_db *db, const struct model *model)
+{
+    expect_content(db, NULL, model, model_equal_ignoring_revisions);
+}
+
+void rig_expect_snapshot(struct varve_db *db, const struct varve_snapshot *snapshot,
+                         const struct model *model)
+{
+    expect_content(db, snapshot, model, model_equal);
 }

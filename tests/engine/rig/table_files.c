@@ -39,8 +39,8 @@ struct table *table_files_write(const struct tmpdir *dir, uint64_t file_id,
     struct sstable_writer *writer = NULL;
     must_ok(sstable_writer_new(env_posix(), path, &options, &writer));
     for (size_t i = first; i < first + count; i++)
-        must_ok(stored_add(writer, buf_slice(&array->entries[i].key),
-                           buf_slice(&array->entries[i].value)));
+        must_ok(stored_entry_add_to_table(writer, buf_slice(&array->entries[i].key),
+                                          buf_slice(&array->entries[i].value)));
     struct sstable_properties properties = {0};
     struct manifest_table meta = {.run_id = 1, .file_id = file_id};
     must_ok(sstable_writer_finish(writer, &properties, &meta.file_bytes));

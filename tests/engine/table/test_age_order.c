@@ -92,9 +92,9 @@ TEST(a_refused_edit_stops_the_store)
     struct manifest_edit edit = {0};
     rig_put(db, "key", "old", VARVE_SYNC_OFF);
     rig_put(db, "other", "keeps the older table from being garbage", VARVE_SYNC_OFF);
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
     rig_put(db, "key", "new", VARVE_SYNC_OFF);
-    must_ok(varve_flush(db, true));
+    rig_flush(db);
     struct manifest_table newer =
         db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0]->meta;
     must_ok(manifest_edit_remove_table(&edit, 0, newer.file_id));
@@ -110,11 +110,11 @@ TEST(a_refused_edit_stops_the_store)
     background_request_idle_compactions(&db->background);
     rig_run_jobs(db);
     ck_assert_uint_eq(crash_env_operations(crash), operations);
-    rig_expect(db, "key", "new");
+    rig_expect_value(db, "key", "new");
 
     db_abandon(db);
     db = rig_open(crash_env_env(crash), NULL);
-    rig_expect(db, "key", "new");
+    rig_expect_value(db, "key", "new");
     must_ok(varve_close(db));
     manifest_edit_deinit(&edit);
     crash_env_free(crash);

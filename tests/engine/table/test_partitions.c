@@ -9,10 +9,10 @@
 #include "engine/table/cache.h"
 #include "fault_env.h"
 #include "must.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 
-#define MIB(n) ((size_t)(n) << 20)
 #define KEYS 30000u
 #define KEY_BYTES 250u
 #define VALUE_BYTES 780u /* each entry fills a block */
@@ -64,7 +64,7 @@ static void store_make(void)
         must_ok(varve_put(db, key_of(2 * i, key), varve_slice_of(value, sizeof value),
                           VARVE_SYNC_OFF, NULL));
         if (i % 750 == 749)
-            must_ok(varve_flush(db, true));
+            rig_flush(db);
     }
     must_ok(varve_close(db));
 }
@@ -72,7 +72,7 @@ static void store_make(void)
 static void store_free(void)
 {
     /* If a failed test left its store open, freeing would abort and hide the test's message. */
-    if (fault_env_handles(fault) != 0)
+    if (fault_env_open_handles(fault) != 0)
         return;
     fault_env_free(fault);
     crash_env_free(crash);
@@ -177,7 +177,7 @@ TEST_LOOP(non_blocking_gets, 1, 4)
     open_by_a_scan();
     const uint64_t reads = fault_env_calls(fault, FAULT_READ);
     fault_env_set_rule(fault, &(struct fault_rule){.operations = FAULT_READ_CACHED,
-                                                   .at = (uint64_t)_i,
+                                                   .nth_call = (uint64_t)_i,
                                                    .status = VARVE_WOULD_BLOCK});
     ck_assert_int_eq(get(0, false), VARVE_WOULD_BLOCK);
     ck_assert_int_eq(get(0, false), VARVE_OK);
@@ -194,10 +194,10 @@ TEST_LOOP(damaged_reads, 1, 4)
 {
     open_by_a_scan();
     fault_env_set_rule(fault, &(struct fault_rule){.operations = FAULT_READ,
-                                                   .at = (uint64_t)_i,
+                                                   .nth_call = (uint64_t)_i,
                                                    .read = FAULT_READ_DAMAGED});
     ck_assert_int_eq(get(0, true), _i == 1 ? VARVE_OK : VARVE_CORRUPT);
-    ck_assert_uint_eq(fault_env_chosen(fault), 1);
+    ck_assert_uint_eq(fault_env_selected_calls(fault), 1);
     ck_assert_int_eq(table_cache_suspected(db->tables, true) != 0, _i != 1);
     fault_env_set_rule(fault, NULL);
     must_ok(varve_close(db));

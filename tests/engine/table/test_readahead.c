@@ -3,11 +3,9 @@
 #include "crash_env.h"
 #include "fault_env.h"
 #include "must.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
-
-#define KIB(n) ((uint64_t)(n) << 10)
-#define MIB(n) ((uint64_t)(n) << 20)
 
 struct fixture {
     struct crash_env *crash;
@@ -49,7 +47,7 @@ static void flush_keys(struct fixture *f, unsigned count, unsigned step, size_t 
     const struct varve_slice value = varve_slice_of(zeros, value_bytes);
     for (unsigned i = 0; i < count; i++)
         must_ok(varve_put(f->db, rig_key_slice(i * step), value, VARVE_SYNC_OFF, NULL));
-    must_ok(varve_flush(f->db, true));
+    rig_flush(f->db);
 }
 
 /* Reads the first `count` keys and their values, and returns what that has prefetched. The block
@@ -59,13 +57,13 @@ static struct prefetched scan(struct fixture *f, unsigned count)
     const struct varve_iterator_options options = {.fill_cache = false};
     struct prefetched before = {0}, after = {0};
     struct varve_iterator *it = NULL;
-    fault_env_advices(f->fault, &before.requests, &before.bytes);
+    fault_env_prefetches(f->fault, &before.requests, &before.bytes);
     must_ok(varve_iterator_new(f->db, &options, &it));
     must_ok(varve_iterator_seek_first(it));
     for (unsigned i = 1; i < count; i++)
         must_ok(varve_iterator_next(it));
     varve_iterator_free(it);
-    fault_env_advices(f->fault, &after.requests, &after.bytes);
+    fault_env_prefetches(f->fault, &after.requests, &after.bytes);
     return (struct prefetched){after.requests - before.requests, after.bytes - before.bytes};
 }
 
@@ -108,7 +106,7 @@ TEST(long_scan_enters_the_next_table_with_large_requests)
     struct fixture f;
     store_open(&f, /* table_bytes */ MIB(1));
     flush_keys(&f, keys, /* step */ 1, /* value_bytes */ 1000);
-    must_ok(varve_compact(f.db, true));
+    rig_compact_fully(f.db);
     ck_assert_uint_eq(rig_stats(f.db).tables, 8);
 
     const struct prefetched prefetched = scan(&f, keys);

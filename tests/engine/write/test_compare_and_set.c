@@ -219,7 +219,7 @@ struct keeper {
 static void *keeper_run(void *context)
 {
     struct keeper *keeper = context;
-    struct prng prng = prng_make(budget_number("VARVE_SEED", 7));
+    struct prng prng = prng_make(number_from_environment("VARVE_SEED", 7));
     for (unsigned i = 0; !atomic_load(&keeper->stop); i++) {
         char path[32];
         struct varve_slice from = rig_letter_key((unsigned)prng_below(&prng, COUNTERS));
@@ -310,7 +310,7 @@ TEST_LOOP(counters_equal_acknowledged_increments, 0, COUNT_OF(forms))
     const struct form *form = &forms[_i];
     const struct fault_rule rule = {.operations = FAULT_READ,
                                     .pattern = "*.sst",
-                                    .at = 1,
+                                    .nth_call = 1,
                                     .every = form->failing_every,
                                     .status = form->failure,
                                     .read = FAULT_READ_DAMAGED};

@@ -20,12 +20,12 @@ static void reports_count(void *context, enum varve_log_level level, const char 
 /* Leaves work of one kind undone, by taking away the job that a memtable rotation schedules. */
 static void set_up(struct fixture *f, bool level0, unsigned *reports)
 {
-    fixture_prepare(f, 1);
+    fixture_prepare(f);
     fixture_add_clock(f);
     f->options.level0_stop = f->options.level0_trigger + 1;
     f->options.log = reports_count;
     f->options.log_context = reports;
-    reopen(f);
+    fixture_open(f);
     rig_run_jobs(f->db);
 
     /* A job that seems to be queued already is not submitted. */
@@ -54,11 +54,10 @@ TEST_LOOP(work_without_a_job_is_reported_once_and_done, 0, 2)
     ck_assert_uint_eq(reports, 1);
 
     clock_us += 1000000;
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    rig_run_idle_work(f.db);
     ck_assert_uint_eq(rig_stats(f.db).memtables, 1);
     ck_assert_uint_lt(rig_stats(f.db).levels[0].runs, f.options.level0_trigger);
-    fixture_finish(&f);
+    fixture_close_and_deinit(&f);
 }
 
 TEST_LOOP(in_tests_it_aborts, 0, 2)

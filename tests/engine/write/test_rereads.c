@@ -195,7 +195,7 @@ static void slot_check_refused(struct world *world, const struct slot *slot,
         world->conflicts++;
         return;
     }
-    EXPECT(world, fault_env_chosen(world->fault) > 0, "a write returns %s without a fault",
+    EXPECT(world, fault_env_selected_calls(world->fault) > 0, "a write returns %s without a fault",
            varve_status_name(status));
     EXPECT(world,
            status == VARVE_IO || status == VARVE_CORRUPT || status == VARVE_READ_ONLY ||
@@ -237,8 +237,8 @@ static void keys_check(struct world *world)
         uint64_t number = 0;
         enum varve_status status = varve_get(world->db, rig_letter_key(key), NULL, &value);
         if (status != VARVE_OK && status != VARVE_NOT_FOUND) {
-            EXPECT(world, fault_env_chosen(world->fault) > 0, "a read returns %s without a fault",
-                   varve_status_name(status));
+            EXPECT(world, fault_env_selected_calls(world->fault) > 0,
+                   "a read returns %s without a fault", varve_status_name(status));
             continue;
         }
         if (status == VARVE_OK)
@@ -274,11 +274,11 @@ static uint64_t script;
 static uint64_t run_once(const struct fault_rule *rule, const char *name, struct world *ret_sum)
 {
     struct world *world = must_calloc(1, sizeof *world);
-    snprintf(world->name, sizeof world->name, "%s at %" PRIu64 "%s", name, rule->at,
-             rule->for_good    ? " permanently"
-             : rule->every > 0 ? " and repeatedly"
-                               : "");
-    world->prng = prng_make(budget_number("VARVE_SEED", 1) + script);
+    snprintf(world->name, sizeof world->name, "%s at %" PRIu64 "%s", name, rule->nth_call,
+             rule->is_permanent ? " permanently"
+             : rule->every > 0  ? " and repeatedly"
+                                : "");
+    world->prng = prng_make(number_from_environment("VARVE_SEED", 1) + script);
     world->crash = crash_env_new(1);
     world->fault = fault_env_new(crash_env_env(world->crash));
     for (size_t i = 0; i < 2; i++)
@@ -289,7 +289,7 @@ static uint64_t run_once(const struct fault_rule *rule, const char *name, struct
     fault_env_set_rule(world->fault, rule);
     for (unsigned i = 0; i < ROUNDS; i++)
         round_run(world);
-    uint64_t reads = fault_env_matched(world->fault);
+    uint64_t reads = fault_env_matched_calls(world->fault);
     fault_env_set_rule(world->fault, NULL);
     keys_check(world);
     (void)varve_close(world->db); /* fails if the store is read-only */
@@ -321,7 +321,7 @@ TEST_LOOP(every_table_read_fails_once, 0, COUNT_OF(ways))
 {
     struct fault_rule rule = {.operations = FAULT_READ,
                               .pattern = "*.sst",
-                              .at = UINT64_MAX,
+                              .nth_call = UINT64_MAX,
                               .status = ways[_i].status,
                               .read = ways[_i].read};
     struct world sum = {0};
@@ -336,8 +336,8 @@ TEST_LOOP(every_table_read_fails_once, 0, COUNT_OF(ways))
     ck_assert_uint_eq(sum.failed, 0);
     for (uint64_t k = 1 + budget_offset(stride); k <= calls; k += stride) {
         for (unsigned form = 0; form < 3; form++) {
-            rule.at = k;
-            rule.for_good = form == 1;
+            rule.nth_call = k;
+            rule.is_permanent = form == 1;
             rule.every = form == 2 ? 3 : 0;
             run_once(&rule, ways[_i].name, &sum);
             runs++;

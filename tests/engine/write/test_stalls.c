@@ -98,7 +98,7 @@ static void world_write(struct world *world, bool must_succeed)
 static void step_do(struct world *world, enum step step)
 {
     static const struct fault_rule full = {
-        .operations = FAULT_WRITE, .pattern = "*.sst", .at = 1, .status = VARVE_NO_SPACE};
+        .operations = FAULT_WRITE, .pattern = "*.sst", .nth_call = 1, .status = VARVE_NO_SPACE};
     struct varve_db *db = world->db;
     struct varve_slice none = varve_slice_of(NULL, 0);
     enum varve_status status = VARVE_OK;
@@ -148,7 +148,7 @@ static void world_open(struct world *world)
     rig_run_jobs(world->db);
     for (size_t run = 0; run + 1 < options.level0_stop; run++) {
         world_write(world, true);
-        ck_assert_int_eq(varve_flush(world->db, true), VARVE_OK);
+        rig_flush(world->db);
     }
 }
 
@@ -249,8 +249,11 @@ static void hold_read(void *context)
     mutex_unlock(&hold->lock);
 }
 
-static const struct fault_rule hold_rule = {
-    .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .for_good = true, .hook = hold_read};
+static const struct fault_rule hold_rule = {.operations = FAULT_READ,
+                                            .pattern = "*.sst",
+                                            .nth_call = 1,
+                                            .is_permanent = true,
+                                            .hook = hold_read};
 
 static void hold_init(struct hold *hold, struct fault_env *fault)
 {
@@ -328,7 +331,7 @@ TEST(stalled_writer_blocks_nothing_else)
     hold_init(&hold, fault);
     must(pthread_create(&writer.thread, NULL, writer_run, &writer) == 0);
     wait_for_stall(writer.db, &hold);
-    ck_assert_int_eq(varve_flush(writer.db, true), VARVE_OK);
+    rig_flush(writer.db);
     ck_assert_int_eq(varve_checkpoint(writer.db, "/copy", NULL), VARVE_OK);
     varve_interrupt(writer.db);
     must(pthread_join(writer.thread, NULL) == 0);

@@ -67,7 +67,7 @@ static bool read_counter(struct client *client, unsigned counter, struct reading
     char target[128] = "";
     struct http_response response = {0};
     snprintf(target, sizeof target, "/kv/%s/%u?raw", client->run->prefix, counter);
-    if (!http_client_ask(&client->http, "GET", target, &response))
+    if (!http_client_request(&client->http, "GET", target, &response))
         return fail(client, "a GET was not answered", &response);
     *ret_reading = (struct reading){.counter = counter};
     if (response.status == 404)

@@ -182,7 +182,7 @@ static int verify_pages(struct load *load, const uint64_t *numbers, uint8_t *val
         text_append(&target, "", 1);
         free(cursor);
         cursor = NULL;
-        if (!http_client_ask(&load->client, "GET", target.data, &response))
+        if (!http_client_request(&load->client, "GET", target.data, &response))
             result = complain("the connection ended in", target.data, NULL);
         else if (response.status != 200)
             result = complain("a page failed:", target.data, &response);
@@ -210,7 +210,7 @@ static int verify_one(struct load *load, uint64_t number, bool present, uint8_t 
     char target[KEY_BYTES + 16];
     make_key(number, key);
     snprintf(target, sizeof target, "/kv/%s?raw", key);
-    if (!http_client_ask(&load->client, "GET", target, &response))
+    if (!http_client_request(&load->client, "GET", target, &response))
         return complain("the connection ended in a GET of", key, NULL);
     if (!present)
         return response.status == 404 ? 0 : complain("an absent key is found:", key, &response);

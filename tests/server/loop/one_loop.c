@@ -159,7 +159,7 @@ void service_stop(void)
 void ask_for_other(void *context)
 {
     struct http_response response = {0};
-    if (http_client_ask(&other, "GET", "/kv/hot?raw", &response) && response.status == 200)
+    if (http_client_request(&other, "GET", "/kv/hot?raw", &response) && response.status == 200)
         others_answered++;
 }
 

@@ -14,7 +14,7 @@
 static void begin_blocked_put(const char *target)
 {
     static const struct fault_rule stuck = {
-        .operations = FAULT_SYNC, .pattern = "*.wal", .at = 1, .hook = wait_for_disk};
+        .operations = FAULT_SYNC, .pattern = "*.wal", .nth_call = 1, .hook = wait_for_disk};
     atomic_store(&disk_was_accessed, false);
     atomic_store(&disk_is_blocked, true);
     fault_env_set_rule(disk, &stuck);

@@ -120,8 +120,10 @@ static void expect_no_resources(void)
 
 static void fill_store(void)
 {
-    static const struct fault_rule cold = {
-        .operations = FAULT_READ_CACHED, .at = 1, .for_good = true, .status = VARVE_WOULD_BLOCK};
+    static const struct fault_rule cold = {.operations = FAULT_READ_CACHED,
+                                           .nth_call = 1,
+                                           .is_permanent = true,
+                                           .status = VARVE_WOULD_BLOCK};
     char value[LONG_VALUE_BYTES + 1];
     memset(value, 'v', LONG_VALUE_BYTES);
     value[LONG_VALUE_BYTES] = '\0';

@@ -68,10 +68,12 @@ void *__wrap_realloc(void *memory, size_t size)
  * `other` has sent a request and received the response. */
 static void disk_is_slow(void)
 {
-    static const struct fault_rule cold = {
-        .operations = FAULT_READ_CACHED, .at = 1, .for_good = true, .status = VARVE_WOULD_BLOCK};
+    static const struct fault_rule cold = {.operations = FAULT_READ_CACHED,
+                                           .nth_call = 1,
+                                           .is_permanent = true,
+                                           .status = VARVE_WOULD_BLOCK};
     static const struct fault_rule slow = {
-        .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .hook = ask_for_other};
+        .operations = FAULT_READ, .pattern = "*.sst", .nth_call = 1, .hook = ask_for_other};
     fault_env_set_rule(cache, &cold);
     fault_env_set_rule(disk, &slow);
 }
@@ -147,8 +149,10 @@ static void allow_only(bool is_two)
 
 TEST(queued_batch_ends_when_its_token_is_revoked)
 {
-    static const struct fault_rule cold = {
-        .operations = FAULT_READ_CACHED, .at = 1, .for_good = true, .status = VARVE_WOULD_BLOCK};
+    static const struct fault_rule cold = {.operations = FAULT_READ_CACHED,
+                                           .nth_call = 1,
+                                           .is_permanent = true,
+                                           .status = VARVE_WOULD_BLOCK};
     struct http_response response = {0};
     fault_env_set_rule(cache, &cold);
     allow_only(false);
@@ -436,8 +440,8 @@ TEST(shutdown_does_not_wait_for_a_compaction)
 {
     static const struct fault_rule stuck = {.operations = FAULT_WRITE,
                                             .pattern = "*.sst",
-                                            .at = 1,
-                                            .for_good = true,
+                                            .nth_call = 1,
+                                            .is_permanent = true,
                                             .hook = wait_for_disk};
     struct varve_db *db = service_db(&service);
     pthread_t worker;
@@ -502,7 +506,7 @@ static void leave_when_suspended(void *context)
 static void expect_batch_to_stop(void (*leave)(void *context))
 {
     const struct fault_rule leaves = {
-        .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .hook = leave};
+        .operations = FAULT_READ, .pattern = "*.sst", .nth_call = 1, .hook = leave};
     disk_is_slow();
     fault_env_set_rule(disk, &leaves);
     send_request("POST", "/kv/batch", JSON_FIELD,

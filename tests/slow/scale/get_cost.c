@@ -12,8 +12,8 @@
 #include "fault_env.h"
 #include "must.h"
 #include "prng.h"
+#include "sizes.h"
 
-#define MIB(n) ((size_t)(n) << 20)
 #define DEFAULT_BYTES MIB(256 + 64) /* default cache for blocks, indexes and filters */
 #define KEY_BYTES 16u
 #define STRIDE UINT64_C(2654435761) /* a prime, so its multiples visit each key once */

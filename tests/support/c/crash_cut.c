@@ -20,7 +20,7 @@ struct inode_pair {
 struct copier {
     const struct crash_fs *fs;
     struct prng *prng;
-    enum crash_cut mode;
+    enum crash_loss mode;
     bool *kept; /* for each pending directory change, whether it survives */
     struct inode_pair *pairs;
     size_t pair_count, pair_capacity;
@@ -66,8 +66,9 @@ static void choose_names(struct copier *copier)
     unsigned percent = percents[prng_below(copier->prng, 3)];
     copier->kept = must_calloc(fs->pending_count + 1, sizeof copier->kept[0]);
     for (size_t i = 0; i < fs->pending_count; i++) {
-        bool keep = copier->mode == CRASH_CUT_ALL ||
-                    (copier->mode == CRASH_CUT_RANDOM && prng_chance(copier->prng, percent));
+        bool keep =
+            copier->mode == CRASH_KEEP_UNSYNCED ||
+            (copier->mode == CRASH_LOSE_SOME_UNSYNCED && prng_chance(copier->prng, percent));
         for (size_t k = 0; keep && k < i; k++)
             keep = copier->kept[k] || !crash_name_op_touches(&fs->pending[k], &fs->pending[i]);
         copier->kept[i] = keep;
@@ -124,9 +125,9 @@ static void choose_data(struct copier *copier, const struct crash_inode *inode,
     size_t count = inode->pending_count;
     choice->sector_count = sectors_touched(inode);
     choice->sectors = must_calloc(choice->sector_count + 1, sizeof choice->sectors[0]);
-    if (copier->mode == CRASH_CUT_NONE)
+    if (copier->mode == CRASH_LOSE_UNSYNCED)
         return;
-    if (copier->mode == CRASH_CUT_ALL) {
+    if (copier->mode == CRASH_KEEP_UNSYNCED) {
         choose_prefix(inode, count, choice);
         return;
     }
@@ -236,7 +237,7 @@ static struct crash_inode *cut_inode(struct copier *copier, const struct crash_i
     return copy;
 }
 
-void crash_fs_cut(const struct crash_fs *fs, struct prng *prng, enum crash_cut mode,
+void crash_fs_cut(const struct crash_fs *fs, struct prng *prng, enum crash_loss mode,
                   struct crash_fs *ret)
 {
     struct copier copier = {.fs = fs, .prng = prng, .mode = mode};

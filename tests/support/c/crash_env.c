@@ -531,7 +531,7 @@ uint64_t crash_env_operations(struct crash_env *crash)
     return operations;
 }
 
-void crash_env_set_cut_after(struct crash_env *crash, uint64_t k)
+void crash_env_cut_power_after(struct crash_env *crash, uint64_t k)
 {
     mutex_lock(&crash->mu.lock);
     crash->mu.cut_after = k;
@@ -539,7 +539,7 @@ void crash_env_set_cut_after(struct crash_env *crash, uint64_t k)
     mutex_unlock(&crash->mu.lock);
 }
 
-bool crash_env_is_cut(struct crash_env *crash)
+bool crash_env_has_lost_power(struct crash_env *crash)
 {
     mutex_lock(&crash->mu.lock);
     bool is_cut = crash->mu.is_cut;
@@ -547,7 +547,8 @@ bool crash_env_is_cut(struct crash_env *crash)
     return is_cut;
 }
 
-struct crash_env *crash_env_cut(struct crash_env *crash, uint64_t seed, enum crash_cut mode)
+struct crash_env *crash_env_copy_after_power_cut(struct crash_env *crash, uint64_t seed,
+                                                 enum crash_loss mode)
 {
     struct prng prng = prng_make(seed);
     mutex_lock(&crash->mu.lock);
@@ -616,7 +617,7 @@ bool crash_env_flip_byte(struct crash_env *crash, const char *path, uint64_t off
     return there;
 }
 
-bool crash_env_cut_file(struct crash_env *crash, const char *path, uint64_t bytes)
+bool crash_env_truncate_file(struct crash_env *crash, const char *path, uint64_t bytes)
 {
     mutex_lock(&crash->mu.lock);
     struct crash_inode *inode = crash_fs_find(&crash->mu.fs, path);
@@ -644,7 +645,7 @@ void crash_env_dump(struct crash_env *crash, const char *directory)
     mutex_unlock(&crash->mu.lock);
 }
 
-size_t crash_env_handles(struct crash_env *crash)
+size_t crash_env_open_handles(struct crash_env *crash)
 {
     mutex_lock(&crash->mu.lock);
     size_t handles = crash->mu.handles;

@@ -30,10 +30,11 @@
 
 struct crash_env;
 
-enum crash_cut {
-    CRASH_CUT_NONE,   /* only synced data survives */
-    CRASH_CUT_ALL,    /* everything survives, as when only the process dies */
-    CRASH_CUT_RANDOM, /* a random part of the unsynced data survives, chosen by the seed */
+/* What a power cut does to the data that was not synced. */
+enum crash_loss {
+    CRASH_LOSE_UNSYNCED,      /* only synced data survives */
+    CRASH_KEEP_UNSYNCED,      /* everything survives, as when only the process dies */
+    CRASH_LOSE_SOME_UNSYNCED, /* a random part of the unsynced data survives, chosen by the seed */
 };
 
 /* Creates an environment with an empty root directory "/". Relative paths start there too. `seed`
@@ -55,14 +56,16 @@ uint64_t crash_env_operations(struct crash_env *crash);
  * calls fail with VARVE_IO and change nothing, except that close still frees the handle. Unlock,
  * the clocks and the random source keep working. To restore the power, call this function again
  * with a greater k or CRASH_NEVER. */
-void crash_env_set_cut_after(struct crash_env *crash, uint64_t k);
-bool crash_env_is_cut(struct crash_env *crash);
+void crash_env_cut_power_after(struct crash_env *crash, uint64_t k);
+/* Whether the scheduled power cut has happened. */
+bool crash_env_has_lost_power(struct crash_env *crash);
 
 /* Returns the file system that a power cut at this point would leave. This image is fully durable
  * and has no open files, locks or counted operations. It keeps the wall clock; its uptime is 0.
  * `crash` stays unchanged, so one state can give many images; equal seeds give equal images. The
  * caller frees the image with crash_env_free. */
-struct crash_env *crash_env_cut(struct crash_env *crash, uint64_t seed, enum crash_cut mode);
+struct crash_env *crash_env_copy_after_power_cut(struct crash_env *crash, uint64_t seed,
+                                                 enum crash_loss mode);
 
 /* Returns a copy that includes the unsynced changes. Open files, locks, the capacity limit and the
  * power cut (scheduled or past) are not copied. */
@@ -71,6 +74,7 @@ struct crash_env *crash_env_clone(struct crash_env *crash);
 /* Limits the disk to `bytes`. Writes that would exceed the limit fail with VARVE_NO_SPACE and
  * change nothing. Directory entries need no space. 0: no limit (the default, also for images). */
 void crash_env_set_capacity(struct crash_env *crash, uint64_t bytes);
+/* The space that is left below that limit. */
 uint64_t crash_env_free_bytes(struct crash_env *crash);
 /* The size of all successful writes so far. */
 uint64_t crash_env_written_bytes(struct crash_env *crash);
@@ -86,7 +90,7 @@ void crash_env_pass_ms(struct crash_env *crash, uint64_t ms);
 bool crash_env_flip_byte(struct crash_env *crash, const char *path, uint64_t offset, uint8_t mask);
 /* Truncates a file to `bytes` and makes the remaining content durable. False if there is no such
  * file or it is shorter than `bytes`. */
-bool crash_env_cut_file(struct crash_env *crash, const char *path, uint64_t bytes);
+bool crash_env_truncate_file(struct crash_env *crash, const char *path, uint64_t bytes);
 
 /* Calls `each` for every current file (not for directories) with its full path, in alphabetical
  * order within a directory. `each` must not use the environment. */
@@ -97,6 +101,6 @@ void crash_env_each_file(struct crash_env *crash, crash_env_file_fn each, void *
 void crash_env_dump(struct crash_env *crash, const char *directory);
 
 /* The number of open files and locks: 0 unless something leaks. */
-size_t crash_env_handles(struct crash_env *crash);
+size_t crash_env_open_handles(struct crash_env *crash);
 
 #endif

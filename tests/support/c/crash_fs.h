@@ -127,7 +127,7 @@ bool crash_name_op_touches(const struct crash_name_op *op, const struct crash_na
 
 /* crash_fs_cut creates the state after a power cut, crash_fs_clone an exact copy. Both are in
  * crash_cut.c. `ret` need not be initialized. */
-void crash_fs_cut(const struct crash_fs *fs, struct prng *prng, enum crash_cut mode,
+void crash_fs_cut(const struct crash_fs *fs, struct prng *prng, enum crash_loss mode,
                   struct crash_fs *ret);
 void crash_fs_clone(const struct crash_fs *fs, struct crash_fs *ret);
 

@@ -8,6 +8,10 @@
 
 #include "os/env.h"
 
+#define SECOND_US ((uint64_t)1000000)
+#define MINUTE_US (60 * SECOND_US)
+
+/* The time that the clock shows. A test advances the clock by adding to it. */
 extern uint64_t clock_us;
 
 /* Makes clock_us the monotonic clock of `env`; each reading first advances it by `step_us`. Returns

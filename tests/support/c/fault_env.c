@@ -65,8 +65,9 @@ static bool rule_chooses(struct fault_env *fault, enum fault_operation operation
     if ((rule->operations & operation) != 0 &&
         (path_matches(rule->pattern, path) || path_matches(rule->pattern, other_path))) {
         uint64_t call = ++fault->mu.matched;
-        bool again = rule->for_good || (rule->every > 0 && (call - rule->at) % rule->every == 0);
-        chosen = call == rule->at || (call > rule->at && again);
+        bool again =
+            rule->is_permanent || (rule->every > 0 && (call - rule->nth_call) % rule->every == 0);
+        chosen = call == rule->nth_call || (call > rule->nth_call && again);
     }
     fault->mu.chosen += chosen;
     *ret_rule = *rule;
@@ -422,7 +423,7 @@ void fault_env_set_rule(struct fault_env *fault, const struct fault_rule *rule)
     mutex_unlock(&fault->mu.lock);
 }
 
-uint64_t fault_env_matched(struct fault_env *fault)
+uint64_t fault_env_matched_calls(struct fault_env *fault)
 {
     mutex_lock(&fault->mu.lock);
     uint64_t matched = fault->mu.matched;
@@ -430,7 +431,7 @@ uint64_t fault_env_matched(struct fault_env *fault)
     return matched;
 }
 
-uint64_t fault_env_chosen(struct fault_env *fault)
+uint64_t fault_env_selected_calls(struct fault_env *fault)
 {
     mutex_lock(&fault->mu.lock);
     uint64_t chosen = fault->mu.chosen;
@@ -457,7 +458,7 @@ void fault_env_set_wall_offset_ms(struct fault_env *fault, int64_t offset_ms)
     mutex_unlock(&fault->mu.lock);
 }
 
-void fault_env_advices(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes)
+void fault_env_prefetches(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes)
 {
     mutex_lock(&fault->mu.lock);
     *ret_count = fault->mu.advices;
@@ -473,7 +474,7 @@ uint64_t fault_env_read_bytes(struct fault_env *fault)
     return bytes;
 }
 
-uint64_t fault_env_announced_bytes(struct fault_env *fault)
+uint64_t fault_env_writeback_bytes(struct fault_env *fault)
 {
     mutex_lock(&fault->mu.lock);
     uint64_t bytes = fault->mu.announced_bytes;
@@ -481,7 +482,7 @@ uint64_t fault_env_announced_bytes(struct fault_env *fault)
     return bytes;
 }
 
-size_t fault_env_handles(struct fault_env *fault)
+size_t fault_env_open_handles(struct fault_env *fault)
 {
     mutex_lock(&fault->mu.lock);
     size_t handles = fault->mu.handles;

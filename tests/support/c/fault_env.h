@@ -48,12 +48,12 @@ struct fault_rule {
     /* A shell pattern for the last component of the path, such as "*.wal"; NULL: any. For rename
      * and link either path may match. Must stay valid while the rule is set. */
     const char *pattern;
-    uint64_t at;                 /* the first matching call to select, counted from 1 */
-    bool for_good;               /* all later matching calls are selected too */
-    uint64_t every;              /* if not 0 and not for_good: select every n-th later call too */
-    enum varve_status status;    /* what a selected call returns; VARVE_OK lets it proceed */
-    bool short_write;            /* a failing write still writes the first half of its data */
-    enum fault_read read;        /* whether a selected read is short or has a changed byte */
+    uint64_t nth_call;        /* the first matching call to select, counted from 1 */
+    bool is_permanent;        /* all later matching calls are selected too */
+    uint64_t every;           /* if not 0 and not is_permanent: select every n-th later call too */
+    enum varve_status status; /* what a selected call returns; VARVE_OK lets it proceed */
+    bool short_write;         /* a failing write still writes the first half of its data */
+    enum fault_read read;     /* whether a selected read is short or has a changed byte */
     uint64_t offset, end_offset; /* if end_offset > 0, reads outside this range do not fail */
     /* Called before each selected call, without a lock; may be NULL. */
     void (*hook)(void *context);
@@ -75,8 +75,8 @@ void fault_env_set_rule(struct fault_env *fault, const struct fault_rule *rule);
 
 /* The number of calls that matched the rule's operations and pattern, and how many of them the rule
  * selected. */
-uint64_t fault_env_matched(struct fault_env *fault);
-uint64_t fault_env_chosen(struct fault_env *fault);
+uint64_t fault_env_matched_calls(struct fault_env *fault);
+uint64_t fault_env_selected_calls(struct fault_env *fault);
 
 /* The number of calls so far whose kind is in the mask `operations`, failed ones included.
  * FAULT_READ_CACHED is ignored. */
@@ -89,15 +89,15 @@ void fault_env_set_wall_offset_ms(struct fault_env *fault, int64_t offset_ms);
 void fault_env_set_disk_bytes(struct fault_env *fault, uint64_t bytes);
 
 /* The number of prefetch requests, and their total size. */
-void fault_env_advices(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes);
+void fault_env_prefetches(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes);
 
 /* The number of bytes that calls of kind FAULT_READ asked for. */
 uint64_t fault_env_read_bytes(struct fault_env *fault);
 
 /* The number of bytes for which early writeback was requested. */
-uint64_t fault_env_announced_bytes(struct fault_env *fault);
+uint64_t fault_env_writeback_bytes(struct fault_env *fault);
 
 /* The number of open files and locks: 0 unless something leaks. */
-size_t fault_env_handles(struct fault_env *fault);
+size_t fault_env_open_handles(struct fault_env *fault);
 
 #endif

@@ -1,5 +1,5 @@
 /*
- * client.c: sockets and a minimal HTTP/1.1 parser, fast enough to load the daemon.
+ * Sockets and a minimal HTTP/1.1 parser, fast enough to load the daemon.
  *
  * Responses are parsed from one growing buffer. Pipelined responses stay there until the next call.
  */
@@ -282,8 +282,8 @@ bool http_client_receive(struct http_client *client, struct http_response *ret_r
     }
 }
 
-bool http_client_ask(struct http_client *client, const char *method, const char *target,
-                     struct http_response *ret_response)
+bool http_client_request(struct http_client *client, const char *method, const char *target,
+                         struct http_response *ret_response)
 {
     struct text request = {0};
     text_append_request(&request, method, target, NULL, NULL, 0);

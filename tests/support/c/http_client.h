@@ -1,5 +1,5 @@
 /*
- * client.h: a small blocking HTTP/1.1 client for test programs.
+ * tests/support/c/http_client.h: a small blocking HTTP/1.1 client for test programs.
  *
  * The caller composes the bytes of a request, which are sent unchanged. Responses must have a
  * Content-Length. Only one thread may use a client. Aborts the program when out of memory.
@@ -68,13 +68,14 @@ bool http_client_send(struct http_client *client, const void *data, size_t bytes
 bool http_client_receive(struct http_client *client, struct http_response *ret_response);
 
 /* Sends one request without a body and waits for its response. */
-bool http_client_ask(struct http_client *client, const char *method, const char *target,
-                     struct http_response *ret_response);
+bool http_client_request(struct http_client *client, const char *method, const char *target,
+                         struct http_response *ret_response);
 
 /* splitmix64: a bijection on 64-bit numbers. With a counter as argument it is a random number
  * generator. */
 uint64_t http_mix64(uint64_t number);
 
+/* The monotonic clock. */
 uint64_t http_now_us(void);
 
 #endif

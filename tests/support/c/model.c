@@ -134,7 +134,7 @@ void model_clone(const struct model *model, struct model *ret)
     }
 }
 
-bool model_equal(const struct model *a, const struct model *b, bool revisions)
+static bool entries_equal(const struct model *a, const struct model *b, bool revisions)
 {
     if (a->count != b->count)
         return false;
@@ -147,6 +147,16 @@ bool model_equal(const struct model *a, const struct model *b, bool revisions)
             return false;
     }
     return true;
+}
+
+bool model_equal(const struct model *a, const struct model *b)
+{
+    return entries_equal(a, b, /* revisions */ true);
+}
+
+bool model_equal_ignoring_revisions(const struct model *a, const struct model *b)
+{
+    return entries_equal(a, b, /* revisions */ false);
 }
 
 bool model_attributes_equal(const struct model *a, const struct model *b)

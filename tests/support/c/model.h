@@ -24,18 +24,20 @@ struct model {
     size_t count, capacity;
 };
 
+/* Frees all entries. */
 void model_deinit(struct model *model);
 
 /* Adds or replaces an entry. Copies key and value. */
 void model_put(struct model *model, struct varve_slice key, struct varve_slice value,
                uint64_t revision);
-/* Like model_put, with attributes. model_expire removes the entries that have expired. */
+/* Like model_put, with attributes. */
 void model_put_with(struct model *model, struct varve_slice key, struct varve_slice value,
                     uint64_t revision, struct varve_attributes attributes);
+/* Removes the entries that have expired at this time. */
 void model_expire(struct model *model, uint64_t now_ms);
 /* Deletes the keys from `start` to before `end`. An empty bound is open. */
 void model_delete_range(struct model *model, struct varve_slice start, struct varve_slice end);
-/* False if the key was missing. */
+/* Deletes the key. Returns false if it was missing. */
 bool model_delete(struct model *model, struct varve_slice key);
 
 /* NULL if the key is missing. Valid until that key changes. */
@@ -47,9 +49,11 @@ size_t model_seek(const struct model *model, struct varve_slice key);
 /* Copies the model into `ret`, which must be empty. */
 void model_clone(const struct model *model, struct model *ret);
 
-/* True if keys and values are equal. Also compares revisions if `revisions` is set. */
-bool model_equal(const struct model *a, const struct model *b, bool revisions);
-/* For models that are equal. */
+/* True if both have the same keys, values and revisions. */
+bool model_equal(const struct model *a, const struct model *b);
+/* True if both have the same keys and values. */
+bool model_equal_ignoring_revisions(const struct model *a, const struct model *b);
+/* True if each key has the same attributes in both. The models must have the same keys. */
 bool model_attributes_equal(const struct model *a, const struct model *b);
 
 #endif

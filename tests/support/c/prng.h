@@ -39,11 +39,13 @@ static inline uint64_t prng_between(struct prng *prng, uint64_t low, uint64_t hi
     return low + prng_below(prng, high - low + 1);
 }
 
+/* True in `percent` of 100 calls, on average. */
 static inline bool prng_chance(struct prng *prng, unsigned percent)
 {
     return prng_below(prng, 100) < percent;
 }
 
+/* Fills `data` with random bytes. */
 static inline void prng_bytes(struct prng *prng, void *data, size_t size)
 {
     for (size_t i = 0; i < size; i++)

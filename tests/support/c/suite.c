@@ -22,7 +22,7 @@ bool suite_require(bool is_there, const char *what)
 {
     if (is_there)
         return true;
-    ck_assert_msg(budget_number("VARVE_REQUIRE_ALL", 0) == 0, "this test needs %s", what);
+    ck_assert_msg(number_from_environment("VARVE_REQUIRE_ALL", 0) == 0, "this test needs %s", what);
 
     /* Check cannot skip a test. tools/count.py reads this line, which has the form of pytest's. */
     printf("SKIPPED [1] %s: needs %s\n", tcase_name(), what);

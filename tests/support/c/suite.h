@@ -31,12 +31,14 @@
     SUITE_REGISTER(name, first, end, NULL)                                                         \
     static void name(int _i CK_ATTRIBUTE_UNUSED)
 
+/* A test that runs once. */
 #define TEST(name) TEST_LOOP(name, 0, 1)
 
 /* A test whose body runs once for each row of the array `table`, to which `row` then points. Each
  * row is a struct with a member `const char *name`, which a failure prints. */
 #define TEST_EACH(name, row, table) TEST_FIRST_ROWS(name, row, table, COUNT_OF(table))
 
+/* Like TEST_EACH, for only the first `count` rows. */
 #define TEST_FIRST_ROWS(test, row, table, count)                                                   \
     static const char *test##_name_case(int index)                                                 \
     {                                                                                              \
@@ -64,8 +66,12 @@
 
 #define COUNT_OF(array) (sizeof(array) / sizeof((array)[0]))
 
+/* Assert that a call returns this status, or VARVE_OK. */
 #define ck_status(call, expected) ck_assert_int_eq((int)(call), (int)(expected))
 #define ck_ok(call) ck_status(call, VARVE_OK)
+
+/* Asserts that two slices have the same bytes. */
+#define ck_slice_eq(a, b) ck_assert_int_eq(varve_slice_compare(a, b), 0)
 
 struct suite_entry {
     TTest test;

@@ -11,6 +11,7 @@ struct tmpdir {
     char path[TMPDIR_PATH_BYTES];
 };
 
+/* Creates a new, empty directory. */
 void tmpdir_make(struct tmpdir *dir);
 
 /* Removes the directory and its content. Accepts a zeroed struct. */

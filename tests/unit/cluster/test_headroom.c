@@ -1,8 +1,7 @@
 /* How much a node may admit, and when it may give up its store. */
 #include "cluster/replication/node.h"
+#include "sizes.h"
 #include "suite.h"
-
-#define MIB ((uint64_t)1 << 20)
 
 static struct headroom headroom;
 static struct log_nodes nodes;
@@ -13,36 +12,36 @@ static void measure(uint64_t own_mib, uint64_t second_mib, uint64_t third_mib)
     const uint64_t mib[] = {own_mib, second_mib, third_mib};
     nodes.count = COUNT_OF(mib);
     for (size_t i = 0; i < nodes.count; i++)
-        nodes.at[i] = (struct log_node){.headroom_version = 10, .headroom_bytes = mib[i] * MIB};
-    headroom_set_own(&headroom, 10, own_mib * MIB);
+        nodes.at[i] = (struct log_node){.headroom_version = 10, .headroom_bytes = MIB(mib[i])};
+    headroom_set_own(&headroom, 10, MIB(own_mib));
     headroom_set_nodes(&headroom, &nodes);
 }
 
 TEST(the_write_quota_is_a_share_of_what_this_node_and_a_majority_have)
 {
     measure(600, 6000, 0);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), 100 * MIB);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(100));
     measure(6000, 60, 0);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), 10 * MIB);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(10));
     measure(6, 6000, 6000);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(1));
     measure(6000, 0, 0);
     ck_assert_uint_eq(headroom_write_quota(&headroom), 0);
-    ck_assert_uint_eq(headroom_own_write_quota(&headroom), 1000 * MIB);
+    ck_assert_uint_eq(headroom_own_write_quota(&headroom), MIB(1000));
 }
 
 TEST(what_was_applied_after_a_measurement_is_subtracted)
 {
-    headroom_note_applied(&headroom, 10, 500 * MIB);
-    headroom_note_applied(&headroom, 11, 6 * MIB);
+    headroom_note_applied(&headroom, 10, MIB(500));
+    headroom_note_applied(&headroom, 11, MIB(6));
     measure(6000, 60, 0);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), 8 * MIB);
-    headroom_note_applied(&headroom, 12, 24 * MIB - 100);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(8));
+    headroom_note_applied(&headroom, 12, MIB(24) - 100);
     ck_assert_uint_eq(headroom_write_quota(&headroom), 0);
 
     nodes.at[1].is_silent = true;
     headroom_set_nodes(&headroom, &nodes);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), 10 * MIB);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(10));
 }
 
 TEST(a_figure_older_than_the_memory_counts_from_its_beginning)
@@ -50,7 +49,7 @@ TEST(a_figure_older_than_the_memory_counts_from_its_beginning)
     for (uint64_t version = 5; version < 3 * HEADROOM_VERSIONS; version++)
         headroom_note_applied(&headroom, version, 3);
     measure(6, 6, 6);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB - HEADROOM_VERSIONS);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(1) - HEADROOM_VERSIONS);
 }
 
 TEST(only_nodes_with_a_store_count)
@@ -58,7 +57,7 @@ TEST(only_nodes_with_a_store_count)
     measure(600, 0, 0);
     nodes.at[1].headroom_version = nodes.at[2].headroom_version = 0;
     headroom_set_nodes(&headroom, &nodes);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), 300 * MIB);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(300));
 }
 
 TEST(resync_needs_two_others_that_have_synced_a_later_entry)

@@ -15,7 +15,6 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-#define S(text) varve_slice_str(text)
 #define TABLE_BYTES 200000u
 
 enum lie { HONEST, SHORT_FILE, LONG_FILE, OTHER_BYTES, SILENCE };
@@ -41,7 +40,8 @@ static void file_send(int fd, const char *id, const char *name)
     const enum lie lie = name[0] == 'm' ? peer.lie : HONEST;
     int file = -1;
     uint64_t bytes = 0;
-    if (checkpoints_open_file(&peer.checkpoints, S(id), S(name), &file, &bytes) != VARVE_OK)
+    if (checkpoints_open_file(&peer.checkpoints, varve_slice_str(id), varve_slice_str(name), &file,
+                              &bytes) != VARVE_OK)
         return;
     bytes += (uint64_t)((lie == LONG_FILE) - (lie == SHORT_FILE));
     dprintf(fd, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %" PRIu64 "\r\n\r\n",
@@ -85,7 +85,7 @@ static void *serve(void *unused)
         if (request_delay(fd))
             continue;
         checkpoints_expire(&peer.checkpoints, UINT64_MAX);
-        must_ok(peer.list != NULL ? buf_append_slice(&json, S(peer.list))
+        must_ok(peer.list != NULL ? buf_append_slice(&json, varve_slice_str(peer.list))
                                   : checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
         dprintf(fd, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n%.*s", (int)json.size, json.data);
         buf_deinit(&json);
@@ -115,7 +115,8 @@ static void setup(void)
     strcpy(peer.data_dir, tmpdir_path(&peer.dir, "peer"));
     strcpy(peer.new_dir, tmpdir_path(&peer.dir, "new"));
     ck_ok(store_open(peer.data_dir, true, &peer.db));
-    ck_ok(varve_put(peer.db, S("a"), varve_slice_of(value, sizeof value), VARVE_SYNC_OFF, NULL));
+    ck_ok(varve_put(peer.db, varve_slice_str("a"), varve_slice_of(value, sizeof value),
+                    VARVE_SYNC_OFF, NULL));
     ck_ok(varve_replica_begin(peer.db));
     ck_ok(varve_apply(peer.db, &(struct varve_position){1}, NULL, 0));
     checkpoints_init(&peer.checkpoints, peer.data_dir, &log);
@@ -157,7 +158,7 @@ static bool fetch_and_check(void)
     ck_ok(store_open(peer.new_dir, false, &db));
     ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_LOCKED);
     ck_assert(varve_replica_position(db, &position, NULL) && position.version == 1);
-    ck_ok(varve_get(db, S("a"), NULL, &value));
+    ck_ok(varve_get(db, varve_slice_str("a"), NULL, &value));
     ck_assert(value.revision == 1 && value.data.size == TABLE_BYTES);
     varve_value_release(&value);
     ck_ok(varve_close(db));
@@ -308,13 +309,18 @@ TEST(checkpoints_are_few_and_do_not_last)
     ck_status(checkpoints_create(all, peer.db, &json, NULL), VARVE_BUSY);
     buf_deinit(&json);
     strcpy(id, all->mu.all[0].id);
-    ck_status(checkpoints_open_file(all, S(id), S("LOCK"), &fd, &bytes), VARVE_NOT_FOUND);
-    ck_status(checkpoints_open_file(all, S(""), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
+    ck_status(checkpoints_open_file(all, varve_slice_str(id), varve_slice_str("LOCK"), &fd, &bytes),
+              VARVE_NOT_FOUND);
+    ck_status(
+        checkpoints_open_file(all, varve_slice_str(""), varve_slice_str("CURRENT"), &fd, &bytes),
+        VARVE_NOT_FOUND);
     checkpoints_expire(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS);
-    ck_ok(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes));
+    ck_ok(checkpoints_open_file(all, varve_slice_str(id), varve_slice_str("CURRENT"), &fd, &bytes));
     close(fd);
     checkpoints_expire(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS + 1);
-    ck_status(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
+    ck_status(
+        checkpoints_open_file(all, varve_slice_str(id), varve_slice_str("CURRENT"), &fd, &bytes),
+        VARVE_NOT_FOUND);
     ck_ok(checkpoints_clear(peer.data_dir)); /* as the next process would */
     ck_assert_int_ne(access(tmpdir_path(&peer.dir, "peer/checkpoints"), F_OK), 0);
 }

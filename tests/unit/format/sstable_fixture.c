@@ -28,7 +28,7 @@ void fixture_deinit(struct fixture *f)
     ck_assert_uint_eq(f->fetcher.pinned, 0);
     sstable_reader_free(f->reader);
     sstable_properties_deinit(&f->written);
-    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(f->fault), 0);
     fault_env_free(f->fault);
     for (size_t i = 0; i < ENTRIES_MAX; i++) {
         buf_deinit(&f->keys[i]);
@@ -55,8 +55,8 @@ void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64
             size_t size = prng_below(&prng, sizeof value);
             prng_bytes(&prng, value, size);
             if (kind == ENTRY_PUT)
-                stored_make(&f->values[f->count], (struct varve_attributes){0},
-                            varve_slice_of(value, size));
+                stored_put_make(&f->values[f->count], (struct varve_attributes){0},
+                                varve_slice_of(value, size));
         }
     }
 }
@@ -87,7 +87,8 @@ enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, 
     if (status != VARVE_OK)
         return status;
     for (size_t i = 0; i < f->count && status == VARVE_OK; i++)
-        status = stored_add(writer, buf_slice(&f->keys[i]), buf_slice(&f->values[i]));
+        status =
+            stored_entry_add_to_table(writer, buf_slice(&f->keys[i]), buf_slice(&f->values[i]));
     if (status == VARVE_OK) {
         ck_assert_uint_gt(sstable_writer_bytes(writer), 0);
         status = sstable_writer_finish(writer, &f->written, &f->file_bytes);

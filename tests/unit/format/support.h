@@ -10,8 +10,6 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-#define ck_slice_eq(a, b) ck_assert_int_eq(varve_slice_compare(a, b), 0)
-
 /* Read and write whole files. */
 void support_file_read(const char *path, struct buf *ret);
 void support_file_write(const char *path, struct varve_slice content);

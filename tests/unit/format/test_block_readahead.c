@@ -83,7 +83,7 @@ TEST_LOOP(scan_of_a_whole_table, 0, 2)
     ck_assert_uint_gt(accounted_bytes, 0);
     /* Reads into the readahead buffer issue prefetch hints, as block fetches do. */
     uint64_t advices = 0, advised = 0;
-    fault_env_advices(f.fault, &advices, &advised);
+    fault_env_prefetches(f.fault, &advices, &advised);
     ck_assert_uint_ge(advised, accounted_bytes);
     ck_assert_int_gt(held_bytes_max, 0);
     ck_assert_int_le(held_bytes_max, 128 << 10);
@@ -160,10 +160,10 @@ TEST(failed_readahead_falls_back_to_fetch)
     it->ops->seek_first(it);
     /* Prefetching starts after four blocks, and the seek has read one. So the fourth read from here
      * is the first that fills the buffer. */
-    const struct fault_rule rule = {.operations = FAULT_READ, .at = 4, .status = VARVE_IO};
+    const struct fault_rule rule = {.operations = FAULT_READ, .nth_call = 4, .status = VARVE_IO};
     fault_env_set_rule(f.fault, &rule);
     ck_goes_on(it, 0);
-    ck_assert_uint_eq(fault_env_chosen(f.fault), 1);
+    ck_assert_uint_eq(fault_env_selected_calls(f.fault), 1);
     ck_assert_uint_gt(accounted_blocks, 0);
     entry_iterator_free(it);
     teardown();
@@ -175,7 +175,7 @@ TEST(writeback_starts_early)
     struct buf file = {0};
     setup(COMPRESSION_NONE);
     support_file_read(f.path, &file);
-    ck_assert_uint_eq(fault_env_announced_bytes(f.fault), file.size);
+    ck_assert_uint_eq(fault_env_writeback_bytes(f.fault), file.size);
     buf_deinit(&file);
     teardown();
 }

@@ -357,7 +357,7 @@ static void fixture_open(struct fixture *f)
 static void fixture_close(struct fixture *f)
 {
     manifest_writer_close(&f->writer);
-    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(f->fault), 0);
     fault_env_free(f->fault);
     tmpdir_remove(&f->dir);
 }
@@ -473,7 +473,7 @@ TEST(io_failures_are_reported)
         fixture_open(&f);
         ck_ok(append(&f, 1, true));
         struct fault_rule rule = {.operations = cases[i].operation,
-                                  .at = 1,
+                                  .nth_call = 1,
                                   .status = VARVE_NO_SPACE,
                                   .short_write = true};
         fault_env_set_rule(f.fault, &rule);
@@ -481,14 +481,14 @@ TEST(io_failures_are_reported)
         ck_assert(f.writer.failed);
         const unsigned reads[] = {FAULT_OPEN, FAULT_SIZE, FAULT_READ};
         for (size_t k = 0; k < sizeof reads / sizeof reads[0]; k++) {
-            rule = (struct fault_rule){.operations = reads[k], .at = 1, .status = VARVE_IO};
+            rule = (struct fault_rule){.operations = reads[k], .nth_call = 1, .status = VARVE_IO};
             fault_env_set_rule(f.fault, &rule);
             ck_status(read_all(&f, MANIFEST_ID, &bad, &valid, NULL), VARVE_IO);
         }
         const unsigned creates[] = {FAULT_OPEN, FAULT_WRITE};
         for (size_t k = 0; k < sizeof creates / sizeof creates[0]; k++) {
             struct manifest_writer other = {0};
-            rule = (struct fault_rule){.operations = creates[k], .at = 1, .status = VARVE_IO};
+            rule = (struct fault_rule){.operations = creates[k], .nth_call = 1, .status = VARVE_IO};
             fault_env_set_rule(f.fault, &rule);
             ck_status(manifest_writer_create(&other, f.env, tmpdir_path(&f.dir, "other"), 1,
                                              FORMAT_VERSION),

@@ -17,7 +17,7 @@
 /* Checks a stored value against entry `i`, reading its value block if it has one. */
 static void ck_value(struct fixture *f, size_t i, struct varve_slice stored)
 {
-    const struct put found = stored_decode(buf_slice(&f->keys[i]), stored);
+    const struct put found = stored_put_decode(buf_slice(&f->keys[i]), stored);
     if (!put_has_value_block(&found)) {
         ck_slice_eq(stored, buf_slice(&f->values[i]));
         return;
@@ -25,7 +25,8 @@ static void ck_value(struct fixture *f, size_t i, struct varve_slice stored)
 
     struct block_ref pin = {0};
     ck_ok(sstable_reader_fetch_value(f->reader, &f->fetcher.base, &found.reference, true, &pin));
-    ck_slice_eq(pin.data, stored_decode(buf_slice(&f->keys[i]), buf_slice(&f->values[i])).value);
+    ck_slice_eq(pin.data,
+                stored_put_decode(buf_slice(&f->keys[i]), buf_slice(&f->values[i])).value);
     f->fetcher.base.release(&f->fetcher.base, &pin);
 }
 
@@ -192,7 +193,7 @@ TEST(properties_describe_the_entries)
     for (size_t i = 0; i < f.count; i++) {
         tombstones += entry_tag_kind(entry_key_tag(buf_slice(&f.keys[i]))) == ENTRY_DELETE;
         key_bytes += f.keys[i].size;
-        value_bytes += stored_decode(buf_slice(&f.keys[i]), buf_slice(&f.values[i])).value.size;
+        value_bytes += stored_put_decode(buf_slice(&f.keys[i]), buf_slice(&f.values[i])).value.size;
     }
     const struct sstable_properties *both[] = {&f.written, sstable_reader_properties(f.reader)};
     for (size_t i = 0; i < 2; i++) {
@@ -525,10 +526,10 @@ TEST(writer_failures_are_reported)
     entries_make(&f, 200, 1, 3);
     for (uint64_t at = 1;; at++) {
         struct fault_rule rule = {
-            .operations = FAULT_ANY, .at = at, .status = VARVE_NO_SPACE, .short_write = true};
+            .operations = FAULT_ANY, .nth_call = at, .status = VARVE_NO_SPACE, .short_write = true};
         fault_env_set_rule(f.fault, &rule);
         enum varve_status status = table_write(&f, 500, 10);
-        ck_assert_uint_eq(fault_env_handles(f.fault), 0);
+        ck_assert_uint_eq(fault_env_open_handles(f.fault), 0);
         fault_env_set_rule(f.fault, NULL);
         if (status == VARVE_OK) {
             ck_assert_uint_gt(at, 5); /* random, open, write, sync and close fail at least once */
@@ -550,7 +551,7 @@ TEST(reader_failures_are_reported)
     ck_ok(table_write(&f, 500, 10));
     for (uint64_t at = 1;; at++) {
         struct fault_rule rule = {
-            .operations = FAULT_OPEN | FAULT_READ | FAULT_SIZE, .at = at, .status = VARVE_IO};
+            .operations = FAULT_OPEN | FAULT_READ | FAULT_SIZE, .nth_call = at, .status = VARVE_IO};
         fault_env_set_rule(f.fault, &rule);
         size_t entries = 0;
         enum varve_status status =
@@ -567,8 +568,8 @@ TEST(reader_failures_are_reported)
         }
         sstable_reader_free(f.reader);
         f.reader = NULL;
-        ck_assert_uint_eq(fault_env_handles(f.fault), 0);
-        ck_status(status, fault_env_chosen(f.fault) != 0 ? VARVE_IO : VARVE_OK);
+        ck_assert_uint_eq(fault_env_open_handles(f.fault), 0);
+        ck_status(status, fault_env_selected_calls(f.fault) != 0 ? VARVE_IO : VARVE_OK);
         if (status == VARVE_OK) {
             ck_assert_uint_eq(entries, f.count);
             break;
@@ -637,7 +638,7 @@ TEST(small_and_large_values_mixed)
 static void ck_advised(const struct fixture *f, uint64_t count, uint64_t bytes)
 {
     uint64_t advices = 0, advised = 0;
-    fault_env_advices(f->fault, &advices, &advised);
+    fault_env_prefetches(f->fault, &advices, &advised);
     ck_assert_uint_eq(advices, count);
     ck_assert_uint_eq(advised, bytes);
 }

@@ -34,7 +34,7 @@ static void fixture_open(struct fixture *f)
 static void fixture_close(struct fixture *f)
 {
     wal_writer_close(&f->writer);
-    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(f->fault), 0);
     fault_env_free(f->fault);
     tmpdir_remove(&f->dir);
 }
@@ -407,8 +407,8 @@ TEST(preallocation_without_space)
     ck_ok(frame_put(&f.writer, 1, 1, STEP_BYTES - 8192));
     uint64_t before = f.writer.offset;
     struct fault_rule rule = {.operations = FAULT_WRITE,
-                              .at = 1,
-                              .for_good = true,
+                              .nth_call = 1,
+                              .is_permanent = true,
                               .status = VARVE_NO_SPACE,
                               .short_write = true};
     fault_env_set_rule(f.fault, &rule);
@@ -428,7 +428,7 @@ TEST(writes_continue_once_there_is_space)
     fixture_open(&f);
     ck_ok(frame_put(&f.writer, 1, 1, STEP_BYTES - 8192));
     struct fault_rule rule = {
-        .operations = FAULT_WRITE, .at = 1, .status = VARVE_NO_SPACE, .short_write = true};
+        .operations = FAULT_WRITE, .nth_call = 1, .status = VARVE_NO_SPACE, .short_write = true};
     fault_env_set_rule(f.fault, &rule);
     ck_status(frame_put(&f.writer, 2, 1, 8192), VARVE_NO_SPACE);
     ck_ok(frame_put(&f.writer, 2, 1, 8192));
@@ -456,7 +456,7 @@ TEST(writer_refuses_writes_after_a_failure)
         struct fixture f;
         fixture_open(&f);
         struct fault_rule rule = {
-            .operations = cases[i].operations, .at = 1, .status = cases[i].status};
+            .operations = cases[i].operations, .nth_call = 1, .status = cases[i].status};
         fault_env_set_rule(f.fault, &rule);
         enum varve_status status = frame_put(&f.writer, 1, 1, cases[i].batch_bytes);
         if (status == VARVE_OK)
@@ -476,16 +476,16 @@ TEST(open_fails_cleanly)
     fixture_open(&f);
     for (uint64_t at = 1;; at++) {
         struct fault_rule rule = {
-            .operations = FAULT_ANY & ~(unsigned)FAULT_CLOSE, .at = at, .status = VARVE_IO};
+            .operations = FAULT_ANY & ~(unsigned)FAULT_CLOSE, .nth_call = at, .status = VARVE_IO};
         struct wal_writer writer = {0};
         char name[32];
         snprintf(name, sizeof name, "%06u.wal", (unsigned)(10 + at));
         fault_env_set_rule(f.fault, &rule);
         enum varve_status status = wal_writer_open(&writer, f.env, tmpdir_path(&f.dir, name),
                                                    10 + at, 0, STEP_BYTES * 3, FORMAT_VERSION);
-        ck_assert_uint_eq(fault_env_chosen(f.fault), status == VARVE_OK ? 0 : 1);
+        ck_assert_uint_eq(fault_env_selected_calls(f.fault), status == VARVE_OK ? 0 : 1);
         wal_writer_close(&writer);
-        ck_assert_uint_eq(fault_env_handles(f.fault), 1);
+        ck_assert_uint_eq(fault_env_open_handles(f.fault), 1);
         if (status == VARVE_OK)
             break;
         ck_status(status, VARVE_IO);
@@ -502,8 +502,8 @@ TEST(read_failures_are_reported)
         ck_ok(frame_put(&f.writer, i, 1, 50));
     for (uint64_t at = 1;; at++) {
         struct fault_rule rule = {.operations = FAULT_READ | FAULT_SIZE | FAULT_OPEN,
-                                  .at = at,
-                                  .for_good = true,
+                                  .nth_call = at,
+                                  .is_permanent = true,
                                   .status = VARVE_IO};
         fault_env_set_rule(f.fault, &rule);
         struct wal_reader reader;
@@ -515,7 +515,7 @@ TEST(read_failures_are_reported)
         if (status == VARVE_END)
             status = wal_reader_classify_tail(&reader, &tail);
         wal_reader_close(&reader);
-        ck_assert_uint_eq(fault_env_handles(f.fault), 1);
+        ck_assert_uint_eq(fault_env_open_handles(f.fault), 1);
         if (status == VARVE_OK)
             break;
         ck_status(status, VARVE_IO);

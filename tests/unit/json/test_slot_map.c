@@ -5,8 +5,6 @@
 #include "suite.h"
 #include "json/slot_map.h"
 
-#define S(text) varve_slice_str(text)
-
 static struct slot_map map;
 
 /* The numbers are those of CLUSTER KEYSLOT in Redis. */
@@ -24,14 +22,16 @@ TEST(a_suffix_reaches_every_slot)
 TEST(keys_have_the_slots_of_redis_cluster)
 {
     unsigned slot = 0;
-    ck_assert_uint_eq(slot_of_key(S("123456789")), 0x31c3);
-    ck_assert_uint_eq(slot_of_key(S("foo")), 12182);
-    ck_assert_uint_eq(slot_of_key(S("x{foo}{bar}")), 12182);
-    ck_assert_uint_eq(slot_of_key(S("}{foo}")), 12182);
-    ck_assert_uint_eq(slot_of_key(S("a{{bar}}")), slot_of_key(S("{bar")));
-    ck_assert_uint_ne(slot_of_key(S("{}{foo}")), 12182);
-    ck_assert(slot_of_prefix(S("a{foo}"), &slot) && slot == 12182);
-    ck_assert(!slot_of_prefix(S("a{foo"), &slot) && !slot_of_prefix(S("{}{foo}"), &slot) &&
+    ck_assert_uint_eq(slot_of_key(varve_slice_str("123456789")), 0x31c3);
+    ck_assert_uint_eq(slot_of_key(varve_slice_str("foo")), 12182);
+    ck_assert_uint_eq(slot_of_key(varve_slice_str("x{foo}{bar}")), 12182);
+    ck_assert_uint_eq(slot_of_key(varve_slice_str("}{foo}")), 12182);
+    ck_assert_uint_eq(slot_of_key(varve_slice_str("a{{bar}}")),
+                      slot_of_key(varve_slice_str("{bar")));
+    ck_assert_uint_ne(slot_of_key(varve_slice_str("{}{foo}")), 12182);
+    ck_assert(slot_of_prefix(varve_slice_str("a{foo}"), &slot) && slot == 12182);
+    ck_assert(!slot_of_prefix(varve_slice_str("a{foo"), &slot) &&
+              !slot_of_prefix(varve_slice_str("{}{foo}"), &slot) &&
               !slot_of_prefix((struct varve_slice){0}, &slot));
 }
 
@@ -41,14 +41,14 @@ TEST(sets_are_written_as_runs)
         ",", "1,", "-1", "1-", "2-1", "1x", "1-2-3", "16384", "99999999999999999999"};
     struct slot_set set;
     struct buf text = {0};
-    ck_assert(slot_set_parse(S("16383,64-127, 0,63,200-1000"), &set));
+    ck_assert(slot_set_parse(varve_slice_str("16383,64-127, 0,63,200-1000"), &set));
     ck_assert_uint_eq(slot_set_count(&set), 868);
     ck_ok(slot_set_format(&set, &text));
     ck_assert_str_eq((char *)text.data, "0-0,63-127,200-1000,16383-16383");
     buf_deinit(&text);
-    ck_assert(slot_set_parse(S(""), &set) && slot_set_count(&set) == 0);
+    ck_assert(slot_set_parse(varve_slice_str(""), &set) && slot_set_count(&set) == 0);
     for (size_t i = 0; i < ARRAY_COUNT(malformed); i++)
-        ck_assert_msg(!slot_set_parse(S(malformed[i]), &set), "%s", malformed[i]);
+        ck_assert_msg(!slot_set_parse(varve_slice_str(malformed[i]), &set), "%s", malformed[i]);
 }
 
 /* Parses a map in which ' stands for ". */
@@ -62,7 +62,7 @@ static enum varve_status parse(const char *node, const char *slots, const char *
              move != NULL ? ",'move':" : "", move != NULL ? move : "");
     for (char *quote; (quote = strchr(json, '\'')) != NULL;)
         *quote = '"';
-    return slot_map_parse(S(json), &map, ret_error);
+    return slot_map_parse(varve_slice_str(json), &map, ret_error);
 }
 
 #define MOVE(slots, rest) "{'id':'7c','slots':[" slots "],'from':'a','to':'b'," rest "}"

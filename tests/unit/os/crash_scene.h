@@ -86,7 +86,8 @@ static inline unsigned images_with(const char *path)
 {
     unsigned with = 0;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         with += image_has(image, path);
         crash_env_free(image);
     }

@@ -15,7 +15,8 @@ TEST(synced_content_never_vanishes)
     write_fill(file, SECTOR, 'u', SECTOR);
     struct buf content = {0};
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert_uint_eq(content.size, 3 * SECTOR + 7);
         ck_assert(is_filled(content.data, 's', SECTOR));
@@ -24,7 +25,8 @@ TEST(synced_content_never_vanishes)
     }
     must_ok(env_file_sync(file));
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert(is_filled(content.data + SECTOR, 'u', SECTOR));
         crash_env_free(image);
@@ -44,7 +46,8 @@ TEST(unsynced_content_tears_at_sectors)
     struct buf content = {0};
     unsigned seen[3][3] = {{0}};
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert_uint_eq(content.size, 2 * SECTOR);
         int first = content.data[100] - '0';
@@ -78,7 +81,8 @@ TEST(unsynced_size_and_content_are_independent)
     bool zeros_seen = false, short_seen = false, middle_seen = false, all_seen = false;
     bool later_seen = false; /* the overwrite survived, but the earlier appends did not */
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert(content.size >= SECTOR && content.size % SECTOR == 0);
         ck_assert_uint_le(content.size, 3 * SECTOR);
@@ -110,7 +114,8 @@ TEST(lost_truncation_loses_what_follows)
     struct buf content = {0};
     bool old_seen = false, new_seen = false;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert(is_filled(content.data, 's', SECTOR));
         if (content.size == 4 * SECTOR) {
@@ -138,10 +143,10 @@ TEST(new_file_needs_sync_dir)
     must_ok(env_file_close(file));
     unsigned with = images_with("/d/a");
     ck_assert(with > 0 && with < IMAGES);
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_NONE);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_UNSYNCED);
     ck_assert(!image_has(image, "/d/a"));
     crash_env_free(image);
-    image = crash_env_cut(crash, 0, CRASH_CUT_ALL);
+    image = crash_env_copy_after_power_cut(crash, 0, CRASH_KEEP_UNSYNCED);
     ck_assert(image_has(image, "/d/a"));
     crash_env_free(image);
     must_ok(env_sync_dir(env, "/d"));
@@ -179,7 +184,8 @@ TEST(rename_is_atomic)
     struct buf content = {0};
     unsigned renamed = 0;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/old", &content));
         bool is_new = content.data[0] == 'n';
         ck_assert(is_filled(content.data, is_new ? 'n' : 'o', 10));
@@ -200,7 +206,8 @@ TEST(rename_across_directories_is_atomic)
     must_ok(env_file_close(create("/d/a")));
     must_ok(env_rename(env, "/d/a", "/e/a"));
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(!image_has(image, "/d/a") || !image_has(image, "/e/a"));
         crash_env_free(image);
     }
@@ -222,7 +229,8 @@ TEST(changes_of_a_name_keep_their_order)
     struct buf content = {0};
     unsigned seen[3] = {0};
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         if (!image_read(image, "/d/a", &content))
             seen[0]++;
         else
@@ -242,7 +250,8 @@ TEST(renames_in_a_row_keep_their_order)
     must_ok(env_rename(env, "/d/b", "/d/c"));
     unsigned seen[3] = {0};
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         unsigned a = image_has(image, "/d/a");
         unsigned b = image_has(image, "/d/b");
         unsigned c = image_has(image, "/d/c");
@@ -261,11 +270,11 @@ TEST(image_can_be_cut_again)
     struct env_file *file = create("/d/a");
     write_fill(file, 0, 'a', 3 * SECTOR);
     must_ok(env_file_close(file));
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_ALL);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_KEEP_UNSYNCED);
     must_ok(env_open(crash_env_env(image), "/d/a", ENV_OPEN_WRITE, &file));
     write_fill(file, SECTOR, 'b', SECTOR);
     must_ok(env_file_close(file));
-    struct crash_env *second = crash_env_cut(image, 0, CRASH_CUT_NONE);
+    struct crash_env *second = crash_env_copy_after_power_cut(image, 0, CRASH_LOSE_UNSYNCED);
     struct buf content = {0};
     ck_assert(image_read(second, "/d/a", &content));
     ck_assert_uint_eq(content.size, 3 * SECTOR);
@@ -283,9 +292,9 @@ TEST(equal_seeds_give_equal_images)
     struct buf one = {0}, two = {0};
     bool differs = false;
     for (uint64_t seed = 0; seed < 50; seed++) {
-        struct crash_env *a = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *a = crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         struct crash_env *clone = crash_env_clone(crash);
-        struct crash_env *b = crash_env_cut(clone, seed, CRASH_CUT_RANDOM);
+        struct crash_env *b = crash_env_copy_after_power_cut(clone, seed, CRASH_LOSE_SOME_UNSYNCED);
         bool there = image_read(a, "/d/a", &one);
         ck_assert(image_read(b, "/d/a", &two) == there);
         if (there)
@@ -305,7 +314,7 @@ TEST(equal_seeds_give_equal_images)
 TEST(operation_in_progress_may_take_effect)
 {
     make_durable("/d/a", 'a', 1);
-    crash_env_set_cut_after(crash, crash_env_operations(crash));
+    crash_env_cut_power_after(crash, crash_env_operations(crash));
     ck_assert_int_eq(env_rename(env, "/d/a", "/d/b"), VARVE_IO);
     unsigned with = images_with("/d/b");
     ck_assert(with > 0 && with < IMAGES);
@@ -317,7 +326,7 @@ TEST(hard_links_stay_one_file)
     make_durable("/d/a", 'a', 10);
     must_ok(env_link(env, "/d/a", "/d/b"));
     must_ok(env_sync_dir(env, "/d"));
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_RANDOM);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_SOME_UNSYNCED);
     struct env_file *file = NULL;
     must_ok(env_open(crash_env_env(image), "/d/a", ENV_OPEN_WRITE, &file));
     must_ok(env_file_write(file, 0, varve_slice_of("z", 1)));

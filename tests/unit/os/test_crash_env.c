@@ -27,9 +27,9 @@ TEST(file_operations)
     ck_assert_int_eq(env_file_read(file, 0, bytes, sizeof bytes, &size), VARVE_OK);
     ck_assert_uint_eq(size, 30);
     ck_assert(is_filled(bytes + 10, 'x', 10) && is_filled(bytes + 20, 0, 10));
-    ck_assert_uint_eq(crash_env_handles(crash), 1);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 1);
     ck_assert_int_eq(env_file_close(file), VARVE_OK);
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
 }
 
 TEST(directory_operations)
@@ -62,12 +62,12 @@ TEST(power_cut_after_operation_k)
     make_durable("/d/a", 'a', SECTOR);
     struct env_file *file = create("/d/a");
     uint64_t done = crash_env_operations(crash);
-    crash_env_set_cut_after(crash, done + 1);
+    crash_env_cut_power_after(crash, done + 1);
     write_fill(file, 0, 'b', SECTOR);
     ck_assert_uint_eq(crash_env_operations(crash), done + 1);
-    ck_assert(!crash_env_is_cut(crash));
+    ck_assert(!crash_env_has_lost_power(crash));
     ck_assert_int_eq(env_file_sync(file), VARVE_IO);
-    ck_assert(crash_env_is_cut(crash));
+    ck_assert(crash_env_has_lost_power(crash));
     ck_assert_uint_eq(crash_env_operations(crash), done + 1);
     uint8_t byte = 0;
     size_t size = 0;
@@ -80,18 +80,18 @@ TEST(power_cut_after_operation_k)
     ck_assert_int_eq(env_file_close(file), VARVE_IO);
 
     struct buf content = {0};
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_NONE);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_UNSYNCED);
     ck_assert(image_read(image, "/d/a", &content));
     ck_assert(is_filled(content.data, 'a', SECTOR));
     crash_env_free(image);
-    image = crash_env_cut(crash, 0, CRASH_CUT_ALL);
+    image = crash_env_copy_after_power_cut(crash, 0, CRASH_KEEP_UNSYNCED);
     ck_assert(image_read(image, "/d/a", &content));
     ck_assert(is_filled(content.data, 'b', SECTOR));
     ck_assert_uint_eq(crash_env_operations(image), 0);
     crash_env_free(image);
     buf_deinit(&content);
 
-    crash_env_set_cut_after(crash, CRASH_NEVER);
+    crash_env_cut_power_after(crash, CRASH_NEVER);
     ck_assert_int_eq(env_remove(env, "/d/a"), VARVE_OK);
 }
 
@@ -100,7 +100,7 @@ TEST(everything_fails_after_the_power_cut)
     struct env_file *file = create("/d/a"), *other = NULL;
     struct env_file_info info = {0};
     uint64_t number = 0;
-    crash_env_set_cut_after(crash, 0);
+    crash_env_cut_power_after(crash, 0);
     ck_assert_int_eq(env_file_truncate(file, 10), VARVE_IO);
     ck_assert_int_eq(env_file_truncate(file, 20), VARVE_IO);
     ck_assert_int_eq(env_file_sync(file), VARVE_IO);
@@ -115,7 +115,7 @@ TEST(everything_fails_after_the_power_cut)
     ck_assert_int_eq(env_remove(env, "/d/a"), VARVE_IO);
     ck_assert_int_eq(env_info(env, "/d/a", &info), VARVE_IO);
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_IO);
-    crash_env_set_cut_after(crash, CRASH_NEVER);
+    crash_env_cut_power_after(crash, CRASH_NEVER);
     ck_assert_int_eq(env_info(env, "/d/a", &info), VARVE_OK);
     /* Only the first truncation, during which the power failed, took effect. */
     ck_assert_uint_eq(info.size_bytes, 10);
@@ -132,10 +132,10 @@ TEST(truncating_open_is_an_operation)
     must_ok(env_file_close(file));
     ck_assert_uint_eq(crash_env_operations(crash), done + 1);
     struct buf content = {0};
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_NONE);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_UNSYNCED);
     ck_assert(image_read(image, "/d/a", &content) && content.size == 10);
     crash_env_free(image);
-    image = crash_env_cut(crash, 0, CRASH_CUT_ALL);
+    image = crash_env_copy_after_power_cut(crash, 0, CRASH_KEEP_UNSYNCED);
     ck_assert(image_read(image, "/d/a", &content) && content.size == 0);
     crash_env_free(image);
     buf_deinit(&content);
@@ -157,7 +157,7 @@ TEST(power_cut_releases_locks)
     ck_assert_int_eq(env_lock_file(env, "/d/LOCK", &lock), VARVE_OK);
     ck_assert_int_eq(env_lock_file(env, "/d/LOCK", &second), VARVE_LOCKED);
     must_ok(env_sync_dir(env, "/d"));
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_ALL);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_KEEP_UNSYNCED);
     ck_assert_int_eq(env_lock_file(crash_env_env(image), "/d/LOCK", &second), VARVE_OK);
     env_unlock_file(crash_env_env(image), second);
     crash_env_free(image);
@@ -172,10 +172,10 @@ TEST(medium_can_be_damaged)
     ck_assert(crash_env_flip_byte(crash, "/d/a", 3, 0x01));
     ck_assert(!crash_env_flip_byte(crash, "/d/a", 10, 0x01));
     ck_assert(!crash_env_flip_byte(crash, "/d/b", 0, 0x01));
-    ck_assert(crash_env_cut_file(crash, "/d/a", 5));
-    ck_assert(!crash_env_cut_file(crash, "/d/a", 6));
+    ck_assert(crash_env_truncate_file(crash, "/d/a", 5));
+    ck_assert(!crash_env_truncate_file(crash, "/d/a", 6));
     struct buf content = {0};
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_NONE);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_UNSYNCED);
     ck_assert(image_read(image, "/d/a", &content));
     ck_assert_uint_eq(content.size, 5);
     ck_assert_mem_eq(content.data, "aaa`a", 5);
@@ -187,7 +187,7 @@ TEST(clock_and_random_source_are_controlled)
 {
     crash_env_set_wall_ms(crash, 1234);
     ck_assert_uint_eq(env_wall_ms(env), 1234);
-    struct crash_env *image = crash_env_cut(crash, 0, CRASH_CUT_NONE);
+    struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_UNSYNCED);
     ck_assert_uint_eq(env_wall_ms(crash_env_env(image)), 1234);
     crash_env_free(image);
     struct crash_env *same = crash_env_new(1);
@@ -267,7 +267,7 @@ TEST(concurrent_use)
         ck_assert_int_eq(pthread_create(&threads[i], NULL, use_files, &numbers[i]), 0);
     }
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_NONE);
+        struct crash_env *image = crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_UNSYNCED);
         for (int i = 0; i < THREADS; i++) {
             char path[32];
             snprintf(path, sizeof path, "/d/%d.kept", i);
@@ -280,7 +280,7 @@ TEST(concurrent_use)
     }
     for (int i = 0; i < THREADS; i++)
         ck_assert_int_eq(pthread_join(threads[i], NULL), 0);
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
     buf_deinit(&content);
 }
 

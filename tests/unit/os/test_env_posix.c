@@ -293,7 +293,8 @@ TEST(whole_file_is_read)
 static void check_is_old_or_new(struct crash_env *crash, bool must_be_new)
 {
     for (uint64_t seed = 0; seed < 40; seed++) {
-        struct crash_env *image = crash_env_cut(crash, seed, CRASH_CUT_RANDOM);
+        struct crash_env *image =
+            crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         struct buf content = {0};
         ck_assert_int_eq(env_read_file(crash_env_env(image), "/a", 10, &content), VARVE_OK);
         ck_assert_uint_eq(content.size, 3);
@@ -312,7 +313,7 @@ TEST(replacement_survives_a_power_cut)
         struct crash_env *crash = crash_env_new(k);
         struct env *inside = crash_env_env(crash);
         must_ok(env_replace_file(inside, "/", "/a", varve_slice_of("old", 3)));
-        crash_env_set_cut_after(crash, crash_env_operations(crash) + k);
+        crash_env_cut_power_after(crash, crash_env_operations(crash) + k);
         done = env_replace_file(inside, "/", "/a", varve_slice_of("new", 3)) == VARVE_OK;
         check_is_old_or_new(crash, done);
         crash_env_free(crash);
@@ -326,16 +327,16 @@ TEST(replacement_reports_every_failure)
         struct crash_env *crash = crash_env_new(k);
         struct fault_env *fault = fault_env_new(crash_env_env(crash));
         must_ok(env_replace_file(crash_env_env(crash), "/", "/a", varve_slice_of("old", 3)));
-        struct fault_rule rule = {.operations = FAULT_ANY, .at = k, .status = VARVE_NO_SPACE};
+        struct fault_rule rule = {.operations = FAULT_ANY, .nth_call = k, .status = VARVE_NO_SPACE};
         fault_env_set_rule(fault, &rule);
         enum varve_status status =
             env_replace_file(fault_env_env(fault), "/", "/a", varve_slice_of("new", 3));
-        bool chosen = fault_env_chosen(fault) > 0;
+        bool chosen = fault_env_selected_calls(fault) > 0;
         ck_assert_int_eq(status, chosen ? VARVE_NO_SPACE : VARVE_OK);
         check_is_old_or_new(crash, !chosen);
         struct env_file_info info = {0};
         ck_assert_int_eq(env_info(crash_env_env(crash), "/a.tmp", &info), VARVE_NOT_FOUND);
-        ck_assert_uint_eq(fault_env_handles(fault), 0);
+        ck_assert_uint_eq(fault_env_open_handles(fault), 0);
         fault_env_free(fault);
         crash_env_free(crash);
         if (!chosen)

@@ -34,14 +34,14 @@ static struct env_file *create(const char *path)
 TEST(kth_call_fails_once)
 {
     struct env_file *file = create("/a.wal");
-    struct fault_rule rule = {.operations = FAULT_SYNC, .at = 2, .status = VARVE_IO};
+    struct fault_rule rule = {.operations = FAULT_SYNC, .nth_call = 2, .status = VARVE_IO};
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(env_file_sync(file), VARVE_OK);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_OK);
     ck_assert_int_eq(env_file_sync(file), VARVE_IO);
     ck_assert_int_eq(env_file_sync(file), VARVE_OK);
-    ck_assert_uint_eq(fault_env_matched(fault), 3);
-    ck_assert_uint_eq(fault_env_chosen(fault), 1);
+    ck_assert_uint_eq(fault_env_matched_calls(fault), 3);
+    ck_assert_uint_eq(fault_env_selected_calls(fault), 1);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_SYNC), 3);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_SYNC | FAULT_WRITE | FAULT_OPEN), 5);
     must_ok(env_file_close(file));
@@ -51,7 +51,7 @@ TEST(all_later_calls_can_fail)
 {
     struct env_file *file = create("/a.wal");
     struct fault_rule rule = {
-        .operations = FAULT_WRITE, .at = 2, .for_good = true, .status = VARVE_NO_SPACE};
+        .operations = FAULT_WRITE, .nth_call = 2, .is_permanent = true, .status = VARVE_NO_SPACE};
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_OK);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_NO_SPACE);
@@ -66,8 +66,11 @@ TEST(pattern_matches_the_last_path_component)
     must_ok(env_make_dir(env, "/d.wal"));
     struct env_file *wal = create("/d.wal/1.wal");
     struct env_file *table = create("/d.wal/2.sst");
-    struct fault_rule rule = {
-        .operations = FAULT_ANY, .pattern = "*.wal", .at = 1, .for_good = true, .status = VARVE_IO};
+    struct fault_rule rule = {.operations = FAULT_ANY,
+                              .pattern = "*.wal",
+                              .nth_call = 1,
+                              .is_permanent = true,
+                              .status = VARVE_IO};
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(env_file_write(table, 0, varve_slice_of("x", 1)), VARVE_OK);
     ck_assert_int_eq(env_file_write(wal, 0, varve_slice_of("x", 1)), VARVE_IO);
@@ -76,8 +79,8 @@ TEST(pattern_matches_the_last_path_component)
     ck_assert_int_eq(env_rename(env, "/d.wal/2.sst", "/d.wal/x"), VARVE_OK);
     ck_assert_int_eq(env_file_close(wal), VARVE_IO);
     ck_assert_int_eq(env_file_close(table), VARVE_OK);
-    ck_assert_uint_eq(fault_env_handles(fault), 0);
-    ck_assert_uint_eq(crash_env_handles(crash), 0);
+    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
+    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
 }
 
 /* Every kind of call can be made to fail. The failed calls do not reach the base environment,
@@ -92,7 +95,7 @@ TEST(every_kind_of_call_can_fail)
     size_t size = 0;
     uint64_t done = crash_env_operations(crash);
     struct fault_rule rule = {
-        .operations = FAULT_ANY, .at = 1, .for_good = true, .status = VARVE_NO_FILES};
+        .operations = FAULT_ANY, .nth_call = 1, .is_permanent = true, .status = VARVE_NO_FILES};
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(env_open(env, "/b", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &other), VARVE_NO_FILES);
     ck_assert_int_eq(env_file_read(file, 0, &byte, 1, &size), VARVE_NO_FILES);
@@ -111,17 +114,17 @@ TEST(every_kind_of_call_can_fail)
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_NO_FILES);
     ck_assert_int_eq(env_lock_file(env, "/L", &lock), VARVE_NO_FILES);
     ck_assert_int_eq(env_random(env, &byte, 1), VARVE_NO_FILES);
-    ck_assert_uint_eq(fault_env_chosen(fault), FAULT_KINDS - 1);
+    ck_assert_uint_eq(fault_env_selected_calls(fault), FAULT_KINDS - 1);
     ck_assert_uint_eq(crash_env_operations(crash), done);
     ck_assert_int_eq(env_file_close(file), VARVE_NO_FILES);
-    ck_assert_uint_eq(fault_env_chosen(fault), FAULT_KINDS);
+    ck_assert_uint_eq(fault_env_selected_calls(fault), FAULT_KINDS);
 }
 
 TEST(short_write_leaves_half)
 {
     struct env_file *file = create("/a");
     struct fault_rule rule = {
-        .operations = FAULT_WRITE, .at = 1, .status = VARVE_NO_SPACE, .short_write = true};
+        .operations = FAULT_WRITE, .nth_call = 1, .status = VARVE_NO_SPACE, .short_write = true};
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("abcdef", 6)), VARVE_NO_SPACE);
     uint64_t bytes = 0;
@@ -139,8 +142,11 @@ TEST(hook_runs_before_the_call)
 {
     int runs = 0;
     struct env_file *file = create("/a");
-    struct fault_rule rule = {
-        .operations = FAULT_SYNC, .at = 2, .for_good = true, .hook = count_up, .context = &runs};
+    struct fault_rule rule = {.operations = FAULT_SYNC,
+                              .nth_call = 2,
+                              .is_permanent = true,
+                              .hook = count_up,
+                              .context = &runs};
     fault_env_set_rule(fault, &rule);
     uint64_t done = crash_env_operations(crash);
     for (int i = 0; i < 3; i++)
@@ -164,10 +170,10 @@ TEST(handles_are_counted)
     struct env_file *file = create("/a");
     struct env_lock *lock = NULL;
     ck_assert_int_eq(env_lock_file(env, "/L", &lock), VARVE_OK);
-    ck_assert_uint_eq(fault_env_handles(fault), 2);
+    ck_assert_uint_eq(fault_env_open_handles(fault), 2);
     must_ok(env_file_close(file));
     env_unlock_file(env, lock);
-    ck_assert_uint_eq(fault_env_handles(fault), 0);
+    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
 }
 
 int main(void)

@@ -42,7 +42,7 @@ TEST(model_agrees_with_an_array)
     }
     ck_assert_uint_eq(at, model.count);
     model_clone(&model, &copy);
-    ck_assert(model_equal(&model, &copy, true));
+    ck_assert(model_equal(&model, &copy));
     model_deinit(&copy);
     model_deinit(&model);
 }
@@ -51,17 +51,17 @@ TEST(models_differ_by_key_value_or_revision)
 {
     struct model model = {0}, other = {0};
     struct varve_slice key = varve_slice_of("k", 1), value = varve_slice_of("v", 1);
-    ck_assert(model_equal(&model, &other, true));
+    ck_assert(model_equal(&model, &other));
     model_put(&model, key, value, 1);
-    ck_assert(!model_equal(&model, &other, true));
+    ck_assert(!model_equal(&model, &other));
     model_put(&other, key, value, 2);
-    ck_assert(!model_equal(&model, &other, true));
-    ck_assert(model_equal(&model, &other, false));
+    ck_assert(!model_equal(&model, &other));
+    ck_assert(model_equal_ignoring_revisions(&model, &other));
     model_put(&other, key, varve_slice_of(NULL, 0), 1);
-    ck_assert(!model_equal(&model, &other, false));
+    ck_assert(!model_equal_ignoring_revisions(&model, &other));
     ck_assert(model_delete(&other, key));
     model_put(&other, varve_slice_of("l", 1), value, 1);
-    ck_assert(!model_equal(&model, &other, false));
+    ck_assert(!model_equal_ignoring_revisions(&model, &other));
     model_deinit(&model);
     model_deinit(&other);
 }

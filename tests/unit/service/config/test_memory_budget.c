@@ -5,10 +5,9 @@
 #include <sys/stat.h>
 
 #include "service/config/config.h"
+#include "sizes.h"
 #include "support.h"
 #include "tmpdir.h"
-
-#define MIB(n) ((uint64_t)(n) << 20)
 
 static struct tmpdir dir;
 

@@ -1,6 +1,6 @@
 /* Adds an entry to the memtable before each move of the iterator. This simulates a concurrent
  * writer deterministically. */
-#include "unsteady_iterator.h"
+#include "inserting_iterator.h"
 
 #include <stdlib.h>
 
@@ -8,7 +8,7 @@
 
 #define KEY_BYTES_MAX 4u
 
-struct unsteady {
+struct inserting {
     struct entry_iterator base;
     struct entry_iterator *child;
     struct memtable *memtable;
@@ -26,9 +26,9 @@ static void memtable_put(struct memtable *memtable, struct varve_slice key, uint
     memtable_add(memtable, entry_tag_sequence(tag), &op);
 }
 
-static struct entry_iterator *unsteady_begin(struct entry_iterator *base)
+static struct entry_iterator *inserting_begin(struct entry_iterator *base)
 {
-    struct unsteady *it = (struct unsteady *)base;
+    struct inserting *it = (struct inserting *)base;
     uint8_t bytes[KEY_BYTES_MAX];
     size_t size = prng_between(&it->prng, 1, KEY_BYTES_MAX);
     for (size_t i = 0; i < size; i++)
@@ -39,9 +39,9 @@ static struct entry_iterator *unsteady_begin(struct entry_iterator *base)
     return it->child;
 }
 
-static void unsteady_end(struct entry_iterator *base)
+static void inserting_end(struct entry_iterator *base)
 {
-    struct unsteady *it = (struct unsteady *)base;
+    struct inserting *it = (struct inserting *)base;
     base->valid = it->child->valid;
     base->status = it->child->status;
     base->key = it->child->key;
@@ -49,46 +49,46 @@ static void unsteady_end(struct entry_iterator *base)
 }
 
 #define UNSTEADY_MOVE(name)                                                                        \
-    static void unsteady_##name(struct entry_iterator *base)                                       \
+    static void inserting_##name(struct entry_iterator *base)                                      \
     {                                                                                              \
-        struct entry_iterator *child = unsteady_begin(base);                                       \
+        struct entry_iterator *child = inserting_begin(base);                                      \
         child->ops->name(child);                                                                   \
-        unsteady_end(base);                                                                        \
+        inserting_end(base);                                                                       \
     }
 UNSTEADY_MOVE(seek_first)
 UNSTEADY_MOVE(seek_last)
 UNSTEADY_MOVE(next)
 UNSTEADY_MOVE(prev)
 
-static void unsteady_seek(struct entry_iterator *base, struct varve_slice internal_key)
+static void inserting_seek(struct entry_iterator *base, struct varve_slice internal_key)
 {
-    struct entry_iterator *child = unsteady_begin(base);
+    struct entry_iterator *child = inserting_begin(base);
     child->ops->seek(child, internal_key);
-    unsteady_end(base);
+    inserting_end(base);
 }
 
-static void unsteady_free(struct entry_iterator *base)
+static void inserting_free(struct entry_iterator *base)
 {
-    struct unsteady *it = (struct unsteady *)base;
+    struct inserting *it = (struct inserting *)base;
     entry_iterator_free(it->child);
     memtable_unref(it->memtable);
     free(it);
 }
 
-static const struct entry_iterator_ops unsteady_ops = {
-    .seek_first = unsteady_seek_first,
-    .seek_last = unsteady_seek_last,
-    .seek = unsteady_seek,
-    .next = unsteady_next,
-    .prev = unsteady_prev,
-    .free = unsteady_free,
+static const struct entry_iterator_ops inserting_ops = {
+    .seek_first = inserting_seek_first,
+    .seek_last = inserting_seek_last,
+    .seek = inserting_seek,
+    .next = inserting_next,
+    .prev = inserting_prev,
+    .free = inserting_free,
 };
 
-struct entry_iterator *unsteady_iterator_new(struct memtable_pool *pool, const struct array *array,
-                                             struct prng *seeds, uint64_t sequence)
+struct entry_iterator *inserting_iterator_new(struct memtable_pool *pool, const struct array *array,
+                                              struct prng *seeds, uint64_t sequence)
 {
-    struct unsteady *it = must_calloc(1, sizeof *it);
-    it->base.ops = &unsteady_ops;
+    struct inserting *it = must_calloc(1, sizeof *it);
+    it->base.ops = &inserting_ops;
     it->prng = prng_make(prng_next(seeds));
     it->sequence = sequence;
     must_ok(memtable_new(pool, 1, varve_slice_of(NULL, 0), &it->memtable));
