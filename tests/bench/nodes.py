@@ -108,9 +108,10 @@ def rates(site):
     key = b"\x0a\x01k"
 
     def etcd_puts_of_one_key(clients):
-        before = int(member.ask("kv/range", key="AA==")["header"]["revision"])
+        before = int(member.try_request("kv/range", key="AA==")["header"]["revision"])
         puts = h2load(site, member, clients, "Put", key + b"\x12\x64" + os.urandom(100))
-        assert int(member.ask("kv/range", key="AA==")["header"]["revision"]) >= before + puts
+        assert int(member.try_request("kv/range",
+                                      key="AA==")["header"]["revision"]) >= before + puts
         return puts / SECONDS
 
     def etcd_gets(at, clients, message):
@@ -150,7 +151,8 @@ def failover(site):
         # A node restarts its etcd with growing pauses, so the whole machine is restarted.
         leader.kill()
         leader.node.start()
-        until(lambda: "header" in leader.member.ask("kv/range", key="AA=="), "the member is back")
+        until(lambda: "header" in leader.member.try_request("kv/range", key="AA=="),
+              "the member is back")
 
 
 def delayed(url, round_trip_s=DISTANCE_S):
@@ -314,7 +316,7 @@ def load(site):
     # The third node loses its store, which also makes room on the disk.
     machine = group.machines[2]
     machine.node.stop()
-    machine.node.empty()
+    machine.node.delete_data()
     machine.node.start(wait=False)
     begin = time.monotonic()
     while machine.node.state() != "ready":

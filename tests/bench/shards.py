@@ -12,7 +12,7 @@ import time
 
 from cluster import SLOTS, Site, slot_of, start_groups, varve
 from harness import b64
-from history import RAW
+from history import RAW_FIELD
 from rounds import SECONDS, note, processor_seconds
 
 ROUNDS, MEGABYTES, NODES = (
@@ -82,7 +82,7 @@ def longest_wait(groups, command):
     with groups[0].nodes[0].connect() as conn:
         while not command.done():
             begin = time.monotonic()
-            while conn.request("PUT", "/kv/busy", b"v", [RAW]).status != 200:
+            while conn.request("PUT", "/kv/busy", b"v", [RAW_FIELD]).status != 200:
                 pass
             longest = max(longest, time.monotonic() - begin)
             time.sleep(0.005)

@@ -251,7 +251,7 @@ class Dump(harness.unittest.TestCase):
                               env={**os.environ, **switches.env()}, capture_output=True,
                               timeout=60, check=False)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-        self.assertGreater(switches.failed(), 0)
+        self.assertGreater(switches.injected_count(), 0)
 
     def test_check_of_a_store_on_another_file_system(self):
         """The copy beside the store cannot use hard links, as with a store at a mount point."""
@@ -291,7 +291,7 @@ class Dump(harness.unittest.TestCase):
         self.addCleanup(daemon.remove)
         daemon.start()
         ops = "".join("put k%03d %s\n" % (i, "v" * 100) for i in range(500))
-        run_varve("http://127.0.0.1:%d" % daemon.port, "shell", given=ops.encode())
+        run_varve(daemon.url, "shell", given=ops.encode())
         daemon.kill()
         os.rename(daemon.data_dir, self.dir + "/data")
         self.check("wal", self.flip(".wal", 0.5), 490)
@@ -332,7 +332,7 @@ class Stress(harness.unittest.TestCase):
         daemon = harness.Daemon()
         self.addCleanup(daemon.remove)
         daemon.start()
-        url = "http://127.0.0.1:%d" % daemon.port
+        url = daemon.url
         process = self.run_stress(url, "--seconds", "60", "--seed", "7", "--keys", "500")
         prefix = "varve-stress/%016x/" % 7
         harness.until(lambda: int(run_varve(url, "count", prefix).stdout) >= 100)

@@ -14,7 +14,8 @@ import unittest
 import pytest
 
 import harness
-from programs import run_varve, tool, varve_path
+from exit_status import VarveExit
+from programs import run_varve, run_varve_tool, varve_path
 
 pytestmark = pytest.mark.quick
 
@@ -32,7 +33,7 @@ class Backups(unittest.TestCase):
         self.folder, self.copy = (pathlib.Path(self.daemon.dir, name) for name in ("all", "copy"))
         self.folder.mkdir()
         self.daemon.args += ["--backup-dir", str(self.folder)]
-        self.url = "http://127.0.0.1:%d" % self.daemon.start().port
+        self.url = self.daemon.start().url
         for number in range(4):
             self.daemon.request("POST", "/admin/flush?wait=true")
             self.daemon.request("PUT", "/raw/%d" % number, random.Random(number).randbytes(300000))
@@ -50,7 +51,7 @@ class Backups(unittest.TestCase):
         return [line.split()[0] for line in self.backup("ls").splitlines()]
 
     def assert_whole(self):
-        verified = tool("verify", self.copy)
+        verified = run_varve_tool("verify", self.copy)
         self.assertEqual(verified.returncode, 0, verified)
         self.assertEqual((self.copy / "BACKUP").read_bytes(),
                          (self.folder / "first/BACKUP").read_bytes())
@@ -75,7 +76,8 @@ class Backups(unittest.TestCase):
         self.assert_whole()
         self.backup("rm", "first")
         self.assertEqual((self.names(), os.listdir(self.folder)), ([], []))
-        self.assertEqual(tool("restore", self.copy, self.daemon.dir + "/new").returncode, 0)
+        self.assertEqual(run_varve_tool("restore", self.copy, self.daemon.dir + "/new").returncode,
+                         0)
         for number in range(4):
             self.assertTrue(run_varve(self.daemon.dir + "/new", "get", str(number)).stdout ==
                             random.Random(number).randbytes(300000))
@@ -93,11 +95,11 @@ class Backups(unittest.TestCase):
         self.assertEqual([listed[name] for name in ("revision", "files", "bytes")],
                          [made[name] for name in ("revision", "files", "bytes")])
         for name in ("other", "notes", "absent"):
-            self.backup("rm", name, code=1)
-            self.backup("get", name, self.copy, code=1)
+            self.backup("rm", name, code=VarveExit.NO_SUCH_KEY)
+            self.backup("get", name, self.copy, code=VarveExit.NO_SUCH_KEY)
         for args in (["-"], ["rm"], ["get", "first"], ["ls", "a", "b"], ["a", "b"], ["rm", ".."],
                      ["rm", "first/CURRENT"], ["rm", "first?"], ["rm", ""], ["ls", "--salvage"]):
-            self.backup(*args, code=2)
+            self.backup(*args, code=VarveExit.USAGE)
         self.assertEqual((len(os.listdir(self.folder)), self.copy.exists()), (5, False))
 
     def test_only_listed_files_are_served(self):
@@ -115,7 +117,8 @@ class Backups(unittest.TestCase):
             return body[::-1] if asked[-1] == manifest and asked.count(manifest) == 1 else body
 
         url = self.proxy(damage)
-        self.assertIn("checksum", self.backup("get", "first", self.copy, code=7, url=url))
+        self.assertIn("checksum",
+                      self.backup("get", "first", self.copy, code=VarveExit.OTHER_FAILURE, url=url))
         self.assertFalse({manifest, "BACKUP", "CURRENT"} & set(os.listdir(self.copy)))
         *whole, cut = sorted(self.copy.glob("0*"), key=os.path.getsize)
         os.truncate(cut, 1000)  # as after a kill
@@ -129,11 +132,12 @@ class Backups(unittest.TestCase):
 
     def test_a_server_cannot_name_other_paths(self):
         url = self.proxy(lambda path, body: body.replace(b'"manifest-', b'"../manifest-'))
-        self.backup("get", "first", self.copy, code=7, url=url)
+        self.backup("get", "first", self.copy, code=VarveExit.OTHER_FAILURE, url=url)
         self.assertFalse(self.copy.exists())
 
     def test_a_missing_parent_is_named(self):
-        self.assertIn("parent", self.backup("get", "first", self.copy / "below", code=1))
+        self.assertIn("parent",
+                      self.backup("get", "first", self.copy / "below", code=VarveExit.NO_SUCH_KEY))
 
     def test_other_files_are_never_touched(self):
         self.daemon.request("PUT", "/raw/later", b"")
@@ -144,17 +148,18 @@ class Backups(unittest.TestCase):
         (store / "BACKUP").unlink()
         for folder in (self.copy, store):
             before = content_of(folder)
-            self.assertIn("new directory", self.backup("get", "first", folder, code=4))
+            self.assertIn("new directory",
+                          self.backup("get", "first", folder, code=VarveExit.REFUSED))
             self.assertTrue(content_of(folder) == before)
-        self.backup("get", "first", self.daemon.dir, code=4)
+        self.backup("get", "first", self.daemon.dir, code=VarveExit.REFUSED)
 
     def test_damage_on_the_server(self):
         (self.folder / "first/BACKUP").write_text("damaged")
         self.assertIn("cannot be read", self.backup("ls"))
         for args in (["get", "first", self.copy], ["rm", "first"]):
-            self.assertIn("damaged", self.backup(*args, code=7))
+            self.assertIn("damaged", self.backup(*args, code=VarveExit.OTHER_FAILURE))
         shutil.rmtree(self.folder)
-        self.backup("ls", code=7)
+        self.backup("ls", code=VarveExit.OTHER_FAILURE)
 
     def test_progress_on_a_terminal(self):
         screen, terminal = pty.openpty()

@@ -21,9 +21,10 @@ import pytest
 
 import harness
 import listings
+from constants import MIB
 from harness import TlsCase
 from nemesis import fault_switches
-from programs import MIB, TIMEOUT_S, run_varve, varve_path
+from programs import TIMEOUT_S, run_varve, varve_path
 from tokens import TOKENS, token_lines, write_private
 
 

@@ -36,7 +36,7 @@ def state_of(pid):
 class LockCase(harness.Case):
     def setUp(self):
         super().setUp()
-        self.url, self.lock = "http://127.0.0.1:%d" % self.daemon.port, self.prefix + "lock"
+        self.url, self.lock = self.daemon.url, self.prefix + "lock"
 
     def run_lock(self, *args):
         return run_varve(self.url, "lock", self.lock, *args)

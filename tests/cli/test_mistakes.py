@@ -53,7 +53,7 @@ class Case(unittest.TestCase):
     def serve(self, *args):
         daemon = harness.Daemon(list(args))
         self.addCleanup(daemon.remove)
-        return "http://127.0.0.1:%d" % daemon.start().port
+        return daemon.start().url
 
 
 class Empty(Case):
@@ -357,7 +357,7 @@ class Transfer(Case):
         daemon = harness.Daemon()
         self.addCleanup(daemon.remove)
         daemon.data_dir = self.dir + "/data"
-        for at in (server, ("varve", "--url", "http://127.0.0.1:%d" % daemon.start().port)):
+        for at in (server, ("varve", "--url", daemon.start().url)):
             self.assertEqual(self.well(*at, "ls"), b"far\nfarther\nfarthest\n")
             items = [json.loads(text) for text in self.well(*at, "export").splitlines()[:-1]]
             self.assertEqual([item["expires_at"] for item in items], [latest] * 3)

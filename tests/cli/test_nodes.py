@@ -9,6 +9,7 @@ import threading
 import pytest
 
 import harness
+from exit_status import VarveExit
 from programs import run_varve
 from test_watch import HISTORY, lines_of
 
@@ -87,22 +88,24 @@ class Failover(Case):
     def test_a_write_of_unknown_outcome_is_not_repeated_but_a_read_is(self):
         for response in (HANG_UP, problem("outcome_unknown")):
             url, asked = self.scripted(response)
-            self.varve([url, self.live], "put", self.prefix, "v", code=6)
+            self.varve([url, self.live], "put", self.prefix, "v", code=VarveExit.OUTCOME_UNKNOWN)
             self.assertEqual((len(asked), self.get(self.key())), (1, None))
-        self.varve([self.scripted(HANG_UP)[0], self.live], "get", self.prefix, code=1)
+        self.varve([self.scripted(HANG_UP)[0], self.live], "get", self.prefix,
+                   code=VarveExit.NO_SUCH_KEY)
 
     def test_other_refusals_hold_for_all_nodes(self):
-        self.varve([self.scripted(problem("no_space", 507))[0], self.live], "put", "k", "v", code=4)
+        self.varve([self.scripted(problem("no_space", 507))[0], self.live], "put", "k", "v",
+                   code=VarveExit.REFUSED)
 
     def test_all_nodes_are_tried_again_while_one_asks_for_it(self):
         url, asked = self.scripted(problem("recovering"), (200, b"late"))
         self.assertEqual(self.varve([url, self.dead], "get", "k"), b"late")
         self.assertEqual(len(asked), 2)
-        self.varve([self.dead, self.dead], "get", "k", code=3)
+        self.varve([self.dead, self.dead], "get", "k", code=VarveExit.UNREACHABLE)
 
     def test_each_address_is_checked(self):
         for bad in ("", "127.0.0.1:1", "http://", "http://u@127.0.0.1"):
-            self.varve([self.live, bad], "get", "k", code=2)
+            self.varve([self.live, bad], "get", "k", code=VarveExit.USAGE)
 
     def test_a_follower_changes_nodes(self):
         def feed(*more):
@@ -113,10 +116,11 @@ class Failover(Case):
         fetched, _ = self.scripted(problem("history_gone", 410))
         last, asked = self.scripted(feed({"op": "delete", "key": "b", "revision": 3}),
                                     problem("history_changed", 410))
-        lines = self.varve([first, self.dead, fetched, last], "watch", code=4).splitlines()
+        lines = self.varve([first, self.dead, fetched, last], "watch",
+                           code=VarveExit.REFUSED).splitlines()
         self.assertEqual([json.loads(line).get("key") for line in lines], [None, "a", "b"])
         self.assertIn("since=%s.2" % HISTORY, asked[0])
-        self.varve([fetched, self.dead], "watch", "--since=1", code=4)
+        self.varve([fetched, self.dead], "watch", "--since=1", code=VarveExit.REFUSED)
 
 
 @pytest.mark.quick
@@ -148,13 +152,13 @@ class Groups(Case):
         self.assertRegex(asked[1], r"^/kv/batch\?.*group=b$")
 
     def test_malformed_hints_are_refused(self):
-        good = {"slot": 1, "group": "b", "urls": ["http://127.0.0.1:%d" % self.daemon.port]}
+        good = {"slot": 1, "group": "b", "urls": [self.daemon.url]}
         for change in ({"slot": 16384}, {"slot": -1}, {"group": "x" * 99}, {"urls": []},
                        {"urls": [1]}, {"urls": ["file:///etc/passwd"]}, {"urls": ["http://" * 99]}):
             url, asked = self.scripted(problem("cross_slot", 400),
                                        problem("wrong_group", 421, **good | change),
                                        slots=self.unreachable_group)
-            self.import_two_keys(url, code=7)
+            self.import_two_keys(url, code=VarveExit.OTHER_FAILURE)
             self.assertEqual(len(asked), 2, change)
 
 
@@ -165,12 +169,14 @@ class Status(Case):
             view("ready", ("ready", 900)), view("ready", ("ready", 60000)), view("cut_off")))
         self.assertRegex(self.varve([alone, whole], "cluster", "status"),
                          rb"revision 7[^\0]*\n  n1 +ready +1 +0\.9 s  1\.2\.3 +- +http://n1\n")
-        self.assertIn(b"silent", self.varve([lacking], "cluster", "status", code=5))
-        self.assertEqual(json.loads(self.varve([alone], "cluster", "status", "--json", code=4)),
+        self.assertIn(b"silent",
+                      self.varve([lacking], "cluster", "status", code=VarveExit.CONDITION_FAILED))
+        self.assertEqual(json.loads(self.varve([alone], "cluster", "status", "--json",
+                                               code=VarveExit.REFUSED)),
                          json.loads(view("cut_off")[1]))
         for is_child, code in ((False, 0), (True, 5)):
             etcd = {"is_child": is_child, "members": [{"name": "no-node", "state": "follower"}]}
             text = json.dumps(json.loads(view("ready")[1]) | {"etcd": etcd}).encode()
             self.varve([self.scripted((200, text))[0]], "cluster", "status", code=code)
-        self.varve(["http://127.0.0.1:1"], "cluster", "status", code=3)
-        self.varve(["http://127.0.0.1:%d" % self.daemon.port], "cluster", "status", code=4)
+        self.varve(["http://127.0.0.1:1"], "cluster", "status", code=VarveExit.UNREACHABLE)
+        self.varve([self.daemon.url], "cluster", "status", code=VarveExit.REFUSED)

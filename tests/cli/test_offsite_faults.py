@@ -10,66 +10,67 @@ import threading
 import time
 
 import harness
-from buckets import KEYS, FolderAsS3, ServerCase, age_files, export, utc
+from buckets import AWS_KEYS, FolderAsS3, ServerCase, age_files, export, format_utc
 from nemesis import ALWAYS, Switches, fault_switches
-from programs import run_varve, tool
+from programs import run_varve, run_varve_tool
+from exit_status import ToolExit
 
 
 class Clones(ServerCase):
     def keys_of_lines(self):
-        return sorted(b"".join(content) for content in self.lines().values())
+        return sorted(b"".join(content) for content in self.restored_timelines().values())
 
     def begin(self):
-        sender = self.send_until(0)
-        self.put_and_send(sender, "a")
+        sender = self.back_up_until(0)
+        self.put_and_wait_for_backup(sender, "a")
         return sender
 
     def run_clone(self, clone):
-        other = self.send([clone])
-        self.wait_fresh(other, clone)
-        self.put_and_send(other, "x", clone)
+        other = self.start_backup([clone])
+        self.wait_until_backup_is_fresh(other, clone)
+        self.put_and_wait_for_backup(other, "x", clone)
         other.stop()
 
     def test_a_clone_that_continues_the_changes(self):
         sender = self.begin()
-        self.run_clone(self.clone(self.daemon))
-        self.put_and_send(sender, "b")
+        self.run_clone(self.start_clone(self.daemon))
+        self.put_and_wait_for_backup(sender, "b")
         self.assertEqual(self.keys_of_lines(), [b"ab", b"ax"])
-        self.tool("drill", code=2)
+        self.run_tool("drill", code=ToolExit.USAGE)
         self.assertEqual(run_varve("http://127.0.0.1:1", "backup", "ls", self.bucket).returncode, 7)
 
     def test_a_clone_that_lacks_a_commit_leaves_the_original_alone(self):
         sender = self.begin()
-        clone = self.clone(self.daemon)
-        self.put_and_send(sender, "b")
+        clone = self.start_clone(self.daemon)
+        self.put_and_wait_for_backup(sender, "b")
         self.run_clone(clone)
-        self.put_and_send(sender, "c")
+        self.put_and_wait_for_backup(sender, "c")
         self.assertEqual(self.keys_of_lines(), [b"abc", b"ax"])
         self.assertEqual(len(list(self.folder.glob("*/changes"))), 2)
 
         # A new command finds the original's line, although the clone's is newer.
         sender.stop()
-        self.put_and_send(self.send([self.daemon]), "d")
+        self.put_and_wait_for_backup(self.start_backup([self.daemon]), "d")
         self.assertEqual(self.keys_of_lines(), [b"abcd", b"ax"])
 
     def test_the_original_does_not_take_the_line_of_a_stopped_snapshot(self):
         self.begin().stop()
         self.daemon.stop()
-        snapshot = self.clone(self.daemon)
-        sender = self.send([self.daemon.start()])
-        self.put_and_send(sender, "b")
-        other = self.send([snapshot])
-        self.wait_fresh(other, snapshot)
+        snapshot = self.start_clone(self.daemon)
+        sender = self.start_backup([self.daemon.start()])
+        self.put_and_wait_for_backup(sender, "b")
+        other = self.start_backup([snapshot])
+        self.wait_until_backup_is_fresh(other, snapshot)
         other.stop()
 
         sender.stop()
-        self.put_and_send(sender.start(), "c")
+        self.put_and_wait_for_backup(sender.start(), "c")
         self.assertEqual(self.keys_of_lines(), [b"a", b"abc"])
 
     def test_a_clone_that_begins_after_a_gap(self):
         sender = self.begin()
-        clone = self.clone(self.daemon)
-        self.put_and_send(sender, "b")
+        clone = self.start_clone(self.daemon)
+        self.put_and_wait_for_backup(sender, "b")
 
         # Without its changes, the clone cannot tell that it lacks a commit.
         clone.stop()
@@ -77,92 +78,93 @@ class Clones(ServerCase):
         clone.start()
         harness.until(lambda: clone.request("GET", "/changes?wait=0&since=2").status == 410)
         self.run_clone(clone)
-        self.put_and_send(sender, "c")
+        self.put_and_wait_for_backup(sender, "c")
         self.assertEqual(self.keys_of_lines(), [b"abc", b"ax"])
         self.assertEqual(len(list(self.folder.glob("*/changes"))), 1)
 
     def test_an_idle_server_notices_that_the_bucket_is_ahead(self):
         self.begin().stop()
-        sender = self.send([self.daemon], "--every=1s")
-        self.wait_fresh(sender)
-        self.send([self.clone(self.daemon)])
+        sender = self.start_backup([self.daemon], "--every=1s")
+        self.wait_until_backup_is_fresh(sender)
+        self.start_backup([self.start_clone(self.daemon)])
         sender.until(lambda: "Stop the clone" in sender.log())
         noticed, count = time.time(), sender.log().count("Stop the clone")
         sender.until(lambda: sender.log().count("Stop the clone") >= count + 2)
-        self.assertLessEqual(self.reported_at(), noticed + 1)
+        self.assertLessEqual(self.reported_backup_time(), noticed + 1)
         self.assertEqual(self.keys_of_lines(), [b"a", b"a"])
 
     def test_lines_with_the_same_revisions_are_not_mixed(self):
         self.begin().stop()
         self.daemon.stop()
-        clone = self.clone(self.daemon)
-        sender = self.send([self.daemon.start()])
-        self.wait_fresh(sender)
+        clone = self.start_clone(self.daemon)
+        sender = self.start_backup([self.daemon.start()])
+        self.wait_until_backup_is_fresh(sender)
         self.run_clone(clone)
         of_clone = self.objects("changes")[-1]
-        self.assertEqual([self.put_and_send(sender, key) for key in "bc"], [2, 3])
+        self.assertEqual([self.put_and_wait_for_backup(sender, key) for key in "bc"], [2, 3])
 
-        line = re.findall(r"the timeline (\S+)", self.refused(code=2))[-1]
-        self.assertIn(of_clone.name, self.refused("--history", line, code=3))
+        line = re.findall(r"the timeline (\S+)", self.assert_restore_fails(code=ToolExit.USAGE))[-1]
+        self.assertIn(of_clone.name,
+                      self.assert_restore_fails("--history", line, code=ToolExit.OTHER_FAILURE))
         of_clone.unlink()
-        self.assertEqual(self.restored(), export(self.daemon))
+        self.assertEqual(self.restored_content(), export(self.daemon))
 
 
 class Listing(ServerCase):
     def test_a_swapped_disk_is_brought_up_to_date_without_a_write(self):
-        sender = self.send_until(self.put("a"))
-        self.put_and_send(sender, "b")
+        sender = self.back_up_until(self.put("a"))
+        self.put_and_wait_for_backup(sender, "b")
         shutil.copytree(self.folder, self.dir / "second")
-        self.put_and_send(sender, "c")
+        self.put_and_wait_for_backup(sender, "c")
         self.folder.rename(self.dir / "first")
         (self.dir / "second").rename(self.folder)
-        self.wait_fresh(sender)
-        self.assertEqual(self.restored(), export(self.daemon))
+        self.wait_until_backup_is_fresh(sender)
+        self.assertEqual(self.restored_content(), export(self.daemon))
 
     def test_a_mark_that_appears_during_the_first_listing_is_no_swapped_disk(self):
         switches = Switches(self.dir)
         switches.set("list_hangs", ALWAYS)
         self.env = switches.env()
-        slow = self.send([self.daemon])
-        slow.until(switches.failed)
+        slow = self.start_backup([self.daemon])
+        slow.until(switches.injected_count)
 
         self.env = {}
-        self.send_until(self.put("a")).stop()
+        self.back_up_until(self.put("a")).stop()
         switches.clear()
         revision = self.put("b")
-        slow.until(lambda: self.has(revision))
-        self.assertEqual(self.restored(), export(self.daemon))
+        slow.until(lambda: self.can_restore(revision))
+        self.assertEqual(self.restored_content(), export(self.daemon))
 
     def test_archived_objects_are_sent_again_and_can_be_retrieved(self):
         rule = self.serve_with_lifecycle()
-        self.send_until(self.put_table("a")).stop()
+        self.back_up_until(self.put_and_flush("a")).stop()
         rule.archived = {key for key in rule.keys if "/files/" in key}
-        self.assertIn("restore-object", self.refused())
+        self.assertIn("restore-object", self.assert_restore_fails())
         rule.is_retrieved = True
-        self.assertEqual(self.restored(), export(self.daemon))
+        self.assertEqual(self.restored_content(), export(self.daemon))
 
         rule.is_retrieved = False
-        sender = self.send([self.daemon])
-        self.wait_fresh(sender)
+        sender = self.start_backup([self.daemon])
+        self.wait_until_backup_is_fresh(sender)
         self.assertIn("lifecycle rule", sender.log())
-        self.assertEqual(self.restored(), export(self.daemon))
+        self.assertEqual(self.restored_content(), export(self.daemon))
 
     def test_no_file_is_pruned_while_a_base_of_another_history_cannot_be_read(self):
         rule = self.serve_with_lifecycle()
-        self.send_until(self.put_table("old")).stop()
+        self.back_up_until(self.put_and_flush("old")).stop()
         old, = self.spans()
         for path in self.folder.glob(old["history"] + "/*/*"):
             os.utime(path, (1, 1))  # older than all files, so its time says nothing about them
         rule.archived = {key for key in rule.keys if old["history"] in key}
-        self.daemon = self.adopt(harness.Daemon()).start()
-        self.put_table("new")
-        self.send_base()
+        self.daemon = self.add_backup_dir(harness.Daemon()).start()
+        self.put_and_flush("new")
+        self.back_up_new_base()
         age_files(self.folder)
         files, bases = set(self.objects("files")), set(self.objects("base"))
 
-        self.put_table("new")
+        self.put_and_flush("new")
         self.daemon.request("POST", "/admin/compact?wait=true")
-        sender = self.send([self.daemon], "--every=1s", "--keep=1s")
+        sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
         sender.until(lambda: len(bases & set(self.objects("base"))) == 1)  # the archived one
         sender.until(self.is_reported_failing)
 
@@ -171,22 +173,22 @@ class Listing(ServerCase):
         rule.is_retrieved = True
         sender.until(lambda: not files <= set(self.objects("files")))
         sender.until(lambda: not self.is_reported_failing())
-        self.assertEqual(list(self.restored("--history", old["history"])), [b"old"])
+        self.assertEqual(list(self.restored_content("--history", old["history"])), [b"old"])
 
     def test_bases_that_keep_failing_are_reported_while_the_changes_stay_current(self):
-        s3 = self.serve(FolderAsS3(self.dir))
-        sender = self.send_until(self.put("a"), "--every=1s")
+        s3 = self.serve_as_s3(FolderAsS3(self.dir))
+        sender = self.back_up_until(self.put("a"), "--every=1s")
         self.assertFalse(self.is_reported_failing())
 
         s3.hook = lambda method, key: 403 if method == "PUT" and "/base/" in key else None
         sender.until(self.is_reported_failing)
 
-        self.wait_fresh(sender)
+        self.wait_until_backup_is_fresh(sender)
         s3.hook = lambda method, key: None
         sender.until(lambda: not self.is_reported_failing())
 
     def test_the_last_changes_vanish_while_bases_fail(self):
-        sender = self.send_until(self.put("a"), "--every=2s")
+        sender = self.back_up_until(self.put("a"), "--every=2s")
 
         # A link that leads nowhere takes the place of the folder for bases. That fails while a
         # base is in it.
@@ -196,7 +198,7 @@ class Listing(ServerCase):
         sender.until(lambda: harness.succeeds(block_bases))
         sender.until(lambda: "not up to date" in sender.log())
         failed = time.monotonic()
-        self.put_and_send(sender, "b")
+        self.put_and_wait_for_backup(sender, "b")
         self.objects("changes")[-1].unlink()
         sender.until(lambda: "the backup is not current" in sender.log())
 
@@ -209,8 +211,8 @@ class Listing(ServerCase):
 class Restores(ServerCase):
     def salvaged(self, code):
         store = self.dir / ("salvaged-%d" % len(os.listdir(self.dir)))
-        message = self.tool("restore", store, "--salvage", "--above", 2 ** 50, code=code)
-        self.assertEqual(tool("verify", store).returncode, 0)
+        message = self.run_tool("restore", store, "--salvage", "--above", 2 ** 50, code=code)
+        self.assertEqual(run_varve_tool("verify", store).returncode, 0)
         content = export(store)
         written = json.loads(run_varve(str(store), "put", "new", "v", "--json").stdout)
         self.assertGreater(written["revision"], 2 ** 50)
@@ -219,9 +221,9 @@ class Restores(ServerCase):
 
     def test_a_salvage_gives_what_is_intact_and_names_the_rest(self):
         self.put("a", random.Random(1).randbytes(100000))
-        sender = self.send_until(self.put_table("b"))
+        sender = self.back_up_until(self.put_and_flush("b"))
         for key in "cde":
-            self.put_and_send(sender, key)
+            self.put_and_wait_for_backup(sender, key)
         sender.stop()
         self.assertEqual(self.salvaged(0)[0], b"abcde")
 
@@ -231,7 +233,7 @@ class Restores(ServerCase):
             whole = path.read_bytes()
             at = 50000 if path == table else 20
             path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1:])
-            self.assertIn("--salvage", self.refused())
+            self.assertIn("--salvage", self.assert_restore_fails())
             keys, message = self.salvaged(1 if path in (manifest, table) else 0)
             self.assertEqual(keys, b"bcde" if path == table else b"abcde")
             self.assertIn(path.name, message)
@@ -246,9 +248,9 @@ class Restores(ServerCase):
             self.assertRegex(message, r'(?s)\.sst.*"a".*"b".*LOST: the revisions 4 to 4.*WITH LOSS')
 
     def test_a_salvage_that_cannot_replace_the_store_is_a_failure_and_not_a_loss(self):
-        sender = self.send_until(self.put("a"))
+        sender = self.back_up_until(self.put("a"))
         for key in "bcd":
-            self.put_and_send(sender, key)
+            self.put_and_wait_for_backup(sender, key)
         sender.stop()
         self.objects("changes")[-2].unlink()
 
@@ -256,30 +258,33 @@ class Restores(ServerCase):
         store = self.dir / "replaced"
         store.mkdir()
         (self.dir / "replaced.old-1").symlink_to("nowhere")
-        message = self.tool("restore", store, "--salvage", "--replace", code=3)
+        message = self.run_tool("restore", store, "--salvage", "--replace",
+                                code=ToolExit.OTHER_FAILURE)
         self.assertRegex(message, "(?s)LOST.*cannot put it aside")
 
     def test_an_outage_throws_nothing_away(self):
-        s3 = self.serve(FolderAsS3(self.dir))
-        self.send_until(self.put_table("a")).stop()
+        s3 = self.serve_as_s3(FolderAsS3(self.dir))
+        self.back_up_until(self.put_and_flush("a")).stop()
         statuses = [503, 500, 429, 503, 503]
         table = max(self.objects("files"), key=os.path.getsize).name
         s3.hook = lambda method, key: statuses.pop() if statuses and table in key else None
-        self.assertRegex(self.tool("drill"), r"trying again for \d\d\d seconds")
+        self.assertRegex(self.run_tool("drill"), r"trying again for \d\d\d seconds")
 
     def test_times_ago(self):
-        self.send_until(self.put("a")).stop()
-        self.tool("drill", "--max-age=1h")
-        self.assertIn("Are backups still made?", self.tool("drill", "--max-age=1ms", code=1))
-        self.assertEqual(list(self.restored("--until=1ms")), [b"a"])
-        self.assertIn("oldest state", self.refused("--until=1h30m", code=3))
+        self.back_up_until(self.put("a")).stop()
+        self.run_tool("drill", "--max-age=1h")
+        self.assertIn("Are backups still made?",
+                      self.run_tool("drill", "--max-age=1ms", code=ToolExit.DAMAGED))
+        self.assertEqual(list(self.restored_content("--until=1ms")), [b"a"])
+        self.assertIn("oldest state",
+                      self.assert_restore_fails("--until=1h30m", code=ToolExit.OTHER_FAILURE))
 
 
 class Credentials(ServerCase):
     def setUp(self):
         super().setUp()
         self.rule = self.serve_with_lifecycle()
-        self.env |= dict.fromkeys([*KEYS, "AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"])
+        self.env |= dict.fromkeys([*AWS_KEYS, "AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"])
         self.env |= {"HOME": str(self.dir), "AWS_PROFILE": "shop"}
         (self.dir / ".aws").mkdir()
 
@@ -290,38 +295,39 @@ class Credentials(ServerCase):
     def print_keys(self, **more):
         self.write("config", "[profile shop]\ncredential_process = cat ~/.aws/json; echo >>~/runs")
         self.write("json", json.dumps(
-            {"Version": 1, **dict(zip(("AccessKeyId", "SecretAccessKey"), KEYS.values())), **more}))
+            {"Version": 1, **dict(zip(("AccessKeyId", "SecretAccessKey"), AWS_KEYS.values())),
+             **more}))
 
     def test_a_file_is_read_again_when_its_keys_are_refused(self):
         def issue(token):
             self.write("credentials", "[shop] # ours\r\n%s\naws_session_token=%s\n"
                        "#aws_session_token = old\n[default]\naws_session_token = other\n"
-                       % ("\n".join("%s = %s" % pair for pair in KEYS.items()), token))
+                       % ("\n".join("%s = %s" % pair for pair in AWS_KEYS.items()), token))
             self.rule.token = token
 
         issue("first")
-        sender = self.send_until(self.put("a"))
+        sender = self.back_up_until(self.put("a"))
         issue("long" * 500 + "==")
-        self.put_and_send(sender, "b")
+        self.put_and_wait_for_backup(sender, "b")
 
     def test_a_process_is_run_again_before_its_keys_expire(self):
         self.rule.token = "t"
-        self.print_keys(SessionToken="t", Expiration=utc(int(time.time() + 2) * 1000))
-        sender = self.send_until(self.put("a"))
+        self.print_keys(SessionToken="t", Expiration=format_utc(int(time.time() + 2) * 1000))
+        sender = self.back_up_until(self.put("a"))
         (self.dir / "runs").unlink()
         sender.until(lambda: self.put("b") and (self.dir / "runs").exists())
         sender.stop()
 
         (self.dir / "runs").unlink()
         self.print_keys(SessionToken="t", Expiration="2999-01-01T00:00:00+00:00")
-        self.tool("drill")
+        self.run_tool("drill")
         self.assertEqual((self.dir / "runs").read_text(), "\n")
 
     def test_the_endpoint_of_a_profile_is_used(self):
         right, wrong = self.env["AWS_ENDPOINT_URL"], "http://127.0.0.1:1"
-        keys = "".join("%s = %s\n" % pair for pair in KEYS.items())
+        keys = "".join("%s = %s\n" % pair for pair in AWS_KEYS.items())
         self.write("credentials", "[shop]\n" + keys)
-        self.send_until(self.put("a")).stop()
+        self.back_up_until(self.put("a")).stop()
 
         self.write("config", "[profile shop]\nendpoint_url = %s\n" % wrong)
         self.assertTrue(self.spans(), "the variable has no precedence")
@@ -334,22 +340,23 @@ class Credentials(ServerCase):
             self.assertTrue(self.spans(), text)
 
         (self.dir / ".aws/credentials").unlink()
-        self.env |= KEYS
+        self.env |= AWS_KEYS
         self.assertTrue(self.spans(), "with keys from the environment")
         self.env["AWS_PROFILE"] = "shpo"
-        self.assertIn("do not have the profile shpo", self.tool("drill", code=3))
+        self.assertIn("do not have the profile shpo",
+                      self.run_tool("drill", code=ToolExit.OTHER_FAILURE))
 
     def test_mistakes_are_explained(self):
         for more, expected in (({"Version": 2}, "Version 1"), ({"Expiration": "x"}, "Expiration"),
                                ({"SessionToken": "a\r\nHost: b"}, "control character"),
                                ({"SessionToken": "a" * 9000}, "too long")):
             self.print_keys(**more)
-            self.assertIn(expected, self.tool("drill", code=3))
+            self.assertIn(expected, self.run_tool("drill", code=ToolExit.OTHER_FAILURE))
         for line, expected in (("credential_process = false", "exit status"),
                                ("credential_process = yes", "Message too"),
                                ("role_arn = r", "export-credentials"), ("", "the profile shop")):
             self.write("config", "[profile shop]\n" + line)
-            self.assertIn(expected, self.tool("drill", code=3))
+            self.assertIn(expected, self.run_tool("drill", code=3))
 
 
 class StopDuringABase(ServerCase):
@@ -366,9 +373,9 @@ class StopDuringABase(ServerCase):
             if "/files/" in key:
                 is_uploading.set()
                 may_continue.wait()
-        self.serve(FolderAsS3(self.dir)).hook = hold_files
+        self.serve_as_s3(FolderAsS3(self.dir)).hook = hold_files
         self.addCleanup(may_continue.set)
-        sender = self.send([self.daemon])
+        sender = self.start_backup([self.daemon])
         sender.until(is_uploading.is_set)
         return sender, may_continue
 
@@ -388,21 +395,21 @@ class StopDuringABase(ServerCase):
 
         sender.start()
 
-        sender.until(lambda: self.has(0) and not self.bases_on_server())
+        sender.until(lambda: self.can_restore(0) and not self.bases_on_server())
 
     def test_the_server_removes_a_base_that_it_completes_after_the_stop(self):
         self.daemon.stop()
         switches = fault_switches(self.daemon.dir)
         self.daemon.env = switches.env()
         self.daemon.start()
-        self.put_table("a")
+        self.put_and_flush("a")
         switches.set("read_hangs", ALWAYS)  # so the server cannot verify that table
         self.addCleanup(switches.clear)
-        sender = self.send([self.daemon])
+        sender = self.start_backup([self.daemon])
         sender.until(lambda: list(pathlib.Path(self.daemon.data_dir).glob("checkpoints/*/*.sst")))
 
         sender.stop()
         switches.clear()
 
-        self.daemon.log_lines("backup offsite-")  # waits until it is complete
+        self.daemon.wait_for_log_lines("backup offsite-")  # waits until it is complete
         harness.until(lambda: not self.bases_on_server())

@@ -19,8 +19,10 @@ import time
 import pytest
 
 import harness
-from buckets import KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_files, export, utc
-from cluster import PATIENT, open_site
+from buckets import (AWS_KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_files, export,
+                     format_utc)
+from cluster import LONG_TIMEOUTS, open_site
+from exit_status import ToolExit
 from harness import SEED, ProtocolError, b64, url64
 from nemesis import fault_switches
 
@@ -128,7 +130,7 @@ class ModelCase(BucketCase):
         self.random = random.Random(SEED)
         self.link = None
         if os.environ.get("OFFSITE_S3"):
-            self.encrypt()
+            self.use_encryption()
             self.start_s3(os.environ["OFFSITE_S3"])
 
     def start_s3(self, program):
@@ -139,11 +141,11 @@ class ModelCase(BucketCase):
             args = ["server", "--address=127.0.0.1:%d" % port, "--certs-dir", self.dir / "certs"]
         else:
             args = ["serve", "s3", "--addr=127.0.0.1:%d" % port,
-                    "--auth-key", ",".join(KEYS.values())]
+                    "--auth-key", ",".join(AWS_KEYS.values())]
             (self.folder / "0").mkdir(parents=True)
             for number in range(1001):  # so varve's objects are on the second page of a listing
                 (self.folder / "0" / ("other %d" % number)).touch()
-        env = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), KEYS.values()),
+        env = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), AWS_KEYS.values()),
                    MINIO_BROWSER="off", MINIO_UPDATE="off")
         server = subprocess.Popen([program, *args, "--quiet", self.dir / "s3"],
                                   env=harness.clean_env(env), stderr=subprocess.DEVNULL)
@@ -154,10 +156,11 @@ class ModelCase(BucketCase):
             with socket.socket() as probe:
                 return probe.connect_ex(("127.0.0.1", port)) == 0
         harness.until(listens)
-        self.link = self.serve(BadLink(port))
+        self.link = self.serve_as_s3(BadLink(port))
 
         right, self.env = self.env, self.env | {"AWS_SECRET_ACCESS_KEY": "wrong"}
-        self.assertIn("SignatureDoesNotMatch", self.refused(code=3))
+        self.assertIn("SignatureDoesNotMatch",
+                      self.assert_restore_fails(code=ToolExit.OTHER_FAILURE))
         self.env = right
 
     def restart_exited(self, senders):
@@ -201,7 +204,7 @@ class ModelCase(BucketCase):
 
     def run_faults(self, daemons, senders, fail_server, is_enough=lambda: True):
         """Writes until `is_enough`. Returns the moments, once the bucket has the last of them."""
-        senders[0].until(lambda: self.has(0))
+        senders[0].until(lambda: self.can_restore(0))
         writer = Writer(daemons)
         writer.start()
         self.addCleanup(writer.ends.set)
@@ -219,7 +222,7 @@ class ModelCase(BucketCase):
                 if sender.process.poll() is not None:
                     sender.start()
             # A base may arrive before the changes that lead to it, and is a second span until then.
-            return self.has(writer.moments[-1][0]) and len(self.spans()) == 1
+            return self.can_restore(writer.moments[-1][0]) and len(self.spans()) == 1
         harness.until(has_all, senders[0].log)
         for sender in senders:
             sender.kill()
@@ -227,15 +230,15 @@ class ModelCase(BucketCase):
 
     def compare(self, moments, candidates):
         """Restores to random ones of `candidates`, by revision and by time, and to the end."""
-        self.assertEqual(self.restored(), moments[-1][2])
+        self.assertEqual(self.restored_content(), moments[-1][2])
         for count in range(RESTORES):
             revision, time_ms, expected = self.random.choice(candidates)
             until = revision
             if count % 2:
                 time_ms += self.random.randrange(20)
-                until = utc(time_ms)
+                until = format_utc(time_ms)
                 expected = [content for _, at, content in moments if at <= time_ms][-1]
-            self.assertEqual(self.restored("--until", until), expected, until)
+            self.assertEqual(self.restored_content("--until", until), expected, until)
         print("%d restores of %d moments are equal" % (RESTORES + 1, len(moments)), file=sys.stderr)
         for _ in range(max(RESTORES // 2, 1)):
             self.compare_versions(moments, self.random.choice(candidates))
@@ -245,10 +248,10 @@ class ModelCase(BucketCase):
     def compare_narrow_reads(self, revisions):
         """Undo and `versions` fetch only some tables, and yet agree with a full restore. The undo
         goes into an empty server, which then has all that it has read."""
-        empty = self.adopt(harness.Daemon()).start()
+        empty = self.add_backup_dir(harness.Daemon()).start()
         history = self.spans()[0]["history"]
         for revision in revisions:
-            full = self.restored("--until", revision)
+            full = self.restored_content("--until", revision)
             key = b"k%02d" % self.random.randrange(60)
             for prefix in (key, key[:2], key + b"\xff", b""):
                 selection = ["--key64", url64(prefix)] if prefix else ["--all"]
@@ -280,7 +283,7 @@ class ModelCase(BucketCase):
                              (key, revision))
 
     def single_node(self):
-        daemon = self.adopt(harness.Daemon(
+        daemon = self.add_backup_dir(harness.Daemon(
             env={"VARVE_" + name.upper(): text for name, text in SETTINGS.items()})).start()
 
         def crash():
@@ -292,9 +295,9 @@ class ModelCase(BucketCase):
 @harness.not_under_tsan("Pruning does the same with two commands")
 class OneNode(ModelCase):
     def test_restores_equal_the_model(self):
-        self.encrypt()
+        self.use_encryption()
         daemon, crash = self.single_node()
-        moments = self.run_faults([daemon], [self.send([daemon], "--every=2s")], crash)
+        moments = self.run_faults([daemon], [self.start_backup([daemon], "--every=2s")], crash)
         self.compare(moments, moments)
 
 
@@ -302,7 +305,8 @@ class Pruning(ModelCase):
     def test_two_commands_keep_every_moment_of_the_period(self):
         daemon, crash = self.single_node()
         keep_ms = 250 * RESTORES + 1000
-        senders = [self.send([daemon], "--every=1s", "--keep=%dms" % keep_ms) for _ in range(2)]
+        senders = [self.start_backup([daemon], "--every=1s",
+                                     "--keep=%dms" % keep_ms) for _ in range(2)]
         moments = self.run_faults([daemon], senders, crash,  # until the first base is pruned
                                   lambda: not any(self.folder.glob("*/base/%016d-*" % 0)))
 
@@ -314,8 +318,8 @@ class Pruning(ModelCase):
 
 class Cluster(ModelCase):
     def test_restores_equal_the_model(self):
-        group = open_site(self).group("n", **PATIENT, **SETTINGS)
-        nodes = [self.adopt(node) for node in group.nodes]
+        group = open_site(self).group("n", **LONG_TIMEOUTS, **SETTINGS)
+        nodes = [self.add_backup_dir(node) for node in group.nodes]
         group.start()
         lost = []
 
@@ -325,7 +329,7 @@ class Cluster(ModelCase):
                 lost[-1].start()
             lost.append(nodes[len(lost) % 3])
             lost[-1].kill()
-        moments = self.run_faults(nodes, [self.send(nodes, "--every=2s")], lose_node)
+        moments = self.run_faults(nodes, [self.start_backup(nodes, "--every=2s")], lose_node)
         self.compare(moments, moments)
 
 
@@ -350,10 +354,10 @@ class Snapshots(ModelCase):
         return sender.until(find_line)
 
     def test_each_line_equals_its_model(self):
-        self.encrypt()
-        daemon = self.adopt(harness.Daemon()).start()
-        sender = self.send([daemon], "--every=2s")
-        sender.until(lambda: self.has(0))
+        self.use_encryption()
+        daemon = self.add_backup_dir(harness.Daemon()).start()
+        sender = self.start_backup([daemon], "--every=2s")
+        sender.until(lambda: self.can_restore(0))
         moments, lines = [], {}
         for _ in range(max(RESTORES // 4, 1)):
             first = len(moments)
@@ -363,10 +367,10 @@ class Snapshots(ModelCase):
             # The snapshot of a stopped server uses its revisions again. Another one skips some.
             if self.random.random() < 0.5:
                 daemon.stop()
-                snapshot = self.clone(daemon)
+                snapshot = self.start_clone(daemon)
                 daemon.start()
             else:
-                snapshot = self.clone(daemon)
+                snapshot = self.start_clone(daemon)
             lost = self.write(daemon, moments)
             lines[self.wait_sent(sender, lost)] = lost[first:]
             sender.kill()
@@ -375,7 +379,7 @@ class Snapshots(ModelCase):
             daemon = snapshot
             if self.random.random() < 0.5:  # clients come before the backup
                 moments = self.write(daemon, moments)
-            sender = self.send([daemon], "--every=2s")
+            sender = self.start_backup([daemon], "--every=2s")
             sender.until(lambda: "making the first base" in sender.log())
             last = self.wait_sent(sender, moments)
         lines[last] = moments[-1:]
@@ -383,11 +387,13 @@ class Snapshots(ModelCase):
 
         ended = time.time()
         harness.until(lambda: time.time() > ended + 2 * SOON_MS / 1000)
-        self.assertEqual(self.lines(), {line: own[-1][2] for line, own in lines.items()})
+        self.assertEqual(self.restored_timelines(),
+                         {line: own[-1][2] for line, own in lines.items()})
         del lines[last]
         for line, own in lines.items():
             revision, _, expected = self.random.choice(own)
-            self.assertEqual(self.restored("--history", line, "--until", revision), expected)
+            self.assertEqual(self.restored_content("--history", line, "--until", revision),
+                             expected)
             self.compare_versions(own, self.random.choice(own), "--history", line)
         print("%d lines are equal" % (len(lines) + 1), file=sys.stderr)
 
@@ -398,8 +404,8 @@ class Freshness(ModelCase):
 
     def setUp(self):
         super().setUp()
-        self.encrypt()
-        self.daemon = self.adopt(harness.Daemon())
+        self.use_encryption()
+        self.daemon = self.add_backup_dir(harness.Daemon())
         self.switches, self.offset_s = fault_switches(self.daemon.dir), 0
         self.daemon.env = self.switches.env()
         self.daemon.start()
@@ -417,7 +423,7 @@ class Freshness(ModelCase):
         right = self.env
         if not self.bucket.startswith("s3:"):
             self.env = right | self.daemon.env
-        self.sender = self.send([self.daemon], every)
+        self.sender = self.start_backup([self.daemon], every)
         self.env = right
         self.check()
 
@@ -436,7 +442,8 @@ class Freshness(ModelCase):
     def check(self):
         now = time.time() + 1  # a report may be delayed
         self.sender.until(lambda: self.is_fresh(now))
-        self.assertEqual({key: item[0] for key, item in self.restored().items()}, self.model,
+        self.assertEqual({key: item[0] for key, item in self.restored_content().items()},
+                         self.model,
                          self.sender.log())
         self.checks += 1
 
@@ -455,9 +462,9 @@ class Freshness(ModelCase):
         # The clone lacks nothing, so it writes into the same folder.
         self.write(surely=True)
         self.check()
-        clone = self.clone(self.daemon)
+        clone = self.start_clone(self.daemon)
         clone.request("PUT", "/raw/of-the-clone", b"")
-        other = self.send([clone])
+        other = self.start_backup([clone])
         self.wait_for_log("back up to another place", 1)
         noticed = time.time()
         other.kill()
@@ -466,7 +473,8 @@ class Freshness(ModelCase):
         self.write()
         harness.until(lambda: time.time() > noticed + 3)  # reports come every second
         self.assertFalse(self.is_fresh(noticed + 1), self.sender.log())
-        self.assertIn("choose one of these timelines", self.refused(code=2))
+        self.assertIn("choose one of these timelines",
+                      self.assert_restore_fails(code=ToolExit.USAGE))
         self.begin()
 
     def run_rounds(self, *faults):
@@ -500,8 +508,8 @@ class Freshness(ModelCase):
         self.run_rounds(swap_disk)
 
     def test_in_s3(self):
-        port = self.link.port if self.link else self.serve(FolderAsS3(self.dir)).server_port
-        rule = self.serve(Lifecycle(port))
+        port = self.link.port if self.link else self.serve_as_s3(FolderAsS3(self.dir)).server_port
+        rule = self.serve_as_s3(Lifecycle(port))
 
         def apply_rule(keys):
             """It takes all files, which later bases would use again, and some other objects."""

@@ -10,9 +10,10 @@ import time
 import pytest
 
 import harness
-from buckets import FolderAsS3, ServerCase, age_files, export, url_of, utc
+from buckets import FolderAsS3, ServerCase, age_files, export, url_of, format_utc
+from exit_status import VarveExit
 from nemesis import fault_switches
-from programs import run_varve, tool
+from programs import run_varve, run_varve_tool
 
 DAY_S = 86400
 ABSENT, REFUSED = 1, 4  # exit statuses of varve
@@ -26,7 +27,7 @@ def tree_of(folder):
 
 def time_of(base):
     """The time in the name of a base, REVISION-TIME.zst, as messages print it."""
-    return utc(int(base.stem.split("-")[1]))
+    return format_utc(int(base.stem.split("-")[1]))
 
 
 class SlipCase(ServerCase):
@@ -91,7 +92,7 @@ class Pruning(SlipCase):
         self.daemon.start()
         for number in range(count):
             switches.set("clock_set", number * days_apart * DAY_S)
-            sender = self.send([self.daemon], "--every=%dd" % (days_apart - 1), "--keep=90d")
+            sender = self.start_backup([self.daemon], "--every=%dd" % (days_apart - 1), "--keep=90d")
             sender.until(lambda: "is complete" in sender.log())
             sender.stop()
         return switches
@@ -102,11 +103,11 @@ class Pruning(SlipCase):
 
         # Both pass the check at the start, and ask to keep only the newest three bases.
         for options in (["--keep=60m"], ["--keep=12m", "--every=12m"]):
-            sender = self.send([self.daemon], *options)
+            sender = self.start_backup([self.daemon], *options)
             sender.until(lambda: "prun" in sender.log())
             self.assertRegex(sender.log(), r"pruning has stopped: .* reach back to %s, .* means "
                              r"minutes.* --keep \d+s" % time_of(bases[0]))
-            self.put_and_send(sender, "the-backup-continues")
+            self.put_and_wait_for_backup(sender, "the-backup-continues")
             sender.until(self.is_reported_failing)
             sender.stop()
 
@@ -116,7 +117,7 @@ class Pruning(SlipCase):
         self.send_bases(5, days_apart=2)
         bases = self.objects("base")
 
-        sender = self.send([self.daemon], "--keep=1h")
+        sender = self.start_backup([self.daemon], "--keep=1h")
         sender.until(lambda: "pruned" in sender.log())
 
         # Three stay: the period needs one step between bases, and the longest does not count.
@@ -128,7 +129,7 @@ class Pruning(SlipCase):
         upload = self.folder / "tmp" / ("0" * 16)
         upload.touch()
         age_files(self.folder)
-        sender = self.send([self.daemon], "--every=7d", *args)
+        sender = self.start_backup([self.daemon], "--every=7d", *args)
         sender.until(lambda: not upload.exists())
         return sender
 
@@ -187,9 +188,9 @@ class Place(SlipCase):
 
     def test_the_folders_of_another_backup_are_refused(self):
         self.encrypt()  # so that the name of its mark cannot be guessed
-        self.send_until(0).stop()
+        self.back_up_until(0).stop()
         history = self.spans()[0]["history"]
-        self.serve(FolderAsS3(self.dir))
+        self.serve_as_s3(FolderAsS3(self.dir))
         before = tree_of(self.dir)
 
         for outer in (self.folder, "s3://bucket/shop"):
@@ -204,33 +205,34 @@ class Place(SlipCase):
             (self.bucket / folder).mkdir(parents=True)
             (self.bucket / folder / "left-by-the-system").touch()
 
-        sender = self.send([self.daemon])
+        sender = self.start_backup([self.daemon])
 
-        sender.until(lambda: self.has(0))
+        sender.until(lambda: self.can_restore(0))
 
     def test_a_backup_with_a_stray_file_is_continued_even_before_its_first_object(self):
         self.folder.mkdir()
         (self.folder / "varve-bucket-1").touch()  # the mark, which the command writes first
         (self.folder / "README").touch()
 
-        self.send_until(self.put("a")).stop()
-        self.send_until(self.put("b")).stop()
+        self.back_up_until(self.put("a")).stop()
+        self.back_up_until(self.put("b")).stop()
 
-        self.assertEqual(list(self.restored()), [b"a", b"b"])
+        self.assertEqual(list(self.restored_content()), [b"a", b"b"])
 
 
 @pytest.mark.quick
 class Replace(SlipCase):
     def setUp(self):
         super().setUp()
-        self.put_table("a")
+        self.put_and_flush("a")
         self.monday, self.store = self.make_monday(), pathlib.Path(self.daemon.data_dir)
 
     def replace(self, target, *args, source=None):
-        return tool("restore", source or self.monday, target, "--replace", *map(str, args))
+        return run_varve_tool("restore", source or self.monday, target, "--replace",
+                              *map(str, args))
 
     def test_a_folder_that_is_not_just_a_store_stays_as_it_is(self):
-        self.send_until(1).stop()
+        self.back_up_until(1).stop()
         self.daemon.stop()
         notes, rocksdb = self.dir / "notes", self.dir / "rocksdb"
         for folder, name in ((notes, ".profile"), (rocksdb, "000003.sst"), (rocksdb, "CURRENT")):
@@ -259,7 +261,7 @@ class Replace(SlipCase):
                         ("backup", store, monday), ("backup", monday, self.dir / "new"),
                         ("repair", monday, "--accept-data-loss"),
                         ("repair", home, "--accept-data-loss")):
-            done = tool(*command)
+            done = run_varve_tool(*command)
             self.assertNotEqual(done.returncode, 0, done)
 
         # Opening a store renews its manifest, and leaves an empty LOCK, but changes no data.
@@ -269,14 +271,14 @@ class Replace(SlipCase):
         self.assertEqual(list(export(store)), [b"a"])
 
     def test_a_store_that_is_named_like_an_unfinished_copy_stays(self):
-        self.send_until(1).stop()
+        self.back_up_until(1).stop()
         self.daemon.stop()
         target = self.dir / "new"
         mine = shutil.copytree(self.store, self.dir / "new.partial",
                                ignore=shutil.ignore_patterns("LOCK"))
         before = tree_of(mine)
 
-        results = [tool(*command, target) for command in (
+        results = [run_varve_tool(*command, target) for command in (
             ("restore", self.folder), ("restore", self.monday), ("drill", self.folder),
             ("drill", self.monday), ("backup", self.store))]
 
@@ -290,7 +292,7 @@ class Replace(SlipCase):
         notes.mkdir()
         (notes / "todo.txt").touch()
 
-        results = [tool("repair", notes), tool("backup", notes, self.dir / "new")]
+        results = [run_varve_tool("repair", notes), run_varve_tool("backup", notes, self.dir / "new")]
 
         self.assertEqual([done.returncode for done in results], [CANNOT, CANNOT])
         self.assertEqual(os.listdir(notes), ["todo.txt"])
@@ -305,7 +307,7 @@ class Replace(SlipCase):
 
         self.assertEqual(done.returncode, CANNOT, done)
         self.assertRegex(done.stdout, b"(?s)is a store, not a backup.*varve-tool backup.*rename")
-        tool("backup", earlier, self.dir / "copy")  # as the message advises
+        run_varve_tool("backup", earlier, self.dir / "copy")  # as the message advises
         self.replace(self.store, source=self.dir / "copy")
         self.assertEqual(list(export(self.store)), [b"a", b"after-monday"])
 
@@ -362,7 +364,7 @@ class Replace(SlipCase):
     def test_the_restored_files_belong_to_the_owner_of_the_store(self):
         if os.geteuid() != 0:
             self.skipTest("only root restores the store of another user")
-        self.send_until(1).stop()
+        self.back_up_until(1).stop()
         self.daemon.stop()
         os.chown(self.store, 1234, 1234)
 
@@ -376,15 +378,15 @@ class Replace(SlipCase):
 class Undo(SlipCase):
     def setUp(self):
         super().setUp()
-        sender = self.send_until(0)
+        sender = self.back_up_until(0)
         self.put("0815")
-        self.before = self.put_and_send(sender, "user/1")
+        self.before = self.put_and_wait_for_backup(sender, "user/1")
         self.daemon.request("DELETE", "/kv?start=0&end=z")
-        self.put_and_send(sender, "later")
+        self.put_and_wait_for_backup(sender, "later")
 
     def test_all_keys_come_back_only_with_all(self):
         for selection in ([], [""], ["--all", "user/"]):
-            self.undo_into(self.daemon, *selection, "--until", self.before, code=2)
+            self.undo_into(self.daemon, *selection, "--until", self.before, code=VarveExit.USAGE)
         self.assertEqual(list(export(self.daemon)), [b"later"])
 
         self.undo_into(self.daemon, "--all", "--until", self.before)
@@ -399,12 +401,15 @@ class Undo(SlipCase):
         self.assertIn("1 new, left alone", said_of_new_key)
 
     def test_a_time_in_the_future_is_refused(self):
-        local_time = utc(int(time.time() + 3600) * 1000)  # of a zone east of Greenwich, with a Z
+        # The time of a zone east of Greenwich, with a Z.
+        local_time = format_utc(int(time.time() + 3600) * 1000)
 
-        said = self.undo_into(self.daemon, "--all", "--overwrite", "--until", local_time, code=2)
+        said = self.undo_into(self.daemon, "--all", "--overwrite", "--until", local_time,
+                              code=VarveExit.USAGE)
         self.daemon.stop()
-        said_too = self.tool("restore", self.daemon.data_dir, "--replace", "--until", local_time,
-                             code=2)
+        said_too = self.run_tool("restore", self.daemon.data_dir, "--replace", "--until",
+                                 local_time,
+                                 code=VarveExit.USAGE)
 
         self.assertIn("is in the future", said)
         self.assertIn("is in the future", said_too)

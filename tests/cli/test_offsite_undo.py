@@ -13,8 +13,9 @@ import unittest.mock
 import pytest
 
 import harness
-from buckets import BucketCase, launcher_of, url_of, utc
-from cluster import PATIENT, open_site, shard, start_groups
+from buckets import BucketCase, format_utc, launcher_of, url_of
+from cluster import LONG_TIMEOUTS, open_site, shard, start_groups
+from exit_status import VarveExit
 from harness import b64
 from programs import run_varve, varve_path
 from tokens import digest, write_private
@@ -30,7 +31,7 @@ class UndoCase(BucketCase):
         write_private(self.dir / "app", "app")
         (self.dir / "tmp").mkdir()
         self.env = {"VARVE_CLIENT_TOKEN": "ops", "TMPDIR": str(self.dir / "tmp")}
-        self.encrypt()
+        self.use_encryption()
         self.nodes = self.start_nodes()
 
     def tearDown(self):
@@ -55,7 +56,7 @@ class UndoCase(BucketCase):
 
     def back_up(self):
         """Returns the revision."""
-        sender = self.send(self.nodes)
+        sender = self.start_backup(self.nodes)
         revision = sender.until(self.spans)[0]["last_revision"]
         sender.stop()
         return revision
@@ -92,7 +93,7 @@ class UndoCase(BucketCase):
         holds only for a single server: a cluster's clock can trail this machine's."""
         now_ms = int(time.time() * 1000) + 1
         harness.until(lambda: time.time() * 1000 > now_ms + 2)
-        return utc(now_ms)
+        return format_utc(now_ms)
 
     def check_lagging_bucket(self, keys=("user/price", "user/banned"), *args):
         price, banned = keys
@@ -107,12 +108,12 @@ class UndoCase(BucketCase):
 
         # The bucket suffices up to the millisecond before that put, by the store's own clock.
         unsent_ms = self.ask("GET", "/kv/" + price).json()["modified_at_ms"]
-        reached, unsent = utc(unsent_ms - 1), utc(unsent_ms)
+        reached, unsent = format_utc(unsent_ms - 1), format_utc(unsent_ms)
         self.ask("DELETE", "/kv/" + banned)
         self.ask("DELETE", "/kv/" + price)
         self.ask("DELETE", "/kv/other")
 
-        self.undo("user/", "--until", unsent, "--yes", *args, code=7)
+        self.undo("user/", "--until", unsent, "--yes", *args, code=VarveExit.OTHER_FAILURE)
         self.assertIn("accept that state with --until %d" % revision, self.said())
         self.assertEqual(self.content(), {})
         for until in (revision, reached):
@@ -158,7 +159,7 @@ class UndoCase(BucketCase):
 @pytest.mark.gate
 class OneNode(UndoCase):
     def start_nodes(self):
-        return [self.adopt(harness.Daemon(["--token-file", str(self.tokens)])).start()]
+        return [self.add_backup_dir(harness.Daemon(["--token-file", str(self.tokens)])).start()]
 
     def test_beside_a_writer(self):
         self.check_beside_a_writer()
@@ -175,21 +176,22 @@ class OneNode(UndoCase):
         self.nodes = self.start_nodes()
         self.put(["user/a"], b"production")
 
-        self.undo("user/", until, "--overwrite", "--yes", code=2)
+        self.undo("user/", until, "--overwrite", "--yes", code=VarveExit.USAGE)
         self.assertIn("not a backup of this server", self.said())
-        self.undo_single(single, "--overwrite", code=2)
+        self.undo_single(single, "--overwrite", code=VarveExit.USAGE)
         self.assertIn("--history " + staging, self.said())
         self.assertEqual(self.content(), {"user/a": (b64(b"production"), None)})
 
         # Once the bucket has both stores, the server's own is meant.
-        sender = self.send(self.nodes)
+        sender = self.start_backup(self.nodes)
         sender.until(lambda: len(self.spans()) == 2)
         self.ask("DELETE", "/kv/user/a")
         self.undo("user/", until, "--yes")
         self.assertEqual(self.content(), {"user/a": (b64(b"production"), None)})
 
         # The server cannot tell what has happened to another store after its bucket's end.
-        self.undo("user/", "--until=0s", "--history", staging, "--overwrite", "--yes", code=7)
+        self.undo("user/", "--until=0s", "--history", staging, "--overwrite", "--yes",
+                  code=VarveExit.OTHER_FAILURE)
         self.undo("user/", until, "--history", staging, "--overwrite", "--yes")
         self.assertEqual(self.content(), {"user/a": (b64(b"staging"), None)})
         self.assertEqual(self.undo_single(single, "--history", staging)["changed"], 0)
@@ -209,14 +211,14 @@ class OneNode(UndoCase):
         self.ask("POST", "/admin/backup", {"name": "monday"})
         directory = self.nodes[0].backup_dir + "/monday"
         self.ask("DELETE", "/kv/user/a")
-        self.undo_single(directory, "--until=1", code=2)
+        self.undo_single(directory, "--until=1", code=VarveExit.USAGE)
         self.assertEqual(self.undo_single(directory)["written"], 1)
 
         # Only a token for backups may download one.
         self.ask("DELETE", "/kv/user/b")
-        self.undo_single("monday", code=4)
+        self.undo_single("monday", code=VarveExit.REFUSED)
         write_private(self.dir / "app", "ops")
-        self.undo_single("tuesday", code=1)
+        self.undo_single("tuesday", code=VarveExit.NO_SUCH_KEY)
         self.assertEqual(self.undo_single("monday")["written"], 1)
         self.assertEqual(self.content(), good)
 
@@ -267,9 +269,9 @@ class OneNode(UndoCase):
         for args in (["", until, "-y"], [until, "-y"], ["==", "--key64", until, "-y"],
                      ["user/", "-y"], ["user/", "--until=", "-y"], ["user/", "--until=x", "-y"],
                      ["user/", until]):
-            self.undo(*args, code=2)
-        self.undo("user", until, "--yes", code=4)
-        self.undo("user/", "--until=1h", "--yes", code=1)
+            self.undo(*args, code=VarveExit.USAGE)
+        self.undo("user", until, "--yes", code=VarveExit.REFUSED)
+        self.undo("user/", "--until=1h", "--yes", code=VarveExit.NO_SUCH_KEY)
 
         process, keyboard = self.at_question("user/", until)
         os.write(keyboard, b"\n")
@@ -283,8 +285,8 @@ class OneNode(UndoCase):
 
 class Cluster(UndoCase):
     def start_nodes(self):
-        group = open_site(self).group("n", **PATIENT, token_file=str(self.tokens))
-        nodes = [self.adopt(node) for node in group.nodes]
+        group = open_site(self).group("n", **LONG_TIMEOUTS, token_file=str(self.tokens))
+        nodes = [self.add_backup_dir(node) for node in group.nodes]
         group.start()
         return nodes
 
@@ -299,7 +301,8 @@ class Shards(UndoCase):
     def start_nodes(self):
         site = open_site(self)
         self.groups = {
-            name: self.adopt(site.group(name, 1, **PATIENT, token_file=str(self.tokens)).nodes[0])
+            name: self.add_backup_dir(site.group(name, 1, **LONG_TIMEOUTS,
+                                                 token_file=str(self.tokens)).nodes[0])
             for name in ("east", "west")}
         start_groups(site.groups)
         shard(**self.groups)
@@ -322,9 +325,9 @@ class Shards(UndoCase):
         until = "--until=%d" % self.back_up()
         self.ask("DELETE", "/kv/" + key)
 
-        self.undo("user/", until, "--yes", code=4)
+        self.undo("user/", until, "--yes", code=VarveExit.REFUSED)
         self.assertIn("group", self.said())
-        self.undo("user/", until, "--yes", "--group=west", code=2)
+        self.undo("user/", until, "--yes", "--group=west", code=VarveExit.USAGE)
         self.assertEqual(self.content(), {})
 
         # Any node will do.

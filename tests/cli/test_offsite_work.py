@@ -13,6 +13,7 @@ import pytest
 
 import harness
 from buckets import FolderAsS3, ServerCase, age_files, export, forge_changes, url_of
+from exit_status import ToolExit
 from harness import b64
 from programs import run_varve, varve_path
 
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.concurrent
 class WorkCase(ServerCase):
     def setUp(self):
         super().setUp()
-        self.s3 = self.serve(FolderAsS3(self.dir))
+        self.s3 = self.serve_as_s3(FolderAsS3(self.dir))
         self.s3.page_size = 1000
 
     def varve_command(self, *args):
@@ -47,7 +48,7 @@ class Downloads(WorkCase):
 
     def setUp(self):
         super().setUp()
-        self.send_until(0).stop()
+        self.back_up_until(0).stop()
         self.changes = forge_changes(self.folder, range(1, 101))
 
     def hold_back(self, late, count):
@@ -70,9 +71,9 @@ class Downloads(WorkCase):
         late, at_once = self.changes[90], 9  # all that follow it
 
         self.hold_back(late, at_once)
-        restored = self.restored()
+        restored = self.restored_content()
         self.hold_back(late, at_once)
-        self.tool("drill")
+        self.run_tool("drill")
         self.hold_back(late, at_once)
         rows = self.versions(b"last")
         self.hold_back(late, at_once)
@@ -88,12 +89,13 @@ class Downloads(WorkCase):
             path.write_bytes(path.read_bytes()[:-1])
         self.hold_back(first, 10)
 
-        message = self.refused()
+        message = self.assert_restore_fails()
 
         self.assertRegex(message, "%s: is damaged.* up to revision 49 " % first.name)
         self.assertNotIn(second.name, message)
-        self.assertEqual(self.restored("--until=49")[b"last"][0], b"49")
-        salvage = self.tool("restore", self.dir / "salvaged", "--salvage", code=1)
+        self.assertEqual(self.restored_content("--until=49")[b"last"][0], b"49")
+        salvage = self.run_tool("restore", self.dir / "salvaged", "--salvage",
+                                code=ToolExit.DAMAGED)
         self.assertEqual(re.findall(r"LOST: the revisions (\d+)", salvage), ["50", "53"])
 
     def test_an_object_that_is_refused_or_gone_fails_the_restore_with_its_name(self):
@@ -102,13 +104,13 @@ class Downloads(WorkCase):
         for status, code, text in ((403, 3, "responded with 403"), (404, 1, "is missing")):
             self.s3.hook = lambda method, key: status if name in key else None
 
-            self.assertRegex(self.refused(code=code), "%s: .*%s" % (name, text))
+            self.assertRegex(self.assert_restore_fails(code=code), "%s: .*%s" % (name, text))
 
     def test_nothing_beyond_the_limit_is_fetched(self):
         asked = []
         self.s3.hook = lambda method, key: asked.append(os.path.basename(key))
 
-        self.restored("--until=20")
+        self.restored_content("--until=20")
 
         self.assertEqual([path for path in self.changes if path.name in asked], self.changes[:20])
 
@@ -159,7 +161,7 @@ class Downloads(WorkCase):
 class Memory(WorkCase):
     def test_large_objects_wait_until_there_is_room_for_them(self):
         # The listing says that each object has 70 MiB, so that two fit into the 160 MiB.
-        self.send_until(0).stop()
+        self.back_up_until(0).stop()
         changes = [path.name for path in forge_changes(self.folder, range(1, 11))]
         self.s3.change_page = lambda text: re.sub(
             r"(/changes/[^<]*</Key><LastModified>[^<]*</LastModified><Size>)\d+",
@@ -170,7 +172,7 @@ class Memory(WorkCase):
             asked.add(os.path.basename(key))
             return 403 if changes[0] in key else None
         self.s3.hook = refuse_the_first
-        self.refused(code=3)
+        self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
 
         # The third begins when the first is taken.
         self.assertLessEqual(asked & set(changes), set(changes[:3]))
@@ -200,15 +202,15 @@ class Tables(WorkCase):
 
     @pytest.mark.gate
     def test_versions_and_undo_fetch_under_a_tenth_of_200_tables(self):
-        self.encrypt()
+        self.use_encryption()
         self.fill()
         revision = self.put("117/in-the-wal")
-        self.send_until(revision).stop()
+        self.back_up_until(revision).stop()
         before = export(self.daemon)
         self.daemon.request("DELETE", "/kv?prefix=117/")
 
         rows = []
-        whole = self.fetched_bytes(lambda: self.tool("drill"))
+        whole = self.fetched_bytes(lambda: self.run_tool("drill"))
         for_versions = self.fetched_bytes(lambda: rows.extend(self.versions(b"117/07")))
         for_undo = self.fetched_bytes(
             lambda: self.undo_into(self.daemon, "117/", "--until", revision))
@@ -226,7 +228,7 @@ class Tables(WorkCase):
             if keys == "f":
                 self.daemon.request("DELETE", "/kv?start=b&end=c")
             self.daemon.request("POST", "/admin/flush?wait=true")
-        self.send_until(9).stop()  # eight puts and the delete
+        self.back_up_until(9).stop()  # eight puts and the delete
         run_varve(url_of(self.daemon), "backup", "single")
         expected = export(self.daemon)
 
@@ -248,8 +250,8 @@ class Listings(WorkCase):
         self.s3.page_size = 20
         for _ in range(300):
             self.daemon.request("PUT", "/raw/k?sync=false", b"v")
-        sender = self.send_until(300)
-        self.put_and_send(sender, "k")
+        sender = self.back_up_until(300)
+        self.put_and_wait_for_backup(sender, "k")
         sender.stop()
         self.old = forge_changes(self.folder, range(1, 301), time_ms=10 ** 12)
         self.listed = []  # each entry of each page
@@ -260,7 +262,7 @@ class Listings(WorkCase):
         sender.until(lambda: sender.log().count("is complete") >= goal)
 
     def test_only_the_first_check_lists_the_old_changes(self):
-        sender = self.send([self.daemon], "--every=1s", "--keep=1h")
+        sender = self.start_backup([self.daemon], "--every=1s", "--keep=1h")
         self.wait_for_bases(sender, 1)
 
         self.listed.clear()
@@ -271,16 +273,16 @@ class Listings(WorkCase):
         self.assertLess(len(self.listed), len(self.old))
 
     def check_a_later_loss_is_found(self):
-        sender = self.send([self.daemon], "--every=1s", "--keep=1h")
+        sender = self.start_backup([self.daemon], "--every=1s", "--keep=1h")
         self.wait_for_bases(sender, 1)
-        self.put_and_send(sender, "a")
+        self.put_and_wait_for_backup(sender, "a")
         self.wait_for_bases(sender, 2)
         self.s3.hook = lambda method, key: 403 if method == "PUT" and "/base/" in key else None
         sender.until(lambda: "not up to date" in sender.log())
         self.assertNotIn("have a gap", sender.log())
 
-        self.put_and_send(sender, "b")
-        self.put_and_send(sender, "c")
+        self.put_and_wait_for_backup(sender, "b")
+        self.put_and_wait_for_backup(sender, "c")
         self.objects("changes")[-2].unlink()
 
         sender.until(lambda: "have a gap" in sender.log())
@@ -295,13 +297,13 @@ class Listings(WorkCase):
     def test_pruning_removes_its_own_old_changes_and_nothing_of_a_skipped_history(self):
         first, = [path.parent for path in self.folder.glob("*/changes")]
         files = set(self.objects("files"))
-        self.daemon = self.adopt(harness.Daemon()).start()
+        self.daemon = self.add_backup_dir(harness.Daemon()).start()
         age_files(self.folder)
 
-        sender = self.send([self.daemon], "--every=1s", "--keep=1s")
-        self.put_and_send(sender, "a")
+        sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
+        self.put_and_wait_for_backup(sender, "a")
         own = [path for path in self.objects("changes") if first not in path.parents]
-        self.put_and_send(sender, "b")
+        self.put_and_wait_for_backup(sender, "b")
         sender.until(lambda: not any(path.exists() for path in own))
         sender.stop()
 

@@ -14,6 +14,7 @@ import time
 import pytest
 
 import harness
+from exit_status import VarveExit
 from nemesis import fault_switches
 from programs import TIMEOUT_S, run_varve, varve_path
 
@@ -28,7 +29,7 @@ class Case(harness.Case):
     def setUp(self):
         self.own = harness.Daemon().start()
         self.addCleanup(self.own.remove)
-        self.url = "http://127.0.0.1:%d" % self.own.port
+        self.url = self.own.url
 
     def varve(self, *args, code=0, url=None, **more):
         done = run_varve(url or self.url, *args, **more)
@@ -65,7 +66,7 @@ class Watch(Case):
 
     def test_position_that_cannot_be_served(self):
         for since in (HISTORY + ".0", "999"):
-            self.assertEqual(self.varve("watch", "--since", since, code=4), b"")
+            self.assertEqual(self.varve("watch", "--since", since, code=VarveExit.REFUSED), b"")
 
     def test_exec_runs_once_for_each_commit(self):
         process, line = self.watch("--initial", "--exec",
@@ -137,7 +138,8 @@ class Writes(Case):
                 *puts, {"op": "delete_range", "start": "b", "end64": "Yw"},
                 {"op": "delete_range", "prefix": "d/"}))
             for wrong in ({"prefix": ""}, {"start": "a"}, {}, {"prefix": "a", "end": "b"}):
-                self.varve("batch", url=url, code=2, given=lines_of({"op": "delete_range"} | wrong))
+                self.varve("batch", url=url, code=VarveExit.USAGE,
+                           given=lines_of({"op": "delete_range"} | wrong))
             self.assertEqual(self.varve("ls", url=url), b"\0\na\nc\ne\n")
             self.varve("put", b"\xff" * 4096, "v", url=url)
             self.varve("del", "--all", "--yes", url=url)

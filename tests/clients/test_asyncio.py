@@ -19,7 +19,7 @@ class Tasks(Case):
         require_module("urllib3")
         require_module("aiohttp")
         return require_module("varve.aio").connect(
-            url or "http://127.0.0.1:%d" % self.daemon.port, timeout=timeout)
+            url or self.daemon.url, timeout=timeout)
 
     def run_with_client(self, scenario, url=None):
         """Afterwards, neither a lock nor a ticket may be left."""
@@ -68,7 +68,7 @@ class Tasks(Case):
 
         async def scenario(db):
             for write in (b"PUT /kv", b"POST /kv/batch"):  # the creation, and the release
-                proxy.hold(write)
+                proxy.hold_requests(write)
                 task = asyncio.create_task(work(db))
                 await asyncio.to_thread(until, lambda: proxy.held)
                 for _ in range(2):
@@ -145,7 +145,7 @@ class Tasks(Case):
 
     def test_a_get_continues_if_another_of_the_same_key_is_cancelled(self):
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        proxy.hold(b"GET /kv?")
+        proxy.hold_requests(b"GET /kv?")
 
         async def get_twice(tx):
             fetching, waiting = [asyncio.create_task(tx.get(self.prefix)) for _ in range(2)]

@@ -21,7 +21,7 @@ class BlockingCase(unittest.TestCase):
     def setUp(self):
         daemon = Daemon()
         self.addCleanup(daemon.remove)
-        self.url = "http://127.0.0.1:%d" % daemon.start().port
+        self.url = daemon.start().url
         self.db = self.enterContext(varve.connect(self.url, timeout=WAIT_TIMEOUT_S))
         self.db.put("k", "v")
 

@@ -20,7 +20,7 @@ for await (const item of db.range({ prefix: "user/" })) console.log(item.text())
 class Basics(ProcessCase):
     def setUp(self):
         super().setUp()
-        self.url = "http://127.0.0.1:%d" % self.daemon.port
+        self.url = self.daemon.url
         self.put("user/1", b"Ada")
 
     def test_python(self):

@@ -16,7 +16,7 @@ import unittest.mock
 import pytest
 
 import listings
-from cluster import PATIENT, open_site, shard, start_groups
+from cluster import LONG_TIMEOUTS, open_site, shard, start_groups
 from drivers import (ALL_BYTES, AsyncioDriver, ChromiumDriver, Failure, NodeDriver, PythonDriver,
                      op, varve)
 from harness import WAIT_TIMEOUT_S, Daemon, budget_choose, free_port, until
@@ -336,7 +336,7 @@ class Scenarios(TransactionScenarios):
 
     def open_connections(self, proxy):
         """Leaves four idle connections."""
-        proxy.hold(b"DELETE /kv")
+        proxy.hold_requests(b"DELETE /kv")
         self.call("begin_calls", 4, "delete", self.p + "absent")
         until(lambda: len(proxy.held) >= 4)
         proxy.released.set()
@@ -355,7 +355,7 @@ class Scenarios(TransactionScenarios):
     def test_connections_that_are_reset(self):
         proxy = self.lossy()
         self.open_connections(proxy)
-        proxy.forget("reset")
+        proxy.forget_connections("reset")
         self.assertEqual(self.call("count", self.p), 0)
 
     def test_a_wrong_token_is_an_error_at_once(self):
@@ -442,7 +442,7 @@ class Scenarios(TransactionScenarios):
         self.call("touch", self.p + "a", ttl=0.3)
         until(lambda: has_seen("b"), "the expiry is reported")
 
-        proxy.hold(b"GET /changes")
+        proxy.hold_requests(b"GET /changes")
         proxy.lose_streams()
         self.call("put", self.p + "c", "3")
         until(lambda: self.call("last_callback")["stale"])
@@ -456,7 +456,7 @@ class Scenarios(TransactionScenarios):
         proxy = self.lossy()
         self.call("put", self.p + "a", "1")
         self.call("mirror", self.p)
-        proxy.hold(b"GET /changes")
+        proxy.hold_requests(b"GET /changes")
         proxy.lose_streams()
         self.call("batch", [op("delete", self.p + "a"), op("put", self.p + "b", "2")])
         until(lambda: proxy.held)
@@ -551,7 +551,7 @@ class Scenarios(TransactionScenarios):
     def test_lock_is_released_on_a_dead_connection(self):
         proxy = self.lossy()
         self.lock("a")
-        proxy.forget("reset")
+        proxy.forget_connections("reset")
         self.call("end_lock", "a")
         self.assertEqual(self.names(self.p), [])
 
@@ -590,7 +590,7 @@ class OneNode(Scenarios):
             """False if the lock expires first, as it may on a busy machine."""
             proxy = self.lossy(max_connections=2)
             self.lock("a", key, ttl=2)
-            proxy.hold(b"DELETE /kv")
+            proxy.hold_requests(b"DELETE /kv")
             self.call("begin_calls", 5, "delete", self.p + "absent")
             until(lambda: len(proxy.held) >= 2)
 
@@ -695,7 +695,7 @@ class OneNodeWithTls(OneNode):
             self.use_driver(self.Driver())
             proxy = self.lossy(timeout=12)
             self.open_connections(proxy)
-            proxy.forget("silence")
+            proxy.forget_connections("silence")
             calls.append(self.call)
         self.assertIsNone(calls[1]("get", self.p))
         self.assertEqual(calls[0]("add", self.p, 1), 1)
@@ -739,7 +739,7 @@ class Cluster(OnSite):
     @classmethod
     def start_store(cls):
         # The first of the group has etcd's leader, so it comes last here, which saves an election.
-        cls.nodes = cls.site.group("n", http_threads=1, **PATIENT).start().nodes[::-1]
+        cls.nodes = cls.site.group("n", http_threads=1, **LONG_TIMEOUTS).start().nodes[::-1]
         cls.nodes[0].kill()
         cls.urls, cls.owner = [url_of(node) for node in cls.nodes], cls.nodes[1]
 
@@ -801,7 +801,7 @@ class Shards(OnSite):
 
     @classmethod
     def start_store(cls):
-        start_groups([cls.site.group(name, 1, http_threads=1, **PATIENT)
+        start_groups([cls.site.group(name, 1, http_threads=1, **LONG_TIMEOUTS)
                       for name in ("low", "high")])
         cls.groups = cls.site.nodes
         shard(low=cls.groups[0], high=cls.groups[1])

@@ -30,7 +30,7 @@ class GuideCase(ProcessCase):
         super().setUp()
         self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         path = [os.path.dirname(varve_path()), os.path.dirname(sys.executable), os.environ["PATH"]]
-        self.env = clean_env({"VARVE_URL": "http://127.0.0.1:%d" % self.daemon.port,
+        self.env = clean_env({"VARVE_URL": self.daemon.url,
                               "PATH": ":".join(path)})
 
     def blocks(self, page, heading):

@@ -127,7 +127,7 @@ class Applications(RecipeCase):
         super().setUpClass()
 
     def use_token(self, token):
-        self.env |= {"VARVE_URL": "http://127.0.0.1:%d" % self.daemon.port,
+        self.env |= {"VARVE_URL": self.daemon.url,
                      "VARVE_CLIENT_TOKEN": token, "PYTHONDONTWRITEBYTECODE": "1",
                      "PYTHONPATH": str(TOP / "api/clients/python/src"),
                      "PATH": os.path.dirname(varve_path()) + ":" + os.environ["PATH"]}

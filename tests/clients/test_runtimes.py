@@ -238,7 +238,7 @@ class RuntimeOneNode(OneNodeWithTls):
 
     def test_an_abort_while_the_lock_is_being_created(self):
         proxy = self.lossy()
-        proxy.hold(b"PUT /kv")
+        proxy.hold_requests(b"PUT /kv")
         self.call("begin_lock", "a", self.p + "lock", ttl=3600)
         until(lambda: proxy.held)
         self.call("abort_waits")

@@ -15,7 +15,7 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, open_site
+from cluster import LONG_TIMEOUTS, open_site
 from drivers import HERE, TOP, varve
 from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, clean_env, require_module,
                      require_program, until)
@@ -143,7 +143,7 @@ class ThreeNodes(Bank):
             return next((machine for machine in group.machines if machine.member.is_leader()), None)
 
         site = open_site(self)
-        group = site.group("bank", http_threads=1, changes_keep="1d", **PATIENT).start()
+        group = site.group("bank", http_threads=1, changes_keep="1d", **LONG_TIMEOUTS).start()
         urls = [node.address_url for node in group.nodes]
         db = varve.connect(urls, token=site.token, ssl_context=site.tls, timeout=WAIT_TIMEOUT_S)
         self.open_bank(db, {"VARVE_URL": ",".join(urls), "VARVE_CLIENT_TOKEN": site.token,

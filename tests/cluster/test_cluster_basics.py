@@ -8,15 +8,15 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, export, open_site, settled_claims, slot_of, start_groups, varve
+from cluster import LONG_TIMEOUTS, export, open_site, settled_claims, slot_of, start_groups, varve
 from harness import until
-from workload import served
+from workload import try_request
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 
 def ask(node, method, target, body=None):
-    answer = until(lambda: served(node, method, target, body), node.log_tail)
+    answer = until(lambda: try_request(node, method, target, body), node.log_tail)
     assert answer.status < 300, answer
     return answer
 
@@ -26,7 +26,7 @@ class Basics(unittest.TestCase):
         self.site = open_site(self)
 
     def test_three_nodes_survive_the_loss_of_one(self):
-        group = self.site.group("n", 3, **PATIENT).start()
+        group = self.site.group("n", 3, **LONG_TIMEOUTS).start()
         a, b, c = group.nodes
         ask(a, "PUT", "/raw/before", b"1")
         self.assertEqual(ask(c, "GET", "/raw/before").body, b"1")
@@ -41,7 +41,7 @@ class Basics(unittest.TestCase):
             node.stop()
 
     def test_keys_are_spread_over_groups_and_moved(self):
-        groups = east, west = start_groups([self.site.group(name, 1, **PATIENT)
+        groups = east, west = start_groups([self.site.group(name, 1, **LONG_TIMEOUTS)
                                             for name in ("east", "west")])
         varve(east, "cluster", "shard", east.url, west.url)
         keys = ["k%02d" % number for number in range(20)]

@@ -12,7 +12,7 @@ import pytest
 
 from cluster import cluster_tool, node_tool
 from harness import WITH_ETCD, budget_choose, free_port
-from membership import SHORT, MembersCase, Writer, address, members, view
+from membership import SHORT_TIMEOUT, MembersCase, Writer, cluster_view, etcd_members, host_and_port
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
@@ -28,7 +28,7 @@ def move(nodes):
         node.port = free_port(WITH_ETCD)
         node.settings["peer_url"] = node.url
     for node in nodes:
-        node.settings["cluster_join"] = ",".join(map(address, nodes))
+        node.settings["cluster_join"] = ",".join(map(host_and_port, nodes))
 
 
 def start_without_quorum(*nodes):
@@ -36,7 +36,7 @@ def start_without_quorum(*nodes):
         node.start(wait=False)
     for node in nodes:
         node.wait_quorum_lost()
-        node.until(lambda node=node: "revision" in view(node))
+        node.until(lambda node=node: "revision" in cluster_view(node))
 
 
 class Recovery(MembersCase):
@@ -49,7 +49,7 @@ class Recovery(MembersCase):
         return node_tool(node, "init", "--again", stdin=terminal, code=code)
 
     def test_new_addresses_lose_nothing(self):
-        nodes = self.make_group(3, **SHORT).start().nodes
+        nodes = self.make_group(3, **SHORT_TIMEOUT).start().nodes
         writer = Writer()
         for moves in range(1, 1 + budget_choose(1, 1, 12)):
             first, second, last = random.sample(nodes, 3)
@@ -80,13 +80,13 @@ class Recovery(MembersCase):
                     node.stop()
                     if node is first:  # a machine may have lost etcd's data too
                         shutil.rmtree(node.machine.member.data_dir + "/member/wal")
-                    node_tool(node, "join", "--yes", address(newest))
+                    node_tool(node, "join", "--yes", host_and_port(newest))
                     node.start()
-                self.assertEqual(writer.lost(node), set())
+                self.assertEqual(writer.lost_keys(node), set())
                 self.assertEqual(len(node.machine.member.old_data()), moves)
 
     def test_a_loss_is_announced_and_no_data_deleted(self):
-        a, b = self.make_group(2, **SHORT).start().nodes
+        a, b = self.make_group(2, **SHORT_TIMEOUT).start().nodes
         writer = Writer()
         writer.write(a)
         for node in (b, a):
@@ -98,7 +98,7 @@ class Recovery(MembersCase):
         self.answer(a, b"\n", REFUSED)
         self.assertEqual(a.machine.member.old_data(), [])
         self.assertRegex(self.answer(a, b"y\n", 0), r"(?s)may be lost.*\[y/N\]")
-        self.assertEqual(writer.lost(a.start()), set())
+        self.assertEqual(writer.lost_keys(a.start()), set())
         self.assertIn("in a new cluster already", node_tool(b, "init", "--again", code=REFUSED))
 
         # Without its list a machine cannot know that it was alone.
@@ -106,17 +106,17 @@ class Recovery(MembersCase):
         os.truncate(a.data_dir + "-etcd/members.json", 3)
         self.assertIn("no list", node_tool(a, "init", "--again", code=REFUSED))
         self.assertIn("may be lost", node_tool(a, "init", "--again", "--accept-data-loss"))
-        self.assertEqual(writer.lost(a.start()), set())
+        self.assertEqual(writer.lost_keys(a.start()), set())
         self.assertEqual(len(a.machine.member.old_data()), 2)
 
     def test_a_member_that_only_others_know_counts(self):
-        group = self.make_group(2, **SHORT).start()
+        group = self.make_group(2, **SHORT_TIMEOUT).start()
         a, b = group.nodes
         saved = a.data_dir + "-etcd/members.json"
-        a.until(lambda: "n1" in members(a))
+        a.until(lambda: "n1" in etcd_members(a))
         earlier = shutil.copy(saved, group.site.dir)
         group.add_machine().node.start()
-        b.until(lambda: "n2" in members(b))
+        b.until(lambda: "n2" in etcd_members(b))
         group.stop()
 
         shutil.copy(earlier, saved)

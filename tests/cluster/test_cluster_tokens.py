@@ -13,11 +13,12 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, node_tool, open_site, start_groups, varve
+from cluster import LONG_TIMEOUTS, node_tool, open_site, start_groups, varve
+from exit_status import VarveExit
 from harness import ProtocolError, b64, budget_choose, make_request, require
-from programs import run_varve, tool
+from programs import run_varve, run_varve_tool
 from resp import pack
-from tokens import digest, showing, write_private
+from tokens import bearer_token, digest, write_private
 
 REFUSED, UNKNOWN = 4, 6  # exit statuses of varve
 
@@ -47,7 +48,7 @@ def add(target, *names):
 def put(node, token, key="k"):
     """The status, once the node serves."""
     def attempt():
-        status = node.request("PUT", "/raw/" + key, b"v", showing(token)).status
+        status = node.request("PUT", "/raw/" + key, b"v", bearer_token(token)).status
         return status != 503 and status
     return node.until(attempt)
 
@@ -68,7 +69,7 @@ def mirror(node):
 class Three(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.group = open_site(cls).group("three", **PATIENT).start()
+        cls.group = open_site(cls).group("three", **LONG_TIMEOUTS).start()
 
     @classmethod
     def tearDownClass(cls):
@@ -90,15 +91,15 @@ class Three(unittest.TestCase):
         for session in sessions:
             session.call("auth", "paused")
         sessions[2].pipeline([("multi",), ("set", "paused/multi", "v")])
-        stream.send(make_request("GET", "/changes", None, showing("paused")))
+        stream.send(make_request("GET", "/changes", None, bearer_token("paused")))
         self.assertIn(b" 200 ", stream.read_until(b"\r\n\r\n"))
 
         self.c.signal(signal.SIGSTOP)
         self.addCleanup(self.c.signal, signal.SIGCONT)
         self.assertIn("three2", revoke(self.a, "paused"))
         for conn, request in zip(conns, requests):
-            conn.send(make_request(*request, showing("paused")))
-        valid.send(make_request("PUT", "/raw/valid", b"v", showing("valid")))
+            conn.send(make_request(*request, bearer_token("paused")))
+        valid.send(make_request("PUT", "/raw/valid", b"v", bearer_token("valid")))
         for session, command in zip(sessions, ("set paused/set v", "incr paused/incr", "exec")):
             session.send(pack(*command.split()))
 
@@ -107,11 +108,12 @@ class Three(unittest.TestCase):
             machine.member.signal(signal.SIGSTOP)
         try:
             self.c.signal(signal.SIGCONT)
-            self.assertEqual(self.c.request("GET", "/token", None, showing("paused")).status, 200)
+            self.assertEqual(self.c.request("GET", "/token", None, bearer_token("paused")).status,
+                             200)
 
             # This one needs many entries, so it is still queued when etcd refuses the first.
             large.send(make_request("PUT", "/raw/paused/large", os.urandom(1 << 20),
-                                    showing("paused")))
+                                    bearer_token("paused")))
             self.c.until(lambda: re.search(rb'_used\{.*"commit_bytes".*\} [1-9]',
                                            self.c.request("GET", "/metrics").body))
         finally:
@@ -210,17 +212,18 @@ class Absent(unittest.TestCase):
         a, b, c = group.machines
         add(a.node, "off", "cut", "kept")
 
-        with site.cut([(a, c), (b, c), (c, a), (c, b)]):
+        with site.cut_links([(a, c), (b, c), (c, a), (c, b)]):
             self.assertIn(c.name, revoke(a.node, "cut"))
-            self.assertEqual(c.node.request("PUT", "/raw/late", b"v", showing("cut")).status, 503)
-            stale = c.node.request("GET", "/kv/range?consistency=stale", None, showing("cut"))
+            self.assertEqual(c.node.request("PUT", "/raw/late", b"v", bearer_token("cut")).status,
+                             503)
+            stale = c.node.request("GET", "/kv/range?consistency=stale", None, bearer_token("cut"))
             self.assertEqual(stale.status, 200)
         self.assertEqual(put(c.node, "cut", "late"), 401)
 
         c.kill()
         self.assertIn(c.name, revoke(a.node, "off"))
         c.start()
-        c.node.until(lambda: c.node.answers("/health/live"))
+        c.node.until(lambda: c.node.responds_ok("/health/live"))
         self.assertEqual(put(c.node, "off", "late"), 401)
 
         c.wipe()
@@ -228,11 +231,11 @@ class Absent(unittest.TestCase):
         c.node.start()
         self.assertEqual([put(c.node, name) for name in ("off", "cut", "kept")], [401, 401, 200])
         self.assertEqual(mirror(c.node).read_text(), mirror(a.node).read_text())
-        varve(a.node, "get", "late", code=1)
+        varve(a.node, "get", "late", code=VarveExit.NO_SUCH_KEY)
 
     def test_a_node_that_may_lack_a_token_says_that_it_is_not_ready(self):
         def refusals(node):
-            answer = node.request("GET", "/raw/k?consistency=stale", None, showing("new"))
+            answer = node.request("GET", "/raw/k?consistency=stale", None, bearer_token("new"))
             with node.resp(anonymous=True) as conn:
                 conn.send(pack("auth", "new"))
                 return answer.status, answer.json()["code"], conn.read_until(b" ")
@@ -241,7 +244,7 @@ class Absent(unittest.TestCase):
         require(site.has_links, "network namespaces")
         a, b, c = site.group("unready").start().machines
         self.assertEqual(refusals(c.node), (401, "invalid_token", b"-WRONGPASS"))
-        with site.cut([(a, c), (b, c), (c, a), (c, b)]):
+        with site.cut_links([(a, c), (b, c), (c, a), (c, b)]):
             line = "new read,write %s\n" % digest("new")
             put(a.node, a.node.token)
             varve(a.node, "token", "import", given=line)
@@ -250,9 +253,9 @@ class Absent(unittest.TestCase):
 
             c.wipe()
             c.start()
-            c.node.until(lambda: c.node.answers("/health/live"))
+            c.node.until(lambda: c.node.responds_ok("/health/live"))
             self.assertEqual(refusals(c.node), (503, "recovering", b"-LOADING"))
-            self.assertRegex(c.node.log_lines("outcome=recovering")[0], "audit")
+            self.assertRegex(c.node.wait_for_log_lines("outcome=recovering")[0], "audit")
         self.assertEqual(put(c.node, "new"), 200)
 
     def test_init_again_takes_the_newest_list(self):
@@ -263,7 +266,8 @@ class Absent(unittest.TestCase):
         revoke(a, "revoked")
         b.stop()
         a.wait_quorum_lost()
-        self.assertNotIn("token_list", a.request("GET", "/cluster", None, showing("kept")).json())
+        self.assertNotIn("token_list",
+                         a.request("GET", "/cluster", None, bearer_token("kept")).json())
 
         said = node_tool(c, "init", "--again", "--accept-data-loss")
         self.assertIn("list of tokens from the node again0", said)
@@ -312,7 +316,8 @@ class One(unittest.TestCase):
 
         node.machine.member.request("kv/put", key=b64(b"varve/tokens"), value=b64(b"damaged"))
         self.assertEqual([put(node, "app"), put(node, "")], [401, 401])
-        self.assertIn("damaged", varve(node, "token", "create", "x", "--scopes=read", code=7))
+        self.assertIn("damaged", varve(node, "token", "create", "x", "--scopes=read",
+                                       code=VarveExit.OTHER_FAILURE))
         varve(node, "token", "import", str(mirror(node)) + ".old")
         self.assertEqual(put(node, "app"), 200)
 
@@ -337,9 +342,11 @@ class One(unittest.TestCase):
         os.lchown(folder, 61234, 61234)
 
         before = sorted(os.listdir(roots))
-        self.assertIn(b"does not follow", tool("cluster", "leave", self.node.data_dir).stdout)
+        self.assertIn(b"does not follow",
+                      run_varve_tool("cluster", "leave", self.node.data_dir).stdout)
         self.assertEqual(sorted(os.listdir(roots)), before)
-        self.assertNotIn(b"no cluster", tool("cluster", "position", self.node.data_dir).stdout)
+        self.assertNotIn(b"no cluster",
+                         run_varve_tool("cluster", "position", self.node.data_dir).stdout)
 
 
 @pytest.mark.races_timer
@@ -351,7 +358,8 @@ class Differing(unittest.TestCase):
         b.settings |= {"cache": "both/ 2MiB", "token_file": b.dir + "/file"}
         write_private(b.dir + "/file", "app write %s\n" % digest("app"))
         group.start()
-        a.until(lambda: a.figures()["nodes_ready"] == 2 == a.figures()["members_healthy"])
+        a.until(lambda: a.cluster_stats()["nodes_ready"] == 2 ==
+                a.cluster_stats()["members_healthy"])
         self.assertIn("pair0 and pair1 differ in token_file, cache.", varve(a, "cluster", "status"))
         self.assertIn(b"\nvarve_cluster_nodes_differing 1\n", b.request("GET", "/metrics").body)
 
@@ -412,7 +420,7 @@ class Shards(unittest.TestCase):
         west.start()
         varve(east, "token", "revoke", "early")
         self.assertEqual(statuses("early"), {401})
-        varve(west, "token", "revoke", "early", code=1)
+        varve(west, "token", "revoke", "early", code=VarveExit.NO_SUCH_KEY)
         self.assertEqual(statuses(create(west, "late")), {200})
 
         # The token from the secret stays at its own node, which forwards the other group's keys.

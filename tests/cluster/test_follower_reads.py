@@ -6,10 +6,10 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, open_site
+from cluster import LONG_TIMEOUTS, open_site
 from harness import until
 from nemesis import ALWAYS
-from workload import served
+from workload import try_request
 
 pytestmark = pytest.mark.concurrent
 
@@ -18,12 +18,12 @@ GET = {"op": "get", "key": "k/1"}
 
 def skips_the_entry(node, read=None):
     """Whether this read has passed all its barriers without an entry."""
-    before = node.figures()
+    before = node.cluster_stats()
     if read:
         read()
     else:
-        served(node, "GET", "/raw/k/1")
-    after = node.figures()
+        try_request(node, "GET", "/raw/k/1")
+    after = node.cluster_stats()
     return after["follower_reads"] - before["follower_reads"] == \
         after["barriers"] - before["barriers"] > 0
 
@@ -31,7 +31,7 @@ def skips_the_entry(node, read=None):
 class Three(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.group = open_site(cls).group("r", memtable_entries=1000, **PATIENT).start()
+        cls.group = open_site(cls).group("r", memtable_entries=1000, **LONG_TIMEOUTS).start()
         cls.addClassCleanup(cls.group.stop)
 
     def setUp(self):
@@ -112,9 +112,9 @@ class Three(unittest.TestCase):
     def test_an_idle_cluster_writes_about_one_entry_a_second(self):
         """Each node would write and sync once a second otherwise."""
         def is_quiet():
-            began, first = time.monotonic(), self.node.figures()["version"]
+            began, first = time.monotonic(), self.node.cluster_stats()["version"]
             synced = set()
-            while (figures := self.node.figures())["version"] < first + 6:
+            while (figures := self.node.cluster_stats())["version"] < first + 6:
                 synced.add(figures["synced_version"])
                 time.sleep(0.1)
             return 4 < time.monotonic() - began < 7 and len(synced) <= 3
@@ -124,7 +124,7 @@ class Three(unittest.TestCase):
 
 class Growing(unittest.TestCase):
     def test_reads_take_an_entry_beside_a_fourth_voter(self):
-        group = open_site(self).group("g", **PATIENT).start()
+        group = open_site(self).group("g", **LONG_TIMEOUTS).start()
         node = next(machine.node for machine in group.machines if not machine.member.is_leader())
         until(lambda: skips_the_entry(node), "the node has found a follower")
 
@@ -133,5 +133,6 @@ class Growing(unittest.TestCase):
         fourth.node.start()
         self.assertFalse(skips_the_entry(node))
 
-        until(lambda: served(node, "DELETE", "/admin/cluster/nodes/" + fourth.name), "a removal")
+        until(lambda: try_request(node, "DELETE", "/admin/cluster/nodes/" + fourth.name),
+              "a removal")
         until(lambda: skips_the_entry(node), "reads write nothing again")

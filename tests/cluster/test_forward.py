@@ -17,10 +17,10 @@ from urllib.parse import parse_qsl, quote, urlsplit
 import pytest
 
 import listings
-from cluster import PATIENT, open_site, slot_of, start_groups, varve
+from cluster import LONG_TIMEOUTS, open_site, slot_of, start_groups, varve
 from harness import (WAIT_TIMEOUT_S, b64, budget_choose, make_request, not_under_tsan, pause, until,
                      url64)
-from history import RAW
+from history import RAW_FIELD
 from tokens import token_lines, write_private
 
 pytestmark = pytest.mark.concurrent
@@ -39,13 +39,13 @@ def bearer(token):
 
 
 class Store(unittest.TestCase):
-    SETTINGS = PATIENT
+    SETTINGS = LONG_TIMEOUTS
 
     @classmethod
     def setUpClass(cls):
         cls.site = open_site(cls)
         groups = [cls.site.group(name, nodes=1, http_threads=1, **cls.SETTINGS) for name in "abc"]
-        cls.stand_in_tls = cls.site.stand_in_tls()
+        cls.fake_node_tls = cls.site.fake_node_tls()
         start_groups(groups)
         cls.nodes = cls.a, cls.b, cls.c = [group.nodes[0] for group in groups]
         cls.map = {"slots": THIRDS,
@@ -162,7 +162,7 @@ class Forwarding(Store):
 
         def serve(conn):
             with contextlib.suppress(OSError), \
-                    self.stand_in_tls.wrap_socket(conn, server_side=True) as conn:
+                    self.fake_node_tls.wrap_socket(conn, server_side=True) as conn:
                 for count in itertools.count():
                     if not (text := conn.recv(65536)):
                         return
@@ -272,7 +272,7 @@ class Forwarding(Store):
                 "b": [{"url": "https://127.0.0.1:%d" % stand_in.getsockname()[1]}]})
 
             client.send(make_request("GET", "/kv/range?after=m&end=x&reverse=true&group=b"))
-            with self.stand_in_tls.wrap_socket(stand_in.accept()[0], server_side=True) as conn:
+            with self.fake_node_tls.wrap_socket(stand_in.accept()[0], server_side=True) as conn:
                 target = conn.recv(65536).split()[1].decode()
                 conn.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
                 client.response()
@@ -322,8 +322,8 @@ class LittleMemory(Store):
     """Each node has the memory for one large value at a time, and for the chunks of four streams of
     one token."""
 
-    SETTINGS = PATIENT | {"responses_in_flight_bytes": "4MiB", "stream_idle": "1h",
-                          "body_min_rate": 0, "response_min_rate": 0}
+    SETTINGS = LONG_TIMEOUTS | {"responses_in_flight_bytes": "4MiB", "stream_idle": "1h",
+                                "body_min_rate": 0, "response_min_rate": 0}
 
     def test_merged_exports_do_not_wait_for_each_other(self):
         """An export needs the first key of both groups before it reads on from either. So two
@@ -418,7 +418,7 @@ class Failures(Store):
             return problem.json()["detail"] == "group b: no leader" and waits[-1] == "0"
 
         with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuser) as server:
-            server.socket = self.stand_in_tls.wrap_socket(server.socket, server_side=True)
+            server.socket = self.fake_node_tls.wrap_socket(server.socket, server_side=True)
             threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
             try:
                 self.set_map(self.a, groups=self.map["groups"] | {
@@ -492,5 +492,5 @@ class Failures(Store):
             list(pool.map(lambda request: until(lambda: names_the_group(request), request[1]), [
                 ("GET", "/kv/range"), ("DELETE", "/kv?prefix=k"),
                 ("GET", "/raw/%s?wait=1" % key_of("c"))]))
-        self.served("GET", "/raw/" + key_of("b"), None, [RAW])
+        self.served("GET", "/raw/" + key_of("b"), None, [RAW_FIELD])
         self.assertIn(key_of("b"), varve(self.a, "ls", "--group=b"))

@@ -8,8 +8,9 @@ import unittest
 
 import pytest
 
-from cluster import (COMMAND_TIMEOUT_S, PATIENT, SLOTS, call, export, open_site, read_map,
+from cluster import (COMMAND_TIMEOUT_S, LONG_TIMEOUTS, SLOTS, call, export, open_site, read_map,
                      settled_claims, slot_of, start_groups, start_varve, varve)
+from exit_status import VarveExit
 from harness import b64, require_built, until
 
 pytestmark = pytest.mark.integration
@@ -32,7 +33,7 @@ class Life(unittest.TestCase):
     def setUp(self):
         site = open_site(self)
         self.groups = self.a, self.b, self.c = [
-            site.group(name, nodes=1, http_threads=1, **PATIENT) for name in "abc"]
+            site.group(name, nodes=1, http_threads=1, **LONG_TIMEOUTS) for name in "abc"]
         self.c.nodes[0].settings |= {"max_body_bytes": "128KiB", "max_value_bytes": "64KiB"}
         self.backups = self.b.nodes[0].settings["backup_dir"] = site.dir + "/backups"
         os.mkdir(self.backups)
@@ -55,16 +56,19 @@ class Life(unittest.TestCase):
             stage()
 
     def shard(self):
-        self.assertIn("not sharded", self.cluster("rebalance", code=4))
+        self.assertIn("not sharded", self.cluster("rebalance", code=VarveExit.REFUSED))
         varve(self.b, "put", "k", "v")
-        self.assertIn("b has keys", self.cluster("shard", self.a.url, self.b.url, code=4))
-        self.assertIn("named a", self.cluster("shard", self.a.url, self.a.url, code=4))
+        self.assertIn("b has keys",
+                      self.cluster("shard", self.a.url, self.b.url, code=VarveExit.REFUSED))
+        self.assertIn("named a",
+                      self.cluster("shard", self.a.url, self.a.url, code=VarveExit.REFUSED))
         varve(self.b, "del", "k")
         for _ in range(2):
             self.cluster("shard", self.a.url, self.b.url)
         self.assertEqual(settled_claims(self.groups[:2]),
                          {"a": set(range(8192)), "b": set(range(8192, SLOTS))})
-        self.assertIn("already", self.cluster("shard", self.c.url, self.a.url, code=4))
+        self.assertIn("already",
+                      self.cluster("shard", self.c.url, self.a.url, code=VarveExit.REFUSED))
         self.assertRegex(self.cluster("status"), r"(?s)group a .*0-8191\ngroup b .*8192-16383\n")
         status = json.loads(self.cluster("status", "--json"))
         self.assertEqual(status["groups"]["b"]["slots"], [[8192, 16383]])
@@ -104,7 +108,7 @@ class Life(unittest.TestCase):
                     watch.kill()
                 self.assertEqual(lines[1]["key"], key)
             varve(self.a, "del", "--yes", "--prefix", key)
-            varve(self.a, "get", key, code=1)
+            varve(self.a, "get", key, code=VarveExit.NO_SUCH_KEY)
 
     def report_expirations(self):
         """The node in use forwards the watch and its probes to the other group."""
@@ -127,17 +131,20 @@ class Life(unittest.TestCase):
             self.assertEqual((answer.status, answer.json()["code"]), (400, "invalid_body"))
 
     def refuse_what_spans_groups(self):
-        varve(self.a, "batch", code=4,
+        varve(self.a, "batch", code=VarveExit.REFUSED,
               given=lines_of({"op": "delete", "key": key} for key in self.keys[:10]))
-        varve(self.a, "batch", code=4, given=lines_of([{"op": "delete_range", "prefix": "k"}]))
-        self.assertIn("--group", varve(self.a, "watch", code=4))
-        self.assertIn("one owner", self.cluster("move", "8000-9000", "--to=b", code=4))
-        self.assertIn("one owner", self.cluster("move", "8000-9000", "--to=a", code=4))
-        self.assertIn("no group", self.cluster("move", "1", "--to=c", code=4))
+        varve(self.a, "batch", code=VarveExit.REFUSED,
+              given=lines_of([{"op": "delete_range", "prefix": "k"}]))
+        self.assertIn("--group", varve(self.a, "watch", code=VarveExit.REFUSED))
+        self.assertIn("one owner",
+                      self.cluster("move", "8000-9000", "--to=b", code=VarveExit.REFUSED))
+        self.assertIn("one owner",
+                      self.cluster("move", "8000-9000", "--to=a", code=VarveExit.REFUSED))
+        self.assertIn("no group", self.cluster("move", "1", "--to=c", code=VarveExit.REFUSED))
         for wrong in (["move", "1,3", "--to=b"], ["move", "16384", "--to=b"], ["move", "1"], [],
                       ["move", "1", "--to=b", "--dry-run"], ["rebalance", "--abort"], ["other"]):
-            self.cluster(*wrong, code=2)
-        self.cluster("rebalance", "--empty=a,b", code=4)
+            self.cluster(*wrong, code=VarveExit.USAGE)
+        self.cluster("rebalance", "--empty=a,b", code=VarveExit.REFUSED)
         self.assertEqual(varve(self.a, "count"), "%d\n" % KEYS)
 
     def rebalance(self, *args):
@@ -149,7 +156,7 @@ class Life(unittest.TestCase):
 
     def grow(self):
         varve(self.c, "put", "k", "v")
-        self.assertIn("c has keys", self.cluster("add", self.c.url, code=4))
+        self.assertIn("c has keys", self.cluster("add", self.c.url, code=VarveExit.REFUSED))
         varve(self.c, "del", "k")
         for _ in range(2):
             self.cluster("add", self.c.url)
@@ -164,7 +171,7 @@ class Life(unittest.TestCase):
             *items, _ = map(json.loads, (first[0], *stream.stdout))
             self.assertEqual(contents(items), contents(self.items))
         self.assertEqual(self.cluster("rebalance"), "")
-        self.assertIn("--empty c", self.cluster("remove", "c", code=4))
+        self.assertIn("--empty c", self.cluster("remove", "c", code=VarveExit.REFUSED))
 
     def shrink(self):
         slots = settled_claims(self.groups)["c"]
@@ -180,7 +187,7 @@ class Life(unittest.TestCase):
             output, errors = shell.communicate("put %s w\ncount\ndel %s\n" % (key, key))
         self.assertEqual(shell.returncode, 0, errors)
         self.assertIn("%d\n" % (KEYS + 1), output)
-        self.assertIn("group c", self.cluster("status", code=4))
+        self.assertIn("group c", self.cluster("status", code=VarveExit.REFUSED))
         self.cluster("remove", "c")
         self.assertNotIn("group c", self.cluster("status"))
 
@@ -192,7 +199,7 @@ class Life(unittest.TestCase):
         machine.node.creates_cluster = True
         self.c.start()
         for group in (self.a, self.b):
-            varve(group, "cluster", "add", self.c.url, code=4)
+            varve(group, "cluster", "add", self.c.url, code=VarveExit.REFUSED)
         self.assertEqual(read_map(self.a), before)
 
     @staticmethod
@@ -216,7 +223,8 @@ class Life(unittest.TestCase):
         given = before | {
             "slots": [[first, last, "b"] if other is run else other for other in before["slots"]],
             "move": {"id": "m", "slots": [first, last], "from": "a", "to": "b", "phase": "given"}}
-        self.assertIn("group a has slot", self.cluster("assign", slots, "--to=b", code=4))
+        self.assertIn("group a has slot",
+                      self.cluster("assign", slots, "--to=b", code=VarveExit.REFUSED))
 
         # The second time, the map has an older problem of the same driver.
         for _ in range(2):
@@ -225,14 +233,16 @@ class Life(unittest.TestCase):
                 "problem", ""), "the source refuses to delete")
             given["move"]["progress"] = read_map(self.a)["move"]["progress"] | {"problem": "old"}
 
-        message = self.cluster("move", slots, "--to=b", "--timeout=1s", code=4)
+        message = self.cluster("move", slots, "--to=b", "--timeout=1s", code=VarveExit.REFUSED)
         self.assertIn("varve cluster assign %s --to a" % slots, message)
         self.assertNotIn("--abort", message)
-        self.assertIn("no group has the slots " + slots, self.cluster("status", code=4))
+        self.assertIn("no group has the slots " + slots,
+                      self.cluster("status", code=VarveExit.REFUSED))
         until(lambda: slots + " have no owner" in self.b.nodes[0].request(
             "GET", "/health").json().get("slots", ""), "the slots are named")
 
-        self.assertIn("still has the keys", self.cluster("assign", slots, "--to=b", code=4))
+        self.assertIn("still has the keys",
+                      self.cluster("assign", slots, "--to=b", code=VarveExit.REFUSED))
         self.cluster("assign", slots, "--to=a")
         self.await_all_confirmed()
         self.assertEqual(contents(export(self.a)), contents(self.items))
@@ -254,7 +264,7 @@ class Life(unittest.TestCase):
                                             [("X-Varve-Forward", "no")])
             self.assertIn(answer.status, (421, 503), answer)
         self.assertEqual(self.a.nodes[0].request("GET", "/raw/" + kept).status, 200)
-        self.assertIn("have two owners, a and b", self.cluster("status", code=4))
+        self.assertIn("have two owners, a and b", self.cluster("status", code=VarveExit.REFUSED))
 
         self.assertIn("given up %d" % (SLOTS - len(own)), self.cluster("confirm", "b", "--drop"))
         self.await_all_confirmed()
@@ -299,10 +309,12 @@ class Life(unittest.TestCase):
             self.assertEqual(node.request("GET", "/stats").json()["cluster"]["slots_disputed"], 1)
             self.assertEqual(node.request("GET", "/raw/" + moved).body, b"new")
             self.assertEqual(node.request("GET", "/raw/" + kept).status, 200)
-        self.assertIn(slots + " have two owners, a and b", self.cluster("status", code=4))
-        self.assertIn("not confirmed", self.cluster("move", str(slot_of(kept)), "--to=a", code=4))
+        self.assertIn(slots + " have two owners, a and b",
+                      self.cluster("status", code=VarveExit.REFUSED))
+        self.assertIn("not confirmed",
+                      self.cluster("move", str(slot_of(kept)), "--to=a", code=VarveExit.REFUSED))
 
-        self.assertIn("--drop", self.cluster("confirm", "b", code=4))
+        self.assertIn("--drop", self.cluster("confirm", "b", code=VarveExit.REFUSED))
         self.assertIn("given up 1", self.cluster("confirm", "b", "--drop"))
         self.await_all_confirmed()
         varve(self.a, "import", given=lines_of([self.items[self.keys.index(moved)],

@@ -10,8 +10,8 @@ import threading
 
 import pytest
 
-from membership import (SHORT, MembersCase, get, member_id, members, problem, put, reason, view,
-                        voters)
+from membership import (SHORT_TIMEOUT, MembersCase, cluster_view, etcd_members, etcd_problem, get,
+                        health_reason, member_id, put, voters)
 from nemesis import ALWAYS
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
@@ -29,8 +29,8 @@ def hold(machine):
 
 def start_held(machine):
     node = hold(machine).node.start(wait=False)
-    node.until(lambda: HELD in reason(node) or node.state() == "ready")
-    assert HELD in reason(node), "it votes"
+    node.until(lambda: HELD in health_reason(node) or node.state() == "ready")
+    assert HELD in health_reason(node), "it votes"
 
 
 class Joins(MembersCase):
@@ -74,7 +74,7 @@ class Joins(MembersCase):
 
                 # The first node reads the joiner's record once a second.
                 await_writes(100 if step == STEPS[-1] else 0)
-                with group.site.cut([(a, b), (b, a)] if fault == "cut" else []):
+                with group.site.cut_links([(a, b), (b, a)] if fault == "cut" else []):
                     if fault == "kill":
                         b.kill()
                     for program in b.programs if fault == "full" else ():
@@ -83,19 +83,20 @@ class Joins(MembersCase):
                 self.assertEqual(voters(a.node), ["n0"])
 
             # The log is trimmed by what the nodes with a store have synced.
-            self.assertEqual(view(a.node)["nodes"][1]["synced_version"], 0)
+            self.assertEqual(cluster_view(a.node)["nodes"][1]["synced_version"], 0)
             for program in b.programs:
                 program.disk.free()
             b.node.wait_ready()
             a.node.until(lambda: voters(a.node) == ["n0", "n1"])
 
     def test_a_dead_joiner_leaves_no_trace_and_can_return(self):
-        group = self.make_group(1, isolates=True, **SHORT).start()
+        group = self.make_group(1, isolates=True, **SHORT_TIMEOUT).start()
         a, b = group.machines[0], group.add_machine()
         start_held(b)
-        a.node.until(lambda: len(view(a.node)["nodes"]) == 2)
-        with group.site.cut([(a, b), (b, a)]):
-            a.node.until(lambda: len(view(a.node)["nodes"]) == len(members(a.node)) == 1)
+        a.node.until(lambda: len(cluster_view(a.node)["nodes"]) == 2)
+        with group.site.cut_links([(a, b), (b, a)]):
+            a.node.until(lambda: len(cluster_view(a.node)["nodes"]) ==
+                         len(etcd_members(a.node)) == 1)
 
         b.node.disk.free()
         b.node.wait_ready()
@@ -111,14 +112,14 @@ class Joins(MembersCase):
 
         b.start()
         for program, path in ((b.member, "/data-etcd: "), (b.node, "/data: ")):
-            b.node.until(lambda path=path: path in problem(b.node) or member_id(b.node))
-            self.assertIn("its disk is too full", reason(b.node))
+            b.node.until(lambda path=path: path in etcd_problem(b.node) or member_id(b.node))
+            self.assertIn("its disk is too full", health_reason(b.node))
             self.assertNotRegex(b.node.log(), "learner|ports")
             program.disk.free()
         b.node.wait_ready()
 
     def test_a_slow_learner_stays_and_the_next_one_waits(self):
-        group = self.make_group(1, isolates=True, **SHORT).start()
+        group = self.make_group(1, isolates=True, **SHORT_TIMEOUT).start()
         a, b, c = group.machines[0], group.add_machine(), group.add_machine()
         start_held(b)
         learner = member_id(b.node)
@@ -152,7 +153,7 @@ class Successors(MembersCase):
         self.assert_exits(old, "has been removed")
 
     def test_a_machine_that_is_replaced_while_it_starts_claims_no_name(self):
-        group = self.make_group(3, **SHORT).start()
+        group = self.make_group(3, **SHORT_TIMEOUT).start()
         old = group.machines[2]
         old.node.stop()
         put(group.nodes[0], "k")
@@ -160,7 +161,7 @@ class Successors(MembersCase):
         # Its member is admitted, but its store does not open yet.
         old.node.switches.set("space_hangs", ALWAYS)
         old.start()
-        old.node.until(lambda: members(old.node).get("n2", {}).get("state") == "follower")
+        old.node.until(lambda: etcd_members(old.node).get("n2", {}).get("state") == "follower")
         for program in old.programs:
             program.signal(signal.SIGSTOP)
         new = group.add_machine(node_name="n2").node.start()

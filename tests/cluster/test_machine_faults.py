@@ -24,7 +24,7 @@ from harness import SEED, budget_choose, require, require_built, until
 from linear import Violation
 from order import Order
 from workload import (LASTING_S, Count, Kept, Run, check_counter, check_expiries, check_stores,
-                      served)
+                      try_request)
 
 pytestmark = pytest.mark.integration
 
@@ -79,7 +79,7 @@ class Histories(unittest.TestCase):
         run.finish()
         self.figures.update(run.check(self.order), histories=1, faults=len(faults))
         self.figures["follower reads since the nodes started"] = sum(
-            node.figures()["follower_reads"] for node in self.group.nodes)
+            node.cluster_stats()["follower_reads"] for node in self.group.nodes)
         self.figures["members outvoted"] = sum(self.faults.outvoted.values())
         self.figures["writes through the load balancer"] += len(balanced.revisions)
         self.kept |= run.kept | {key: Kept(revision, sent_s=None)
@@ -123,17 +123,18 @@ class Disks(unittest.TestCase):
         small.disk.leave_free(16 << 20)
         for number in range(24):
             until(lambda key="/raw/bulk/%d" % number:
-                  served(first, "PUT", key, random.randbytes(1 << 20)), "a put")
-        until(lambda: served(first, "PUT", "/raw/kept", b"value"), "a put")
-        until(lambda: served(first, "DELETE", "/kv?prefix=bulk/"), "a delete")
+                  try_request(first, "PUT", key, random.randbytes(1 << 20)), "a put")
+        until(lambda: try_request(first, "PUT", "/raw/kept", b"value"), "a put")
+        until(lambda: try_request(first, "DELETE", "/kv?prefix=bulk/"), "a delete")
         for node in (first, second):
             node.request("POST", "/admin/compact?wait=true")
 
         # If it has asked for a checkpoint before the delete, it waits a minute for its next one.
         with contextlib.suppress(AssertionError):
-            small.log_lines("it discards its store")
-        self.assertIn("no space to apply the log", small.log_lines("it discards its store")[0])
-        self.assertEqual(until(lambda: served(small, "GET", "/raw/kept")).body, b"value")
+            small.wait_for_log_lines("it discards its store")
+        self.assertIn("no space to apply the log",
+                      small.wait_for_log_lines("it discards its store")[0])
+        self.assertEqual(until(lambda: try_request(small, "GET", "/raw/kept")).body, b"value")
 
     def test_a_power_cut_drops_what_was_not_synced(self):
         site = open_site(self, isolates=True)

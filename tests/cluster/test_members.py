@@ -15,9 +15,11 @@ import threading
 
 import pytest
 
-from cluster import PATIENT, cluster_tool, new_secret, open_site, varve, write_secret
+from cluster import LONG_TIMEOUTS, cluster_tool, new_secret, open_site, varve, write_secret
+from exit_status import VarveExit, VarvedExit
 from harness import WITH_ETCD, free_port, require_built, run_varved, until
-from membership import EXIT_SETTINGS, SHORT, MembersCase, get, members, problem, put, view
+from membership import (SHORT_TIMEOUT, MembersCase, cluster_view, etcd_members, etcd_problem, get,
+                        put)
 from nemesis import ALWAYS
 
 ACTIVATE, NOSPACE = 1, 1  # as in etcd.proto
@@ -35,29 +37,30 @@ class Life(MembersCase):
 
         # Only the first host creates, and only once all others have said that they are in none.
         for machine in (a, b):
-            machine.node.start(wait=False).until(lambda: problem(machine.node))
+            machine.node.start(wait=False).until(lambda: etcd_problem(machine.node))
         self.assertEqual(b.node.request("POST", "/admin/cluster/init").status, 409)
         self.assertIn("must run", a.node.request("POST", "/admin/cluster/init").json()["detail"])
         self.assertIn("waits for a cluster", a.node.request("GET", "/health").json()["reason"])
 
         # Until its next start, c is patient. It must not restart the etcd that is paused below.
-        settings, c.node.settings = c.node.settings, c.node.settings | PATIENT
+        settings, c.node.settings = c.node.settings, c.node.settings | LONG_TIMEOUTS
         c.start()
         c.node.settings = settings
         self.assertIn("created", varve(a.node, "cluster", "init"))
         self.assertIn("already", varve(a.node, "cluster", "init"))
         self.assertEqual(get(c.node, "before"), b"value")
-        self.await_can_lose(a.node, 1)
+        self.wait_until_tolerates_failures(a.node, 1)
         self.assertNotIn("environment variable", a.node.log())
 
         # A member that hangs is shown, although its node serves.
         c.member.signal(signal.SIGSTOP)
-        a.node.until(lambda: members(a.node)["n2"]["state"] == "down")
-        self.await_can_lose(a.node, 0)
-        varve(a.node, "cluster", "status", code=5)
-        self.assertIn("no quorum", varve(a.node, "cluster", "remove-node", "n1", code=4))
+        a.node.until(lambda: etcd_members(a.node)["n2"]["state"] == "down")
+        self.wait_until_tolerates_failures(a.node, 0)
+        varve(a.node, "cluster", "status", code=VarveExit.CONDITION_FAILED)
+        self.assertIn("no quorum",
+                      varve(a.node, "cluster", "remove-node", "n1", code=VarveExit.REFUSED))
         c.member.kill()
-        self.await_can_lose(a.node, 1)
+        self.wait_until_tolerates_failures(a.node, 1)
         self.assertIn("etcd has exited", c.node.log())
 
         # A node whose store is damaged keeps its vote, so the cluster survives another loss.
@@ -65,7 +68,7 @@ class Life(MembersCase):
         self.assertIsNone(c.member.find())
         os.truncate(glob.glob(c.node.data_dir + "/manifest-*")[0], 3)
         c.node.switches.set("exec_hangs", ALWAYS)  # the child still has the node's first sockets
-        c.node.start(wait=False).until(lambda: view(c.node).get("state") == "failed")
+        c.node.start(wait=False).until(lambda: cluster_view(c.node).get("state") == "failed")
         c.node.switches.clear()
         health = c.node.request("GET", "/health")
         self.assertEqual((health.status, health.json()["status"]), (503, "failed"))
@@ -75,9 +78,9 @@ class Life(MembersCase):
 
         # The removed nodes exit, with or without a store, and do not come back.
         b.start()
-        self.remove(a.node, "n2")
+        self.remove_node(a.node, "n2")
         self.assert_exits(c, "has been removed")
-        self.remove(a.node, "n1")
+        self.remove_node(a.node, "n1")
         self.assert_exits(b, "has been removed")
         b.start()
         self.assert_exits(b, "has been removed")
@@ -94,13 +97,13 @@ class Life(MembersCase):
 @pytest.mark.races_timer
 class Mistakes(MembersCase):
     def test_mistakes_change_nothing(self):
-        group = self.make_group(1, **SHORT).start()
+        group = self.make_group(1, **SHORT_TIMEOUT).start()
         a = group.nodes[0]
         for site, name in ((open_site(self), group.name), (group.site, "other")):
             wrong = group.add_machine(secret_file=site.secret_file, cluster=name).node
             wrong.start(wait=False)
             wrong.tls, wrong.token = site.tls, site.token
-            wrong.until(lambda: "do not accept each other's certificates" in problem(wrong))
+            wrong.until(lambda: "do not accept each other's certificates" in etcd_problem(wrong))
             wrong.stop()
 
         twin = group.add_machine(node_name="n0")
@@ -119,8 +122,8 @@ class Mistakes(MembersCase):
         hidden = group.add_machine().node
         address = hidden.settings["peer_url"]
         hidden.settings["peer_url"] = "https://127.0.0.2:%d" % hidden.port
-        hidden.start(wait=False).until(lambda: "do not reach this one" in problem(hidden))
-        self.assertEqual([one["name"] for one in members(a).values() if one["votes"]], ["n0"])
+        hidden.start(wait=False).until(lambda: "do not reach this one" in etcd_problem(hidden))
+        self.assertEqual([one["name"] for one in etcd_members(a).values() if one["votes"]], ["n0"])
         hidden.stop()
         hidden.settings["peer_url"] = address
         put(hidden.start(), "k")
@@ -141,7 +144,7 @@ class Mistakes(MembersCase):
                             ([secret, "--peer-url=https://a.example:65400"], "port too high"),
                             (["--secret-file=" + token], "not a cluster's secret")):
             done = run_varved("--check-config", *node, *flags)
-            self.assertEqual(done.returncode, EXIT_SETTINGS)
+            self.assertEqual(done.returncode, VarvedExit.BAD_SETTINGS)
             self.assertIn(text, done.stderr)
             self.assertNotIn("5ec2e7", done.stderr)
         self.assertIn("needs the program etcd",
@@ -162,7 +165,7 @@ class Mistakes(MembersCase):
         def bearer(name):
             return [("Authorization", "Bearer " + cluster_tool("token", files[name]).strip())]
 
-        a.until(lambda: a.answers("/health/live"))
+        a.until(lambda: a.responds_ok("/health/live"))
         with a.connect(anonymous=True) as conn:
             self.assertEqual(conn.request("POST", "/admin/cluster/init").status, 401)
         a.until(lambda: a.request("POST", "/admin/cluster/init", None, bearer("old")).status == 200)
@@ -174,7 +177,7 @@ class Mistakes(MembersCase):
         b.stop()
         b.settings["secret_file"] = files["new"]
         b.start(wait=False)
-        b.until(lambda: b.answers("/health/live") and
+        b.until(lambda: b.responds_ok("/health/live") and
                 "do not accept each other" in b.request("GET", "/health").json()["reason"])
         b.stop()
         b.settings["secret_file"] = files["a"]
@@ -197,47 +200,49 @@ class Mistakes(MembersCase):
 @pytest.mark.races_timer
 class Care(MembersCase):
     def test_a_wiped_machine_returns_under_its_name_and_a_moved_one_with_its_data(self):
-        a, b, c = self.make_group(3, **SHORT).start().machines
+        a, b, c = self.make_group(3, **SHORT_TIMEOUT).start().machines
         put(a.node, "k")
-        self.await_can_lose(b.node, 1)
-        before = members(b.node)
+        self.wait_until_tolerates_failures(b.node, 1)
+        before = etcd_members(b.node)
 
         # The first host must not create a second cluster.
         a.wipe()
-        a.node.start(wait=False).until(lambda: a.node.answers("/health/live"))
+        a.node.start(wait=False).until(lambda: a.node.responds_ok("/health/live"))
         self.assertNotIn(b"true", a.node.request("POST", "/admin/cluster/init").body)
         self.assertEqual(get(a.node, "k"), b"value")
-        self.await_can_lose(b.node, 1)
-        self.assertNotEqual(members(b.node)["n0"]["id"], before["n0"]["id"])
+        self.wait_until_tolerates_failures(b.node, 1)
+        self.assertNotEqual(etcd_members(b.node)["n0"]["id"], before["n0"]["id"])
 
         c.node.stop()
         c.node.port = free_port(WITH_ETCD)
         c.node.settings["peer_url"] = c.node.url
         put(c.node.start(), "moved")
-        self.await_can_lose(b.node, 1)
-        self.assertEqual(members(b.node)["n2"]["id"], before["n2"]["id"])
+        self.wait_until_tolerates_failures(b.node, 1)
+        self.assertEqual(etcd_members(b.node)["n2"]["id"], before["n2"]["id"])
 
     def test_a_dead_learner_is_removed_and_a_space_alarm_cleared(self):
-        group = self.make_group(1, **SHORT).start()
+        group = self.make_group(1, **SHORT_TIMEOUT).start()
         a = group.machines[0]
-        until(lambda: "member" in a.member.ask("cluster/member/add", isLearner=True,
-                                               peerURLs=["https://127.0.0.1:201"]))
+        until(lambda: "member" in a.member.try_request("cluster/member/add", isLearner=True,
+                                                       peerURLs=["https://127.0.0.1:201"]))
         b = group.add_machine()
         put(b.node.start(), "k", random.randbytes(4 << 20))
         self.assertIn("removed the learner at https://127.0.0.1:201", a.node.log())
 
-        member_id = until(lambda: a.member.ask("maintenance/status").get("header"))["member_id"]
-        until(lambda: "alarms" in a.member.ask("maintenance/alarm", action=ACTIVATE, alarm=NOSPACE,
-                                               memberID=member_id))
+        header = until(lambda: a.member.try_request("maintenance/status").get("header"))
+        member_id = header["member_id"]
+        until(lambda: "alarms" in a.member.try_request("maintenance/alarm", action=ACTIVATE,
+                                                       alarm=NOSPACE,
+                                                       memberID=member_id))
         until(lambda: "cleared its alarm" in a.node.log() + b.node.log())
         put(a.node, "after")
 
     def test_one_of_two_cannot_be_replaced(self):
         a, b = self.make_group(2).start().machines
         b.kill()
-        b.member.empty()
-        b.node.start(wait=False).until(lambda: "init --again" in problem(b.node))
-        a.node.until(lambda: not view(a.node)["etcd"]["has_quorum"])
+        b.member.delete_data()
+        b.node.start(wait=False).until(lambda: "init --again" in etcd_problem(b.node))
+        a.node.until(lambda: not cluster_view(a.node)["etcd"]["has_quorum"])
         self.assertFalse(os.path.exists(b.member.data_dir))
 
 
@@ -245,7 +250,7 @@ class Care(MembersCase):
 @pytest.mark.races_timer
 class Restore(MembersCase):
     def test_machines_that_miss_a_restore(self):
-        group = self.make_group(3, **SHORT).start()
+        group = self.make_group(3, **SHORT_TIMEOUT).start()
         a, b, c = group.machines
         put(a.node, "k", b"old")
         self.assertEqual([get(machine.node, "k") for machine in (b, c)], [b"old"] * 2)
@@ -256,7 +261,7 @@ class Restore(MembersCase):
         a.node.start(wait=False).create_cluster()
         put(a.node, "k", b"new")
 
-        b.node.start(wait=False).until(lambda: "formed a new cluster" in problem(b.node))
+        b.node.start(wait=False).until(lambda: "formed a new cluster" in etcd_problem(b.node))
         self.assertEqual([b.node.request(*request).status
                           for request in (("GET", "/raw/k"), ("PUT", "/raw/k", b""))], [503, 503])
         self.assertEqual(b.node.request("GET", "/raw/k?consistency=stale").body, b"old")
@@ -268,7 +273,7 @@ class Restore(MembersCase):
             node.wait_ready()
             node.until(lambda node=node: b"\nvarve_cluster_foreign_hosts 1\n"
                        in node.request("GET", "/metrics").body)
-        varve(c.node, "cluster", "status", code=4)
+        varve(c.node, "cluster", "status", code=VarveExit.REFUSED)
 
         d = group.add_machine()
         d.start()
@@ -277,10 +282,10 @@ class Restore(MembersCase):
         # A store of the old cluster gets no vote in the new one.
         for machine in (c, b):
             machine.node.stop()
-        b.member.empty()
+        b.member.delete_data()
         b.start()
         self.assert_exits(b, "this store belongs to another cluster")
-        self.assertEqual(list(members(a.node)), ["n0"])
+        self.assertEqual(list(etcd_members(a.node)), ["n0"])
 
     def test_a_clone_and_an_old_snapshot_drive_no_node_out(self):
         group = self.make_group(1).start()
@@ -302,7 +307,7 @@ class Restore(MembersCase):
         for machine in (b, a):
             machine.node.stop()
         old.node.start()
-        b.node.start(wait=False).until(lambda: "does not list this one" in problem(b.node))
+        b.node.start(wait=False).until(lambda: "does not list this one" in etcd_problem(b.node))
         old.kill()
         a.node.start(wait=False)
         self.assertEqual(get(b.node, "k"), b"value")
@@ -325,7 +330,7 @@ class Upgrade(MembersCase):
         return count
 
     def restart_with(self, node, program):
-        self.await_can_lose(node, 1)
+        self.wait_until_tolerates_failures(node, 1)
         node.stop()
         node.program = program
         put(node.start(), "restart")
@@ -337,7 +342,7 @@ class Upgrade(MembersCase):
     def test_nodes_go_forth_and_back_until_the_format_is_raised(self):
         newer = require_built("VARVED_NEXT")
         a, b, c = nodes = self.make_group(3, cluster_timeout="10s").start().nodes
-        old = view(a)["format"]
+        old = cluster_view(a)["format"]
         ends = threading.Event()
         with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
             stack.callback(ends.set)
@@ -347,13 +352,13 @@ class Upgrade(MembersCase):
 
             # An older node can still fetch the store of a newer one.
             self.restart_with(b, None)
-            self.await_can_lose(c, 1)
+            self.wait_until_tolerates_failures(c, 1)
             c.stop()
             shutil.rmtree(c.data_dir)
             c.program = None
             c.start()
             self.assertIn("does not read the format",
-                          varve(a, "cluster", "raise-format", code=4))
+                          varve(a, "cluster", "raise-format", code=VarveExit.REFUSED))
             self.assertEqual(self.formats(a), {old})
 
             for node in (b, c):
@@ -361,10 +366,11 @@ class Upgrade(MembersCase):
             self.assertIn("format %d" % (old + 1), varve(a, "cluster", "raise-format"))
             for node in nodes:
                 self.restart_with(node, newer)
-                self.assertEqual((view(node)["format"], max(self.formats(node))), (old + 1,) * 2)
+                self.assertEqual((cluster_view(node)["format"], max(self.formats(node))),
+                                 (old + 1,) * 2)
         self.assertEqual(int(varve(a, "count", "load/")), writer.result())
 
         # Now there is no way back, and the node says so.
         c.stop()
         c.program = None
-        c.start(wait=False).until(lambda: "newer version" in view(c).get("reason", ""))
+        c.start(wait=False).until(lambda: "newer version" in cluster_view(c).get("reason", ""))

@@ -33,10 +33,11 @@ import pytest
 from cluster import (COMMAND_TIMEOUT_S, claims_of, export, open_site, read_map, settled_claims,
                      slot_of, start_groups, start_varve, varve)
 from harness import SEED, ProtocolError, b64, budget_choose, free_port, until
-from history import RAW
+from history import RAW_FIELD
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
 from resp import ReplyError
-from workload import LASTING_S, REFUSALS, RESP_REFUSALS, RESP_UNKNOWN, Count, check_counter, served
+from workload import (LASTING_S, REFUSALS, RESP_REFUSALS, RESP_UNKNOWN, Count, check_counter,
+                      try_request)
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
@@ -138,7 +139,7 @@ class Client:
         target = "/kv/%s?%s" % (key.replace("{", "%7B").replace("}", "%7D"),
                                 "raw" if method == "GET" else query)
         answer = self._call(self.random.choice(self.nodes).connect, lambda conn: conn.request(
-            method, target, value, [RAW] if value else []))
+            method, target, value, [RAW_FIELD] if value else []))
         if answer in (REFUSED, UNKNOWN):
             return answer
         if answer.status in (200, 204):
@@ -223,7 +224,8 @@ class History:
         """A write of unknown outcome may take effect until its node has passed a later barrier."""
         unknown = [op for op in self.unknown if op.end == INFINITE]
         for node in nodes:
-            until(lambda node=node: served(node, "GET", "/cluster/slots"), "a read at " + node.url)
+            until(lambda node=node: try_request(node, "GET", "/cluster/slots"),
+                  "a read at " + node.url)
         for op in unknown:
             op.end = time.monotonic_ns()
 
@@ -249,7 +251,7 @@ class History:
 
 
 def add_relays(test, nodes, sees):
-    tls = nodes[0].site.stand_in_tls()
+    tls = nodes[0].site.fake_node_tls()
     relays = [Relay(node, tls, sees) for node in nodes]
     for relay in relays:
         test.addCleanup(relay.server_close)
@@ -605,7 +607,8 @@ class Large(unittest.TestCase):
             with self.a.nodes[0].connect() as conn:
                 for count in itertools.count():
                     key = own[count % len(own)]
-                    answer = conn.request("PUT", "/raw/" + key, b"%d " % count + padding, [RAW])
+                    answer = conn.request("PUT", "/raw/" + key, b"%d " % count + padding,
+                                          [RAW_FIELD])
                     if answer.status == 200:
                         last[key] = count
                     elif answer.json()["code"] != "slot_moving":

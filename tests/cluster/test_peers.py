@@ -6,7 +6,7 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, call, open_site, shard, start_groups
+from cluster import LONG_TIMEOUTS, call, open_site, shard, start_groups
 from harness import require
 from programs import varve_path
 
@@ -18,8 +18,8 @@ class Peers(unittest.TestCase):
 
     def test_a_node_accepts_its_own_name_beside_server_names(self):
         """This also shows that the other tests use names which a server would refuse."""
-        node, other = self.site.group("n", **PATIENT).nodes[:2]
-        node.start(wait=False).until(lambda: node.answers("/health/live"))
+        node, other = self.site.group("n", **LONG_TIMEOUTS).nodes[:2]
+        node.start(wait=False).until(lambda: node.responds_ok("/health/live"))
         for host, status in ((node.machine.host_name, 200), (node.settings["server_names"], 200),
                              (other.machine.host_name, 421)):
             answer = node.request("GET", "/cluster", None, [("Host", host)])
@@ -38,9 +38,9 @@ class Peers(unittest.TestCase):
 
         # Only the system's CA vouches for west. A client without a CA file accepts that.
         self.site.tls.load_verify_locations(certificate)
-        start_groups([self.site.group("east", 1, **PATIENT),
+        start_groups([self.site.group("east", 1, **LONG_TIMEOUTS),
                       self.site.group("west", 1, tls_cert_file=certificate, tls_key_file=key,
-                                      **PATIENT)])
+                                      **LONG_TIMEOUTS)])
         east, west = self.site.nodes
         call(*self.site.launcher, "env", "VARVE_CLIENT_TOKEN=" + self.site.token, varve_path(),
              "--url", west.url, "--timeout=50s", "put", "foo", "far")  # in the slot 12182
@@ -53,7 +53,7 @@ class Peers(unittest.TestCase):
 
         # Forwarding and the reading of maps have separate clients.
         self.assertEqual(east.request("GET", "/raw/foo").status, 503)
-        self.assertIn("certificate", east.log_lines("cannot get the map of group west")[0])
+        self.assertIn("certificate", east.wait_for_log_lines("cannot get the map of group west")[0])
 
         # The same request passes once the operator has named that CA.
         east.stop()

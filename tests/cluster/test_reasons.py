@@ -5,12 +5,12 @@ import pathlib
 
 import pytest
 
-from cluster import PATIENT, node_tool
-from membership import MembersCase, address, members, put, reason
+from cluster import LONG_TIMEOUTS, node_tool
+from exit_status import ToolExit
+from membership import MembersCase, etcd_members, health_reason, host_and_port, put
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
-EXIT_REFUSED = 3  # of varve-tool
 TOO_LITTLE_FOR_ETCD = 100 << 20  # it preallocates two files of 64 MiB
 
 
@@ -30,9 +30,8 @@ class ClosedPort(MembersCase):
             restarted.node.stop()
             restarted.start()
 
-            # It names only one port, that of the first machine which it finds to be blocked.
-            restarted.node.until(lambda: any("port %d;" % (other.node.port + 100) in
-                                             reason(restarted.node) for other in others))
+            restarted.node.until(lambda: "port %d;" % (first.node.port + 100) in
+                                 health_reason(restarted.node))
         restarted.node.wait_ready()
 
     def test_a_machine_that_joins_names_the_port(self):
@@ -42,7 +41,8 @@ class ClosedPort(MembersCase):
         with self.group.site.close_ports([(first, first.node.port + 100)]):
             joining.start()
 
-            joining.node.until(lambda: "port %d;" % (first.node.port + 100) in reason(joining.node))
+            joining.node.until(lambda: "port %d;" % (first.node.port + 100)
+                               in health_reason(joining.node))
         joining.node.wait_ready()
 
 
@@ -51,7 +51,7 @@ class SmallDisk(MembersCase):
         machine = self.make_group(1, isolates=True).machines[0]
         machine.member.disk.leave_free(TOO_LITTLE_FOR_ETCD)
         node = machine.node.start(wait=False)
-        node.until(lambda: "waits for a cluster" in reason(node))
+        node.until(lambda: "waits for a cluster" in health_reason(node))
 
         answer = node.request("POST", "/admin/cluster/init")
 
@@ -63,7 +63,7 @@ class SmallDisk(MembersCase):
         joining = self.group.add_machine()
         joining.member.disk.leave_free(TOO_LITTLE_FOR_ETCD)
 
-        said = node_tool(joining.node, "join", address(first), code=EXIT_REFUSED)
+        said = node_tool(joining.node, "join", host_and_port(first), code=ToolExit.OTHER_FAILURE)
 
         self.assertIn("too little space for etcd: 128 MiB are needed", said)
 
@@ -71,12 +71,12 @@ class SmallDisk(MembersCase):
 class OldEtcd(MembersCase):
     def test_join_fails_with_both_versions(self):
         first = self.make_group(1).start().nodes[0]
-        first.until(lambda: members(first)["n0"]["release"])
-        series = members(first)["n0"]["release"].rpartition(".")[0]
+        first.until(lambda: etcd_members(first)["n0"]["release"])
+        series = etcd_members(first)["n0"]["release"].rpartition(".")[0]
         joining = self.group.add_machine().node
         replace_etcd(joining, "echo etcd Version: 3.3.25")
 
-        said = node_tool(joining, "join", address(first), code=EXIT_REFUSED)
+        said = node_tool(joining, "join", host_and_port(first), code=ToolExit.OTHER_FAILURE)
 
         self.assertIn("is version 3.3.25, and the cluster needs %s or later" % series, said)
 
@@ -89,16 +89,16 @@ class OldEtcd(MembersCase):
         joining.start()
 
         self.assert_exits(joining, "etcd is too old for the cluster")
-        first.until(lambda: list(members(first)) == ["n0"])
+        first.until(lambda: list(etcd_members(first)) == ["n0"])
 
 
 class SlowDisk(MembersCase):
     def test_a_node_reports_the_syncs_of_its_etcd(self):
         """The alert VarveSlowEtcdDisk divides these two figures."""
-        node = self.make_group(1, **PATIENT).start().nodes[0]
+        node = self.make_group(1, **LONG_TIMEOUTS).start().nodes[0]
 
         for number in range(20):
             put(node, "k%d" % number)
 
-        node.until(lambda: node.figures()["etcd_syncs"] >= 20)  # at least one for each write
-        self.assertGreater(node.figures()["etcd_sync_us"], 0)
+        node.until(lambda: node.cluster_stats()["etcd_syncs"] >= 20)  # at least one for each write
+        self.assertGreater(node.cluster_stats()["etcd_sync_us"], 0)

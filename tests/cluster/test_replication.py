@@ -15,10 +15,10 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, open_site, varve
-from contention import add_at_once, count_under_lock
-from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, make_request, percent,
-                     require, require_built, run_varved)
+from cluster import LONG_TIMEOUTS, open_site, varve
+from contention import assert_concurrent_adds, count_under_lock
+from harness import (ACCEPT_NDJSON, BUDGET, RAW, Daemon, ProtocolError, b64, budget_choose,
+                     make_request, percent, require, require_built, run_varved)
 from lossy import LossyProxy
 from nemesis import ALWAYS
 from programs import run_varve
@@ -26,15 +26,13 @@ from resp import ReplyError
 
 pytestmark = pytest.mark.concurrent
 
-RAW = [("Content-Type", "application/octet-stream")]
-NDJSON = [("Accept", "application/x-ndjson")]
 GET, PUT = {"op": "get", "key": "k"}, {"op": "put", "key": "other", "value": ""}
 CHECK = {"op": "check", "key": "absent", "revision": 0}
 
 # Each way to learn something of the keys, with the key "k" present.
 STALE_READS = [("GET", "/kv/k", None, []), ("HEAD", "/kv/absent", None, []),
                ("GET", "/kv/k", None, [("If-None-Match", "*")]), ("GET", "/kv/range", None, []),
-               ("GET", "/kv/range", None, NDJSON), ("POST", "/kv/batch", {"ops": [GET]}, []),
+               ("GET", "/kv/range", None, ACCEPT_NDJSON), ("POST", "/kv/batch", {"ops": [GET]}, []),
                ("POST", "/kv/batch", {"ops": [CHECK]}, []), ("GET", "/raw/k", None, []),
                ("POST", "/kv/batch", {"ops": [GET] * 9000}, [])]
 READS = STALE_READS + [("POST", "/kv/batch", {"ops": [PUT, GET]}, []),
@@ -58,7 +56,7 @@ class ClusterCase(unittest.TestCase):
     def setUpClass(cls):
         cls.site = open_site(cls)
         members = [cls.site.new_etcd().start()] if cls.has_separate_etcd else []
-        cls.group = cls.site.group("test", 0, members, etcd_entry_bytes="64KiB", **PATIENT)
+        cls.group = cls.site.group("test", 0, members, etcd_entry_bytes="64KiB", **LONG_TIMEOUTS)
 
     @classmethod
     def node(cls, name, **settings):
@@ -83,7 +81,7 @@ class ClusterCase(unittest.TestCase):
     def assert_gives_up_its_store(self, node):
         """Returns the reason. A node with a child keeps running, so that etcd keeps its vote."""
         if self.has_separate_etcd:
-            self.assertEqual(node.wait_end(), 4)
+            self.assertEqual(node.wait_for_exit(), 4)
             return node.log().splitlines()[-1]
         node.until(lambda: node.state() == "failed")
         self.assertEqual(node.request("GET", "/kv/k?consistency=stale").status, 503)
@@ -187,7 +185,7 @@ class Three(ClusterCase):
         self.assertEqual(count_under_lock(self.nodes, "/raw/locked", 3), 9)
 
     def test_32_clients_add_to_a_counter(self):
-        add_at_once(self, self.nodes, "sum", budget_choose(1, 3, 100))
+        assert_concurrent_adds(self, self.nodes, "sum", budget_choose(1, 3, 100))
 
     def test_a_counter_is_exact(self):
         count = budget_choose(10, 30, 1000)
@@ -204,7 +202,7 @@ class Three(ClusterCase):
             ops = [{"op": "add", "key": "lone", **op}]
             return self.b.request("POST", "/kv/batch", {"ops": ops})
 
-        conn, barriers = self.resp(self.b), self.b.figures()["barriers"]
+        conn, barriers = self.resp(self.b), self.b.cluster_stats()["barriers"]
         first, = add(by=5, ttl=9000).json()["results"]
         self.assertEqual([conn.call("decrby", "lone", 2), conn.call("decr", "lone")], [3, 2])
         self.assertEqual(add(ttl=1).json()["results"], [first | {"value": "3"}])
@@ -214,7 +212,7 @@ class Three(ClusterCase):
         self.put(self.a, "lone")
         self.assertEqual(add().json()["code"], "not_a_number")
         self.assertIn("not an integer", str(conn.pipeline([["incr", "lone"]])))
-        self.assertEqual(self.b.figures()["barriers"], barriers)
+        self.assertEqual(self.b.cluster_stats()["barriers"], barriers)
 
     def test_transactions_do_not_starve_beside_sums(self):
         def sums(conn):
@@ -240,9 +238,9 @@ class Three(ClusterCase):
 
     def test_each_read_passes_a_barrier_and_plain_writes_do_not(self):
         def barriers_of(call, *arguments):
-            before = self.b.figures()["barriers"]
+            before = self.b.cluster_stats()["barriers"]
             call(*arguments)
-            return self.b.figures()["barriers"] - before
+            return self.b.cluster_stats()["barriers"] - before
 
         self.put(self.a, "k")
         conn = self.resp(self.b)
@@ -258,12 +256,13 @@ class Three(ClusterCase):
     def test_parts_are_read_as_they_arrive(self):
         """Else the last entry of a large value holds up all nodes."""
         sender = self.c
-        read, sent = self.b.figures()["bytes_applied"], sender.figures()["entries_proposed"]
+        read = self.b.cluster_stats()["bytes_applied"]
+        sent = sender.cluster_stats()["entries_proposed"]
         with sender.connect() as conn:
             conn.send(make_request("PUT", "/kv/large", random.randbytes(16 << 20), RAW))
-            sender.until(lambda: sender.figures()["entries_proposed"] > sent + 80)
+            sender.until(lambda: sender.cluster_stats()["entries_proposed"] > sent + 80)
             sender.kill()
-        self.b.until(lambda: self.b.figures()["bytes_applied"] > read + (1 << 20))
+        self.b.until(lambda: self.b.cluster_stats()["bytes_applied"] > read + (1 << 20))
         value = random.randbytes(300 << 10)
         self.put(sender.start(), "large", value)
         self.assertEqual(self.b.request("GET", "/kv/large?raw").body, value)
@@ -346,7 +345,7 @@ class SeparateEtcd(ClusterCase):
         second = self.node("d").start()
         with contextlib.suppress(OSError, ProtocolError):
             self.assertNotEqual(first.request("PUT", "/kv/fenced", b"", RAW).status, 200)
-        self.assertEqual(first.wait_end(), 2)
+        self.assertEqual(first.wait_for_exit(), 2)
         self.assertIn("another process has claimed", first.log())
         second.stop()
 
@@ -435,21 +434,21 @@ class Health(ClusterCase):
 
     def test_a_sync_that_hangs_delays_no_request(self):
         self.put(self.a, "k")
-        injected = self.a.switches.failed()
+        injected = self.a.switches.injected_count()
         self.a.switches.set("sync_hangs", ALWAYS)
-        self.a.until(lambda: self.a.switches.failed() > injected)
-        synced = self.a.figures()["synced_version"]
+        self.a.until(lambda: self.a.switches.injected_count() > injected)
+        synced = self.a.cluster_stats()["synced_version"]
         self.put(self.a, "k", b"new")
         self.assertEqual(self.a.request("GET", "/kv/k?raw").body, b"new")
-        self.assertEqual(self.a.figures()["synced_version"], synced)
+        self.assertEqual(self.a.cluster_stats()["synced_version"], synced)
         self.a.switches.clear()
-        self.a.until(lambda: self.a.figures()["synced_version"] > synced)
+        self.a.until(lambda: self.a.cluster_stats()["synced_version"] > synced)
 
     def test_a_node_reconnects_without_the_name_server(self):
-        moves = self.a.figures()["member_changes"]
+        moves = self.a.cluster_stats()["member_changes"]
         self.a.switches.set("name_fails", ALWAYS)
         self.etcd.signal(signal.SIGSTOP)
-        self.a.until(lambda: self.a.figures()["member_changes"] > moves)
+        self.a.until(lambda: self.a.cluster_stats()["member_changes"] > moves)
         self.etcd.signal(signal.SIGCONT)
         self.put(self.a, "k")
 
@@ -480,7 +479,7 @@ class Health(ClusterCase):
         # If it only stopped, the other tests would have no quorum.
         self.a.until(lambda: self.a.request("DELETE", "/admin/cluster/nodes/slow").status
                      in (204, 404))
-        self.assertEqual(slow.wait_end(), 2)
+        self.assertEqual(slow.wait_for_exit(), 2)
 
 
 @unittest.skipIf(BUDGET == "small", "it waits for an outage")
@@ -522,14 +521,14 @@ class Crowded(ClusterCase):
             self.enterContext(node.connect())
         self.put(node, "k")
 
-        barriers = node.figures()["barriers"]
+        barriers = node.cluster_stats()["barriers"]
         self.etcd.signal(signal.SIGSTOP)
         with node.connect() as stays:
             with node.connect() as reader, node.connect() as writer:
                 writer.send(make_request("PUT", "/kv/other", b"", RAW))
                 for conn in (reader, stays):
                     conn.send(make_request("GET", "/kv/k?raw"))
-                node.until(lambda: node.figures()["barriers"] == barriers + 2)
+                node.until(lambda: node.cluster_stats()["barriers"] == barriers + 2)
             self.etcd.signal(signal.SIGCONT)
             self.assertEqual(stays.response().body, b"text")
         self.assertEqual(node.request("GET", "/kv/k?raw").body, b"text")
@@ -548,7 +547,7 @@ class Trimmed(ClusterCase):
         stopped_at = self.etcd.read()["header"]["revision"]
         value = random.randbytes(100 << 10)  # keeps the log too large until it is trimmed away
         a.until(lambda: a.request("PUT", "/kv/late", value, RAW).status == 200)
-        a.until(lambda: a.figures()["trims"] + b.figures()["trims"] > 0)
+        a.until(lambda: a.cluster_stats()["trims"] + b.cluster_stats()["trims"] > 0)
         a.until(lambda: "compacted" in self.etcd.read(stopped_at).get("message", ""))
         c.start()
         self.assertEqual(c.request("GET", "/kv/late?raw").body, value)
@@ -581,9 +580,9 @@ class FetchWithoutSpace(ClusterCase):
         _, b = map(self.node, "ab")
         self.group.start()
         b.stop()
-        b.empty()
+        b.delete_data()
         b.switches.set("disk_full", ALWAYS)
-        b.start(wait=False).until(lambda: b.answers("/health/live"))
+        b.start(wait=False).until(lambda: b.responds_ok("/health/live"))
         b.until(lambda: "a disk is too full" in b.request("GET", "/health").json()["reason"])
 
         b.switches.clear()
@@ -604,10 +603,10 @@ class SlowFetch(ClusterCase):
         # The node b stops in the middle of its download.
         a.switches.set("read_hangs", ALWAYS)
         b = self.node("b", etcd_keep_bytes="64KiB").start(wait=False)
-        a.until(a.switches.failed)
+        a.until(a.switches.injected_count)
         b.switches.set("sync_hangs", ALWAYS)
         a.switches.clear()
-        b.until(b.switches.failed)
+        b.until(b.switches.injected_count)
         asked_at = self.etcd.read()["header"]["revision"]
         a.until(is_trimmed)
         b.switches.clear()
@@ -633,12 +632,12 @@ class Stray(ClusterCase):
 
         restart(stray, self.etcd)
         self.etcd.signal(signal.SIGSTOP)
-        moves = node.figures()["member_changes"]
-        node.until(lambda: node.figures()["member_changes"] > moves + 2)
+        moves = node.cluster_stats()["member_changes"]
+        node.until(lambda: node.cluster_stats()["member_changes"] > moves + 2)
         self.site.group("other", 1, [stray], cluster="test", node_name="a",
-                        **PATIENT).start().stop()
-        moves = node.figures()["member_changes"]
-        node.until(lambda: node.figures()["member_changes"] > moves + 2)
+                        **LONG_TIMEOUTS).start().stop()
+        moves = node.cluster_stats()["member_changes"]
+        node.until(lambda: node.cluster_stats()["member_changes"] > moves + 2)
         self.etcd.signal(signal.SIGCONT)
         node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
 
@@ -646,16 +645,16 @@ class Stray(ClusterCase):
         restart(self.etcd, stray, stray)
         self.etcd.kill()
         stray.signal(signal.SIGCONT)
-        self.assertEqual(node.wait_end(), 4)
+        self.assertEqual(node.wait_for_exit(), 4)
         self.assertIn("it holds another cluster", node.log())
 
 
 class Differs(ClusterCase):
     def test_a_node_ends_if_two_others_have_another_hash(self):
         node = self.node("a").start()
-        version = node.figures()["version"]
+        version = node.cluster_stats()["version"]
         self.etcd.forge_node("b", version)
-        node.log_lines("the store of b differs")
+        node.wait_for_log_lines("the store of b differs")
         self.put(node, "k")
         self.etcd.forge_node("c", version)
         self.assertIn("differs from those of 2 other nodes", self.assert_gives_up_its_store(node))
@@ -677,7 +676,7 @@ class Space(ClusterCase):
             return node.request("PUT", "/kv/k", b"", RAW).status
 
         self.c.switches.set("free_mib", 1)
-        self.c.until(lambda: self.c.figures()["puts_refused"])
+        self.c.until(lambda: self.c.cluster_stats()["puts_refused"])
         self.assertIn("this node's disk", self.c.health()[2])
         self.assertEqual((put_at(self.a), put_at(self.c)), (200, 507))
 
@@ -693,7 +692,7 @@ class Space(ClusterCase):
 
     def test_what_etcd_may_still_grow_is_no_room(self):
         node, = self.site.group("shares", 1, etcd_shares_disk="true", etcd_keep_bytes="512MiB",
-                                **PATIENT).nodes
+                                **LONG_TIMEOUTS).nodes
         node.switches.set("free_mib", 2000)  # more than the margin
         self.assertEqual(node.start().request("PUT", "/kv/k", b"", RAW).status, 507)
         node.stop()
@@ -702,17 +701,17 @@ class Space(ClusterCase):
     def test_one_node_at_a_time_heals_itself(self):
         def is_released():
             member = self.b.machine.member  # that of a restarts with its node
-            answer = member.ask("kv/range", key=b64(b"varve/healing"))
+            answer = member.try_request("kv/range", key=b64(b"varve/healing"))
             return "header" in answer and "kvs" not in answer
 
         self.etcd.forge_node("x", 0)
         self.etcd.request("kv/put", key=b64(b"varve/healing"), value=b64(b"x"))
         self.damage_a_table(self.a)
-        self.a.log_lines("another node is healing")
-        self.assertEqual(self.a.figures()["needs_healing"], 1)
+        self.a.wait_for_log_lines("another node is healing")
+        self.assertEqual(self.a.cluster_stats()["needs_healing"], 1)
 
         self.etcd.request("kv/deleterange", key=b64(b"varve/nodes/x"))
-        self.a.log_lines("discards its store")
+        self.a.wait_for_log_lines("discards its store")
         self.a.until(is_released)
         self.assertEqual(self.a.request("GET", "/kv/k?raw").body, b"text")
         self.assertEqual(self.a.health(), (200, 200, ""))
@@ -725,13 +724,13 @@ class Space(ClusterCase):
         self.etcd.forge_node("y", 0)
         self.etcd.request("kv/put", key=b64(b"varve/healing"), value=b64(b"y"))
         self.damage_a_table(self.b)
-        self.b.log_lines("another node is healing")
+        self.b.wait_for_log_lines("another node is healing")
 
         # The node c has synced the fault's entry, but will not have this write on its disk.
-        injected = self.c.switches.failed()
+        injected = self.c.switches.injected_count()
         self.c.switches.set("sync_hangs", ALWAYS)
         self.addCleanup(self.c.switches.clear)
-        self.c.until(lambda: self.c.switches.failed() > injected)
+        self.c.until(lambda: self.c.switches.injected_count() > injected)
         self.put(self.b, "later")
         refusals = count("fewer than two other nodes")
         self.etcd.request("kv/deleterange", key=b64(b"varve/nodes/y"))
@@ -739,8 +738,9 @@ class Space(ClusterCase):
         self.assertEqual(count("discards its store"), 0)
 
         self.c.switches.clear()
-        self.b.log_lines("discards its store")
-        self.b.until(lambda: self.b.state() == "ready" and not self.b.figures()["needs_healing"])
+        self.b.wait_for_log_lines("discards its store")
+        self.b.until(lambda: self.b.state() == "ready" and
+                     not self.b.cluster_stats()["needs_healing"])
 
 
 @unittest.skipIf(BUDGET == "small", "it needs large values")
@@ -767,11 +767,11 @@ class Damaged(ClusterCase):
     def test_a_node_advises_neither_repair_nor_restore(self):
         node = self.node("a").start()
         self.damage_a_table(node)
-        node.log_lines("fewer than two other nodes")
+        node.wait_for_log_lines("fewer than two other nodes")
         node.until(lambda: "empty directory" in node.request("GET", "/health").json().get(
             "reason", ""))
         node.stop()
-        node.start(wait=False).log_lines("replace this replica")
+        node.start(wait=False).wait_for_log_lines("replace this replica")
         node.stop()
         for manifest in glob.glob(node.data_dir + "/manifest-*"):
             os.remove(manifest)
@@ -835,7 +835,7 @@ class PeerToken(ClusterCase):
                             "far": [{"url": "http://192.0.2.1:7070"}]}}
         answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
         self.assertEqual(answer.status, 200, answer)
-        self.assertIn("unencrypted", node.log_lines("cannot get the map of group far")[0])
+        self.assertIn("unencrypted", node.wait_for_log_lines("cannot get the map of group far")[0])
 
         # The same holds for an import, which reads the map once a batch has keys of both groups.
         items = b"".join(b'{"key":"k%d","value":"dg=="}\n' % i for i in range(20))
@@ -854,9 +854,9 @@ class PeerToken(ClusterCase):
 class EntrySize(ClusterCase):
     def test_the_machine_with_the_least_memory_decides(self):
         def entries_for_2_mib():
-            before = large.figures()["entries_proposed"]
+            before = large.cluster_stats()["entries_proposed"]
             self.put(large, "large", random.randbytes(2 << 20))
-            return large.figures()["entries_proposed"] - before
+            return large.cluster_stats()["entries_proposed"] - before
 
         large, small = (self.node(name, etcd_entry_bytes="auto") for name in ("large", "small"))
         large.switches.set("memory_mib", 16 << 10)

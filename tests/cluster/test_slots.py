@@ -16,13 +16,12 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, open_site, start_groups
-from harness import ClosedError, budget_choose, make_request, not_under_tsan, until
+from cluster import LONG_TIMEOUTS, open_site, start_groups
+from harness import RAW, ClosedError, budget_choose, make_request, not_under_tsan, until
 from resp import ReplyError, pack
 
 pytestmark = pytest.mark.concurrent
 
-RAW = [("Content-Type", "application/octet-stream")]
 TOKENS = {"all": "read,write,admin", "peer": "admin", "user": "read,write", "backup": "read,admin",
           "mover": "peer"}
 HALVES = [[0, 8191, "a"], [8192, 16383, "b"]]
@@ -101,7 +100,7 @@ class Groups(unittest.TestCase):
                 file.write(text)
 
         # The group b has to survive the loss of a node.
-        groups = [cls.site.group(name, nodes, **PATIENT,
+        groups = [cls.site.group(name, nodes, **LONG_TIMEOUTS,
                                  **{file: cls.site.dir + "/" + file for file in files})
                   for name, nodes in (("a", 2), ("b", 3))]
         cls.a, cls.b = (group.nodes for group in groups)
@@ -512,7 +511,7 @@ class Groups(unittest.TestCase):
         for empties in False, True:
             self.a[1].kill()
             if empties:
-                self.a[1].empty()
+                self.a[1].delete_data()
             self.a[1].start()
             self.assert_wrong_group(call(self.a[1], "GET", "/kv/%s?consistency=stale" % MOVING[0]),
                                     MOVING[0], "b")

@@ -8,9 +8,9 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, open_site, shard, slot_of, start_groups, varve
+from cluster import LONG_TIMEOUTS, open_site, shard, slot_of, start_groups, varve
 from harness import make_request, require
-from membership import SHORT, MembersCase, get, put, reason
+from membership import SHORT_TIMEOUT, MembersCase, get, health_reason, put
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
@@ -53,7 +53,7 @@ class ReturningMachine(MembersCase):
     def test_after_a_partition_it_receives_what_it_has_missed_only_once(self):
         away, *others = self.start_three(etcd_entry_bytes="256KiB")
         with contextlib.ExitStack() as partition:
-            partition.enter_context(self.group.site.cut([(other, away) for other in others]))
+            partition.enter_context(self.group.site.cut_links([(other, away) for other in others]))
             missed_bytes = self.write_backlog(others[-1].node)
             away.node.until(lambda: away.node.state() == "cut_off")
 
@@ -63,7 +63,7 @@ class ReturningMachine(MembersCase):
         away, *others = self.start_three()
         links = [link for other in others for link in ((other, away), (away, other))]
         with contextlib.ExitStack() as partition:
-            partition.enter_context(self.group.site.cut(links))
+            partition.enter_context(self.group.site.cut_links(links))
             missed_bytes = self.write_backlog(others[-1].node)
             away.node.until(lambda: away.node.state() == "cut_off")
 
@@ -72,21 +72,21 @@ class ReturningMachine(MembersCase):
                 partition.close()
                 away.node.wait_ready()
 
-        self.assertEqual(away.node.figures()["etcd_restarts"], 0)
+        self.assertEqual(away.node.cluster_stats()["etcd_restarts"], 0)
 
     def test_etcd_is_not_restarted_while_it_receives_a_snapshot(self):
-        away, *others = self.start_three(**SHORT)
+        away, *others = self.start_three(**SHORT_TIMEOUT)
         away.node.stop()
-        snapshot_bytes = self.group.outrun_etcds_log(others)
+        snapshot_bytes = self.group.write_until_etcd_needs_snapshot(others)
 
         # With the short timeout, an etcd that hangs is restarted after 10 s.
         with away.slow_link(bits_per_s(snapshot_bytes, 20)):
             away.start()
             away.node.until(away.member.receives_snapshot)
-            away.node.until(lambda: "receives the log" in reason(away.node))
+            away.node.until(lambda: "receives the log" in health_reason(away.node))
             away.node.wait_ready()
 
-        self.assertEqual(away.node.figures()["etcd_restarts"], 0)
+        self.assertEqual(away.node.cluster_stats()["etcd_restarts"], 0)
 
 
 class Shards(unittest.TestCase):
@@ -103,7 +103,7 @@ class Shards(unittest.TestCase):
         self.assertGreaterEqual(slot_of(self.KEY), 8192)
 
     def test_a_forwarded_put_may_take_longer_than_all_timeouts(self):
-        self.start(east_nodes=1, request_timeout="3s", **SHORT)
+        self.start(east_nodes=1, request_timeout="3s", **SHORT_TIMEOUT)
         put(self.east.nodes[0], self.KEY)
         value = random.randbytes(4 * MEGABYTE)
 
@@ -131,7 +131,7 @@ class Shards(unittest.TestCase):
 
 class Checkpoints(unittest.TestCase):
     def test_a_checkpoint_stays_while_one_of_its_files_is_being_sent(self):
-        node = open_site(self).group("n", 1, **PATIENT).start().nodes[0]
+        node = open_site(self).group("n", 1, **LONG_TIMEOUTS).start().nodes[0]
         for number in range(40):  # far more than the buffers of a connection hold
             put(node, "k%d" % number, random.randbytes(MEGABYTE))
         used, unused = (node.request("POST", "/admin/cluster/checkpoint").json() for _ in range(2))

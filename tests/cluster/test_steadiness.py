@@ -5,7 +5,7 @@ import unittest.mock
 
 import pytest
 
-from cluster import PATIENT, open_site
+from cluster import LONG_TIMEOUTS, open_site
 from harness import until
 
 pytestmark = pytest.mark.gate
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.gate
 
 class Harness(unittest.TestCase):
     def test_a_poll_keeps_its_connection_until_the_node_closes_it(self):
-        node, = open_site(self).group("n", 1, **PATIENT).start().nodes
+        node, = open_site(self).group("n", 1, **LONG_TIMEOUTS).start().nodes
         connect = self.enterContext(unittest.mock.patch.object(node, "connect", wraps=node.connect))
 
         def count_new_connections():

@@ -14,8 +14,9 @@ import pytest
 
 from cluster import DAMAGES, QUIET_DAMAGES
 from harness import pause, until
-from membership import SHORT, MembersCase, Writer, address, member_id, put, reason, view, voters
-from workload import served
+from membership import (SHORT_TIMEOUT, MembersCase, Writer, cluster_view, health_reason,
+                        host_and_port, member_id, put, voters)
+from workload import try_request
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
@@ -54,8 +55,8 @@ class Damage(DamageCase):
             # etcd would start without its WAL, and take its old id again.
             if how == "no_wal":
                 self.assertEqual(exits(machine.node), 1)
-            self.await_can_lose(machine.node, 1)
-        self.assertEqual([writer.lost(machine.node) for machine in machines], [set()] * 3)
+            self.wait_until_tolerates_failures(machine.node, 1)
+        self.assertEqual([writer.lost_keys(machine.node) for machine in machines], [set()] * 3)
 
     def test_data_stays_if_it_is_intact_or_the_others_have_no_quorum(self):
         a, b, c = self.make_group(3).start().machines
@@ -75,12 +76,12 @@ class Damage(DamageCase):
         damage(b)
         c.start()
         for machine in (b, c):
-            machine.node.until(lambda node=machine.node: "is damaged" in reason(node))
+            machine.node.until(lambda node=machine.node: "is damaged" in health_reason(node))
         b.node.until(lambda: exits(b.node) >= 5)
         self.assertEqual([member_id(machine.node) for machine in (b, c)], ids)
         self.assertEqual(b.member.old_data() + c.member.old_data(), [])
-        a.node.until(lambda: "no quorum" in reason(a.node))
-        self.assertNotIn("init", reason(a.node))
+        a.node.until(lambda: "no quorum" in health_reason(a.node))
+        self.assertNotIn("init", health_reason(a.node))
 
     def test_two_of_five_rejoin_one_after_the_other(self):
         a, _, _, *damaged = self.make_group(5).start().machines
@@ -91,12 +92,12 @@ class Damage(DamageCase):
             damage(machine)
 
         def have_rejoined():
-            listed = view(a.node)["etcd"]["members"]
+            listed = cluster_view(a.node)["etcd"]["members"]
             self.assertLessEqual([one["votes"] for one in listed].count(False), 1)
             return sum(one["votes"] and one["id"] not in ids for one in listed) == 5
 
         until(have_rejoined, self.group.log_tails)
-        self.assertEqual([writer.lost(machine.node) for machine in damaged], [set()] * 2)
+        self.assertEqual([writer.lost_keys(machine.node) for machine in damaged], [set()] * 2)
 
 
 class QuietDamage(DamageCase):
@@ -104,7 +105,7 @@ class QuietDamage(DamageCase):
         """Returns the id of the damaged member."""
         old_id = member_id(machine.node)
         machine.node.stop()
-        self.assertTrue(machine.member.damage_quietly(how))
+        self.assertTrue(machine.member.damage_undetectably(how))
         return old_id
 
     def test_each_kind_is_found_before_its_node_uses_the_member(self):
@@ -122,8 +123,8 @@ class QuietDamage(DamageCase):
             writer.write(machine.node)
             self.await_replacement(machine, old_id)
             shutil.rmtree(machine.member.old_data()[0])
-            self.await_can_lose(machine.node, 1)
-        self.assertEqual([writer.lost(machine.node) for machine in machines], [set()] * 3)
+            self.wait_until_tolerates_failures(machine.node, 1)
+        self.assertEqual([writer.lost_keys(machine.node) for machine in machines], [set()] * 3)
         self.assertEqual([machine.member.old_data() for machine in machines], [[]] * 3)
 
     def test_nobody_is_replaced_without_an_agreeing_majority(self):
@@ -133,30 +134,31 @@ class QuietDamage(DamageCase):
         writer.write(a.node)
         b.node.stop()
         c.start()
-        c.node.until(lambda: "no majority says which is damaged" in reason(c.node))
+        c.node.until(lambda: "no majority says which is damaged" in health_reason(c.node))
 
         # The damaged member still gives its vote to the healthy one.
         writer.write(a.node)
         self.assertEqual((a.member.old_data(), c.member.old_data()), ([], []))
         b.start()
         self.await_replacement(c, old_id)
-        self.assertEqual([writer.lost(machine.node) for machine in (a, b, c)], [set()] * 3)
+        self.assertEqual([writer.lost_keys(machine.node) for machine in (a, b, c)], [set()] * 3)
 
     def test_two_members_that_diverge_while_they_run_are_reported_and_not_used(self):
         a, b, c = self.make_group(3).start().machines
-        self.await_can_lose(a.node, 1)
+        self.wait_until_tolerates_failures(a.node, 1)
         b.node.stop()
         for machine in (a, c):
             put(machine.node, "k")
 
         # etcd reads its database through the page cache, once it has written the origin there.
-        until(lambda: c.member.damage_quietly("origin"))
+        until(lambda: c.member.damage_undetectably("origin"))
         for machine in (a, c):
-            machine.node.log_lines("no majority says which is damaged")
+            machine.node.wait_for_log_lines("no majority says which is damaged")
 
         # If the leader's node is first, and restarts its member, the other node may continue.
-        waiting = until(lambda: [one.node for one in (a, c) if "no majority" in reason(one.node)])
-        self.assertIsNone(served(waiting[0], "PUT", "/raw/k", b""))
+        waiting = until(lambda: [one.node
+                                 for one in (a, c) if "no majority" in health_reason(one.node)])
+        self.assertIsNone(try_request(waiting[0], "PUT", "/raw/k", b""))
 
     def test_a_member_that_its_node_cannot_stop_misleads_no_other(self):
         a, b, c = self.make_group(3).start().machines
@@ -169,13 +171,13 @@ class QuietDamage(DamageCase):
         pause(c.node.process)
         until(c.member.serves)
         for stopped in ([a], [b], [a, b]):
-            resends = a.node.figures()["resends"]
+            resends = a.node.cluster_stats()["resends"]
             for machine in stopped:
                 machine.member.signal(signal.SIGSTOP)
             if len(stopped) == 1:
                 writer.write(stopped[0].node)
             else:  # without a quorum, a node tries each member
-                a.node.until(lambda before=resends: a.node.figures()["resends"] > before + 3)
+                a.node.until(lambda before=resends: a.node.cluster_stats()["resends"] > before + 3)
             for machine in stopped:
                 machine.member.signal(signal.SIGCONT)
             writer.write(a.node)
@@ -183,46 +185,47 @@ class QuietDamage(DamageCase):
 
         c.node.signal(signal.SIGCONT)
         self.await_replacement(c, old_id)
-        self.assertEqual([writer.lost(machine.node) for machine in (a, b, c)], [set()] * 3)
+        self.assertEqual([writer.lost_keys(machine.node) for machine in (a, b, c)], [set()] * 3)
 
 
 class Restarts(MembersCase):
     def test_a_hung_member_is_restarted_and_a_needed_one_is_not(self):
         a, b, c = self.make_group(3, cluster_timeout="3s").start().machines
         c.member.signal(signal.SIGSTOP)
-        c.node.until(lambda: "does not vote" in reason(c.node))
-        c.node.log_lines("restarting it")
-        self.await_can_lose(c.node, 1)
+        c.node.until(lambda: "does not vote" in health_reason(c.node))
+        c.node.wait_for_log_lines("restarting it")
+        self.wait_until_tolerates_failures(c.node, 1)
 
         # Two deaf members still vote, over the connections that they have.
         c.node.stop()
         for machine in (a, b):
-            machine.member.deafen()
+            machine.member.hang_peer_port()
         for machine in (a, b):
-            self.assertIn("the quorum needs its vote", machine.node.log_lines("peer port")[0])
+            self.assertIn("the quorum needs its vote",
+                          machine.node.wait_for_log_lines("peer port")[0])
         put(a.node, "k")
 
     def test_deaf_members_are_restarted_one_at_a_time(self):
         machines = self.make_group(3, cluster_timeout="3s").start().machines
-        self.await_can_lose(machines[0].node, 1)
+        self.wait_until_tolerates_failures(machines[0].node, 1)
         machines = sorted(machines, key=lambda machine: int(member_id(machine.node), 16))
 
         # The last in turn gets a head start of two of the watchdog's checks. Otherwise nodes that
         # ignore the turns might keep them by chance.
-        machines[-1].member.deafen()
+        machines[-1].member.hang_peer_port()
         time.sleep(4)
         for machine in machines[:-1]:
-            machine.member.deafen()
+            machine.member.hang_peer_port()
 
         # Each line begins with its time.
-        lines = [machine.node.log_lines("restarting it")[0] for machine in machines]
+        lines = [machine.node.wait_for_log_lines("restarting it")[0] for machine in machines]
         self.assertEqual(lines, sorted(lines))
         for machine in machines:
-            self.await_can_lose(machine.node, 1)
-            until(lambda member=machine.member: not member.is_deaf())
+            self.wait_until_tolerates_failures(machine.node, 1)
+            until(lambda member=machine.member: not member.peer_port_hangs())
 
     def test_long_warnings_are_readable_and_restarts_back_off(self):
-        machine = self.make_group(1, **SHORT).start().machines[0]
+        machine = self.make_group(1, **SHORT_TIMEOUT).start().machines[0]
         node = machine.node
         node.stop()
 
@@ -237,8 +240,8 @@ class Restarts(MembersCase):
         program.chmod(0o755)
         node.launcher = [*node.launcher, "env", "PATH=%s:%s" % (node.dir, os.environ["PATH"])]
         machine.start()
-        self.assertTrue(node.log_lines("a long one")[0].endswith("etcd: a long one: why"))
-        self.assertTrue(node.log_lines("a large id")[0].endswith("etcd: a large id"))
+        self.assertTrue(node.wait_for_log_lines("a long one")[0].endswith("etcd: a long one: why"))
+        self.assertTrue(node.wait_for_log_lines("a large id")[0].endswith("etcd: a large id"))
         self.assertNotIn("compacted", node.log())
 
         node.until(lambda: node.log().count("restarting it") >= 2)
@@ -250,29 +253,31 @@ class FullDisks(MembersCase):
         group = self.make_group(3, isolates=True, cluster_timeout="2s").start()
         writer = Writer()
         writer.write(group.nodes[0])
-        self.assertEqual([writer.lost(node) for node in group.nodes], [set()] * 3)
+        self.assertEqual([writer.lost_keys(node) for node in group.nodes], [set()] * 3)
 
         def have_run_out():
             """What an etcd frees as it exits is taken as well."""
             for machine in group.machines:
                 machine.member.disk.fill()
-            served(group.nodes[0], "PUT", "/raw/ballast", random.randbytes(1 << 20))
+            try_request(group.nodes[0], "PUT", "/raw/ballast", random.randbytes(1 << 20))
             return (sum("no space left" in node.log() for node in group.nodes) >= 2 and
-                    all("disk of this node's etcd is full" in reason(node) for node in group.nodes))
+                    all("disk of this node's etcd is full" in health_reason(node)
+                        for node in group.nodes))
 
         until(have_run_out, group.log_tails)
         for node in group.nodes:
             self.assertEqual(node.request("GET", "/raw/model/0?consistency=stale").status, 200)
 
         # A new machine finds no etcd, but must not conclude that there is no cluster.
-        full = [address(node) for node in group.nodes if exits(node)]
+        full = [host_and_port(node) for node in group.nodes if exits(node)]
         new = group.add_machine(cluster_join=",".join(full)).node.start(wait=False)
-        new.until(lambda: re.search("waits for a cluster|no quorum", reason(new)))
-        self.assertNotIn("init", reason(new))
+        new.until(lambda: re.search("waits for a cluster|no quorum", health_reason(new)))
+        self.assertNotIn("init", health_reason(new))
         new.stop()
 
         for machine in group.machines:
             machine.member.disk.free()
         for machine in group.machines[:3]:
             machine.node.wait_ready()
-            self.assertEqual((writer.lost(machine.node), machine.member.old_data()), (set(), []))
+            self.assertEqual((writer.lost_keys(machine.node), machine.member.old_data()),
+                             (set(), []))

@@ -44,19 +44,19 @@ class CutOffNode(unittest.TestCase):
 
                 self.assertEqual((answer.status, answer.json()["code"]), (503, "no_quorum"))
                 self.assertTrue(answer.says_close())
-                self.assertTrue(conn.closed())
+                self.assertTrue(conn.wait_closed())
 
     def test_a_feed_ends_with_the_reason_and_its_connection_closes(self):
         feed = self.earlier["feed"]
 
         self.assertIn(b'"no_quorum"', feed.response().body.splitlines()[-1])
-        self.assertTrue(feed.closed())
+        self.assertTrue(feed.wait_closed())
 
     def test_a_waiting_read_is_refused_and_its_connection_closes(self):
         waiting = self.earlier["waiting read"]
 
         self.assertEqual(waiting.response().json()["code"], "no_quorum")
-        self.assertTrue(waiting.closed())
+        self.assertTrue(waiting.wait_closed())
 
     def test_stale_reads_and_administration_keep_a_connection_that_was_idle(self):
         conn = self.earlier["idle"]
@@ -75,7 +75,7 @@ class CutOffNode(unittest.TestCase):
             replies = [str(conn.reply(raises=False)).split()[0] for _ in range(3)]
 
             self.assertEqual(replies, ["TRYAGAIN", "TRYAGAIN", "PONG"])
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_stale_reads_keep_a_redis_connection_that_was_idle(self):
         conn = self.earlier["idle redis"]
@@ -102,7 +102,7 @@ class BehindHaproxy(unittest.TestCase):
     def test_all_clients_are_served_while_one_node_is_cut_off(self):
         lost, *others = self.group.machines
 
-        with self.site.cut([(lost, other) for other in others]):
+        with self.site.cut_links([(lost, other) for other in others]):
             lost.node.until(lambda: lost.node.state() == "cut_off")
 
             self.writers.wait_all_served()

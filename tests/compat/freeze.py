@@ -24,11 +24,11 @@ sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "support/python"))
 
 import test_interface
-from buckets import Sender, url_of, utc
-from cluster import PATIENT, Site
+from buckets import BackupProcess, format_utc, url_of
+from cluster import LONG_TIMEOUTS, Site
 from harness import Daemon, b64, until, url64
 from test_released import DATA, export, guarded_daemon, key_options, run_program
-from tokens import digest, showing
+from tokens import bearer_token, digest
 
 EXPIRES_AT = 4260211200  # in the year 2105
 SMALL_KEYS = 2100  # with 32 bits each in the filter, their table has a partition map
@@ -98,7 +98,7 @@ def freeze_server(folder, stack):
     write_all_kinds(daemon, "compacted/")
     ask(daemon, "POST", "/admin/compact?wait=true")
     write_all_kinds(daemon, "base/")
-    sender = Sender(url_of(daemon), work / "bucket", (), {}).start()
+    sender = BackupProcess(url_of(daemon), work / "bucket", (), {}).start()
     stack.callback(sender.remove)
     sender.until(lambda: list(work.glob("bucket/*/base/*")))
 
@@ -106,7 +106,7 @@ def freeze_server(folder, stack):
     write_all_kinds(daemon, "flushed/")
     ask(daemon, "POST", "/admin/flush?wait=true")
     ask(daemon, "POST", "/admin/backup", {"name": "golden"})
-    expected = {"at_time": export(daemon), "time": utc(time.time_ns() // 1000000)}
+    expected = {"at_time": export(daemon), "time": format_utc(time.time_ns() // 1000000)}
     time.sleep(0.01)  # the next commit is after that time
 
     # These commits are only in the WAL.
@@ -129,15 +129,15 @@ def freeze_secured(folder, stack):
     daemon.args += ["--backup-dir", daemon.dir]
     daemon.start()
     ask(daemon, "POST", "/admin/token-list", "app write %s prefix=app/\n" % digest("app"),
-        showing("admin"))
+        bearer_token("admin"))
     shutil.copytree(daemon.data_dir + "-tokens", folder / "tokens")
 
     bucket = pathlib.Path(daemon.dir, "bucket")
-    sender = Sender(url_of(daemon), bucket, key_options(daemon.dir),
-                    {"VARVE_CLIENT_TOKEN": "admin"}).start()
+    sender = BackupProcess(url_of(daemon), bucket, key_options(daemon.dir),
+                           {"VARVE_CLIENT_TOKEN": "admin"}).start()
     stack.callback(sender.remove)
     sender.until(lambda: list(bucket.glob("*/base/*")))
-    ask(daemon, "PUT", "/raw/key", b"secret", showing("admin"))
+    ask(daemon, "PUT", "/raw/key", b"secret", bearer_token("admin"))
     sender.until(lambda: list(bucket.glob(f"*/changes/*-{1:016}-*")))
     sender.stop()
     copy_store(bucket, folder / "encrypted")
@@ -178,7 +178,7 @@ def freeze_cluster(folder, stack):
     etcd = site.new_etcd().start()
     until(etcd.serves, etcd.log_tail)
     recorder = Recorder(etcd)
-    node, = site.group("test", 1, [etcd], node_name="a", **PATIENT).start().nodes
+    node, = site.group("test", 1, [etcd], node_name="a", **LONG_TIMEOUTS).start().nodes
 
     def set_map(condition, **more):
         slots = {"slots": [[0, 16383, "test"]], "groups": {"test": [{"url": url_of(node), **more}]}}

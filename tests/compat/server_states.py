@@ -9,10 +9,9 @@ import signal
 import subprocess
 import time
 
-from harness import WAIT_TIMEOUT_S, Daemon
+from harness import RAW, WAIT_TIMEOUT_S, Daemon
 from tokens import TOKENS, token_lines, write_private
 
-RAW = [("Content-Type", "application/octet-stream")]
 # The keys in the examples of the document.
 KEYS = ("user/1", "user/2")
 
@@ -69,7 +68,7 @@ def secured(token_name):
 def draining():
     daemon = Daemon(env={"VARVE_DRAIN_DELAY": "10m"}).start()
     daemon.signal(signal.SIGTERM)
-    daemon.until(lambda: not daemon.answers("/health"))
+    daemon.until(lambda: not daemon.responds_ok("/health"))
     return daemon
 
 

@@ -14,7 +14,7 @@ import pytest
 
 import c_interface
 import openapi_changes
-from cluster import PATIENT, Site
+from cluster import LONG_TIMEOUTS, Site
 from harness import Daemon, clean_env, varved_path
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
@@ -84,7 +84,7 @@ def metrics():
         single.use_tls()
         text = get_from(single, "/metrics")
     with contextlib.closing(Site()) as site:
-        text += get_from(site.group("n", 1, **PATIENT).nodes[0], "/metrics")
+        text += get_from(site.group("n", 1, **LONG_TIMEOUTS).nodes[0], "/metrics")
     return re.findall(r"(?m)^# TYPE (.*)$", text)
 
 

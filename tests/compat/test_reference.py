@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from cluster import PATIENT, open_site
+from cluster import LONG_TIMEOUTS, open_site
 from documents import OpenApi, path_of, problem_kinds, read_text
 from harness import WAIT_TIMEOUT_S, clean_env, require_program, until
 from server_states import ordinary, secured
@@ -256,7 +256,7 @@ class Examples(unittest.TestCase):
 
     def test_examples_of_clusters_work_on_three_nodes(self):
         site = open_site(self)
-        first_node = site.group("shop", nodes=3, **PATIENT).start().nodes[0]
+        first_node = site.group("shop", nodes=3, **LONG_TIMEOUTS).start().nodes[0]
 
         self.run_examples(["Clusters"], first_node.address_url, TOKEN=site.token,
                           CURL_CA_BUNDLE=site.ca_file)

@@ -16,9 +16,9 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, open_site
+from cluster import LONG_TIMEOUTS, open_site
 from harness import Daemon, b64, clean_env, until, varved_path
-from tokens import digest, showing, write_private
+from tokens import bearer_token, digest, write_private
 
 pytestmark = pytest.mark.quick
 
@@ -118,7 +118,7 @@ class Released:
         # The etcd is separate, because the test fills it before the node starts.
         site = open_site(self)
         etcd = site.new_etcd().start()
-        node, = site.group("test", 1, [etcd], node_name="a", **PATIENT).nodes
+        node, = site.group("test", 1, [etcd], node_name="a", **LONG_TIMEOUTS).nodes
         shutil.copytree(self.folder / "node", node.data_dir)
 
         until(etcd.serves, etcd.log_tail)
@@ -162,7 +162,7 @@ class Released:
         write_private(daemon.data_dir + "-tokens/list", (self.folder / "tokens/list").read_text())
         daemon.start()
         for key, status in ("app/1", 200), ("other", 403):
-            answer = daemon.request("PUT", "/raw/" + key, b"", showing("app"))
+            answer = daemon.request("PUT", "/raw/" + key, b"", bearer_token("app"))
             self.assertEqual(answer.status, status)
 
 

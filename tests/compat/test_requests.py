@@ -10,7 +10,7 @@ import shutil
 import pytest
 
 import server_states
-from cluster import PATIENT, open_site
+from cluster import LONG_TIMEOUTS, open_site
 from documents import OpenApi
 from generate import JSON, Generator, encode
 from harness import Case, Daemon, Response, make_request, parse_head, require, require_module
@@ -458,7 +458,8 @@ class OfCluster(RequestCase):
         site = open_site(self)
         tokens = site.dir + "/tokens"
         write_private(tokens, token_lines({"all": ("read,write,admin,peer", "all")}))
-        node, = site.group("test", 1, node_name="a", token_file=tokens, **PATIENT).start().nodes
+        node, = site.group("test", 1, node_name="a", token_file=tokens,
+                           **LONG_TIMEOUTS).start().nodes
         node.token = "all"  # the requests of a move need the scope peer
         operations = {operation.id: operation for operation in self.operations}
 
@@ -471,13 +472,13 @@ class OfCluster(RequestCase):
 
         self.assertEqual(ask("getCluster", 200).json()["state"], "ready")
         ask("removeNode", 404, name="absent")
-        node.until(lambda: node.figures()["nodes"] == 1)
+        node.until(lambda: node.cluster_stats()["nodes"] == 1)
         ask("removeNode", 409, name="a")
         ask("initCluster", 200)
 
         # A node that is not the first of its hosts, and is in no cluster, must not create one.
-        second = site.group("other", 2, **PATIENT).nodes[1].start(wait=False)
-        second.until(lambda: second.answers("/health/live"))
+        second = site.group("other", 2, **LONG_TIMEOUTS).nodes[1].start(wait=False)
+        second.until(lambda: second.responds_ok("/health/live"))
         ask("initCluster", 409, node=second)
 
         ask("raiseFormat", 200)

@@ -71,7 +71,7 @@ class Content(unittest.TestCase):
 
 class Runs(ProcessCase):
     def run_collection(self, *options):
-        run_newman("http://127.0.0.1:%d" % self.daemon.port, *options)
+        run_newman(self.daemon.url, *options)
 
     def stored_items(self):
         return self.daemon.request("GET", "/kv/range").json()["items"]

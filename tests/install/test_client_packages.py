@@ -23,7 +23,7 @@ class Packages(Case):
     def setUp(self):
         super().setUp()
         self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.env = clean_env({"VARVE_URL": "http://127.0.0.1:%d" % self.daemon.port,
+        self.env = clean_env({"VARVE_URL": self.daemon.url,
                               "npm_config_cache": str(self.dir / "cache"),
                               "PYTHONPATH": str(self.dir / "installed")})
         self.version = self.request("GET", "/version").json()["version"]

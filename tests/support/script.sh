@@ -11,16 +11,19 @@ daemon=
 export PYTHONPATH="$root/tests/support/python:$root/api/clients/python/src"
 export PYTHONDONTWRITEBYTECODE=1
 
+# fail REASON: ends the script, because the promise does not hold or cannot be checked.
 fail() {
     echo "NOT SHOWN $title: $*"
     exit 1
 }
 
+# shown RESULT: ends the script, because the promise holds.
 shown() {
     echo "SHOWN $title: $*"
     exit 0
 }
 
+# Kills the daemon, and removes the directory of the run.
 clean_up() {
     [ -z "$daemon" ] || kill -9 "$daemon" 2>/dev/null
     [ -z "$work" ] || rm -rf "$work"
@@ -28,6 +31,7 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 1' INT TERM
 
+# Builds a release in $build. Prints the end of the log if that fails.
 build_all() {
     [ -f "$build/build.ninja" ] || meson setup "$build" "$root" --buildtype=release >/dev/null ||
         fail "meson setup"
@@ -87,6 +91,7 @@ stop_varved() {
     }
 }
 
+# Kills the daemon with SIGKILL, and waits until it has exited.
 kill_varved() {
     kill -9 "$daemon"
     wait "$daemon" 2>/dev/null

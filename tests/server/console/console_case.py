@@ -55,16 +55,16 @@ class ConsoleCase(Case):
     def show(self, key):
         """Shows a value in the page that is open."""
         self.tab.go("#value?key=" + percent(key))
-        self.tab.see("revision", "main p")
+        self.tab.wait_for_text("revision", "main p")
 
     def edit(self, key):
         self.show(key)
         self.tab.click("Edit")
-        self.tab.see("Save")
+        self.tab.wait_for_text("Save")
 
     def save(self):
         self.tab.click("Save")
-        self.tab.see("Edit", "button")
+        self.tab.wait_for_text("Edit", "button")
 
     def item(self, key):
         return self.request("GET", "/kv/" + percent(key)).json()

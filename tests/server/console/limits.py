@@ -69,12 +69,12 @@ def main(tab):
     tab.open(url_of(daemon) + "#new")
     with measure("loading, and status"):
         tab.open(url_of(daemon))
-        tab.see("Layers")
+        tab.wait_for_text("Layers")
     for fragment, selector in [("keys", "td"), ("keys?prefix=order/", "td"),
                                *(("value?key=large/" + name, "pre") for name in VALUES)]:
         with measure(fragment):
             tab.go("#" + fragment)
-            tab.see("", selector)
+            tab.wait_for_text("", selector)
 
     with open(daemon.dir + "/upload", "wb") as file:
         file.write(VALUES["bytes"])
@@ -82,11 +82,11 @@ def main(tab):
     tab.choose_file(file.name)
     with measure("uploading 16 MiB", is_screen=False):
         tab.click("Save")
-        tab.see("16 MiB")
+        tab.wait_for_text("16 MiB")
 
     tab.go("#live")
     tab.click("Start")
-    tab.see("Following")
+    tab.wait_for_text("Following")
     lines = "\n".join('{"key":"hot/%d","value":""}' % number for number in range(100))
     with measure("10 s of 10,000 changes", is_screen=False), daemon.connect() as conn:
         begin = time.monotonic()
@@ -94,7 +94,7 @@ def main(tab):
             conn.request("POST", "/kv/batch?sync=false", lines, NDJSON)
             time.sleep(max(0, begin + tick / 100 - time.monotonic()))
     with measure("the last of them"):
-        tab.see("100,000 changes", ".muted")
+        tab.wait_for_text("100,000 changes", ".muted")
     return "over the limits: " + ", ".join(misses) if misses else 0
 
 

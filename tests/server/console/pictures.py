@@ -22,11 +22,10 @@ import time
 
 from chromium import Browser, Tab
 from cluster import Site, shard
-from harness import Daemon, b64
+from harness import RAW, Daemon, b64
 
 LOOKS = {"light": (1180, 860, "light"), "dark": (1180, 860, "dark"), "narrow": (360, 1300, "light")}
 NDJSON = [("Content-Type", "application/x-ndjson")]
-RAW = [("Content-Type", "application/octet-stream")]
 SAMPLES = {
     "config/shop.json": b'{"name":"Lakeside Books","open":true,"order_id":90071992547409931,'
                         b'"currencies":["EUR","SEK"],"shipping":{"free_above":49.90,"zones":[]}}',
@@ -88,7 +87,7 @@ def url_of(daemon):
 def take_status(tab, path):
     daemon = lively_store()
     with traffic(daemon):
-        tab.look(1120, 776, scale=2)
+        tab.set_viewport(1120, 776, scale=2)
         tab.open(url_of(daemon))
         time.sleep(60)
         daemon.request("POST", "/admin/flush?wait=true")
@@ -100,9 +99,9 @@ def take_status(tab, path):
 
 def take_looks(tab, folder, name, text):
     os.makedirs(folder, exist_ok=True)
-    tab.see(text)
+    tab.wait_for_text(text)
     for look, settings in LOOKS.items():
-        tab.look(*settings)
+        tab.set_viewport(*settings)
         time.sleep(0.5)
         tab.save_picture("%s/%s-%s.png" % (folder, name, look))
 
@@ -117,7 +116,7 @@ def take_keys(tab, folder):
     tab.click("Folder sizes")
     take("sizes", "100,000 keys")
     tab.type("[aria-label=Filter]", "1234")
-    tab.see("01234", "td")
+    tab.wait_for_text("01234", "td")
     tab.click("Stop")
     take("filter-stopped", "Stopped")
     tab.click("Continue")
@@ -171,7 +170,7 @@ def take_all(tab, folder):
         tab.go("#" + fragment)
         take(name, text)
     tab.click("Edit")
-    tab.see("Save")
+    tab.wait_for_text("Save")
     daemon.request("PUT", "/kv/config/shop.json", '{"open":false}', RAW)
     tab.click("Save")
     take("conflict", "Not saved")
@@ -179,7 +178,7 @@ def take_all(tab, folder):
     tab.click("Delete all")
     take("delete", "1,000,000")
     tab.go("#status")
-    tab.see("Layers")
+    tab.wait_for_text("Layers")
     daemon.kill()
     take("silent", "No response")
     take_keys(tab, folder)

@@ -15,15 +15,14 @@ import time
 
 import pytest
 
-from cluster import PATIENT, open_site, shard, start_groups
+from cluster import LONG_TIMEOUTS, open_site, shard, start_groups
 from console_case import ROWS, ConsoleCase, origin_of
-from harness import free_port, percent, require_built, require_program
+from harness import RAW, free_port, percent, require_built, require_program
 from nemesis import ALWAYS, fault_switches
 from tokens import digest, write_private
 
 pytestmark = pytest.mark.integration
 
-RAW = [("Content-Type", "application/octet-stream")]
 ROOT = [("Authorization", "Bearer root-secret")]
 ATTACKS = ['<img src=x onerror="window.attacked=1">', "<script>window.attacked=1</script>",
            '"><svg onload=window.attacked=1>', "javascript:window.attacked=1", "${attacked=1}"]
@@ -43,7 +42,7 @@ class Keys(ConsoleCase):
     def test_markup_stays_text(self):
         self.open("#live?prefix=" + self.prefix)
         tab.click("Start")
-        tab.see("Following")
+        tab.wait_for_text("Following")
         keys = sorted(self.prefix + attack for attack in ATTACKS)
         for key in keys:
             self.put(key.encode(), json.dumps({key: key}).encode())
@@ -58,10 +57,10 @@ class Keys(ConsoleCase):
                                    ("keys?prefix=~&after=" + attack, "No more keys"),
                                    (attack, "Ready")):
                 tab.go("#" + fragment)
-                tab.see(text)
+                tab.wait_for_text(text)
         for fragment, text in (("__proto__", "Ready"), ("value?key=%&__proto__=1", "no such key")):
             tab.go("#" + fragment)
-            tab.see(text)
+            tab.wait_for_text(text)
         self.assertEqual(tab.texts("main img, main script, main iframe"), [])
 
     def test_any_key_can_be_made_found_and_deleted(self):
@@ -84,7 +83,7 @@ class Keys(ConsoleCase):
                 tab.click("Delete…")
                 self.assertEqual(tab.text("h1"), shown)
                 tab.click("Delete", "dialog button")
-                tab.see("No keys yet")
+                tab.wait_for_text("No keys yet")
 
     def test_the_server_pages_searches_and_counts(self):
         names = ["%03d" % number for number in range(250)]
@@ -101,7 +100,7 @@ class Keys(ConsoleCase):
         self.wait_for(ROWS, names[240:])
         self.assertFalse([url for _, url in tab.requests if "count_only" in url])
         tab.click("Count")
-        tab.see("10 keys")
+        tab.wait_for_text("10 keys")
         tab.go("#keys?by=:&prefix=" + self.prefix + "b")
         self.wait_for(ROWS, [self.prefix + "b:"])
         tab.click("b:", "td a")
@@ -116,7 +115,7 @@ class Keys(ConsoleCase):
         tab.click("Folder sizes")
         self.wait_for("tbody td:nth-child(3)", ["101 KiB2 keys", "0 B"])
         tab.click("Count")
-        tab.see("3 keys · 101 KiB")
+        tab.wait_for_text("3 keys · 101 KiB")
         self.show(self.key("k"))
         self.assertIn("changed 3 d ago", tab.text("main p"))
 
@@ -147,11 +146,11 @@ class Keys(ConsoleCase):
         self.assertEqual(self.writes(), [])
         tab.type("dialog input", self.prefix + "a/")
         tab.press("Enter")
-        tab.see("No key begins")
+        tab.wait_for_text("No key begins")
         self.assertEqual([item["key"] for item in self.scan("prefix=" + self.prefix)["items"]],
                          [self.prefix + "a", self.prefix + "a0"])
         tab.go("#keys")
-        tab.see("Count")
+        tab.wait_for_text("Count")
         self.assertNotIn("Delete", tab.text("main"))
 
     def test_keyboard_alone(self):
@@ -165,33 +164,33 @@ class Keys(ConsoleCase):
         self.put(b"shop/price", b"1")
         self.open()
         for text in ("Keys", "shop/", "price", "Edit"):
-            tab.see(text, "a, button")
+            tab.wait_for_text(text, "a, button")
             choose(text)
         tab.until("document.activeElement.tagName == 'TEXTAREA'")
         tab.call("Input.insertText", text="1")
         choose("Save")
-        tab.see("Edit", "button")
+        tab.wait_for_text("Edit", "button")
         self.assertEqual(self.get(b"shop/price"), b"11")
         choose("Delete…")
         tab.press("Escape")
         tab.until("!document.querySelector('dialog').open")
         tab.until("document.activeElement.textContent == 'Delete…'")
         tab.press("Enter")
-        tab.see("permanently")
+        tab.wait_for_text("permanently")
         choose("Delete")
-        tab.see("No key begins")
+        tab.wait_for_text("No key begins")
 
     def test_a_narrow_screen_does_not_scroll_sideways(self):
         key = self.key("x" * 300)
         self.put(key, b"y" * 5000, "?ttl=86400")
-        tab.look(width=360, scheme="dark")
-        self.addCleanup(tab.look)
+        tab.set_viewport(width=360, scheme="dark")
+        self.addCleanup(tab.set_viewport)
         self.open()
         for fragment, text in (("status", "Layers"), ("keys?prefix=" + self.prefix, "xxx"),
                                ("value?key=" + key.decode(), "yyy"), ("new", "Expires"),
                                ("live", "Start")):
             tab.go("#" + fragment)
-            tab.see(text)
+            tab.wait_for_text(text)
             self.assertLessEqual(tab.run("document.documentElement.scrollWidth"), 360, fragment)
 
 
@@ -225,7 +224,8 @@ class Values(ConsoleCase):
         self.assertEqual(tab.text("pre"), '{\n  "id": 90071992547409931,\n  "id": [\n    1.10,\n'
                                           '    {}\n  ],\n  "s": "\\",\\u{202e}"\n}')
         tab.click("Hex")
-        tab.see('0000  7b 22 69 64 22 3a 39 30 30 37 31 39 39 32 35 34  {"id":9007199254\n0010')
+        tab.wait_for_text('0000  7b 22 69 64 22 3a 39 30 30 37 31 39 39 32 35 34  '
+                          '{"id":9007199254\n0010')
         self.put(self.key("large"), b"a" + "é".encode() * (1 << 20))
         self.show(self.key("large"))
         self.assertEqual((tab.text("main p b"), tab.text("pre")), ("2 MiB", "a" + "é" * 32767))
@@ -239,7 +239,7 @@ class Values(ConsoleCase):
             self.put(self.key(name), value, "?ttl=86400")
             before = self.item(self.key(name))
             self.edit(self.key(name))
-            tab.see("", "textarea:disabled")
+            tab.wait_for_text("", "textarea:disabled")
             tab.choose_file(path)
             self.save()
             self.assertEqual(self.get(self.key(name)), content)
@@ -261,7 +261,7 @@ class Values(ConsoleCase):
             tab.type("textarea", text)
             tab.run("document.querySelector('[role=alert].warn')?.remove()")
             tab.click("Save")
-            tab.see("not valid JSON")
+            tab.wait_for_text("not valid JSON")
         self.assertEqual(self.writes(), [])
         self.save()
         self.assertEqual(self.get(self.key()), b'{"on": tru}')
@@ -273,7 +273,7 @@ class Values(ConsoleCase):
         for text in ("", "90", "0s", "1h x"):
             tab.type(".ttl", text or " ")
             tab.click("Save")
-            tab.see("with units", "#problem")
+            tab.wait_for_text("with units", "#problem")
         self.assertEqual(self.writes(), [])
         tab.type(".ttl", "2w 36h")
         self.save()
@@ -300,7 +300,7 @@ class Values(ConsoleCase):
         self.put(self.key("a.gif"), b"GIF89a<script>window.attacked = 1</script>")
         for name, text in (("a.svg", "<svg"), ("a.gif", "47 49 46")):
             self.show(self.key(name))
-            tab.see(text, "pre")
+            tab.wait_for_text(text, "pre")
             self.assertEqual(tab.texts("main img"), [])
 
     def test_two_editors(self):
@@ -311,7 +311,7 @@ class Values(ConsoleCase):
         tab.type("textarea", "mine")
         self.put(key, b"theirs", "?ttl=86400")
         tab.click("Save")
-        tab.see("theirs", "pre")
+        tab.wait_for_text("theirs", "pre")
         self.assertEqual((self.get(key), tab.run("document.querySelector('textarea').value")),
                          (b"theirs", "mine"))
         self.assertEqual(len(self.writes()), 1)
@@ -322,10 +322,10 @@ class Values(ConsoleCase):
         self.put(key, b"later")
         tab.click("Delete…")
         tab.click("Delete", "dialog button")
-        tab.see("Not deleted")
+        tab.wait_for_text("Not deleted")
         tab.go("#new?prefix=" + key.decode())
         tab.click("Save")
-        tab.see("Not saved")
+        tab.wait_for_text("Not saved")
         self.assertEqual(self.get(key), b"later")
 
     def test_a_draft_outlives_another_screen_and_a_lost_server(self):
@@ -340,7 +340,7 @@ class Values(ConsoleCase):
         tab.until("location.hash.startsWith('#value')")
         self.daemon.kill()
         tab.click("Save")
-        tab.see("may or may not have happened")
+        tab.wait_for_text("may or may not have happened")
         self.daemon.start()
         self.assertEqual(self.get(b"k"), b"1")
         self.save()
@@ -366,7 +366,7 @@ class Tokens(ConsoleCase):
     def sign_in(self, name):
         tab.type("dialog input", name + "-secret")
         tab.press("Enter")
-        tab.see(name, "#who")
+        tab.wait_for_text(name, "#who")
 
     def test_an_administrator_creates_and_revokes_one(self):
         self.open("#tokens")
@@ -375,7 +375,7 @@ class Tokens(ConsoleCase):
         tab.type("dialog input", "app")
         tab.type("dialog input.key", "shop/")
         tab.click("Create", "dialog button")
-        tab.see("app", "td")
+        tab.wait_for_text("app", "td")
         token = [("Authorization", "Bearer " + tab.text("main code"))]
         self.assertEqual(self.request("GET", "/token", None, token).json(),
                          {"name": "app", "scopes": ["read"], "prefix64": "c2hvcC8"})
@@ -390,9 +390,9 @@ class Tokens(ConsoleCase):
         self.open("#value?key=other")
         tab.type("dialog input", "wrong")
         tab.press("Enter")
-        tab.see("unknown", "dialog")
+        tab.wait_for_text("unknown", "dialog")
         self.sign_in("reader")
-        tab.see("stored", "pre")
+        tab.wait_for_text("stored", "pre")
         self.assertEqual(tab.texts("main .bar button"), ["Copy", "Download"])
         tab.go("#keys?prefix=shop/")
         self.wait_for("main .button, main button:not(.copy)", ["Reverse", "Count", "Follow"])
@@ -406,14 +406,14 @@ class Tokens(ConsoleCase):
         tab.until("!window.isOld")
         self.wait_for(ROWS, ["a"])
         tab.click("Sign out")
-        tab.see("Paste a token")
+        tab.wait_for_text("Paste a token")
         self.assertEqual(tab.run("sessionStorage.length"), 0)
         self.sign_in("writer")
         self.wait_for("nav a", ["Status", "New key"])
         tab.click("New key")
         tab.type("input.key", "made")
         tab.click("Save")
-        tab.see("Saved made")
+        tab.wait_for_text("Saved made")
 
     def test_one_for_a_prefix_starts_there(self):
         self.open()
@@ -421,9 +421,9 @@ class Tokens(ConsoleCase):
         self.wait_for(ROWS, ["a"])
         tab.click("Live")
         tab.click("Start")
-        tab.see("Following")
+        tab.wait_for_text("Following")
         tab.click("Status")
-        tab.see("To see statistics")
+        tab.wait_for_text("To see statistics")
         self.assertIn("Ready", tab.text("h1"))
         self.assertFalse([url for _, url in tab.requests if "/metrics" in url])
 
@@ -443,9 +443,9 @@ class Tokens(ConsoleCase):
         self.open("#live")
         self.sign_in("editor")
         tab.click("Start")
-        tab.see("Following")
+        tab.wait_for_text("Following")
         self.revoke()
-        tab.see("Sign in", "dialog")
+        tab.wait_for_text("Sign in", "dialog")
 
     def revoke(self):
         self.write_tokens("another")
@@ -464,10 +464,10 @@ class Live(ConsoleCase):
         os.mkdir(self.daemon.args[-1])
         self.daemon.start()
         self.open("#live?prefix=" + self.prefix)
-        tab.see("Not following")
+        tab.wait_for_text("Not following")
         self.assertFalse([url for _, url in tab.requests if "/changes" in url])
         tab.click("Start")
-        tab.see("Following")
+        tab.wait_for_text("Following")
 
     def expect(self, *names):
         self.wait_for(CHANGED_KEYS, [self.prefix + name for name in names])
@@ -484,7 +484,7 @@ class Live(ConsoleCase):
         tab.click("Resume")
         self.expect("2", "1")
         self.daemon.kill()
-        tab.see("Reconnecting")
+        tab.wait_for_text("Reconnecting")
         self.daemon.start()
         self.put(self.key("3"), b"")
         self.expect("3", "2", "1")
@@ -495,8 +495,8 @@ class Live(ConsoleCase):
         subprocess.run([require_built("VARVE_TOOL"), "restore", self.daemon.dir + "/backups/b",
                         self.daemon.data_dir], check=True, capture_output=True)
         self.daemon.start()
-        tab.see("History was lost")
-        tab.see("Following")
+        tab.wait_for_text("History was lost")
+        tab.wait_for_text("Following")
         self.put(self.key("4"), b"")
         self.expect("4", "3", "2", "1")
         # The revisions of a restored store are larger than any others.
@@ -507,7 +507,7 @@ class Live(ConsoleCase):
         self.start()
         self.batch([self.put_op(str(number), b"") for number in range(2000)])
         self.expect(*map(str, range(1999, 1499, -1)))
-        tab.see("2,000 changes")
+        tab.wait_for_text("2,000 changes")
 
     def test_a_hidden_tab_holds_no_stream(self):
         self.start()
@@ -530,7 +530,7 @@ class Status(ConsoleCase):
         self.batch([self.put_op(str(number), b"") for number in range(7)])
         self.request("POST", "/admin/flush?wait=true")
         self.open(path="/ui/")
-        tab.see("7 entries · 1 table", ".layers li")
+        tab.wait_for_text("7 entries · 1 table", ".layers li")
         self.assertIn("Ready", tab.text("h1"))
         self.assertIn(self.request("GET", "/version").json()["version"], tab.text(".state"))
         self.assertNotRegex(tab.text("main"), "NaN|undefined|null|Infinity")
@@ -539,10 +539,10 @@ class Status(ConsoleCase):
         self.request("POST", "/offsite?history=%s&age_ms=%d" % (history, 3 * 86400 * 1000 + 60000))
         tab.until(r"/Offsite backup\s*3 d/.test(document.querySelector('main').innerText)")
         self.daemon.kill()
-        tab.see("These figures are", ".state")
-        tab.see("7 entries", ".stale")
+        tab.wait_for_text("These figures are", ".state")
+        tab.wait_for_text("7 entries", ".stale")
         self.daemon.start()
-        tab.see("Ready", "h1")
+        tab.wait_for_text("Ready", "h1")
         tab.until("!document.querySelector('.stale')")
 
     def test_how_full_each_cache_is(self):
@@ -561,8 +561,8 @@ class Status(ConsoleCase):
         switches.set("disk_full", ALWAYS)
         self.daemon.until(lambda: self.request("PUT", "/raw/k", bytes(1 << 20)).status == 507)
         self.open()
-        tab.see("Disk full", "h1.bad")
-        tab.see("only deletes", "dd")
+        tab.wait_for_text("Disk full", "h1.bad")
+        tab.wait_for_text("only deletes", "dd")
 
     def test_the_worst_trouble_comes_first(self):
         self.open()
@@ -606,7 +606,8 @@ class Clusters(ConsoleCase):
 
     def test_nodes_and_groups(self):
         site = open_site(self)
-        start_groups([site.group("east", 3, **PATIENT), site.group("west", 1, **PATIENT)])
+        start_groups([site.group("east", 3, **LONG_TIMEOUTS),
+                      site.group("west", 1, **LONG_TIMEOUTS)])
         self.daemon, second, third, foreign = site.nodes
         self.sign_in_at(self.daemon)
         self.wait_for(".nodes td:nth-child(2)", ["ready"] * 3)
@@ -614,8 +615,8 @@ class Clusters(ConsoleCase):
                           ["follower", "follower", "leader"])
         third.kill()
         self.wait_for(".nodes td:nth-child(2)", ["ready", "ready", "silent"])
-        tab.see("Ready, without node east2", "h1.warn")
-        tab.see("Start varved there")
+        tab.wait_for_text("Ready, without node east2", "h1.warn")
+        tab.wait_for_text("Start varved there")
         self.assertEqual(tab.texts(".groups"), [])
 
         shard(east=self.daemon, west=foreign)
@@ -624,8 +625,8 @@ class Clusters(ConsoleCase):
         self.daemon.until(lambda: foreign.request("PUT", "/kv/x/{foo}", b"far", RAW).status == 200)
         tab.go("#live")
         tab.click("Start")
-        tab.see("only the keys of this node's group, east")
-        tab.see("Following")
+        tab.wait_for_text("only the keys of this node's group, east")
+        tab.wait_for_text("Following")
         self.put(own, b"near")
         self.wait_for(CHANGED_KEYS, [own.decode()])
         self.edit(own)
@@ -637,32 +638,32 @@ class Clusters(ConsoleCase):
         tab.go("#keys?prefix=x/&reverse=true&after=" + percent(other))
         self.wait_for(ROWS, ["{bar}"])
         tab.go("#value?key=" + percent(other))
-        tab.see("far", "pre")
+        tab.wait_for_text("far", "pre")
         tab.go("#keys?prefix=x/")
         tab.click("Delete all")
         tab.type("dialog input", "x/")
         tab.click("Delete 2 keys", "dialog button")
-        tab.see("No key begins")
+        tab.wait_for_text("No key begins")
         self.sign_in_at(foreign)
         second.kill()
         self.daemon.kill()
         tab.click("Status")
-        tab.see("Group east is down", "h1.bad")
-        tab.see("About 50 % of the keys")
+        tab.wait_for_text("Group east is down", "h1.bad")
+        tab.wait_for_text("About 50 % of the keys")
         self.assertEqual(tab.texts(".groups td:first-child"), ["east down", "west this one"])
 
         # A key without a tag, in the slot 12182.
         self.assertEqual(foreign.request("PUT", "/kv/foo?ttl=7200", b"still here", RAW).status, 200)
         tab.go("#value?key=foo")
-        tab.see("still here", "pre")
-        tab.see("expires in")
+        tab.wait_for_text("still here", "pre")
+        tab.wait_for_text("expires in")
 
     @pytest.mark.races_timer
     def test_without_a_quorum(self):
         self.daemon, other = open_site(self).group("n", 2, cluster_timeout="2s").start().nodes
         other.kill()
         self.sign_in_at(self.daemon)
-        tab.see("No quorum on node n0", "h1.bad")
+        tab.wait_for_text("No quorum on node n0", "h1.bad")
         self.assertIn("refused", tab.texts("dd"))
         self.assertNotIn("accepted", tab.texts("dd"))
 
@@ -693,7 +694,7 @@ class Surroundings(ConsoleCase):
         for path in ("/db/one/ui", "/db/one/ui/"):
             self.open("#live", port, path)
             tab.click("Start")
-            tab.see("Following")
+            tab.wait_for_text("Following")
             self.put(key, b"old")
             tab.click(key.decode(), "td a")
             tab.click("Edit")
@@ -702,7 +703,7 @@ class Surroundings(ConsoleCase):
             self.assertEqual(self.get(key), path.encode())
             tab.click("Delete…")
             tab.click("Delete", "dialog button")
-            tab.see("No key begins")
+            tab.wait_for_text("No key begins")
         self.origins = [origin_of(port) + "/db/one"]
 
     @contextlib.contextmanager
@@ -746,7 +747,7 @@ class Surroundings(ConsoleCase):
             self.assertEqual(re.findall(r'requests_total.*"/ui",code="(\d+)"',
                                         self.request("GET", "/metrics").body.decode()), ["403"])
             tab.run("void setTimeout(() => location = '%s/ui#value?key=%s')" % (own, self.prefix))
-            tab.see("window.attacked = 1", "pre")
+            tab.wait_for_text("window.attacked = 1", "pre")
 
     def test_no_value_runs_as_a_page_or_a_script(self):
         values = {"a.html": b"<html><script>window.attacked = 1</script>",

@@ -61,7 +61,7 @@ class LargeStoreCase(ConsoleCase):
         super().setUp()
         self.daemon = store
         self.addCleanup(store.request, "DELETE", "/kv?prefix=" + self.prefix)
-        self.addCleanup(tab.look)
+        self.addCleanup(tab.set_viewport)
 
     def restore_afterwards(self, key):
         self.addCleanup(self.put, key, self.get(key))
@@ -75,7 +75,7 @@ class LargeStoreCase(ConsoleCase):
 
     def open_row(self, name):
         """Scrolls to a row of the list and clicks it. Returns how far the window was scrolled."""
-        tab.see(name, "td a")
+        tab.wait_for_text(name, "td a")
         tab.run(tab.finder("td a", name) + ".scrollIntoView({block: 'center'})")
         scroll = tab.run("scrollY")
         tab.click(name, "td a")
@@ -186,7 +186,7 @@ class Editor(LargeStoreCase):
 
         self.edit_value(value)
 
-        tab.see("too long to be shown indented")
+        tab.wait_for_text("too long to be shown indented")
         self.assertEqual(self.field(), value.decode())
 
     def test_broken_json_is_saved_as_it_was_typed(self):
@@ -196,7 +196,7 @@ class Editor(LargeStoreCase):
 
         self.replace_in_editor('"b c"', "b c")
         tab.click("Save")
-        tab.see("not valid JSON")
+        tab.wait_for_text("not valid JSON")
         self.save()
 
         self.assertEqual(self.get(key), b'{\n  "a": b c\n}')
@@ -212,12 +212,12 @@ class Place(LargeStoreCase):
                 "the crumb": lambda: tab.click("order/", ".crumbs a")}
 
         for width in DESKTOP, PHONE:
-            tab.look(width)
+            tab.set_viewport(width)
             for name, go_back in ways.items():
                 with self.subTest(name, width=width):
                     self.open(self.MIDDLE)
                     scroll = self.open_row("50060")
-                    tab.see("50060", "pre")
+                    tab.wait_for_text("50060", "pre")
                     go_back()
 
                     self.expect_place(self.MIDDLE_ROWS, "50060", scroll)
@@ -241,7 +241,7 @@ class Place(LargeStoreCase):
         self.open_row("order/")
         self.open_row("00060")
         self.delete_shown_key()
-        tab.see("00061", "td a")
+        tab.wait_for_text("00061", "td a")
 
         tab.run("history.back()")
 
@@ -252,12 +252,12 @@ class Place(LargeStoreCase):
         self.open("#keys?prefix=user/")
         tab.click("Next page")
         scroll = self.open_row("160/")
-        tab.see("name", "td a")
+        tab.wait_for_text("name", "td a")
 
         tab.click("Delete all")
         tab.type("dialog input", "user/160/")
         tab.press("Enter")
-        tab.see("No key begins")
+        tab.wait_for_text("No key begins")
         tab.click("user/", ".crumbs a")
 
         self.expect_place(USERS[100:160] + USERS[161:201], "161/", scroll)
@@ -267,7 +267,7 @@ class Place(LargeStoreCase):
         tab.click("Next page")
         scroll = self.open_row("140/")
         self.open_row("name")
-        tab.see("Ada", "pre")
+        tab.wait_for_text("Ada", "pre")
 
         tab.press("Escape")
         self.wait_for(ROWS, ["name"])
@@ -278,7 +278,7 @@ class Place(LargeStoreCase):
     def test_the_page_survives_a_reload_of_the_value(self):
         self.open(self.MIDDLE)
         self.open_row("50060")
-        tab.see("50060", "pre")
+        tab.wait_for_text("50060", "pre")
 
         tab.run("window.isOld = true")
         tab.call("Page.reload")
@@ -316,7 +316,7 @@ class Place(LargeStoreCase):
         self.open_row("99999")
 
         self.delete_shown_key()
-        tab.see("No more keys")
+        tab.wait_for_text("No more keys")
         tab.click("Previous page")
 
         self.wait_for(ROWS, ORDERS[-PAGE - 1:-1])
@@ -330,7 +330,7 @@ class Reversal(LargeStoreCase):
         tab.click("Reverse")
 
         self.wait_for("tbody td:nth-child(2)", backwards[:PAGE])  # the values, which are the names
-        tab.see("Reverse", "[aria-pressed=true]")
+        tab.wait_for_text("Reverse", "[aria-pressed=true]")
         tab.click("Next page")
         self.wait_for(ROWS, backwards[PAGE:2 * PAGE])
         tab.click("Previous page")
@@ -401,11 +401,11 @@ class Filter(LargeStoreCase):
         self.open_with_slow_searches(allowed=30)  # of 1,000 keys each
 
         tab.type(FILTER, "9999")
-        tab.see("Searching… 30,000 keys searched · 3 matches")
+        tab.wait_for_text("Searching… 30,000 keys searched · 3 matches")
         self.assertEqual(tab.texts(ROWS), ["09999", "19999", "29999"])
         tab.run("release()")
 
-        tab.see("100,000 keys searched · 19 matches")
+        tab.wait_for_text("100,000 keys searched · 19 matches")
         self.assertEqual(tab.texts(ROWS), [name for name in ORDERS if "9999" in name])
         self.assertEqual(tab.run("[steps.length, mostInFlight]"), [100, 1])
         self.assertNotIn("Delete", tab.text("main"))
@@ -414,13 +414,13 @@ class Filter(LargeStoreCase):
         for name, stop in (("button", lambda: tab.click("Stop")),
                            ("Escape", lambda: tab.press("Escape"))):
             with self.subTest(name):
-                tab.look(PHONE)
+                tab.set_viewport(PHONE)
                 self.open_with_slow_searches(allowed=2)
                 tab.type(FILTER, "777")
                 tab.until("steps.length == 3")
 
                 stop()
-                tab.see("Stopped. 2,000 keys searched · 2 matches")
+                tab.wait_for_text("Stopped. 2,000 keys searched · 2 matches")
                 self.expect_search_to_have_ended(steps=3)
                 self.expect_to_fit(PHONE)
                 tab.click("Continue")
@@ -430,11 +430,11 @@ class Filter(LargeStoreCase):
     def test_it_ends_when_its_screen_is_left(self):
         self.open_with_slow_searches(allowed=2)
         tab.type(FILTER, "nowhere")
-        tab.see("No match so far")
+        tab.wait_for_text("No match so far")
         tab.until("steps.length == 3")
 
         tab.click("Live")
-        tab.see("Not following")
+        tab.wait_for_text("Not following")
 
         self.expect_search_to_have_ended(steps=3)
 
@@ -477,10 +477,10 @@ class Filter(LargeStoreCase):
 
     def test_deleting_a_match_returns_to_the_others_without_a_new_search(self):
         self.restore_afterwards(b"order/69999")
-        tab.look(height=400)  # so that 19 matches need scrolling
+        tab.set_viewport(height=400)  # so that 19 matches need scrolling
         self.open_with_slow_searches(allowed=100)
         tab.type(FILTER, "9999")
-        tab.see("100,000 keys searched")
+        tab.wait_for_text("100,000 keys searched")
         scroll = self.open_row("69999")
 
         self.delete_shown_key()
@@ -492,17 +492,17 @@ class Filter(LargeStoreCase):
     def test_going_back_and_forth_between_a_match_and_the_list_needs_no_new_search(self):
         self.open_with_slow_searches(allowed=200)  # enough for two searches
         tab.type(FILTER, "9999")
-        tab.see("100,000 keys searched")
+        tab.wait_for_text("100,000 keys searched")
         self.open_row("69999")
 
-        tab.see("69999", "pre")
+        tab.wait_for_text("69999", "pre")
         tab.run("history.back()")
-        tab.see("100,000 keys searched")
+        tab.wait_for_text("100,000 keys searched")
         tab.run("history.forward()")
-        tab.see("69999", "pre")
+        tab.wait_for_text("69999", "pre")
         tab.run("history.back()")
 
-        tab.see("100,000 keys searched")
+        tab.wait_for_text("100,000 keys searched")
         self.assertEqual(tab.run("steps.length"), 100)
 
     def test_a_failure_stops_it_and_is_not_taken_for_the_end(self):
@@ -513,8 +513,8 @@ class Filter(LargeStoreCase):
         tab.call("Network.setBlockedURLs", urls=["*/kv/range*"])
         self.addCleanup(tab.call, "Network.setBlockedURLs", urls=[])
         tab.run("release()")
-        tab.see("does not respond", "#problem")
-        tab.see("Stopped. 2,000 keys searched")
+        tab.wait_for_text("does not respond", "#problem")
+        tab.wait_for_text("Stopped. 2,000 keys searched")
         tab.call("Network.setBlockedURLs", urls=[])
         tab.click("Continue")
 
@@ -561,7 +561,7 @@ class Copying(LargeStoreCase):
 
         tab.click("Copy")
 
-        tab.see("not text", "#problem")
+        tab.wait_for_text("not text", "#problem")
         self.assertEqual(self.copy("key with escapes"), self.prefix + r"\xff\x0a")
 
     def test_a_binary_value_is_copied_as_base64(self):
@@ -579,7 +579,7 @@ class Copying(LargeStoreCase):
 
         tab.click("Copy")
 
-        tab.see("does not let this page copy", "#problem")
+        tab.wait_for_text("does not let this page copy", "#problem")
         self.assertEqual(tab.text("#copied"), "")
 
     def start_store_with_tokens(self):
@@ -590,7 +590,7 @@ class Copying(LargeStoreCase):
 
     def test_a_new_token_survives_stray_shortcuts_and_is_copied(self):
         self.start_store_with_tokens()
-        tab.look(PHONE)
+        tab.set_viewport(PHONE)
         self.open("#tokens", host=INSECURE_HOST)
         tab.type("dialog input", "secret")
         tab.press("Enter")
@@ -611,12 +611,12 @@ class Copying(LargeStoreCase):
         self.start_store_with_tokens()
         write_private(self.daemon.dir + "/own", "secret")
         self.open("#keys", host=INSECURE_HOST)
-        tab.see("No token yet?", "dialog")
+        tab.wait_for_text("No token yet?", "dialog")
 
         # With sudo, varve finds the server and an administrator's token by itself.
         sudo, program, *words = shlex.split(self.copy("command"))
         token = subprocess.run(
-            [require_built("VARVE"), "--url", "http://127.0.0.1:%d" % self.daemon.port,
+            [require_built("VARVE"), "--url", self.daemon.url,
              "--token-file", self.daemon.dir + "/own", *words],
             check=True, capture_output=True, text=True).stdout
         tab.type("dialog input", token.strip())
@@ -641,7 +641,7 @@ class Shortcuts(LargeStoreCase):
                                ("#value?key=order/00001", "revision")):
             with self.subTest(fragment):
                 self.open(fragment)
-                tab.see(text)
+                tab.wait_for_text(text)
 
                 tab.press("/")
 
@@ -651,7 +651,7 @@ class Shortcuts(LargeStoreCase):
     def test_slash_leads_from_a_key_to_the_list_from_which_it_was_opened(self):
         self.open(Place.MIDDLE)
         self.open_row("50060")
-        tab.see("50060", "pre")
+        tab.wait_for_text("50060", "pre")
 
         tab.press("/")
 
@@ -674,7 +674,7 @@ class Shortcuts(LargeStoreCase):
     def test_escape_clears_the_filter_and_then_leaves_the_field(self):
         self.open("#keys?prefix=user/")
         tab.type(FILTER, "123")
-        tab.see("300 keys searched · 1 match")
+        tab.wait_for_text("300 keys searched · 1 match")
 
         tab.press("Escape")
         self.wait_for(ROWS, USERS[:PAGE])
@@ -687,13 +687,13 @@ class Shortcuts(LargeStoreCase):
         self.open("#value?key=order/00001")
 
         tab.click("Delete…")
-        tab.see("permanently")
+        tab.wait_for_text("permanently")
         tab.press("Escape")
         tab.until("!document.querySelector('dialog').open")
         tab.click("Edit")
-        tab.see("Save")
+        tab.wait_for_text("Save")
         tab.press("Escape")
-        tab.see("00001", "pre")
+        tab.wait_for_text("00001", "pre")
         tab.press("Escape")
 
         self.wait_for(ROWS, ORDERS[:PAGE])
@@ -706,7 +706,7 @@ class Shortcuts(LargeStoreCase):
         self.escape_and_refuse()
         tab.press("Control+Enter")
 
-        tab.see("draft", "pre")
+        tab.wait_for_text("draft", "pre")
         self.assertEqual(self.get(self.key()), b"draft")
 
     def test_escape_discards_an_edit_if_the_user_agrees(self):
@@ -714,7 +714,7 @@ class Shortcuts(LargeStoreCase):
 
         tab.press("Escape")
 
-        tab.see("stored", "pre")
+        tab.wait_for_text("stored", "pre")
         self.assertEqual(self.writes(), [])
 
     def test_escape_belongs_to_an_input_method_while_that_composes(self):
@@ -733,11 +733,11 @@ class Shortcuts(LargeStoreCase):
         self.put(self.key(), b"theirs")
 
         tab.press("Control+Enter")
-        tab.see("theirs", "pre")
+        tab.wait_for_text("theirs", "pre")
         tab.press("Control+Enter", is_held=True)
         tab.press("Escape")
 
-        tab.see("Edit", "button")
+        tab.wait_for_text("Edit", "button")
         self.assertEqual((self.get(self.key()), len(self.writes())), (b"theirs", 1))
 
     def test_the_command_key_of_a_mac_saves_a_new_key(self):
@@ -746,5 +746,5 @@ class Shortcuts(LargeStoreCase):
 
         tab.press("Meta+Enter")
 
-        tab.see("new", "pre")
+        tab.wait_for_text("new", "pre")
         self.assertEqual(self.get(self.key("k")), b"new")

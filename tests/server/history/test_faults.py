@@ -103,7 +103,7 @@ class Faults(unittest.TestCase):
                                snapshots=sum(commit.is_snapshot for commit in commits),
                                unanswered=sum(op.outcome is None for op in history))
         daemon.stop()
-        self.counts.update({"calls that failed": switches.failed()})
+        self.counts.update({"calls that failed": switches.injected_count()})
         daemon.remove()
 
     def search(self, history, keys):

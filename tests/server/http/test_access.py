@@ -214,7 +214,7 @@ class Authorization(AccessCase):
         with self.daemon.connect() as conn:
             answer = conn.request("GET", "/version", headers=bearer("root") * 2)
             Case.assert_problem(self, answer, 400, "bad_framing")
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_refused_before_the_body(self):
         for headers, status in (((), 401), (bearer("reader"), 403)):
@@ -224,7 +224,7 @@ class Authorization(AccessCase):
                 answer = conn.response()
                 self.assertEqual(answer.status, status, answer)
                 self.assertTrue(answer.says_close())
-                self.assertTrue(conn.closed())
+                self.assertTrue(conn.wait_closed())
         self.assertEqual(self.request("root", "GET", "/kv/a").status, 404)
 
     def test_refused_without_a_body_keeps_the_connection(self):
@@ -250,7 +250,7 @@ class Audit(AccessCase):
             answer = self.request(name, "POST", "/admin/flush",
                                   headers=[("X-Request-Id", request_id)])
             self.assertEqual(answer.status, status)
-            lines = self.daemon.log_lines("request_id=" + request_id)
+            lines = self.daemon.wait_for_log_lines("request_id=" + request_id)
             self.assertEqual(len(lines), 1)
             self.assertRegex(
                 lines[0], r" audit method=POST target=/admin/flush token=%s peer=127\.0\.0\.1:\d+ "
@@ -264,7 +264,7 @@ class Audit(AccessCase):
         for number, target in enumerate(targets):
             self.daemon.request("GET", target, headers=[("Authorization", "Bearer revoked"),
                                                         ("X-Request-Id", "hidden%d" % number)])
-        lines = [self.daemon.log_lines("request_id=hidden%d" % number)[0]
+        lines = [self.daemon.wait_for_log_lines("request_id=hidden%d" % number)[0]
                  for number in range(len(targets))]
 
         self.assertRegex(lines[0], r"target=/kv/:key .*status=401 key=session/\*")
@@ -273,14 +273,14 @@ class Audit(AccessCase):
     def test_refused_tokens_are_not_logged(self):
         self.daemon.request("GET", "/kv/a", headers=[("Authorization", "Bearer SECRET-GUESS"),
                                                      ("X-Request-Id", "guess")])
-        line = self.daemon.log_lines("request_id=guess")[0]
+        line = self.daemon.wait_for_log_lines("request_id=guess")[0]
         self.assertIn(" warning audit method=GET target=/kv/:key token=- ", line)
         self.assertIn("outcome=invalid_token status=401", line)
         self.request("ops", "GET", "/kv/a", headers=[("X-Request-Id", "lacks")])
-        self.assertIn("token=ops", self.daemon.log_lines("request_id=lacks")[0])
+        self.assertIn("token=ops", self.daemon.wait_for_log_lines("request_id=lacks")[0])
         self.request("reader", "GET", "/kv/a", headers=[("X-Request-Id", "quiet")])
         self.request("ops", "POST", "/admin/flush", headers=[("X-Request-Id", "last")])
-        self.daemon.log_lines("request_id=last")
+        self.daemon.wait_for_log_lines("request_id=last")
         log = self.daemon.log()
         self.assertNotIn("quiet", log)
         for secret in ["SECRET"] + [token for _, token in TOKENS.values()]:

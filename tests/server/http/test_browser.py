@@ -2,11 +2,10 @@
 
 import pytest
 
-from harness import Case, ProcessCase, make_request
+from harness import RAW, Case, ProcessCase, make_request
 
 pytestmark = pytest.mark.quick
 
-RAW = [("Content-Type", "application/octet-stream")]
 EVIL = "http://evil.example"
 APP = "https://app.example"
 ROUTES = (("GET", "/kv/role?raw"), ("GET", "/kv/range"), ("GET", "/kv/range?count_only=true"),
@@ -119,8 +118,8 @@ class Rebinding(BrowserCase):
         failures = self.daemon.request("GET", "/stats").json()["server"]["auth_failures"]
         self.assertEqual((failures["unknown_host"], failures["foreign_origin"]), (1, 1))
         # By default the log hides the key.
-        self.daemon.log_lines("outcome=unknown_host status=421 key=* request_id=rebound")
-        self.daemon.log_lines("outcome=foreign_origin status=403 key=* request_id=foreign")
+        self.daemon.wait_for_log_lines("outcome=unknown_host status=421 key=* request_id=rebound")
+        self.daemon.wait_for_log_lines("outcome=foreign_origin status=403 key=* request_id=foreign")
 
 
 class NamedServer(BrowserCase):
@@ -136,7 +135,7 @@ class Insecure(BrowserCase):
     args = ("--insecure",)
 
     def test_any_host_without_foreign_origins(self):
-        self.daemon.log_lines("DNS rebinding")
+        self.daemon.wait_for_log_lines("DNS rebinding")
         self.assertEqual(self.ask("GET", "/kv/role", host="db.example").status, 200)
         self.refused("foreign_origin", 403, ("Origin", EVIL), host="db.example")
 

@@ -7,11 +7,10 @@ import hashlib
 
 import pytest
 
-from harness import Case, chunked, make_request
+from harness import RAW, Case, chunked, make_request
 
 pytestmark = pytest.mark.quick
 
-RAW = [("Content-Type", "application/octet-stream")]
 BATCH = {"ops": [{"op": "put", "key": "fields", "value": ""}]}
 
 

@@ -6,9 +6,8 @@ import re
 
 import pytest
 
-from harness import RAW, Daemon, ProcessCase
+from harness import JSON, RAW, Daemon, ProcessCase
 
-JSON = [("Content-Type", "application/json")]
 NESTED = b",".join([b'{"":' * 60 + b"0" + b"}" * 60] * 3200)  # 1 MB of text, and 55 MiB of tree
 GROWTH_MIB_MAX = 24
 

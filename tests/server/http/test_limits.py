@@ -418,7 +418,7 @@ class FewDescriptors(ProcessCase):
                     late.send(make_request("GET", "/kv/a"))
                 # Refused, or closed without a response if too many were refused at once.
                 self.assertRegex(late.read_to_end(), rb"\A(HTTP/1.1 503 |\Z)")
-        self.daemon.log_lines("the process may open only %d files" % self.descriptors)
+        self.daemon.wait_for_log_lines("the process may open only %d files" % self.descriptors)
 
 
 class JsonLog(ProcessCase):

@@ -13,7 +13,7 @@ import urllib.parse
 import pytest
 
 import listings
-from harness import Daemon, budget_choose, crc32c, free_port, percent, url64
+from harness import ACCEPT_NDJSON, Daemon, budget_choose, crc32c, free_port, percent, url64
 from resp import CommandCase
 from tokens import digest, write_private
 
@@ -23,7 +23,6 @@ INSIDE = ["app/", "app/1", "app/2", "app/3"]
 OUTSIDE = ["a", "app", "app.", "app0", "z"]
 ABSENT = "absent"
 APP, ROOT = ([("Authorization", "Bearer " + name)] for name in ("app", "root"))
-NDJSON = [("Accept", "application/x-ndjson")]
 RANGES = ["prefix=", "prefix=app", "prefix=app0", "start=app/", "end=app0", "start=app&end=app0",
           "start=app/&end=app0%00", "start=y&end=zz", "after=app.&end=app0",
           "prefix=app&start=app/", "prefix=a&start=app&end=app0"]
@@ -137,7 +136,7 @@ class Routes(PrefixCase):
                     self.denied(method, "/kv/" + key, None, [(field, "*")])
         for method in ("GET", "HEAD"):
             for query in RANGES + [EMPTY_RANGE_OUTSIDE]:
-                self.denied(method, "/kv/range?" + query, None, NDJSON)
+                self.denied(method, "/kv/range?" + query, None, ACCEPT_NDJSON)
                 self.denied(method, "/kv/range?count_only=true&" + query)
                 self.denied(method, "/kv/range?reverse=true&delimiter=/&" + query)
         self.assert_unchanged()
@@ -190,7 +189,7 @@ class Routes(PrefixCase):
             self.assertEqual(len(self.keys("cursor=" + forge(cursor, inner, ahead))[0]), 2)
             for keys in ((outer, ahead), (inner, b""), (outer, b"")):
                 self.denied("GET", "/kv/range?cursor=" + forge(cursor, *keys))
-                self.denied("GET", "/kv/range?cursor=" + forge(cursor, *keys), None, NDJSON)
+                self.denied("GET", "/kv/range?cursor=" + forge(cursor, *keys), None, ACCEPT_NDJSON)
             # Bounds that are given again hold, whatever the token.
             target = "/kv/range?prefix=app/&cursor=" + forge(cursor, outer, ahead)
             for who in (APP, ROOT):
@@ -269,7 +268,7 @@ class Operation(PrefixCase):
         self.session().pipeline([("strlen", "z")])
         self.denied("GET", "/kv/audited")
         for mark in ("method=strlen", "audit method=GET target=/kv/:key token=app"):
-            self.assertRegex(self.daemon.log_lines(mark)[0],
+            self.assertRegex(self.daemon.wait_for_log_lines(mark)[0],
                              "token=app .*outcome=insufficient_scope")
 
     def test_reload_with_another_prefix(self):

@@ -2,12 +2,9 @@
 
 import pytest
 
-from harness import Case, ClosedError, b64, chunked, make_request
+from harness import CHUNKED, RAW, Case, ClosedError, b64, chunked, make_request
 
 pytestmark = pytest.mark.quick
-
-RAW = [("Content-Type", "application/octet-stream")]
-CHUNKED = RAW + [("Transfer-Encoding", "chunked")]
 
 
 class Framing(Case):
@@ -44,7 +41,7 @@ class Framing(Case):
 
     def test_transfer_encoding_that_is_not_chunked(self):
         # A recent libmicrohttpd refuses an unknown coding itself, with the 501 of RFC 9112.
-        statuses = (400, 501) if self.library_is_1_0() else (400,)
+        statuses = (400, 501) if self.has_libmicrohttpd_1() else (400,)
         for value in (b"gzip", b"identity", b"xchunked", b"chunkedx", b"gzip, chunked",
                       b"chunked, gzip", b"chunked, chunked", b"chunked;q=1", b"\"chunked\"",
                       b"chunk", b""):
@@ -54,7 +51,7 @@ class Framing(Case):
 
     def test_white_space_after_a_transfer_encoding(self):
         """libmicrohttpd 0.9.75 would not detect that the body is chunked."""
-        if self.library_is_1_0():
+        if self.has_libmicrohttpd_1():
             self.skipTest("it does from 1.0 on")
         for value in (b"chunked ", b"chunked\t"):
             self.attack_raw(b"Transfer-Encoding: " + value + b"\r\n", b"0\r\n\r\n")
@@ -115,7 +112,7 @@ class Framing(Case):
         with self.connect() as conn:
             conn.send(b"GET /health HTTP/1.1\r\n Host: localhost\r\n\r\n")
             self.assertEqual(conn.response().status, 400)
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_malformed_request_lines(self):
         for line in (b"GET /a b c HTTP/1.1", b"GET /health", b"GET  /health  HTTP/1.1", b"GET",
@@ -125,13 +122,13 @@ class Framing(Case):
                      b"GET\x0b/health HTTP/1.1"):
             with self.connect() as conn:
                 conn.send(line + b"\r\nHost: localhost\r\n\r\n")
-                conn.end_sending()
+                conn.shutdown_write()
                 try:
                     status = conn.response().status
                     self.assertTrue(400 <= status < 600, (line, status))
                 except ClosedError as error:
                     self.assertIn("b''", str(error), line)
-                self.assertTrue(conn.closed(), line)
+                self.assertTrue(conn.wait_closed(), line)
 
     def test_random_bytes_instead_of_a_request(self):
         for noise in (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(200), b"\0" * 100,
@@ -139,7 +136,7 @@ class Framing(Case):
             with self.connect() as conn:
                 try:
                     conn.send(noise)
-                    conn.end_sending()
+                    conn.shutdown_write()
                 except OSError:
                     pass
                 self.assertNotIn(b" 200 ", conn.read_to_end())
@@ -164,7 +161,7 @@ class Framing(Case):
                     self.assertIn(answer.status, (400, 413), (body, answer))
                 except ClosedError as error:
                     self.assertIn("b''", str(error), body)
-                self.assertTrue(conn.closed(), body)
+                self.assertTrue(conn.wait_closed(), body)
             self.assertIsNone(self.get(self.key()), body)
 
     @pytest.mark.full_only
@@ -175,7 +172,7 @@ class Framing(Case):
                      make_request("PUT", "/kv/" + self.prefix, b"3\r\nabc\r\n0\r\n", CHUNKED)):
             with self.connect() as conn:
                 conn.send(data)
-                conn.end_sending()
+                conn.shutdown_write()
                 self.assertNotIn(b" 200 ", conn.read_to_end())
             self.assertIsNone(self.get(self.key()))
 
@@ -208,7 +205,7 @@ class Chunks(Case):
             self.assertEqual(self.get(self.key()), b"0123456789", size)
 
     def test_chunk_extensions(self):
-        if self.library_is_1_0():
+        if self.has_libmicrohttpd_1():
             self.skipTest("libmicrohttpd 1.0 refuses them")
         self.put_chunked(b"3;a=b\r\nabc\r\n2;c=\"d\"\r\nde\r\n0;e\r\n\r\n")
         self.assertEqual(self.get(self.key()), b"abcde")
@@ -260,7 +257,7 @@ class Expect(Case):
             answer = conn.response(interim=True)
             self.assert_problem(answer, 413)
             self.assertTrue(answer.says_close(), answer)
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_unsupported_type_gets_415_instead_of_100(self):
         head = [("Content-Type", "text/html"), ("Expect", "100-continue"), ("Content-Length", 5)]
@@ -273,11 +270,11 @@ class Expect(Case):
 class LengthRequired(Case):
     def test_put_without_a_length(self):
         for headers in ([], RAW, [("Content-Type", "application/json")]):
-            self.refused("PUT", "/kv/" + self.prefix, 411, None, headers)
+            self.assert_rejected("PUT", "/kv/" + self.prefix, 411, None, headers)
         self.assertIsNone(self.get(self.key()))
 
     def test_post_of_a_batch_without_a_length(self):
-        self.refused("POST", "/kv/batch", 411, None)
+        self.assert_rejected("POST", "/kv/batch", 411, None)
 
 
 class KeepAlive(Case):
@@ -295,14 +292,14 @@ class KeepAlive(Case):
                 answer = conn.request(method, "/kv/" + self.prefix, body,
                                       RAW + [("Connection", "close")])
                 self.assertTrue(answer.says_close(), answer)
-                self.assertTrue(conn.closed())
+                self.assertTrue(conn.wait_closed())
 
     def test_http_1_0(self):
         self.put(self.key(), b"v")
         with self.connect() as conn:
             conn.send(make_request("GET", "/kv/" + self.prefix + "?raw", version="HTTP/1.0"))
             self.assertEqual(conn.response().body, b"v")
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_request_byte_by_byte(self):
         with self.connect() as conn:
@@ -429,4 +426,4 @@ class Problems(Case):
     def test_details_escape_text_of_clients(self):
         """Text from a client is escaped in responses."""
         for name in ("%22", "%5C", "%0A", "%00", "%FF", "%3Cscript%3E", "%E2%80%A8"):
-            self.refused_and_kept("GET", "/kv/a?" + name + "=1", 400)
+            self.assert_rejected_but_open("GET", "/kv/a?" + name + "=1", 400)

@@ -13,19 +13,18 @@ from pathlib import Path
 
 import pytest
 
-from cluster import PATIENT, open_site
-from harness import (Daemon, ProtocolError, budget_choose, chunked, free_port, make_request,
-                     not_under_tsan)
+from cluster import LONG_TIMEOUTS, open_site
+from constants import MIB
+from harness import (ACCEPT_NDJSON, Daemon, ProtocolError, budget_choose, chunked, free_port,
+                     make_request, not_under_tsan)
 from nemesis import ALWAYS, Switches
 from resp import ReplyError, Resp, pack
-from tokens import digest, write_private
+from tokens import bearer_token, digest, write_private
 
 pytestmark = pytest.mark.concurrent
 
-MIB = 1 << 20
 BIG = 5 * MIB  # more than the kernel buffers for a client that does not read
 LARGE = 200000  # enough to be charged
-NDJSON = [("Accept", "application/x-ndjson")]
 TOKENS = {"root": "read,write,admin %s", "greedy": "read,write %s prefix=g/",
           "other": "read,write %s prefix=o/"}
 # Nothing ends by itself, so that no test depends on a time.
@@ -35,10 +34,6 @@ SETTINGS = {
     "memory_budget": "128MiB", "memtable_bytes": "16MiB", "block_cache_bytes": "16MiB",
     "response_min_rate": "0", "body_min_rate": "0", "request_timeout": "1h",
     "idle_timeout": "1h", "stream_idle": "1h", "drain_timeout": "100ms", "sync": "true"}
-
-
-def by(token):
-    return [("Authorization", "Bearer " + token)]
 
 
 def use_tokens(daemon):
@@ -62,14 +57,15 @@ class QuotaCase(unittest.TestCase):
     daemon = None
 
     def request(self, token, method, target, body=None, headers=(), status=200):
-        answer = self.daemon.request(method, target, body, [*by(token), *headers])
+        answer = self.daemon.request(method, target, body, [*bearer_token(token), *headers])
         self.assertEqual(answer.status, status, answer)
         return answer
 
     def send(self, method, target, body=None, headers=(), token="greedy"):
         """Sends a request, and reads nothing. The server may leave a large body unread for long."""
         conn = self.enterContext(self.daemon.connect())
-        return self.send_on(conn, make_request(method, target, body, [*by(token), *headers]))
+        return self.send_on(conn,
+                            make_request(method, target, body, [*bearer_token(token), *headers]))
 
     def command(self, *words, token="greedy"):
         return self.send_on(self.resp(token), pack(*words))
@@ -122,7 +118,7 @@ class EachResource:
     def store_big_value(cls):
         """The feed has it from `before_big` on."""
         def ask(*args):
-            return cls.daemon.request(*args, by("greedy"))
+            return cls.daemon.request(*args, bearer_token("greedy"))
         cls.before_big = ask("GET", "/changes?prefix=g/&wait=0", None).json()["revision"]
         assert ask("PUT", "/raw/g/big", bytes(BIG)).status == 200
 
@@ -152,7 +148,7 @@ class EachResource:
         follower.close()
 
         self.request("other", "GET", "/kv/range?prefix=o/&count_only=true")
-        self.request("other", "GET", "/kv/range?prefix=o/", None, NDJSON)
+        self.request("other", "GET", "/kv/range?prefix=o/", None, ACCEPT_NDJSON)
         self.request("other", "DELETE", "/kv?prefix=o/", status=204)
 
     def read_all(self, conns, read):
@@ -186,7 +182,7 @@ class EachResource:
         self.assert_others_are_served("followers")
 
     def test_bodies(self):
-        value, fields = bytes(BIG), by("greedy")
+        value, fields = bytes(BIG), bearer_token("greedy")
         requests = [make_request("PUT", "/raw/g/refused", value, [*fields, ("If-Match", '"0"')]),
                     make_request("PUT", "/raw/g/refused", chunked(value, [50000]),
                                  [*fields, ("If-Match", '"0"'), ("Transfer-Encoding", "chunked")])]
@@ -223,7 +219,7 @@ class EachResource:
         self.assertTrue((one, several, two) == (bytes(BIG), [bytes(BIG), None], bytes(2 * BIG)))
 
     def test_streams(self):
-        conns = [self.send("GET", "/kv/range?prefix=g/big", None, NDJSON) for _ in range(4)]
+        conns = [self.send("GET", "/kv/range?prefix=g/big", None, ACCEPT_NDJSON) for _ in range(4)]
         self.until_in_line("streams", 2)
         initial = self.send("GET", "/changes?key=g/big&initial=true")
         self.until_in_line("streams", 3)
@@ -284,7 +280,7 @@ class EachResource:
         self.request("greedy", "PUT", "/raw/g/kept", b"1")
         self.request("greedy", "POST", "/kv/batch", {"ops": [
             {"op": "put", "key": "g/k%05d" % n, "value": ""} for n in range(10000)]})
-        export = self.send("GET", "/kv/range?prefix=g/", None, NDJSON)
+        export = self.send("GET", "/kv/range?prefix=g/", None, ACCEPT_NDJSON)
         export.read_until(b"\r\n")  # its snapshot keeps the tombstones
         for first in range(0, 500, 100):
             self.assertEqual(self.delete_ranges(range(first, first + 100)).response().status, 200)
@@ -317,7 +313,7 @@ class OneNode(EachResource, QuotaCase):
 class ThreeNodes(EachResource, QuotaCase):
     @classmethod
     def setUpClass(cls):
-        cls.group = open_site(cls).group("n", **PATIENT, **SETTINGS)
+        cls.group = open_site(cls).group("n", **LONG_TIMEOUTS, **SETTINGS)
         cls.nodes = cls.group.nodes
         cls.daemon, cls.switches = cls.nodes[0], cls.nodes[0].switches
         for node in cls.nodes:
@@ -337,7 +333,8 @@ class ThreeNodes(EachResource, QuotaCase):
     def assert_others_are_served(self, resource):
         super().assert_others_are_served(resource)
         for node in self.nodes[1:]:
-            self.assertEqual(node.request("DELETE", "/kv?prefix=o/", None, by("other")).status, 204)
+            self.assertEqual(node.request("DELETE", "/kv?prefix=o/", None,
+                                          bearer_token("other")).status, 204)
 
     as_on_one_node = not_under_tsan("it takes the same path as on one node")
     test_bodies = as_on_one_node(EachResource.test_bodies)
@@ -400,7 +397,7 @@ class EndOfAWait(QuotaCase):
     def export(self):
         self.request("other", "PUT", "/raw/o/big", bytes(BIG))
         self.request("other", "PUT", "/raw/o/big2", bytes(BIG))
-        conn = self.send("GET", "/kv/range?prefix=o/", None, NDJSON, token="other")
+        conn = self.send("GET", "/kv/range?prefix=o/", None, ACCEPT_NDJSON, token="other")
         conn.read_until(b"\r\n")
         return conn
 
@@ -414,7 +411,7 @@ class EndOfAWait(QuotaCase):
         self.assertLess(len(slow.read_to_end()), 2 * BIG)
 
     def test_a_node_without_space_cuts_its_exports(self):
-        self.daemon, = open_site(self).group("n", 1, **PATIENT, **SETTINGS).nodes
+        self.daemon, = open_site(self).group("n", 1, **LONG_TIMEOUTS, **SETTINGS).nodes
         use_tokens(self.daemon)
         self.daemon.start()
 
@@ -442,7 +439,7 @@ class EndOfAWait(QuotaCase):
         self.hold()
         self.send("GET", "/raw/g/big")
         self.command("get", "g/big")
-        upload = make_request("PUT", "/raw/g/k", bytes(BIG), by("greedy"))
+        upload = make_request("PUT", "/raw/g/k", bytes(BIG), bearer_token("greedy"))
         for _ in range(2):
             self.send_on(self.enterContext(self.daemon.connect()), upload[:-1])
         self.until_in_line("body_bytes", 1)
@@ -506,9 +503,10 @@ class Queue(QuotaCase):
         conn = self.enterContext(self.daemon.connect())
 
         def turn(number):
-            put = conn.request("PUT", "/raw/g/q/%09d" % (number + 50), b"message", by("greedy"))
+            put = conn.request("PUT", "/raw/g/q/%09d" % (number + 50), b"message",
+                               bearer_token("greedy"))
             gone = conn.request("DELETE", "/kv?start=g/q/&end=g/q/%09d" % number, None,
-                                by("greedy"))
+                                bearer_token("greedy"))
             self.assertEqual((put.status, gone.status), (200, 204))
         self.assert_level(self.TURNS, turn)
 

@@ -6,14 +6,10 @@ import random
 
 import pytest
 
-from harness import Case, ProcessCase, b64, budget_choose, chunked, make_request
+from constants import BATCH_OPS_MAX, BODY_BYTES_MAX, VALUE_BYTES_MAX
+from harness import CHUNKED, RAW, Case, ProcessCase, b64, budget_choose, chunked, make_request
 
-RAW = [("Content-Type", "application/octet-stream")]
-CHUNKED = RAW + [("Transfer-Encoding", "chunked")]
-VALUE_BYTES_MAX = 16 << 20
-BODY_BYTES_MAX = 32 << 20
 TARGET_BYTES_MAX = 15 << 10
-OPS_MAX = 10000
 
 
 class Closing(Case):
@@ -26,7 +22,7 @@ class Closing(Case):
             answer = conn.response(method)
             self.assertEqual(answer.status, status, answer)
             self.assertTrue(answer.says_close(), answer)
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
         return answer
 
     def test_413_of_a_value(self):
@@ -48,7 +44,7 @@ class Closing(Case):
                 self.assert_problem(self.closes(request, 413), 413)
 
     def test_413_of_a_batch_with_too_many_ops(self):
-        ops = [{"op": "get", "key": "a"}] * (OPS_MAX + 1)
+        ops = [{"op": "get", "key": "a"}] * (BATCH_OPS_MAX + 1)
         self.closes(make_request("POST", "/kv/batch", {"ops": ops}), 413)
 
     def test_413_of_a_result(self):
@@ -62,7 +58,7 @@ class Closing(Case):
         """Not with lengths near 20 KiB: if a request line almost fills the connection's memory,
         libmicrohttpd may close the connection without a response."""
         longest = "/kv/" + "x" * (TARGET_BYTES_MAX - 4)
-        self.refused_and_kept("GET", longest, 400)
+        self.assert_rejected_but_open("GET", longest, 400)
         self.assert_problem(self.closes(make_request("GET", longest + "x"), 414), 414)
         self.closes(make_request("PUT", longest + "x", b"v", RAW), 414)
         self.closes(make_request("GET", "/kv/a?x=" + "y" * 16000), 414)
@@ -159,7 +155,7 @@ class RefusedUploads(Case):
             conn.send(data)
             answer = conn.response()
             self.assertEqual(answer.status, status, answer)
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_refused_by_their_header(self):
         for headers, status in ((RAW, 413), ([("Content-Type", "text/html")], 415),
@@ -186,7 +182,7 @@ class RefusedUploads(Case):
         for conn in conns:
             conn.send(make_request("PUT", "/none", b"x", RAW))
             self.assertEqual(conn.response().status, 404)
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
         for conn in conns:
             conn.close()
         self.daemon.until(
@@ -222,7 +218,7 @@ class Methods(Case):
             self.assertIn(self.request(method, "/kv/a").status, (400, 405, 501), method)
 
     def test_put_with_a_body_to_a_read_only_resource(self):
-        self.refused("PUT", "/health", 405, b"body", RAW)
+        self.assert_rejected("PUT", "/health", 405, b"body", RAW)
 
     def test_allowed_methods_are_not_405(self):
         for target in ("/kv/a", "/kv/range", "/health", "/stats", "/metrics", "/version"):
@@ -240,7 +236,7 @@ class Methods(Case):
                 ("GET", "/kv/batch?limit=1", "limit"), ("DELETE", "/kv/range?limit=1", "limit")):
             body = {"value": ""} if method == "PUT" else {"ops": []} if "batch" in target \
                 and method == "POST" else None
-            self.refused(method, target, 400, body, names=name)
+            self.assert_rejected(method, target, 400, body, names=name)
 
 
 @pytest.mark.quick
@@ -255,7 +251,7 @@ class Admin(Case):
     def test_compact_with_bad_parameters(self):
         for query, name in (("wait=1", "wait"), ("wait", "wait"), ("colour=1", "colour"),
                             ("wait=true&wait=false", "wait")):
-            self.refused("POST", "/admin/compact?" + query, 400, names=name)
+            self.assert_rejected("POST", "/admin/compact?" + query, 400, names=name)
 
     def test_expired_and_deleted_keys_stay_absent(self):
         for number in range(20):

@@ -12,14 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from harness import Daemon, make_request
+from constants import MIB
+from harness import ACCEPT_NDJSON, Daemon, make_request
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
-MIB = 1 << 20
 VALUE = random.Random(1).randbytes(6 * MIB)  # more than the kernel buffers for a stalled client
 LIMIT = 16 * MIB  # room for two such values
-NDJSON = [("Accept", "application/x-ndjson")]
 RANGES = ["/kv/range?prefix=big/", "/kv/range?prefix=big/&reverse=true",
           "/kv/range?prefix=big/&skip_damaged=true"]
 INITIAL_KEYS = "/changes?prefix=big/&initial=true"
@@ -76,11 +75,11 @@ class SlowReaders(unittest.TestCase):
         self.start()
         downloads = self.stall_two_downloads()
 
-        streams = [self.stall(target, NDJSON) for target in [*RANGES, INITIAL_KEYS]]
+        streams = [self.stall(target, ACCEPT_NDJSON) for target in [*RANGES, INITIAL_KEYS]]
         self.until_waiting(len(streams))
         self.assertEqual(self.used(), 2 * len(VALUE))  # a stream that waits holds no value
         self.assertEqual(self.daemon.request("GET", "/kv/range?keys_only=true").status, 200)
-        small_stream = self.daemon.request("GET", "/kv/range?keys_only=true", None, NDJSON)
+        small_stream = self.daemon.request("GET", "/kv/range?keys_only=true", None, ACCEPT_NDJSON)
         self.assertEqual(small_stream.status, 200)
         for download in downloads:
             download.close()
@@ -93,14 +92,15 @@ class SlowReaders(unittest.TestCase):
         self.start()
 
         for target in [*RANGES, INITIAL_KEYS]:
-            stream = self.stall(target, NDJSON)
+            stream = self.stall(target, ACCEPT_NDJSON)
             self.daemon.until(lambda: self.used() >= len(VALUE), target)
             stream.close()
             self.daemon.until(lambda: self.used() == 0, target)
 
     def test_stalled_streams_give_their_memory_to_those_who_wait(self):
         self.start()
-        streams = [self.stall(target, NDJSON) for target in [*RANGES, INITIAL_KEYS, INITIAL_KEYS]]
+        streams = [self.stall(target, ACCEPT_NDJSON) for target in [*RANGES, INITIAL_KEYS,
+                                                                    INITIAL_KEYS]]
         for stream in streams:  # only two values fit, so the others need the memory of those
             self.daemon.until(lambda stream=stream: b'"value"' in stream.peek())
 
@@ -113,7 +113,7 @@ class SlowReaders(unittest.TestCase):
     def test_values_above_the_limit_are_streamed(self):
         self.start(limit=MIB)
 
-        streams = [self.stall(target, NDJSON) for target in (RANGES[0], INITIAL_KEYS)]
+        streams = [self.stall(target, ACCEPT_NDJSON) for target in (RANGES[0], INITIAL_KEYS)]
 
         with concurrent.futures.ThreadPoolExecutor(len(streams)) as pool:
             list(pool.map(self.assert_gets_both_values, streams))
@@ -121,7 +121,7 @@ class SlowReaders(unittest.TestCase):
     def test_streams_leave_the_queue_when_their_clients_go_away(self):
         self.start()
         self.stall_two_downloads()
-        streams = [self.stall(target, NDJSON) for target in (RANGES[0], INITIAL_KEYS)]
+        streams = [self.stall(target, ACCEPT_NDJSON) for target in (RANGES[0], INITIAL_KEYS)]
         self.until_waiting(len(streams))
 
         for stream in streams:
@@ -138,7 +138,7 @@ class SlowReaders(unittest.TestCase):
             file.write(b"damage")
         self.daemon.start()
 
-        body = self.daemon.request("GET", "/kv/range?skip_damaged=true", None, NDJSON).body
+        body = self.daemon.request("GET", "/kv/range?skip_damaged=true", None, ACCEPT_NDJSON).body
 
         item, summary = map(json.loads, body.splitlines())
         self.assertTrue((item["key"], base64.b64decode(item["value"])) == ("big/1", VALUE))
@@ -148,7 +148,7 @@ class SlowReaders(unittest.TestCase):
         self.start("--drain-timeout=100ms")
         self.stall_two_downloads()
 
-        self.stall(RANGES[0], NDJSON)
+        self.stall(RANGES[0], ACCEPT_NDJSON)
         self.stall(INITIAL_KEYS)
         self.until_waiting(2)
 

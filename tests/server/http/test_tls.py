@@ -100,7 +100,7 @@ class Sessions(TlsCase):
         shown = subprocess.run(["openssl", "x509", "-in", self.path("server.pem"), "-noout",
                                 "-enddate"], capture_output=True, text=True, check=True).stdout
         self.assertEqual(expires, ssl.cert_time_to_seconds(shown.strip().partition("=")[2]))
-        self.daemon.log_lines(" is valid until ")
+        self.daemon.wait_for_log_lines(" is valid until ")
 
 
 class BothPortsCase(TlsCase):
@@ -195,7 +195,7 @@ class HandshakeDeadline(BothPortsCase):
                 except ConnectionResetError:
                     pass
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
-        self.assertTrue(resp.closed())
+        self.assertTrue(resp.wait_closed())
 
 
 class StalledHandshake(TlsCase):

@@ -69,12 +69,12 @@ class Files(Case):
 
     def test_the_root_tells_other_clients_where_the_keys_are(self):
         for accept in "*/*", "application/json", "image/png":
-            self.refused("GET", "/", 404, None, [("Accept", accept)], names="/kv/")
+            self.assert_rejected("GET", "/", 404, None, [("Accept", accept)], names="/kv/")
 
     def test_other_paths(self):
         for target in ("/ui/x", "/ui//", "/ui/../stats", "/ui/app.js/", "/uix", "/ui/README.md"):
-            self.refused("GET", target, 404, code="no_such_path")
-        self.refused("POST", "/ui", 405, b"")
+            self.assert_rejected("GET", target, 404, code="no_such_path")
+        self.assert_rejected("POST", "/ui", 405, b"")
 
     def test_a_reload_turns_them_off(self):
         daemon = Daemon()
@@ -97,11 +97,11 @@ class Origins(Case):
             for headers in (fetched_as("navigate", "iframe"), fetched_as("navigate", "object"),
                             fetched_as("no-cors", "script"), fetched_as("cors", "document"),
                             link[:1], link + [("Origin", "https://evil.example")]):
-                self.refused("GET", target, 403, None, headers, "foreign_origin")
-            self.refused("POST", target, 403, b"", link, "foreign_origin")
-            self.refused("GET", target, 421, None, link + [("Host", "evil.example")])
+                self.assert_rejected("GET", target, 403, None, headers, "foreign_origin")
+            self.assert_rejected("POST", target, 403, b"", link, "foreign_origin")
+            self.assert_rejected("GET", target, 421, None, link + [("Host", "evil.example")])
         for target in ("/ui/icon.svg", "/kv/a?raw", "/health", "/token", "/ui/../kv/a"):
-            self.refused("GET", target, 403, None, link, "foreign_origin")
+            self.assert_rejected("GET", target, 403, None, link, "foreign_origin")
 
     def test_no_response_may_be_sniffed(self):
         self.put(self.key(), b"alert(1)")

@@ -2,10 +2,8 @@
 
 import pytest
 
-from harness import Case, ClosedError, ProcessCase, b64, chunked, make_request, parse_head
-
-RAW = [("Content-Type", "application/octet-stream")]
-CHUNKED = RAW + [("Transfer-Encoding", "chunked")]
+from harness import (CHUNKED, RAW, Case, ClosedError, ProcessCase, b64, chunked, make_request,
+                     parse_head)
 
 
 class CutInTwo(Case):
@@ -27,7 +25,7 @@ class CutInTwo(Case):
         self.assertEqual(self.get(self.key()), b"a\r\n\r\nb")
 
     def test_chunked_put(self):
-        extension = b"" if self.library_is_1_0() else b";x=\"y\""
+        extension = b"" if self.has_libmicrohttpd_1() else b";x=\"y\""
         data = make_request("PUT", "/kv/%s?sync=false" % self.prefix,
                             b"3" + extension + b"\r\n\r\n0\r\n002\r\n\r\n\r\n0\r\nX: y\r\n\r\n",
                             CHUNKED)
@@ -82,7 +80,7 @@ class CutOff(ProcessCase):
         held = [self.daemon.connect() for _ in data]
         for at, conn in enumerate(held):
             conn.send(data[:at])
-            conn.end_sending()
+            conn.shutdown_write()
         for at, conn in enumerate(held):
             self.assertNotIn(b"HTTP/1.1 2", conn.read_to_end(), at)
             conn.close()
@@ -155,7 +153,7 @@ class HeaderForms(Case):
                           + b" HTTP/1.1\r\nHost: localhost\r\nX: " + value
                           + b"\r\nContent-Type: application/octet-stream\r\n"
                             b"Content-Length: 5\r\n\r\nvalue")
-                conn.end_sending()
+                conn.shutdown_write()
                 self.assertNotIn(b"HTTP/1.1 2", conn.read_to_end(), value)
         self.assertIsNone(self.get(self.key()))
 
@@ -164,7 +162,7 @@ class HeaderForms(Case):
             for target in (b"/health" + byte, b"/kv/a" + byte + b"b", b"/health?" + byte):
                 with self.connect() as conn:
                     conn.send(b"GET " + target + b" HTTP/1.1\r\nHost: localhost\r\n\r\n")
-                    conn.end_sending()
+                    conn.shutdown_write()
                     self.assertNotIn(b"HTTP/1.1 2", conn.read_to_end(), target)
 
     def test_bare_line_feeds_hide_no_request(self):
@@ -180,7 +178,7 @@ class HeaderForms(Case):
                 conn.send(b"PUT /kv/" + self.prefix.encode() + b" HTTP/1.1\r\n"
                           b"Content-Type: application/octet-stream\r\n" + head % len(hidden)
                           + hidden)
-                conn.end_sending()
+                conn.shutdown_write()
                 conn.read_to_end()
             self.assertIsNone(self.get(self.key("hidden")), head)
 
@@ -191,7 +189,7 @@ class HeaderForms(Case):
                      b"GET /health HTTP/1.1\nHost: localhost\n\n"):
             with self.connect() as conn:
                 conn.send(data)
-                conn.end_sending()
+                conn.shutdown_write()
                 self.assertNotIn(b" 200 ", conn.read_to_end(), data)
 
     def test_chunks_that_end_with_a_bare_line_feed(self):
@@ -199,7 +197,7 @@ class HeaderForms(Case):
             with self.connect() as conn:
                 conn.send(make_request("PUT", "/kv/" + self.prefix, body, CHUNKED)
                           + make_request("GET", "/health/live"))
-                conn.end_sending()
+                conn.shutdown_write()
                 conn.read_to_end()
             self.assertIn(self.get(self.key()), (None, b"value"), body)
 
@@ -237,7 +235,7 @@ class Bodies(Case):
                 answer = conn.response()
                 self.assert_problem(answer, status)
                 self.assertTrue(answer.says_close(), answer)
-                self.assertTrue(conn.closed())
+                self.assertTrue(conn.wait_closed())
 
     def test_expect_with_a_chunked_body(self):
         with self.connect() as conn:
@@ -273,14 +271,14 @@ class Versions(Case):
         for version in (b"HTTP/2.0", b"HTTP/0.9", b"HTTP/1.10", b"HTTP/11", b"http/1.1"):
             with self.connect() as conn:
                 conn.send(b"GET /health " + version + b"\r\nHost: localhost\r\n\r\n")
-                conn.end_sending()
+                conn.shutdown_write()
                 answer = conn.read_to_end()
                 self.assertNotIn(b" 200 ", answer.split(b"\r\n")[0], version)
 
     def test_preface_of_http_2(self):
         with self.connect() as conn:
             conn.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-            conn.end_sending()
+            conn.shutdown_write()
             self.assertNotIn(b" 200 ", conn.read_to_end())
 
     def test_http_1_0_may_ask_for_keep_alive(self):
@@ -292,7 +290,7 @@ class Versions(Case):
             if (answer.header("Connection") or "").lower() == "keep-alive":
                 self.assertEqual(conn.request("GET", "/health").status, 200)
             else:
-                self.assertTrue(conn.closed())
+                self.assertTrue(conn.wait_closed())
 
     def test_responses_are_http_1_1(self):
         for target in ("/health", "/none", "/kv/%zz"):
@@ -303,7 +301,7 @@ class Versions(Case):
             with self.connect() as conn:
                 answer = conn.request("GET", "/health", None, [("Connection", value)])
                 self.assertEqual(answer.status, 200)
-                self.assertTrue(conn.closed(), value)
+                self.assertTrue(conn.wait_closed(), value)
 
     def test_connections_are_kept_by_default(self):
         for headers in ([], [("Connection", "keep-alive")], [("Connection", "Keep-Alive")]):
@@ -325,7 +323,7 @@ class Floods(Case):
         """Requests that a client sends before it closes its sending side are still answered."""
         with self.connect() as conn:
             conn.send(make_request("GET", "/health/live") * 50)
-            conn.end_sending()
+            conn.shutdown_write()
             data = conn.read_to_end()
         heads = data.count(b"HTTP/1.1 200 ")
         self.assertEqual(heads, data.count(b"HTTP/1.1 "))
@@ -334,7 +332,7 @@ class Floods(Case):
     def test_end_of_sending_after_one_request(self):
         with self.connect() as conn:
             conn.send(make_request("GET", "/health/live"))
-            conn.end_sending()
+            conn.shutdown_write()
             try:
                 self.assertEqual(conn.response().status, 200)
             except ClosedError as error:

@@ -27,10 +27,9 @@ import sys
 import time
 import traceback
 
-from harness import SEED, ClosedError, Connection, ProtocolError, make_request
+from harness import RAW, SEED, ClosedError, Connection, ProtocolError, make_request
 from resp import Resp, pack
 
-RAW = [("Content-Type", "application/octet-stream")]
 WARM_UP_S = 30  # long enough to fill the memtables, and the buffers of each connection
 SETTLE_S = 120
 TRIM_S = 7  # by then an idle daemon has returned its free memory to the system
@@ -280,7 +279,7 @@ def giant_commands(attack, _):
         try:
             with Connection(attack.port) as conn:
                 conn.send(data)
-                conn.end_sending()
+                conn.shutdown_write()
                 if not re.search(rb"(?m)^(-|ERROR )", conn.read_to_end()):
                     raise AssertionError("taken: %r" % data[:200])
         except OSError:

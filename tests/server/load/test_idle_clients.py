@@ -131,7 +131,7 @@ class Download(TlsCase):
         switches.set("read_hangs", ALWAYS)
         with self.daemon.connect() as waiting:
             waiting.send(make_request("GET", "/kv/range?prefix=cold"))
-            self.daemon.until(switches.failed)
+            self.daemon.until(switches.injected_count)
             began = time.monotonic()
             self.assertTrue(self.daemon.request("GET", "/raw/large").body == value)
             self.assertLess(time.monotonic() - began, 1)  # a loop otherwise sleeps for 250 ms

@@ -9,6 +9,7 @@ import struct
 
 import pytest
 
+from constants import MIB
 from harness import RAW, ProtocolError, free_port, make_request
 from resp import ReplyError, Resp, pack
 from tokens import TOKENS, AccessCase, bearer, token_lines, write_private
@@ -16,7 +17,6 @@ from tokens import TOKENS, AccessCase, bearer, token_lines, write_private
 pytestmark = pytest.mark.concurrent
 
 TRIES = 10
-MIB = 1 << 20
 NEVER = "1h"
 GONE = (OSError, ProtocolError)
 
@@ -74,7 +74,7 @@ class Tries(EntranceCase):
                 self.assertEqual(conn.read_to_end().count(b"\n"), TRIES)
         conn = self.resp()
         conn.send(b"\n" * 1000)
-        self.assertTrue(conn.closed())
+        self.assertTrue(conn.wait_closed())
 
     def test_last_try_may_succeed(self):
         calls = [("ping",)] * (TRIES - 1) + [("auth", TOKENS["reader"][1])] + [("ping",)] * 99
@@ -113,7 +113,7 @@ class Deadline(EntranceCase):
         self.assertEqual(reset.call("reset"), "RESET")
         self.assertEqual(http.request("GET", "/kv/a").status, 401)
         for conn in (silent, refused, reset, http):
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
         self.assertEqual(known.call("ping"), "PONG")
         self.assertEqual(probe.request("GET", "/health").status, 200)
 
@@ -126,11 +126,11 @@ class FewConnections(EntranceCase):
         known = self.resp("reader")
         for connect in (self.resp, self.http):
             tokenless = [connect() for _ in range(150)]
-            self.assertTrue(all(conn.closed() for conn in tokenless[:110]))
+            self.assertTrue(all(conn.wait_closed() for conn in tokenless[:110]))
             self.assertEqual(self.resp("reader").call("ping"), "PONG")
             with self.daemon.connect() as conn:
                 self.assertEqual(conn.request("GET", "/kv/a", None, bearer("reader")).status, 404)
-                self.assertTrue(all(conn.closed() for conn in tokenless[110:120]))
+                self.assertTrue(all(conn.wait_closed() for conn in tokenless[110:120]))
         self.assertEqual(known.call("ping"), "PONG")
 
     def test_limit_holds_for_those_who_connected_without_a_token(self):
@@ -189,7 +189,7 @@ class SharesHaveDeadlines(EntranceCase):
         for conn in (idle, busy):
             conn.pipeline([("multi",), ("set", "a", bytes(200000))])
         self.until_refused(lambda: busy.call("ping"), "the transaction stays open")
-        self.assertTrue(idle.closed())
+        self.assertTrue(idle.wait_closed())
         self.assertEqual(small.call("exec"), ["OK"])
 
     def test_unread_replies(self):
@@ -209,7 +209,7 @@ class Revocation(EntranceCase):
     def revoke(self, **changed):
         write_private(self.token_path, token_lines({"root": TOKENS["root"], **changed}))
         self.daemon.signal(signal.SIGHUP)
-        self.daemon.log_lines("reload: done")
+        self.daemon.wait_for_log_lines("reload: done")
 
     def begin_stream(self, name):
         conn = self.http()
@@ -251,7 +251,7 @@ class Revocation(EntranceCase):
             self.assertEqual(finished.response().json()["code"], "invalid_token")
         except GONE:
             pass  # it was cut first
-        self.assertTrue(stalled.closed() and queued.closed())
+        self.assertTrue(stalled.wait_closed() and queued.wait_closed())
         self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 0)
         self.assertEqual(self.request("root", "GET", "/kv/late").status, 404)
 
@@ -277,7 +277,7 @@ class LastToken(EntranceCase):
         write_private(self.token_path, "# none\n")
         self.daemon.signal(signal.SIGHUP)
         self.assertIn("has no token, so every client is refused",
-                      self.daemon.log_lines(" warning " + self.token_path)[0])
+                      self.daemon.wait_for_log_lines(" warning " + self.token_path)[0])
         self.daemon.until(lambda: isinstance(conn.pipeline([("get", "a")])[0], ReplyError))
         self.daemon.until(lambda: self.request("root", "GET", "/kv/a").status == 401)
         self.assert_nobody_gets_in()
@@ -308,7 +308,7 @@ class AuditOfCommands(EntranceCase):
                 conn = self.resp(name)
                 peer = "peer=127.0.0.1:%d " % conn.socket.getsockname()[1]
                 conn.send(call if isinstance(call, bytes) else pack(*call))
-                lines = self.daemon.log_lines(peer)
+                lines = self.daemon.wait_for_log_lines(peer)
                 self.assertEqual(len(lines), 1)
                 self.assertIn(" audit method=%s target=resp_listen token=%s %soutcome=%s status=%d"
                               % (*line[:2], peer, *line[2:]), lines[0])

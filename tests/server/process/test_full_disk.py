@@ -5,9 +5,8 @@ compactions."""
 import resource
 import unittest
 
-from harness import Daemon, budget_choose
+from harness import RAW, Daemon, budget_choose
 
-RAW = [("Content-Type", "application/octet-stream")]
 FILE_BYTES = 8192  # smaller than any log segment
 
 
@@ -59,7 +58,7 @@ class FullDisk(unittest.TestCase):
             self.daemon.start(wait=False)
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-        self.daemon.until(lambda: self.daemon.answers("/kv/k0?raw"))
+        self.daemon.until(lambda: self.daemon.responds_ok("/kv/k0?raw"))
         self.expect_values()
         answer = self.daemon.request("GET", "/health")
         self.assertEqual((answer.status, answer.json()["status"]), (503, "no_space"))

@@ -81,7 +81,7 @@ class Journal(ProcessCase):
         self.daemon.args = ["--log-level", "loud"]
         self.daemon.env = {"JOURNAL_STREAM": self.stream}
         self.daemon.start(wait=False)
-        self.assertEqual(self.daemon.wait_end(), 2)
+        self.assertEqual(self.daemon.wait_for_exit(), 2)
         self.assertRegex(self.daemon.log(), r"\A<3>varved: --log-level: .*\n\Z")
 
 

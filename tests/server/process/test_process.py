@@ -174,7 +174,7 @@ class Signals(ProcessCase):
     def test_sigterm_and_sigint_exit_with_0(self):
         for number in (signal.SIGTERM, signal.SIGINT):
             self.daemon.signal(number)
-            self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+            self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
             self.daemon.start()
 
     def test_some_signals_are_ignored(self):
@@ -187,7 +187,7 @@ class Signals(ProcessCase):
         for conn in idle[::2]:
             self.assertEqual(conn.request("GET", "/health").status, 200)
         self.daemon.signal(signal.SIGTERM)
-        self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+        self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
         for conn in idle:
             conn.close()
 
@@ -235,7 +235,7 @@ class Signals(ProcessCase):
         self.put("a", b"v")
         self.daemon.signal(signal.SIGTERM)
         self.daemon.signal(signal.SIGTERM)
-        self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+        self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
 
 
 class HangingDisk(unittest.TestCase):
@@ -253,7 +253,7 @@ class HangingDisk(unittest.TestCase):
         switches.set("sync_hangs", ALWAYS)
         daemon.env["VARVE_DRAIN_TIMEOUT"] = "100ms"
         daemon.start(wait=False)
-        daemon.until(switches.failed)
+        daemon.until(switches.injected_count)
         daemon.stop()
         self.assertIn("the store has not opened", daemon.log())
 
@@ -305,7 +305,7 @@ class Drain(ProcessCase):
         self.assertEqual(live.status, 200)
         self.assertEqual(self.daemon.request("GET", "/kv/none").status, 404)
         self.daemon.signal(signal.SIGTERM)
-        self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+        self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
         with self.assertRaises(OSError):
             Connection(self.daemon.port)
 
@@ -317,9 +317,9 @@ class Drain(ProcessCase):
             answer = conn.request("GET", "/health")
             self.assertEqual(answer.status, 503)
             self.assertEqual(answer.header("Connection"), "close")
-            self.assertTrue(conn.closed(timeout=60))
+            self.assertTrue(conn.wait_closed(timeout=60))
             self.daemon.signal(signal.SIGTERM)
-        self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+        self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
 
     def until_draining(self):
         """Each request uses a new connection. If the drain starts while a response is created,
@@ -344,7 +344,7 @@ class LateRequest(ProcessCase):
                     answer = conn.request("GET", "/health/live")
                 except (OSError, ProtocolError):
                     answer = None
-            self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+            self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
             if answer is not None:
                 self.assertEqual(answer.status, 200)
                 return
@@ -367,7 +367,7 @@ class DrainDeadline(ProcessCase):
             conn.send(make_request("PUT", "/kv/half", b"abc", RAW + [("Content-Length", 10)]))
             self.assertEqual(self.daemon.request("GET", "/health").status, 200)
             self.daemon.signal(signal.SIGTERM)
-            self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+            self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
         self.daemon.start()
         self.assertIsNone(self.get("half"))
 
@@ -379,8 +379,8 @@ class Logs(ProcessCase):
     def test_one_log_line_per_request(self):
         self.daemon.request("GET", "/kv/some-key", headers=[("X-Request-Id", "id-one")])
         self.daemon.request("GET", "/health", headers=[("X-Request-Id", "id-two")])
-        self.assertEqual(len(self.daemon.log_lines("id-two")), 1)
-        lines = self.daemon.log_lines("id-one")
+        self.assertEqual(len(self.daemon.wait_for_log_lines("id-two")), 1)
+        lines = self.daemon.wait_for_log_lines("id-one")
         self.assertEqual(len(lines), 1)
         self.assertIn("404", lines[0])
 
@@ -390,14 +390,14 @@ class Logs(ProcessCase):
         self.daemon.request("PUT", "/kv/a", {"value": "SECRET-JSON", "encoding": "utf8"})
         self.daemon.request("GET", "/kv/a?raw", headers=[("Authorization", "Bearer SECRET-TOKEN"),
                                                          ("X-Request-Id", "id-end")])
-        self.daemon.log_lines("id-end")
+        self.daemon.wait_for_log_lines("id-end")
         self.assertNotIn("SECRET", self.daemon.log())
 
     def test_control_bytes_do_not_reach_the_log(self):
         self.daemon.request("GET", "/kv/%0Aforged%1B%5B31m%00", headers=[("X-Request-Id", "id-a")])
         self.daemon.request("GET", "/kv/a?%0Aforged=1", headers=[("X-Request-Id", "id-b")])
         self.daemon.request("GET", b"/kv/\x1braw", headers=[("X-Request-Id", "id-c")])
-        self.daemon.log_lines("id-c")
+        self.daemon.wait_for_log_lines("id-c")
         log = self.daemon.log()
         self.assertNotIn("\x1b", log)
         self.assertNotIn("\0", log)
@@ -421,7 +421,7 @@ class ConnectionLimit(ProcessCase):
             self.assertEqual(answer.status, 503, answer)
             self.assertTrue(answer.says_close(), answer)
             self.assertTrue(answer.header("Retry-After"), answer)
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
         for conn in held:
             self.assertEqual(conn.request("GET", "/kv/a").status, 404)
             conn.close()
@@ -437,7 +437,7 @@ class NoFileDescriptors(ProcessCase):
         limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
         conn = self.daemon.connect()
-        self.daemon.log_lines("cannot accept a connection")
+        self.daemon.wait_for_log_lines("cannot accept a connection")
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
         return conn
 

@@ -111,7 +111,7 @@ class Settings(ReloadCase):
         self.configure(log_level="debug")
         self.reload()
         self.daemon.request("GET", "/kv/after", headers=[("X-Request-Id", "id-after")])
-        self.daemon.log_lines("id-after")
+        self.daemon.wait_for_log_lines("id-after")
         self.assertNotIn("id-before", self.daemon.log())
 
     def test_more_connections_than_at_the_start(self):
@@ -221,7 +221,7 @@ class Settings(ReloadCase):
         with open(self.config_path, "wb"):  # varved is reading its settings
             self.daemon.signal(signal.SIGHUP)
         self.daemon.wait_ready()
-        self.daemon.log_lines("SIGHUP")
+        self.daemon.wait_for_log_lines("SIGHUP")
 
     def test_file_that_a_crash_filled_with_zeros(self):
         self.write_config("\0" * 40)
@@ -232,13 +232,13 @@ class Settings(ReloadCase):
         self.reload()
         before = len(self.daemon.log())
         self.daemon.signal(signal.SIGTERM)
-        self.daemon.log_lines("shutting down")
+        self.daemon.wait_for_log_lines("shutting down")
         for _ in range(10):
             self.daemon.signal(signal.SIGHUP)
             time.sleep(0.05)
             self.assertEqual(self.daemon.request("GET", "/health").status, 503)
         self.daemon.signal(signal.SIGTERM)  # ends the drain delay
-        self.assertEqual(self.daemon.wait_end(), 0, self.daemon.log_tail())
+        self.assertEqual(self.daemon.wait_for_exit(), 0, self.daemon.log_tail())
         self.assertNotIn("reload:", self.daemon.log()[before:])
 
 

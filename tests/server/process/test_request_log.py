@@ -58,7 +58,7 @@ class LogCase(ProcessCase):
         return float(re.search(r"(?m)^%s (\S+)$" % re.escape(series), text)[1])
 
     def wait_for_hanging_sync(self):
-        self.daemon.until(self.switches.failed)
+        self.daemon.until(self.switches.injected_count)
 
 
 class Writes(LogCase):
@@ -115,7 +115,7 @@ class Writes(LogCase):
             self.wait_for_hanging_sync()
             conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.switches.clear()
-        self.daemon.log_lines('"key":"a"')
+        self.daemon.wait_for_log_lines('"key":"a"')
         self.assertEqual(self.stop_and_read("method", "token", "revision"), [("DELETE", "both", 1)])
 
 
@@ -139,7 +139,7 @@ class All(LogCase):
         self.request("GET", "/raw/before")
         self.configure(request_log="all", log_format="json")
         self.daemon.signal(signal.SIGHUP)
-        self.daemon.log_lines("reload: done")
+        self.daemon.wait_for_log_lines("reload: done")
         self.request("GET", "/raw/after")
         self.request("GET", "/kv/range?prefix=jobs/")
         self.assertEqual(self.stop_and_read("key"), [("after",), ("jobs/",)])
@@ -163,7 +163,7 @@ class Slow(LogCase):
             [("/raw/:key", "both", True, "session/*"), ("/raw/:key", "both", True, "*"),
              ("/raw/:key", "both", True, "*"), ("/kv/:key", "both", True, "s/*"),
              ("resp_listen", "both", True, "user:*")])
-        self.assertNotIn("hidden", "".join(self.daemon.log_lines('"message":"request"')))
+        self.assertNotIn("hidden", "".join(self.daemon.wait_for_log_lines('"message":"request"')))
 
     @pytest.mark.full_only
     def test_a_wait_for_a_change_is_not_slow(self):

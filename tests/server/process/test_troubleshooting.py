@@ -47,7 +47,7 @@ class Questions(ProcessCase):
         command = command.replace("/etc/varve", daemon.dir)
         command = command.replace("/var/lib/private/varve", daemon.data_dir)
         env = {"LOG": daemon.log_path, "PID": str(daemon.process.pid), "PROGRAM": varve_path(),
-               "VARVE_URL": "http://127.0.0.1:%d" % daemon.port,
+               "VARVE_URL": daemon.url,
                "VARVE_CLIENT_TOKEN": TOKENS["root"][1]}
         return subprocess.run(["sh", "-c", STAND_INS + command], env=clean_env(env), text=True,
                               stdout=subprocess.PIPE, check=False).stdout
@@ -61,7 +61,7 @@ class Questions(ProcessCase):
         self.wait_for(find_range, r"token=both peer=127\.0\.0\.1:.* prefix=invoice/")
 
         self.output(turn_on + " && " + reload)
-        self.daemon.log_lines("reload: done")
+        self.daemon.wait_for_log_lines("reload: done")
         self.request("both", "DELETE", "/kv/invoice/77")
         self.request("writer", "DELETE", "/kv/invoice/7")
         self.wait_for(find_key, r"\A.* method=DELETE .* token=writer peer=127.* revision=3 .*\n\Z")

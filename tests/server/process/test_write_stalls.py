@@ -74,7 +74,7 @@ class StallCase(unittest.TestCase):
         self.addCleanup(self.switches.clear)
         self.switches.set("sync_hangs", ALWAYS)
         conn = self.send_put("first")
-        self.daemon.until(self.switches.failed, "the sync hangs")
+        self.daemon.until(self.switches.injected_count, "the sync hangs")
         return conn
 
     def wait_for_long_stall(self):
@@ -132,9 +132,9 @@ class LongStall(StallCase):
         self.start()
         self.hang_in_sync()
 
-        self.daemon.log_lines("writes are still stalled")
+        self.daemon.wait_for_log_lines("writes are still stalled")
         self.switches.clear()
-        self.daemon.log_lines("the write stall has ended")
+        self.daemon.wait_for_log_lines("the write stall has ended")
 
         # Each event loop checks the stall, but only one of them logs it.
         lines = re.findall("writes are (?:still )?stalled|stall has ended", self.daemon.log())
@@ -357,7 +357,7 @@ class ReadyResponses(StallCase):
         self.addCleanup(self.switches.clear)
         self.switches.set("sync_hangs", ALWAYS)
         self.send_set("other")
-        self.daemon.until(self.switches.failed, "the sync hangs")
+        self.daemon.until(self.switches.injected_count, "the sync hangs")
 
         conn = self.resp()
         conn.send(pack("get", "large") + pack("set", "own", "v"))

@@ -32,7 +32,7 @@ class Lines(CommandCase):
         answered = (b"OK\nOK 3\nxyzNOTFOUND\nOK\nNOTFOUND\nOK\nOK\nOK 0\nOK\nOK 5\n\n\r\0 \n")
         for piece in (None, 1, 7):
             with self.subTest(piece=piece):
-                self.assertEqual(self.exchange(sent, piece), answered)
+                self.assertEqual(self.send_and_read_all(sent, piece), answered)
 
     def test_connection_continues_after_an_error(self):
         for refused in (b"FETCH a\n", b"GET \n", b"GET " + b"k" * 4097 + b"\n",
@@ -40,14 +40,15 @@ class Lines(CommandCase):
                         b"PUT " + b"k" * 4097 + b" 3\nabc",
                         b"PUT big %d\n" % (17 << 20) + b"GET a\n\n\n" * (17 << 17)):
             with self.subTest(refused=refused[:20]):
-                answer = self.exchange(b"GET none\n" + refused + b"GET none\n")
+                answer = self.send_and_read_all(b"GET none\n" + refused + b"GET none\n")
                 self.assertRegex(answer, rb"\ANOTFOUND\nERROR [^\n]+\nNOTFOUND\n\Z")
 
     def test_closes_after_a_protocol_error(self):
         for broken in 20 * (b"PUT a x\n", b"PUT a\n", b"PUT a -1\n", b"PUT " + b"k" * 9000,
                             b"PUT a 99999999999999999999\n"):
             with self.subTest(broken=broken[:20]):
-                self.assertRegex(self.exchange(broken + b"\nGET none\n"), rb"\AERROR [^\n]+\n\Z")
+                self.assertRegex(self.send_and_read_all(broken + b"\nGET none\n"),
+                                 rb"\AERROR [^\n]+\n\Z")
 
     def test_other_protocols_run_no_command(self):
         """Each has bytes that a third party can choose, here a command."""
@@ -57,22 +58,22 @@ class Lines(CommandCase):
                       b"GET /" + b"a" * 9000 + b" HTTP/1.1\r", b"x" * 9000,
                       b"GET none\n\x16\3\1", b"GET none\n\1" + b"x" * 9000, b"PING\r\n\x16\3\1"):
             with self.subTest(start=start[:20]):
-                self.assertNotIn(b"OK", self.exchange(start + chosen))
-                self.assertEqual(self.exchange(b"\r\n\nGET planted\n"), b"NOTFOUND\n")
+                self.assertNotIn(b"OK", self.send_and_read_all(start + chosen))
+                self.assertEqual(self.send_and_read_all(b"\r\n\nGET planted\n"), b"NOTFOUND\n")
         with Connection(self.resp_port) as conn:
             conn.send(b"\x16\3\1")
             self.assertRegex(conn.read_to_end(), rb"\AERROR ")
         with self.daemon.connect() as conn:
             conn.send(b"\x16\3\1\2\0\1\nPUT /kv/planted HTTP/1.0\r\nContent-Length: 1\r\n\r\nx")
             self.assertNotIn(b" 200 ", conn.read_to_end())
-        self.assertEqual(self.exchange(b"GET planted\n"), b"NOTFOUND\n")
+        self.assertEqual(self.send_and_read_all(b"GET planted\n"), b"NOTFOUND\n")
 
     def test_browsers_are_not_served(self):
         for sent in (b"POST / HTTP/1.1\r\nHost: x\r\n\r\nPUT a 1\nx", b"Host: x\r\n",
                      b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n", b"OPTIONS / HTTP/1.0\r\n\r\n",
                      b"PING\r\nPOST / HTTP/1.1\r\nPING\r\n"):
             with self.subTest(sent=sent):
-                self.assertIn(self.exchange(sent), (b"", b"+PONG\r\n"))
+                self.assertIn(self.send_and_read_all(sent), (b"", b"+PONG\r\n"))
 
 
 @pytest.mark.quick
@@ -84,15 +85,15 @@ class Grammar(CommandCase):
         answered = b"+OK\r\n:2\r\n$1\r\n2\r\n+PONG\r\n$6\r\n\r\n*1\r\n\r\n:1\r\n$-1\r\n"
         for piece in (None, 1, 5):
             with self.subTest(piece=piece):
-                self.assertEqual(self.exchange(sent, piece), answered)
+                self.assertEqual(self.send_and_read_all(sent, piece), answered)
 
     def test_inline_commands_of_a_bulk_load(self):
         sent = b"""SET "i j" '{"a": 1}'\nMSET  k "" l it's \r\nMGET 'i j' k l\n"""
-        self.assertEqual(self.exchange(sent),
+        self.assertEqual(self.send_and_read_all(sent),
                          b"""+OK\r\n+OK\r\n*3\r\n$8\r\n{"a": 1}\r\n$0\r\n\r\n$4\r\nit's\r\n""")
         for word in (b'"', b'"a', b'"a"b', rb'"a\n"'):
             with self.subTest(word=word):
-                self.assertRegex(self.exchange(b"SET i %s\nPING\n" % word),
+                self.assertRegex(self.send_and_read_all(b"SET i %s\nPING\n" % word),
                                  rb"\A-ERR Protocol error[^\n]+\r\n\Z")
 
     def test_invalid_lengths(self):
@@ -100,7 +101,7 @@ class Grammar(CommandCase):
                      b"*1\r\n:1\r\n", b"*1\n", b"*2\r\n$3\r\nGET\r\n$1\r\nabc", b"*" + b"1" * 99,
                      b"PING " + b"x" * 20000):
             with self.subTest(sent=sent[:30]):
-                answer = self.exchange(sent + pack("set", "injected", "1"))
+                answer = self.send_and_read_all(sent + pack("set", "injected", "1"))
                 self.assertRegex(answer, rb"\A-ERR Protocol error[^\n]+\r\n\Z")
         self.assertIsNone(self.resp().call("get", "injected"))
 
@@ -118,13 +119,13 @@ class Grammar(CommandCase):
         conn.send(pack("get", "wide") * 80 + pack("set", "ahead", value) * 30)
         replies = 80 * [value] + 30 * ["OK"]
         if self.daemon.tls is None:
-            conn.end_sending()
+            conn.shutdown_write()
         else:  # an end without a close message would break the connection
             conn.send(pack("quit"))
             replies.append("OK")
         for reply in replies:
             self.assertEqual(conn.reply(), reply)
-        self.assertTrue(conn.closed())
+        self.assertTrue(conn.wait_closed())
 
 
 @pytest.mark.quick
@@ -267,8 +268,10 @@ class Commands(CommandCase):
         def send_lines():
             """Invalid input after a write is refused again when its commit is repeated."""
             for _ in range(100):
-                self.assertEqual(self.exchange(b"PUT line 1\nxPUT a x\n")[:9], b"OK\nERROR ")
-                answer = self.exchange(b"PUT line 1\nxPUT a 99999999\n" + b"GET line\n" * 9)
+                self.assertEqual(self.send_and_read_all(b"PUT line 1\nxPUT a x\n")[:9],
+                                 b"OK\nERROR ")
+                answer = self.send_and_read_all(b"PUT line 1\nxPUT a 99999999\n" +
+                                                b"GET line\n" * 9)
                 self.assertEqual(answer[:9], b"OK\nERROR ")
 
         self.resp().call("set", "counter", "0")
@@ -369,7 +372,7 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("select", "0"), "OK")
         self.assertEqual(conn.call("reset"), "RESET")
         self.assertEqual(conn.call("quit"), "OK")
-        self.assertTrue(conn.closed())
+        self.assertTrue(conn.wait_closed())
 
     def test_commands_for_another_database_are_refused(self):
         """Each command on data, whatever else the client sends, until it selects 0."""
@@ -495,7 +498,7 @@ class Access(CommandCase):
         self.assertEqual(conn.call("set", "a", "1"), "OK")
         for call in (("get", "a"), ("set", "a", "1", "get"), ("getdel", "a")):
             self.assertRaisesRegex(ReplyError, "NOPERM", conn.call, *call)
-        self.assertRegex(self.exchange(b"GET a\n"), rb"\AERROR ")
+        self.assertRegex(self.send_and_read_all(b"GET a\n"), rb"\AERROR ")
         early = self.resp()  # a SELECT that comes before AUTH counts too
         replies = early.pipeline([("select", 1), ("auth", TOKENS["root"][1]), ("flushdb",)])
         self.assertIn("SELECT 0", str(replies[-1]))
@@ -593,7 +596,7 @@ class Recovery(CommandCase):
         switches.set("sync_hangs", 1000000)
         self.daemon.env.update(switches.env())
         self.daemon.start(wait=False)
-        self.daemon.until(switches.failed)  # the daemon listens before it opens the store
+        self.daemon.until(switches.injected_count)  # the daemon listens before it opens the store
         whole, partial, ended = self.resp(), self.resp(), self.resp()
         self.assertEqual(whole.pipeline([("multi",), ("discard",)]), ["OK", "OK"])
         for conn in (whole, partial, ended):
@@ -628,7 +631,7 @@ class HeldSync(CommandCase):
             self.daemon.signal(signal.SIGCONT)
             if value < 20:
                 self.assertEqual({writer.reply() for writer in writers}, {"OK"})
-        self.daemon.until(switches.failed)
+        self.daemon.until(switches.injected_count)
         self.assertEqual(reader.call("get", "k"), b"19")
         switches.clear()
         self.assertEqual({writer.reply() for writer in writers}, {"OK"})
@@ -653,7 +656,7 @@ class Tls(CommandCase):
         for _ in range(20):
             self.assertEqual(conn.reply(), value)
         self.assertEqual(conn.call("quit"), "OK")
-        self.assertTrue(conn.closed())
+        self.assertTrue(conn.wait_closed())
         with Connection(self.resp_port) as plain:
             plain.send(b"PING\r\n" * 10)
             self.assertNotIn(b"PONG", plain.read_to_end())
@@ -667,7 +670,7 @@ class Limits(CommandCase):
     def test_unfinished_commands_time_out(self):
         with self.served_client() as slow, self.served_client() as idle:
             slow.send(b"*2\r\n$3\r\nGET\r\n")
-            self.assertTrue(slow.closed(30))
+            self.assertTrue(slow.wait_closed(30))
             self.assertEqual(idle.call("ping"), "PONG")
 
     def served_client(self):
@@ -690,7 +693,7 @@ class Limits(CommandCase):
         self.assertEqual([conn.call("ping") for conn in idle], 7 * ["PONG"])
         for _ in range(8):
             self.served_client()
-        self.assertTrue(any(conn.closed(1) for conn in idle))
+        self.assertTrue(any(conn.wait_closed(1) for conn in idle))
 
     def test_unread_replies_close_the_connection(self):
         with self.served_client() as deaf, self.served_client() as other:
@@ -735,8 +738,8 @@ class Draining(CommandCase):
         self.daemon.signal(15)
         for _ in calls[1:]:
             self.assertEqual(busy.reply(), "OK")
-        self.assertTrue(busy.closed() and idle.closed())
-        self.assertEqual(self.daemon.wait_end(), 0)
+        self.assertTrue(busy.wait_closed() and idle.wait_closed())
+        self.assertEqual(self.daemon.wait_for_exit(), 0)
 
 
 class Clients(CommandCase):

@@ -101,7 +101,7 @@ class Service(Case):
     def test_stats_with_bad_parameters(self):
         for query, name in (("format=xml", "format"), ("format=", "format"), ("colour=1", "colour"),
                             ("format=prometheus&format=prometheus", "format")):
-            self.refused_and_kept("GET", "/stats?" + query, 400, names=name)
+            self.assert_rejected_but_open("GET", "/stats?" + query, 400, names=name)
 
     def test_metrics_form(self):
         answer = self.request("GET", "/metrics")
@@ -148,7 +148,7 @@ class Service(Case):
     def test_unknown_parameters_are_named(self):
         for target in ("/health", "/health/live", "/health/ready", "/metrics", "/version",
                        "/stats"):
-            self.refused_and_kept("GET", target + "?colour=1", 400, names="colour")
+            self.assert_rejected_but_open("GET", target + "?colour=1", 400, names="colour")
 
     def test_flush(self):
         self.put(self.key(), b"v")
@@ -165,7 +165,7 @@ class Service(Case):
     def test_flush_with_bad_parameters(self):
         for query, name in (("wait=yes", "wait"), ("wait=", "wait"), ("colour=1", "colour"),
                             ("wait=true&wait=true", "wait")):
-            self.refused("POST", "/admin/flush?" + query, 400, names=name)
+            self.assert_rejected("POST", "/admin/flush?" + query, 400, names=name)
 
     def test_compact(self):
         for n in range(20):
@@ -199,9 +199,9 @@ class Service(Case):
                             ("end64=*", "end64"), ("start=" + "k" * 4097, "start"),
                             ("end=" + "k" * 4097, "end"), ("prefix=a", "prefix"),
                             ("end=a&end=b", "end")):
-            self.refused("POST", "/admin/compact?" + query, 400, names=name)
+            self.assert_rejected("POST", "/admin/compact?" + query, 400, names=name)
         for query in ("start=a", "end=a", "end64=YQ"):
-            self.refused("POST", "/admin/flush?" + query, 400, names=query.split("=")[0])
+            self.assert_rejected("POST", "/admin/flush?" + query, 400, names=query.split("=")[0])
 
     def test_reads_after_repeated_flushes(self):
         """New values, old values and deletions are correct across memtable and tables."""
@@ -281,4 +281,4 @@ class DamagedTable(unittest.TestCase):
             self.daemon.stop()
             self.assertEqual(self.daemon.log().count(table + " is damaged at byte 32"), 1)
             self.daemon.start()
-        self.daemon.log_lines(table + " is marked as damaged")
+        self.daemon.wait_for_log_lines(table + " is marked as damaged")

@@ -15,11 +15,10 @@ import pytest
 
 from buckets import forge_changes
 from disks import SmallDisk
-from harness import RAW, Case, Daemon, b64, clean_env, percent, require_built, varved_path
-from programs import run_varve, tool, varve_path
+from harness import JSON, RAW, Case, Daemon, b64, clean_env, percent, require_built, varved_path
+from programs import run_varve, run_varve_tool, varve_path
 from tokens import token_lines, write_private
 
-JSON = [("Content-Type", "application/json")]
 BAD_NAMES = ("", ".", "..", ".hidden", "a/b", "../a", "a b", "a\n", "ä", "a\0", "x" * 65,
              "a.partial", ".partial", "ls", "get", "rm", "to")
 
@@ -27,7 +26,7 @@ BAD_NAMES = ("", ".", "..", ".hidden", "a/b", "../a", "a b", "a\n", "ä", "a\0",
 class Terminal(unittest.TestCase):
     def test_output_escapes_control_characters(self):
         for command in (("verify",), ("restore", "/nowhere/else")):
-            result = tool(command[0], "/nowhere/\x1b[2J\u202e", *command[1:])
+            result = run_varve_tool(command[0], "/nowhere/\x1b[2J\u202e", *command[1:])
             self.assertEqual(result.returncode, 3, result)
             self.assertIn(rb"/nowhere/\x1b[2J\xe2\x80\xae", result.stdout)
             self.assertEqual(result.stdout.count(b"\n"), 1)
@@ -70,18 +69,18 @@ class Backup(Case):
         self.assertEqual(sorted(document), ["bytes", "files", "history", "name", "revision"])
         self.assertEqual((document["name"], document["revision"]), ("whole-1.0_A", revision))
         path = os.path.join(self.backups, "whole-1.0_A")
-        verified = tool("verify", path)
+        verified = run_varve_tool("verify", path)
         self.assertEqual(verified.returncode, 0, verified)
 
         restored = Daemon()
         try:
-            drill = tool("drill", path, restored.data_dir)
+            drill = run_varve_tool("drill", path, restored.data_dir)
             self.assertEqual(drill.returncode, 0, drill)
             self.assertFalse(os.path.exists(restored.data_dir))
             os.mkdir(restored.data_dir)
-            self.assertEqual(tool("drill", path, restored.data_dir).returncode, 0)
+            self.assertEqual(run_varve_tool("drill", path, restored.data_dir).returncode, 0)
             self.assertEqual(os.listdir(restored.data_dir), [])
-            result = tool("restore", path, restored.data_dir)
+            result = run_varve_tool("restore", path, restored.data_dir)
             self.assertEqual(result.returncode, 0, result)
             restored.start()
             self.assertEqual(self.items(restored), before)
@@ -119,8 +118,8 @@ class Backup(Case):
     def test_existing_name_is_a_conflict(self):
         self.assertEqual(self.backup("twice").status, 200)
         inside = sorted(os.listdir(os.path.join(self.backups, "twice")))
-        problem = self.refused_and_kept("POST", "/admin/backup", 409, {"name": "twice"},
-                                        code="conflict")
+        problem = self.assert_rejected_but_open("POST", "/admin/backup", 409, {"name": "twice"},
+                                                code="conflict")
         self.assertIn("name", problem["detail"])
         self.assertEqual(sorted(os.listdir(os.path.join(self.backups, "twice"))), inside)
         self.assertEqual(self.backup("twice-more").status, 200)
@@ -128,8 +127,8 @@ class Backup(Case):
     def test_invalid_names(self):
         before = sorted(os.listdir(self.backups))
         for name in BAD_NAMES:
-            problem = self.refused_and_kept("POST", "/admin/backup", 400, {"name": name},
-                                            code="invalid_body", names="name")
+            problem = self.assert_rejected_but_open("POST", "/admin/backup", 400, {"name": name},
+                                                    code="invalid_body", names="name")
             self.assertEqual([error["pointer"] for error in problem["errors"]], ["/name"])
         self.assertEqual(sorted(os.listdir(self.backups)), before)
         self.assertEqual(os.listdir(self.dir.name), ["backups"])
@@ -144,7 +143,7 @@ class Backup(Case):
                            ('{"name":1}', "invalid_body"), ('{"name":null}', "invalid_body"),
                            ('{"name":"a","colour":"blue"}', "invalid_body"),
                            ('{"name":"a"} x', "invalid_json")):
-            self.refused_and_kept("POST", "/admin/backup", 400, body, JSON, code=code)
+            self.assert_rejected_but_open("POST", "/admin/backup", 400, body, JSON, code=code)
 
     def test_null_for_salvage(self):
         answer = self.request("POST", "/admin/backup", {"name": "with-null", "salvage": None})
@@ -152,10 +151,10 @@ class Backup(Case):
 
     def test_invalid_requests(self):
         body = json.dumps({"name": "never"})
-        self.refused("POST", "/admin/backup", 415, body, [("Content-Type", "text/plain")])
-        self.refused("POST", "/admin/backup?colour=1", 400, body, JSON, names="colour")
-        self.refused("POST", "/admin/backup", 411)
-        problem = self.refused("GET", "/admin/backup", 405)
+        self.assert_rejected("POST", "/admin/backup", 415, body, [("Content-Type", "text/plain")])
+        self.assert_rejected("POST", "/admin/backup?colour=1", 400, body, JSON, names="colour")
+        self.assert_rejected("POST", "/admin/backup", 411)
+        problem = self.assert_rejected("GET", "/admin/backup", 405)
         self.assertEqual(problem["code"], "method_not_allowed")
         self.assertFalse(os.path.exists(os.path.join(self.backups, "never")))
 
@@ -200,7 +199,7 @@ class NoFolder(unittest.TestCase):
         daemon = Daemon(["--backup-dir", "/proc/sys"])  # not even root may write there
         self.addCleanup(daemon.remove)
         daemon.start()
-        daemon.log_lines("backup_dir = /proc/sys cannot be used")
+        daemon.wait_for_log_lines("backup_dir = /proc/sys cannot be used")
 
 
 class DamagedStore(unittest.TestCase):
@@ -217,7 +216,7 @@ class DamagedStore(unittest.TestCase):
             answer = daemon.request("POST", "/admin/backup", {"name": "whole"})
             self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"))
             self.assertIn("salvage", answer.json()["detail"])
-            daemon.log_lines("%s/%s" % (daemon.data_dir, table))
+            daemon.wait_for_log_lines("%s/%s" % (daemon.data_dir, table))
             until = time.monotonic() + 30
             while answer.status == 500 and time.monotonic() < until:  # until the damage is known
                 answer = daemon.request("POST", "/admin/backup", {"name": "part", "salvage": True})
@@ -355,7 +354,7 @@ class SeparateMounts(unittest.TestCase):
         daemon.start()
 
     def varve(self, *args):
-        return run_varve("http://127.0.0.1:%d" % self.daemon.port, *args)
+        return run_varve(self.daemon.url, *args)
 
     def put_mib(self, count):
         for number in range(count):
@@ -369,7 +368,7 @@ class SeparateMounts(unittest.TestCase):
     def test_a_copy_says_why_and_leaves_a_tenth_free(self):
         self.put_mib(10)
         self.assertRegex(self.varve("backup", "first").stderr, b"full copy.*[Cc]ross-device link")
-        self.daemon.log_lines("backup first: the backup is a full copy")
+        self.daemon.wait_for_log_lines("backup first: the backup is a full copy")
 
         # Another copy would fit, but only into the last tenth.
         (self.disk.dir / "other").write_bytes(bytes((self.disk.free_mib() - 14) << 20))
@@ -381,7 +380,7 @@ class SeparateMounts(unittest.TestCase):
 
     def send_base(self):
         """Returns the folder of a bucket on another disk."""
-        url, bucket = "http://127.0.0.1:%d" % self.daemon.port, self.daemon.dir + "/bucket"
+        url, bucket = self.daemon.url, self.daemon.dir + "/bucket"
         with subprocess.Popen([varve_path(), "--url", url, "backup", "to", bucket],
                               env=clean_env(), stderr=subprocess.DEVNULL) as sender:
             try:
@@ -392,7 +391,7 @@ class SeparateMounts(unittest.TestCase):
 
     def run_on_disk(self, *command):
         """Runs a command whose temporary files go to the server's disk."""
-        env = {"TMPDIR": self.disk.path, "VARVE_URL": "http://127.0.0.1:%d" % self.daemon.port}
+        env = {"TMPDIR": self.disk.path, "VARVE_URL": self.daemon.url}
         return subprocess.run([*self.disk.launcher, *command], env=clean_env(env),
                               capture_output=True)
 
@@ -463,7 +462,7 @@ class Unreadable(unittest.TestCase):
     def test_restore_names_the_error_of_the_system(self):
         with tempfile.TemporaryDirectory(prefix="varve-backup-") as folder:
             os.symlink("loop", folder + "/loop")
-            result = tool("restore", folder + "/loop", folder + "/new")
+            result = run_varve_tool("restore", folder + "/loop", folder + "/new")
             self.assertIn(b"cannot be read: unexpected symbolic link", result.stdout)
 
 
@@ -481,7 +480,7 @@ class CutShort(unittest.TestCase):
                         pass
             daemon = Daemon(env={"VARVE_BACKUP_DIR": backups}).start()
             self.addCleanup(daemon.remove)
-            daemon.log_lines("removed 1 incomplete")
+            daemon.wait_for_log_lines("removed 1 incomplete")
             self.assertEqual(os.listdir(backups), ["mine.partial"])
             self.assertEqual(os.listdir(kept), ["000007.sst"])
             daemon.stop()

@@ -4,11 +4,8 @@ import json
 
 import pytest
 
+from constants import BATCH_OPS_MAX, BODY_BYTES_MAX, VALUE_BYTES_MAX
 from harness import RECENT_MS, Case, Daemon, b64, make_request, url64
-
-OPS_MAX = 10000
-VALUE_BYTES_MAX = 16 << 20
-BODY_BYTES_MAX = 32 << 20
 
 
 class BatchCase(Case):
@@ -166,17 +163,17 @@ class Batch(BatchCase):
                           pointer="/ops/0/key")
 
     def test_maximum_number_of_ops(self):
-        ops = [self.put_op("%05d" % number, b"%d" % number) for number in range(OPS_MAX)]
+        ops = [self.put_op("%05d" % number, b"%d" % number) for number in range(BATCH_OPS_MAX)]
         answer = self.batch(ops)
-        self.assertEqual(answer["results"], [{"op": "put"}] * OPS_MAX)
+        self.assertEqual(answer["results"], [{"op": "put"}] * BATCH_OPS_MAX)
         page = self.scan("limit=1000&reverse=true&prefix=" + self.prefix)
-        self.assertEqual(page["items"][0]["value"], b64(b"%d" % (OPS_MAX - 1)))
+        self.assertEqual(page["items"][0]["value"], b64(b"%d" % (BATCH_OPS_MAX - 1)))
         self.assertEqual({item["revision"] for item in page["items"]}, {answer["revision"]})
 
     def test_one_op_too_many(self):
-        ops = [self.put_op("a", b"")] * (OPS_MAX + 1)
+        ops = [self.put_op("a", b"")] * (BATCH_OPS_MAX + 1)
         problem = self.refuse_batch({"ops": ops}, 413)
-        self.assertEqual((problem["limit"], problem["actual"]), (OPS_MAX, OPS_MAX + 1))
+        self.assertEqual((problem["limit"], problem["actual"]), (BATCH_OPS_MAX, BATCH_OPS_MAX + 1))
 
     def test_no_ops(self):
         for document in ({"ops": []}, {}, {"ops": {}}, {"ops": None}, {"ops": "put"}, [], "1",
@@ -268,12 +265,12 @@ class Batch(BatchCase):
             self.assertEqual((problem["limit"], problem["actual"]),
                              (BODY_BYTES_MAX, BODY_BYTES_MAX + 1))
             self.assertTrue(answer.says_close(), answer)
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_small_value_read_very_often(self):
         """The limit on the response applies to many small results and to a few large ones."""
         self.put(self.key("a"), bytes(8000))
-        ops = [self.put_op("new", b"")] + [self.op("get", "a")] * (OPS_MAX - 1)
+        ops = [self.put_op("new", b"")] + [self.op("get", "a")] * (BATCH_OPS_MAX - 1)
         self.assert_problem(self.request("POST", "/kv/batch", {"ops": ops}), 413,
                             "result_too_large")
         self.assertIsNone(self.get(self.key("new")))
@@ -322,7 +319,8 @@ class Batch(BatchCase):
                                       "invalid_body")
         self.assertEqual([error["pointer"] for error in problem["errors"]],
                          ["/ops/1", "/ops/2/op"])
-        self.assert_problem(self.post_lines((good + "\n") * (OPS_MAX + 1)), 413, "batch_too_large")
+        self.assert_problem(self.post_lines((good + "\n") * (BATCH_OPS_MAX + 1)), 413,
+                            "batch_too_large")
         self.assertIsNone(self.get(self.key("a")))
 
     def export(self, query=""):
@@ -394,11 +392,12 @@ class Batch(BatchCase):
         line = json.dumps(self.put_op("a", b"")) + "\n"
         for body in (line, line + line, json.dumps({"key64": "YQ", "value": ""})):
             for headers in ([], [("Content-Type", "application/json")]):
-                self.refused("POST", "/kv/batch", 400, body, headers, names="application/x-ndjson")
+                self.assert_rejected("POST", "/kv/batch", 400, body, headers,
+                                     names="application/x-ndjson")
 
     def test_lines_are_only_valid_in_batches(self):
-        self.refused("PUT", "/kv/" + self.key("a").decode(), 415, b'{"value":""}',
-                     [("Content-Type", "application/x-ndjson")])
+        self.assert_rejected("PUT", "/kv/" + self.key("a").decode(), 415, b'{"value":""}',
+                             [("Content-Type", "application/x-ndjson")])
 
     def test_content_types(self):
         body = json.dumps({"ops": [self.put_op("a", b"")]})
@@ -406,13 +405,13 @@ class Batch(BatchCase):
                         [("Content-Type", "application/json; charset=utf-8")]):
             self.assertEqual(self.request("POST", "/kv/batch", body, headers).status, 200)
         for kind in ("text/plain", "application/octet-stream", "application/xml"):
-            self.refused("POST", "/kv/batch", 415, body, [("Content-Type", kind)])
+            self.assert_rejected("POST", "/kv/batch", 415, body, [("Content-Type", kind)])
 
     def test_accept(self):
         body = json.dumps({"ops": [self.put_op("a", b"")]})
         self.assertEqual(self.request("POST", "/kv/batch", body, [("Accept", "*/*")]).status, 200)
         for accept in ("application/octet-stream", "text/html"):
-            self.refused("POST", "/kv/batch", 406, body, [("Accept", accept)])
+            self.assert_rejected("POST", "/kv/batch", 406, body, [("Accept", accept)])
 
     def test_parameters(self):
         for query in ("?sync=true", "?sync=false"):
@@ -420,7 +419,7 @@ class Batch(BatchCase):
         body = json.dumps({"ops": [self.put_op("a", b"")]})
         for query, name in (("?sync=maybe", "sync"), ("?colour=1", "colour"), ("?raw", "raw"),
                             ("?key=a", "key"), ("?sync=true&sync=true", "sync")):
-            self.refused("POST", "/kv/batch" + query, 400, body, names=name)
+            self.assert_rejected("POST", "/kv/batch" + query, 400, body, names=name)
 
     def test_durable_reading_batch(self):
         self.assertEqual(self.batch([self.op("get", "a")], "?sync=true")["results"][0]["found"],

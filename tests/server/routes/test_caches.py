@@ -13,7 +13,7 @@ import unittest
 
 import pytest
 
-from cluster import PATIENT, Disk, call, open_site, shard, start_groups
+from cluster import LONG_TIMEOUTS, Disk, call, open_site, shard, start_groups
 from harness import Daemon, b64, budget_choose, make_request, until
 from resp import ReplyError, pack
 
@@ -131,7 +131,7 @@ class Clusters(CacheCase):
         heart.start()
         self.addCleanup(heart.join)
         self.addCleanup(is_silent.set)
-        b.until(lambda: b.figures()["nodes_ready"] == 2)
+        b.until(lambda: b.cluster_stats()["nodes_ready"] == 2)
 
         write_aged(b, ["c/0"])
         self.assertEqual(b.request("PUT", "/raw/c/huge", bytes(2 * MIB)).status, 200)
@@ -147,7 +147,7 @@ class Clusters(CacheCase):
 
         b.settings["config"].write_text("request_timeout = 50s\n")
         b.signal(signal.SIGHUP)
-        b.log_lines("reload: done")
+        b.wait_for_log_lines("reload: done")
         held = figure(b, "puts_held_for_eviction")
         with b.connect() as conn, b.resp() as client:
             conn.send(make_request("PUT", "/raw/c/new", b"1"))
@@ -160,7 +160,7 @@ class Clusters(CacheCase):
 
     def test_each_group_has_the_size(self):
         site = open_site(self)
-        groups = {name: site.group(name, 1, cache="c/ 1MiB", **PATIENT).nodes[0]
+        groups = {name: site.group(name, 1, cache="c/ 1MiB", **LONG_TIMEOUTS).nodes[0]
                   for name in ("low", "high")}
         start_groups(site.groups)
         shard(**groups)
@@ -259,7 +259,7 @@ class Churn(CacheCase):
         # The disks come first, because the nodes do not see what is mounted after their site.
         data_dirs = [self.small_disk() for _ in range(3)]
         group = open_site(self).group("n", cache="c/ %d" % self.size, etcd_entry_bytes="256KiB",
-                                      **PATIENT)
+                                      **LONG_TIMEOUTS)
         for node, data_dir in zip(group.nodes, data_dirs):
             if data_dir:
                 os.symlink(node.data_dir + "-etcd", data_dir + "-etcd")  # etcd stays where it is

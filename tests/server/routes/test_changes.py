@@ -230,13 +230,13 @@ class Forms(FeedCase):
                       "since=" + "9" * 20, "since=0&initial=true", "wait=0&initial=true",
                       "wait=0&heartbeat=1", "wait=301", "limit=1", "wait=0&limit=1001",
                       "heartbeat=0", "key=a&prefix=a", "start=b&end=a", "reverse=true"):
-            self.refused_and_kept("GET", "/changes?" + query, 400, code="invalid_parameter")
+            self.assert_rejected_but_open("GET", "/changes?" + query, 400, code="invalid_parameter")
         for since in ("1", OTHER_HISTORY + ".0", "0" * 16 + ".0"):
-            problem = self.refused_and_kept("GET", "/changes?since=" + since, 410,
-                                            code="history_changed")
+            problem = self.assert_rejected_but_open("GET", "/changes?since=" + since, 410,
+                                                    code="history_changed")
             self.assertEqual((problem["history"], problem["oldest_revision"]), (self.history, 0))
-        self.refused_and_kept("GET", "/kv/range?wait=1&count_only=true", 400)
-        self.refused_and_kept("GET", "/kv/k?wait=301", 400)
+        self.assert_rejected_but_open("GET", "/kv/range?wait=1&count_only=true", 400)
+        self.assert_rejected_but_open("GET", "/kv/k?wait=301", 400)
         self.until_waiting(0)
 
 
@@ -287,7 +287,7 @@ class WaitingReads(FeedCase):
 class Ends(FeedCase):
     def test_shutdown_ends_all_before_the_drain_delay(self):
         self.start("--drain-delay=60s")
-        self.addCleanup(self.daemon.wait_end)
+        self.addCleanup(self.daemon.wait_for_exit)
         self.addCleanup(self.daemon.signal, signal.SIGINT)  # cuts the delay short
         stream = self.follow()
         poll, read = self.hold("/changes?wait=300"), self.hold("/kv/k?wait=300")
@@ -348,7 +348,7 @@ class Ends(FeedCase):
         written = [self.write(put("k", random.randbytes(1 << 18))) for _ in range(80)]
         self.request("POST", "/admin/flush?wait=true")
         self.daemon.until(lambda: self.stats()["changes"]["oldest_revision"] > written[60])
-        self.refused("GET", "/changes?since=0", 410, code="history_gone")
+        self.assert_rejected("GET", "/changes?since=0", 410, code="history_gone")
         _, *lines, end = stream
         self.assertEqual([line["revision"] for line in lines], written[:len(lines)])
         self.assertEqual(end, {"op": "end", "code": "history_gone"})

@@ -4,11 +4,10 @@ import threading
 
 import pytest
 
-from harness import Case, b64, percent, url64
+from harness import RAW, Case, b64, percent, url64
 
 pytestmark = pytest.mark.quick
 
-RAW = [("Content-Type", "application/octet-stream")]
 MALFORMED = ("", "42", '"42', "w/\"42\"", '"42" "43"', '*, "42"', '"42", *', "* *", '"4 2"')
 
 

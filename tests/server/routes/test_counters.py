@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from contention import add_at_once
+from contention import assert_concurrent_adds
 from harness import Case, budget_choose
 from tokens import AccessCase
 
@@ -31,8 +31,8 @@ class Counters(Case):
         for value, by in [(text, 1) for text in texts] + [(b"-2", -LARGEST), (b"%d" % 2**63, -1)]:
             self.put(self.key("n"), value)
             ops = [self.op("add", "other"), self.op("add", "n", by=by)]
-            self.refused("POST", "/kv/batch", 409, {"ops": ops}, code="not_a_number",
-                         names="/ops/1")
+            self.assert_rejected("POST", "/kv/batch", 409, {"ops": ops}, code="not_a_number",
+                                 names="/ops/1")
             self.assertEqual((self.get(self.key("n")), self.get(self.key("other"))), (value, None))
 
     def test_mistakes(self):
@@ -41,7 +41,7 @@ class Counters(Case):
                 self.op("add", "n", ttl=1, ttl_ms=1), self.op("get", "n", by=1),
                 self.op("add", "n", expires_at=1)]
         for op in ops:
-            self.refused("POST", "/kv/batch", 400, {"ops": [op]}, code="invalid_body")
+            self.assert_rejected("POST", "/kv/batch", 400, {"ops": [op]}, code="invalid_body")
 
     @pytest.mark.full_only
     def test_only_a_new_counter_gets_the_time_to_live(self):
@@ -62,7 +62,7 @@ class Counters(Case):
 
     @pytest.mark.full_only
     def test_32_clients(self):
-        add_at_once(self, [self.daemon], self.prefix + "n", budget_choose(3, 15, 1000))
+        assert_concurrent_adds(self, [self.daemon], self.prefix + "n", budget_choose(3, 15, 1000))
 
 
 class Scopes(AccessCase):

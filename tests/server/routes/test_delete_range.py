@@ -64,23 +64,26 @@ class DeleteRange(Case):
                        {"prefix": "a", "prefix64": "a"}, {"prefix": "a", "limit": "1"},
                        {"prefix": "a" * 4096}, {"start": "a", "end": "z" * 4096}):
             with self.subTest(bounds=str(bounds)[:80]):
-                self.refused_and_kept("DELETE", self.target(bounds), 400)
+                self.assert_rejected_but_open("DELETE", self.target(bounds), 400)
                 ops = [self.op("delete", "b"), {"op": "delete_range", **self.members(bounds)}]
-                self.refused_and_kept("POST", "/kv/batch", 400, {"ops": ops})
+                self.assert_rejected_but_open("POST", "/kv/batch", 400, {"ops": ops})
         for field in ("If-Match", "If-None-Match", "If-Unmodified-Since"):
-            self.refused_and_kept("DELETE", self.target({"prefix": "a"}), 400, None, [(field, "*")])
-        self.refused_and_kept("DELETE", self.target({"prefix": "a"}), 400, {"prefix": "a/1"})
+            self.assert_rejected_but_open("DELETE", self.target({"prefix": "a"}), 400, None,
+                                          [(field, "*")])
+        self.assert_rejected_but_open("DELETE", self.target({"prefix": "a"}), 400,
+                                      {"prefix": "a/1"})
         for op in (self.op("delete", "b", prefix="a"), {"op": "delete_range", "prefix": None},
                    {"op": "delete_range", "prefix": self.prefix, "revision": 1}):
-            self.refused_and_kept("POST", "/kv/batch", 400, {"ops": [op]})
+            self.assert_rejected_but_open("POST", "/kv/batch", 400, {"ops": [op]})
         for target in ("/kv/range?prefix=", "/kv/?prefix=", "/kv/b?prefix="):
-            self.refused_and_kept("DELETE", target + self.prefix, 400)
+            self.assert_rejected_but_open("DELETE", target + self.prefix, 400)
         self.assertEqual(self.left(), self.NAMES)
 
     def test_limit_of_a_batch(self):
         ops = [{"op": "delete_range", "prefix": "%sa/%d" % (self.prefix, number)}
                for number in range(RANGES_MAX + 1)]
-        problem = self.refused("POST", "/kv/batch", 413, {"ops": ops}, code="batch_too_large")
+        problem = self.assert_rejected("POST", "/kv/batch", 413, {"ops": ops},
+                                       code="batch_too_large")
         self.assertEqual((problem["limit"], self.left()), (RANGES_MAX, self.NAMES))
         self.batch(ops[:RANGES_MAX])
         self.assertEqual(self.left(), ["a", "a/", "a0", "b"])
@@ -89,7 +92,7 @@ class DeleteRange(Case):
         wipe = {"op": "delete_range", "prefix": self.prefix + "a"}
         check = self.op("check", "a", revision=self.put(self.key("a"), b"v"))
         self.batch([wipe, check])
-        self.refused("POST", "/kv/batch", 412, {"ops": [check, self.put_op("b", b"")]})
+        self.assert_rejected("POST", "/kv/batch", 412, {"ops": [check, self.put_op("b", b"")]})
 
     def test_gets_of_a_batch_against_a_model(self):
         """The batches are long enough for the index of a transaction's writes."""

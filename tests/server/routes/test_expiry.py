@@ -5,11 +5,10 @@ import time
 
 import pytest
 
-from harness import Case, b64, percent
+from harness import RAW, Case, b64, percent
 
 pytestmark = pytest.mark.quick
 
-RAW = [("Content-Type", "application/octet-stream")]
 TTL_MAX = 315360000
 LONG = 1000
 NDJSON = "application/x-ndjson"
@@ -85,22 +84,22 @@ class Expiry(Case):
                     ("PUT", target, {"value": "", "ttl": ttl}, "/ttl"),
                     ("POST", "/kv/batch", {"ops": [{"op": "put", "key": self.prefix + "a",
                                                     "value": "", "ttl": ttl}]}, "/ops/0/ttl")):
-                problem = self.refused_and_kept(method, where, 400, body)
+                problem = self.assert_rejected_but_open(method, where, 400, body)
                 self.assertEqual(problem["errors"][0]["pointer"], pointer)
         for text in ("0", "-1", "%d" % (TTL_MAX + 1), "9" * 30, "1.5", "", "x", "1s", "%201"):
-            self.refused("PUT", target + "?ttl=" + text, 400, b"v", RAW, names="ttl")
+            self.assert_rejected("PUT", target + "?ttl=" + text, 400, b"v", RAW, names="ttl")
         for op in ("get", "delete"):
-            problem = self.refused_and_kept("POST", "/kv/batch", 400, {"ops": [
+            problem = self.assert_rejected_but_open("POST", "/kv/batch", 400, {"ops": [
                 {"op": op, "key": self.prefix + "a", "ttl": 1}]})
             self.assertEqual(problem["errors"][0]["pointer"], "/ops/0/ttl")
         self.assertIsNone(self.get(self.key("a")))
 
     def test_parameter_is_for_raw_puts(self):
         target = "/kv/" + percent(self.key("a")) + "?ttl=5"
-        self.refused("PUT", target, 400, {"value": ""}, names="ttl")
+        self.assert_rejected("PUT", target, 400, {"value": ""}, names="ttl")
         for method in ("GET", "DELETE"):
-            self.refused(method, target, 400, names="ttl")
-        self.refused("POST", "/kv/batch?ttl=5", 400, {"ops": []}, names="ttl")
+            self.assert_rejected(method, target, 400, names="ttl")
+        self.assert_rejected("POST", "/kv/batch?ttl=5", 400, {"ops": []}, names="ttl")
 
     @pytest.mark.full_only
     def test_expired_key_is_absent_everywhere(self):
@@ -189,10 +188,11 @@ class Milliseconds(Case):
         target = "/kv/" + self.prefix
         for members in ({"ttl_ms": 0}, {"ttl_ms": TTL_MAX * 1000 + 1}, {"ttl_ms": 1.5},
                         {"ttl": 1, "ttl_ms": 1}):
-            problem = self.refused_and_kept("PUT", target, 400, {"value": ""} | members)
+            problem = self.assert_rejected_but_open("PUT", target, 400, {"value": ""} | members)
             self.assertEqual(problem["errors"][0]["pointer"], "/ttl_ms")
-            self.refused("PUT", target + "?" + "&".join("%s=%s" % m for m in members.items()), 400,
-                         b"v", RAW, names="ttl_ms")
-        self.refused("PUT", target + "?ttl_ms=5", 400, {"value": ""}, names="ttl_ms")
-        self.refused("POST", "/kv/batch", 400, {"ops": [self.op("get", "a", ttl_ms=5)]})
+            self.assert_rejected("PUT",
+                                 target + "?" + "&".join("%s=%s" % m for m in members.items()), 400,
+                                 b"v", RAW, names="ttl_ms")
+        self.assert_rejected("PUT", target + "?ttl_ms=5", 400, {"value": ""}, names="ttl_ms")
+        self.assert_rejected("POST", "/kv/batch", 400, {"ops": [self.op("get", "a", ttl_ms=5)]})
         self.assertIsNone(self.get(self.key()))

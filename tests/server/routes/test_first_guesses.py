@@ -2,11 +2,10 @@
 
 import pytest
 
-from harness import Case, chunked
+from harness import JSON, Case, chunked
 
 pytestmark = pytest.mark.quick
 
-JSON = [("Content-Type", "application/json")]
 CHUNKED = JSON + [("Transfer-Encoding", "chunked")]
 
 
@@ -26,7 +25,8 @@ class Bodies(Case):
             for body in (b'{"revision":1}', b"prefix=a", b"{", b"}", b"{}{}", b"{{}", b"[]",
                          b" " * 100_000 + b"x"):
                 for sent, headers in (body, JSON), (chunked(body, [1, 5000]), CHUNKED):
-                    self.refused_and_kept(method, target, 400, sent, headers, "invalid_body")
+                    self.assert_rejected_but_open(method, target, 400, sent, headers,
+                                                  "invalid_body")
         self.assertEqual(self.get(self.key("k")), b"v")
 
     def test_an_empty_body_passes(self):
@@ -47,13 +47,13 @@ class Listing(Case):
                        "/kv/?prefix=a", "/kv/a/", "/kv/a*", "/kv/keys", "/raw/a/", "/kv/a/?recurse",
                        "/kv/a/?keys", "/kv/list?prefix=a", "/kv?key=a&limit=5"):
             self.assertIn("/kv/range", self.request("GET", target).json()["detail"], target)
-        self.refused("POST", "/kv/range", 405, {"key": "YQ=="}, names="GET /kv/range")
+        self.assert_rejected("POST", "/kv/range", 405, {"key": "YQ=="}, names="GET /kv/range")
 
 
 class Deleting(Case):
     def test_the_error_shows_how_to_delete_many_keys(self):
         for target in "/kv", "/kv/", "/kv/?recurse", "/kv/a/?recurse", "/kv/range?prefix=a":
-            problem = self.refused("DELETE", target, 400, names="DELETE /kv?prefix=")
+            problem = self.assert_rejected("DELETE", target, 400, names="DELETE /kv?prefix=")
             self.assertNotIn("lists keys", problem["detail"])
 
 
@@ -86,19 +86,22 @@ class LineFeeds(Case):
 
 class Shapes(Case):
     def test_the_error_shows_where_the_encoding_belongs(self):
-        self.refused("PUT", "/kv/k?encoding=utf8", 400, {"value": "Ada"}, names="in the body")
-        self.refused("POST", "/kv/batch?encoding=utf8", 400, {"ops": []}, names="each operation")
+        self.assert_rejected("PUT", "/kv/k?encoding=utf8", 400, {"value": "Ada"},
+                             names="in the body")
+        self.assert_rejected("POST", "/kv/batch?encoding=utf8", 400, {"ops": []},
+                             names="each operation")
 
     def test_the_error_shows_how_to_give_a_condition_or_an_expiry(self):
-        self.refused("PUT", "/kv/k?cas=0", 400, {"value": ""}, names="If-Match")
-        self.refused("PUT", "/kv/k", 400, {"value": "", "ex": 60}, names="ttl_ms")
+        self.assert_rejected("PUT", "/kv/k?cas=0", 400, {"value": ""}, names="If-Match")
+        self.assert_rejected("PUT", "/kv/k", 400, {"value": "", "ex": 60}, names="ttl_ms")
 
     def test_advice_for_keys_is_not_given_elsewhere(self):
         for target in "/stats?encoding=utf8", "/health?raw", "/changes?limit=5":
-            self.assertNotIn("/kv", self.refused("GET", target, 400)["detail"])
+            self.assertNotIn("/kv", self.assert_rejected("GET", target, 400)["detail"])
 
     def test_the_error_shows_where_the_operations_belong(self):
-        self.refused("POST", "/kv/batch", 400, b'[{"op":"delete","key":"k"}]', JSON, names="ops")
+        self.assert_rejected("POST", "/kv/batch", 400, b'[{"op":"delete","key":"k"}]', JSON,
+                             names="ops")
 
 
 class Nulls(Case):
@@ -139,6 +142,7 @@ class Nulls(Case):
                    {"op": "delete_range", "start": self.prefix, "end": None},
                    {"op": "delete_range", "prefix": self.prefix, "end": None},
                    {"op": "delete_range", "prefix": None, "prefix64": None}):
-            self.refused("POST", "/kv/batch", 400, {"ops": [op]}, code="invalid_body")
-        self.refused("PUT", "/kv/" + self.prefix + "k", 400, {"value": None}, code="invalid_body")
+            self.assert_rejected("POST", "/kv/batch", 400, {"ops": [op]}, code="invalid_body")
+        self.assert_rejected("PUT", "/kv/" + self.prefix + "k", 400, {"value": None},
+                             code="invalid_body")
         self.assertEqual(self.item("k"), before)

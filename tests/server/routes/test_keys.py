@@ -2,12 +2,10 @@
 
 import pytest
 
-from harness import Case, b64, key_member, percent, url64
+from constants import KEY_BYTES_MAX
+from harness import RAW, Case, b64, key_member, percent, url64
 
 pytestmark = pytest.mark.quick
-
-KEY_BYTES_MAX = 4096
-RAW = [("Content-Type", "application/octet-stream")]
 
 
 class Keys(Case):
@@ -175,30 +173,30 @@ class Keys(Case):
     def test_bad_percent_escapes_in_the_path(self):
         for form in ("%", "%4", "a%", "a%4", "%zz", "%4g", "%g4", "%%41", "%u0041", "%-1", "%+1",
                      "%0x"):
-            self.refused_and_kept("GET", "/kv/" + self.prefix + form, 400)
+            self.assert_rejected_but_open("GET", "/kv/" + self.prefix + form, 400)
 
     def test_bad_percent_escapes_in_the_query(self):
         for form in ("%", "%4", "%zz", "a%4g", "%%41"):
-            self.refused_and_kept("GET", "/kv?key=" + self.prefix + form, 400)
-            self.refused_and_kept("GET", "/kv/range?start=" + form, 400)
+            self.assert_rejected_but_open("GET", "/kv?key=" + self.prefix + form, 400)
+            self.assert_rejected_but_open("GET", "/kv/range?start=" + form, 400)
 
     def test_bad_percent_escape_changes_nothing(self):
-        self.refused("PUT", "/kv/" + self.prefix + "x%4", 400, b"v", RAW)
+        self.assert_rejected("PUT", "/kv/" + self.prefix + "x%4", 400, b"v", RAW)
         self.assertEqual(self.scan("prefix=" + self.prefix)["items"], [])
 
     def test_empty_key(self):
         for target in ("/kv/", "/kv", "/kv?key=", "/kv?key64=", "/kv?", "/kv/?raw"):
-            self.refused_and_kept("GET", target, 400)
-            self.refused_and_kept("DELETE", target.replace("?raw", ""), 400)
-            self.refused("PUT", target.replace("?raw", ""), 400, b"v", RAW)
+            self.assert_rejected_but_open("GET", target, 400)
+            self.assert_rejected_but_open("DELETE", target.replace("?raw", ""), 400)
+            self.assert_rejected("PUT", target.replace("?raw", ""), 400, b"v", RAW)
 
     def test_key_and_key64_together(self):
-        self.refused_and_kept("GET", "/kv?key=a&key64=YQ", 400)
-        self.refused_and_kept("GET", "/kv?key64=YQ&key=a", 400)
+        self.assert_rejected_but_open("GET", "/kv?key=a&key64=YQ", 400)
+        self.assert_rejected_but_open("GET", "/kv?key64=YQ&key=a", 400)
 
     def test_key_parameter_beside_a_path_key(self):
-        self.refused_and_kept("GET", "/kv/a?key=b", 400)
-        self.refused_and_kept("GET", "/kv/a?key64=YQ", 400)
+        self.assert_rejected_but_open("GET", "/kv/a?key=b", 400)
+        self.assert_rejected_but_open("GET", "/kv/a?key64=YQ", 400)
 
     def test_longest_key_by_path(self):
         key = self.key() + b"x" * (KEY_BYTES_MAX - len(self.key()))
@@ -217,9 +215,9 @@ class Keys(Case):
     def test_key_one_byte_too_long(self):
         key = b"x" * (KEY_BYTES_MAX + 1)
         for target in (b"/kv/" + key, b"/kv?key=" + key, "/kv?key64=" + url64(key)):
-            self.refused_and_kept("GET", target, 400)
-            self.refused("PUT", target, 400, b"v", RAW)
-            self.refused_and_kept("DELETE", target, 400)
+            self.assert_rejected_but_open("GET", target, 400)
+            self.assert_rejected("PUT", target, 400, b"v", RAW)
+            self.assert_rejected_but_open("DELETE", target, 400)
 
     def test_key64_with_and_without_padding(self):
         for name in (b"p", b"pq", b"pqr"):
@@ -236,13 +234,13 @@ class Keys(Case):
         self.put(key, b"url")
         self.assert_addresses("/kv?key64=-_-__g", key, b"url")
         for form in ("%2B/%2B//g", "%2B%2F%2B%2F%2Fg", "-_-_/g"):
-            self.refused_and_kept("GET", "/kv?key64=" + form, 400)
+            self.assert_rejected_but_open("GET", "/kv?key64=" + form, 400)
         self.delete(key)
 
     def test_key64_that_is_not_canonical(self):
         for form in ("Y", "YQ=", "YQ===", "YR", "YR==", "YWJ", "YW=I", "=", "==", "Y+Q", "YQ%0A",
                      "YWJj=", "YWJj==", "YQ==YQ=="):
-            self.refused_and_kept("GET", "/kv?key64=" + form, 400)
+            self.assert_rejected_but_open("GET", "/kv?key64=" + form, 400)
 
     def test_get_of_range_always_scans(self):
         for target in ("/kv/range", "/kv/%72ange", "/kv/%72%61%6e%67%65", "/kv/range?limit=1"):

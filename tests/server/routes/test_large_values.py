@@ -4,12 +4,11 @@ import json
 import random
 import unittest
 
-from harness import Daemon, b64, free_port
+from harness import RAW, Daemon, b64, free_port
 from resp import Resp
 
 VALUE_BYTES = 300000
 KEYS = ["cache/%d" % number for number in range(5)]
-RAW = [("Content-Type", "application/octet-stream")]
 
 
 class LargeValues(unittest.TestCase):

@@ -11,11 +11,12 @@ import pytest
 
 from cluster import cluster_tool, new_secret, write_secret
 from disks import SmallDisk
+from exit_status import VarveExit
 from harness import (Daemon, client_context, crc32c, free_port, make_certificate, make_request,
                      percent, require, require_namespaces, run_varved, varved_path)
-from programs import run_varve, tool, varve_path
+from programs import run_varve, run_varve_tool, varve_path
 from resp import Resp
-from tokens import digest, showing, write_private
+from tokens import bearer_token, digest, write_private
 
 
 class Secured(unittest.TestCase):
@@ -50,7 +51,7 @@ class Secured(unittest.TestCase):
         return self.varve("token", "create", name, "--scopes", scopes, *more, **options).strip()
 
     def put(self, token, key=b"k"):
-        headers = showing(token) if token else ()
+        headers = bearer_token(token) if token else ()
         return self.daemon.request("PUT", "/kv?key=" + percent(key), {"value": ""}, headers).status
 
     def reload(self):
@@ -70,8 +71,9 @@ class Commands(Secured):
                          [200, 403, 200])
         self.assertRegex(self.varve("token", "ls"), r"old +read,write +token_file +\(all keys\)\n"
                          r"cluster-admin .* secret .*\n.*\nshop +read,write +managed +shop/\n")
-        self.daemon.log_lines("audit: created the token shop: token=cluster-admin outcome=ok "
-                              "scopes=read,write prefix=shop/")
+        self.daemon.wait_for_log_lines("audit: created the token shop: token=cluster-admin "
+                                       "outcome=ok "
+                                       "scopes=read,write prefix=shop/")
         self.assertNotIn(token, self.list.read_text() + self.daemon.log())
 
         self.reload()
@@ -82,7 +84,7 @@ class Commands(Secured):
 
         self.varve("token", "revoke", "shop")
         self.assertEqual([self.put(token, b"shop/a"), self.put(None)], [401, 401])
-        self.daemon.log_lines("audit: revoked the token shop: token=cluster-admin")
+        self.daemon.wait_for_log_lines("audit: revoked the token shop: token=cluster-admin")
         self.daemon.stop()
 
     @pytest.mark.quick
@@ -92,18 +94,19 @@ class Commands(Secured):
                 (200, "GET", "/metrics"), (200, "GET", "/stats"), (403, "GET", "/raw/k"),
                 (403, "GET", "/kv/range"), (403, "GET", "/changes?wait=0"),
                 (403, "GET", "/cluster"), (403, "DELETE", "/raw/k"), (403, "GET", "/admin/tokens")):
-            answer = self.daemon.request(method, target, None, showing(token))
+            answer = self.daemon.request(method, target, None, bearer_token(token))
             self.assertEqual(answer.status, status, target)
         with Resp(self.resp_port, self.daemon.tls) as session:
             session.call("auth", token)
             for reply in session.pipeline([("get", "k"), ("dbsize",), ("config", "get", "*")]):
                 self.assertIn("NOPERM", str(reply))
-        self.assertIn("prefix", self.create("mixed", "read,metrics", "--prefix=a/", code=4))
+        self.assertIn("prefix",
+                      self.create("mixed", "read,metrics", "--prefix=a/", code=VarveExit.REFUSED))
 
     def test_open_connections_end_even_if_the_name_returns(self):
         token = self.create("app")
         with self.daemon.connect() as stream, Resp(self.resp_port, self.daemon.tls) as session:
-            stream.send(make_request("GET", "/changes", None, showing(token)))
+            stream.send(make_request("GET", "/changes", None, bearer_token(token)))
             self.assertIn(b" 200 ", stream.read_until(b"\r\n\r\n"))
             session.pipeline([("auth", token), ("multi",), ("set", "k", "v")])
 
@@ -111,7 +114,7 @@ class Commands(Secured):
             self.create("app")
             self.assertIn("NOAUTH", str(session.pipeline([("exec",)])))
             stream.read_to_end()
-        self.varve("get", "k", code=1)
+        self.varve("get", "k", code=VarveExit.NO_SUCH_KEY)
 
     def test_a_restore_revives_no_token(self):
         revoked = self.create("revoked")
@@ -121,7 +124,8 @@ class Commands(Secured):
 
         self.daemon.stop()
         shutil.rmtree(self.daemon.data_dir)
-        self.assertEqual(tool("restore", self.dir / "monday", self.daemon.data_dir).returncode, 0)
+        self.assertEqual(run_varve_tool("restore", self.dir / "monday",
+                                        self.daemon.data_dir).returncode, 0)
         self.daemon.start()
         self.assertEqual([self.put(revoked), self.put(later)], [401, 200])
 
@@ -130,15 +134,16 @@ class Commands(Secured):
         token = self.create("app")
         self.assertEqual(self.put(token), 200)
         restore = "restore", "--replace", self.dir / "monday", self.daemon.data_dir
-        self.assertIn(b"stop varved first", tool(*restore).stdout)
+        self.assertIn(b"stop varved first", run_varve_tool(*restore).stdout)
 
         self.daemon.stop()
-        self.assertNotEqual(tool(*restore[:2], self.dir / "none", restore[3]).returncode, 0)
-        self.assertEqual(tool(*restore).returncode, 0)
+        self.assertNotEqual(run_varve_tool(*restore[:2], self.dir / "none", restore[3]).returncode,
+                            0)
+        self.assertEqual(run_varve_tool(*restore).returncode, 0)
         self.assertEqual(sorted(path.name for path in self.dir.glob("data*")),
                          ["data", "data-tokens", "data.old-1"])
         self.daemon.start()
-        self.assertEqual(self.daemon.request("GET", "/kv/k", None, showing(token)).status, 404)
+        self.assertEqual(self.daemon.request("GET", "/kv/k", None, bearer_token(token)).status, 404)
 
     def test_mistakes_change_nothing(self):
         self.create("app")
@@ -161,12 +166,12 @@ class Commands(Secured):
                             (good + "app read %s\n" % digest("other"), "exists"),
                             (good + "twin read %s\n" % digest(self.admin), "same digest"),
                             ("all read anonymous prefix=a\n", "anonymous"), (many, "at most 128")):
-            self.assertIn(text, self.varve("token", "import", given=given, code=4))
+            self.assertIn(text, self.varve("token", "import", given=given, code=VarveExit.REFUSED))
 
         for more in ({"prefix": ""}, {"prefix": None}, {"prefix": None, "prefix64": None},
                      {"prefix64": "="}, {"Prefix": "a/"}):
             body = {"name": "x", "scopes": ["read"]} | more
-            answer = self.daemon.request("POST", "/admin/tokens", body, showing(self.admin))
+            answer = self.daemon.request("POST", "/admin/tokens", body, bearer_token(self.admin))
             self.assertEqual(answer.status, 400, more)
         self.assertEqual(self.list.read_text(), before)
         self.daemon.stop()
@@ -189,8 +194,9 @@ class Commands(Secured):
         self.varve("token", "revoke", "odd")
 
         for damaged in text.replace("prefix=a", "prefix=b"), text.splitlines(True)[0]:
-            self.assertIn("checksum", self.varve("token", "import", given=damaged, code=4))
-        self.varve("token", "create", "..", "--scopes=read", code=4)
+            self.assertIn("checksum",
+                          self.varve("token", "import", given=damaged, code=VarveExit.REFUSED))
+        self.varve("token", "create", "..", "--scopes=read", code=VarveExit.REFUSED)
         self.assertEqual(self.varve("token", "import", "--dry-run", given=text), "would add odd\n")
         self.assertEqual(self.varve("token", "import", given=text), "added odd\n")
         self.assertEqual(self.varve("token", "import", given=text), "")
@@ -200,7 +206,8 @@ class Commands(Secured):
         self.varve("token", "import", self.dir / "file")
         write_private(self.dir / "file", "renamed write %s\n" % digest("old-token"))
         self.reload()
-        self.assertIn("renamed is in token_file", self.varve("token", "revoke", "old", code=4))
+        self.assertIn("renamed is in token_file",
+                      self.varve("token", "revoke", "old", code=VarveExit.REFUSED))
 
         write_private(self.dir / "file", "")
         self.reload()
@@ -215,7 +222,7 @@ class Commands(Secured):
         self.assertRegex(
             self.varve("token", "ls"),
             r"app .* token_file .*\n(.*\n)*app .* managed .*\[shadowed by token_file]\n")
-        self.assertIn("still works", self.varve("token", "revoke", "app", code=4))
+        self.assertIn("still works", self.varve("token", "revoke", "app", code=VarveExit.REFUSED))
         self.assertNotIn("managed", self.varve("token", "ls"))
 
         write_private(self.dir / "file", "")
@@ -236,7 +243,7 @@ class Commands(Secured):
         text = self.list.read_text()
         for damaged in "", text.partition(" prefix")[0], text.replace("write", "admin"):
             self.list.write_text(damaged)
-            self.assertEqual(self.daemon.start(wait=False).wait_end(), 2)
+            self.assertEqual(self.daemon.start(wait=False).wait_for_exit(), 2)
             self.assertEqual(self.list.read_text(), damaged)
         self.assertEqual(self.daemon.log().count("list of tokens is damaged"), 3)
 
@@ -246,26 +253,28 @@ class Commands(Secured):
         rest = self.list.read_bytes().partition(b", version")[2].replace(b"write", b"teleport")
         rest = b", version" + rest
         self.list.write_bytes(b"# varve tokens, checksum %08x%s" % (crc32c(rest), rest))
-        self.assertEqual(self.daemon.start(wait=False).wait_end(), 2)
+        self.assertEqual(self.daemon.start(wait=False).wait_for_exit(), 2)
         self.assertRegex(self.daemon.log(), "a later release .* line 2")
 
     def test_a_change_that_cannot_be_saved_fails(self):
         token = self.create("app")
         self.list.unlink()
         self.list.mkdir()
-        self.assertIn("cannot write", self.varve("token", "revoke", "app", code=7))
+        self.assertIn("cannot write",
+                      self.varve("token", "revoke", "app", code=VarveExit.OTHER_FAILURE))
         self.assertEqual(self.put(token), 200)
 
     def test_a_token_in_both_places_is_said_to_need_both_steps(self):
         self.varve("token", "import", given=(self.dir / "file").read_text())
-        self.assertIn("revoke it again", self.varve("token", "revoke", "old", code=4))
+        self.assertIn("revoke it again",
+                      self.varve("token", "revoke", "old", code=VarveExit.REFUSED))
 
     def test_no_folder_is_created_beside_a_volume(self):
         self.daemon.stop()
         self.daemon.launcher = [*require_namespaces("--mount"), "sh", "-c",
                                 'mount --bind "$0" "$0" && exec "$@"', self.daemon.data_dir]
         self.daemon.start()
-        self.assertIn("mount point", self.create("app", code=7))
+        self.assertIn("mount point", self.create("app", code=VarveExit.OTHER_FAILURE))
         self.list.parent.mkdir()
         self.assertEqual(self.put(self.create("app")), 200)
 
@@ -274,7 +283,7 @@ class Commands(Secured):
         self.daemon.args, self.daemon.tls = [], None
         self.daemon.env = {"VARVE_LISTEN": "127.0.0.1:%d" % self.daemon.port}
         self.daemon.start()
-        self.assertIn("varve-tool secure", self.create("app", code=4))
+        self.assertIn("varve-tool secure", self.create("app", code=VarveExit.REFUSED))
         self.assertFalse(self.list.parent.exists())
 
 
@@ -287,12 +296,12 @@ class File(Secured):
         self.daemon.start()
 
         def is_valid(name):
-            return self.daemon.request("GET", "/token", None, showing(name)).status == 200
+            return self.daemon.request("GET", "/token", None, bearer_token(name)).status == 200
 
         def add(*names):
             lines = "".join("%s read %s\n" % (name, digest(name)) for name in names)
             return self.daemon.request("POST", "/admin/token-list", lines.encode(),
-                                       showing(self.admin)).status
+                                       bearer_token(self.admin)).status
 
         # The list has several blocks, and no spare file, as if it had been copied here.
         names = ["t%d" % number for number in range(100)]
@@ -313,7 +322,7 @@ class File(Secured):
 
     def assert_no_start(self, reason):
         self.daemon.start(wait=False)
-        self.assertEqual(self.daemon.wait_end(), 2)
+        self.assertEqual(self.daemon.wait_for_exit(), 2)
         self.assertIn(reason, self.daemon.log_tail())
 
     def test_a_list_that_everybody_may_change_stops_the_start(self):
@@ -349,21 +358,24 @@ class Finding(Secured):
 
     def test_what_is_given_wins(self):
         self.varve("put", "k", "v", https_proxy="http://127.0.0.1:1", no_proxy=None)
-        self.assertIn("unknown", self.varve("get", "k", token="wrong", code=4))
-        self.assertIn("empty", self.varve("get", "k", token="", code=2))
+        self.assertIn("unknown", self.varve("get", "k", token="wrong", code=VarveExit.REFUSED))
+        self.assertIn("empty", self.varve("get", "k", token="", code=VarveExit.USAGE))
         self.assertIn("Authorization", self.varve(
             "--url=https://127.0.0.1:%d" % self.daemon.port, "--cacert", self.dir / "ca.pem",
-            "get", "k", code=4))
-        self.assertIn("try sudo", self.varve("health", code=2, VARVE_SECRET_FILE="/absent"))
+            "get", "k", code=VarveExit.REFUSED))
+        self.assertIn("try sudo",
+                      self.varve("health", code=VarveExit.USAGE, VARVE_SECRET_FILE="/absent"))
 
     def test_an_impostor_gets_no_token_whatever_ca_is_given(self):
         other = write_secret(self.daemon.dir + "/other", new_secret())
-        self.assertIn("certificate", self.varve("get", "k", code=3, VARVE_SECRET_FILE=other,
-                                                VARVE_CACERT=str(self.dir / "ca.pem")))
+        self.assertIn("certificate",
+                      self.varve("get", "k", code=VarveExit.UNREACHABLE, VARVE_SECRET_FILE=other,
+                                 VARVE_CACERT=str(self.dir / "ca.pem")))
 
     def test_the_token_goes_to_no_other_url(self):
         url = "https://localhost:%d" % self.daemon.port
-        self.assertIn("does not go to", self.varve("cluster", "shard", url, code=3))
+        self.assertIn("does not go to",
+                      self.varve("cluster", "shard", url, code=VarveExit.UNREACHABLE))
 
     def test_a_certificate_for_another_name(self):
         self.daemon.stop()

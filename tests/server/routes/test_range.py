@@ -103,17 +103,18 @@ class Range(RangeCase):
         self.assertEqual((page["items"], page["truncated"]), ([], False))
 
     def test_start_after_end(self):
-        self.refused_and_kept("GET", "/kv/range?" + self.bounds("d0", "c0"), 400)
-        self.refused_and_kept("GET", "/kv/range?reverse=true&" + self.bounds("d0", "c0"), 400)
+        self.assert_rejected_but_open("GET", "/kv/range?" + self.bounds("d0", "c0"), 400)
+        self.assert_rejected_but_open("GET", "/kv/range?reverse=true&" + self.bounds("d0", "c0"),
+                                      400)
 
     def test_a_bound_in_both_of_its_forms_is_refused(self):
         for query in ("start=a&start64=YQ", "end=a&end64=YQ", "prefix=a&prefix64=YQ",
                       "after=a&after64=YQ"):
-            self.refused_and_kept("GET", "/kv/range?" + query, 400)
+            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400)
 
     def test_bad_base64_bounds(self):
         for query in ("start64=Y", "end64=*", "prefix64=YR", "start64=YQ=", "end64=a%2Bb"):
-            self.refused_and_kept("GET", "/kv/range?" + query, 400)
+            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400)
 
     def test_long_bounds(self):
         key = self.key("m") + b"x" * (4096 - len(self.key("m")))
@@ -130,7 +131,7 @@ class Range(RangeCase):
     def test_limits_that_are_refused(self):
         for text in ("0", "1001", "-1", "", "abc", "1.5", "1e2", "%2B5", "5x", "0x5", "%205",
                      "99999999999999999999", "18446744073709551617", "4294967297"):
-            self.refused_and_kept("GET", "/kv/range?limit=" + text, 400, names="limit")
+            self.assert_rejected_but_open("GET", "/kv/range?limit=" + text, 400, names="limit")
 
     def test_default_and_maximum_limit(self):
         for start in (0, 500):
@@ -150,8 +151,9 @@ class Range(RangeCase):
 
     def test_reverse_with_another_value(self):
         for text in ("", "1", "yes", "TRUE"):
-            self.refused_and_kept("GET", "/kv/range?reverse=" + text, 400, names="reverse")
-            self.refused_and_kept("GET", "/kv/range?keys_only=" + text, 400, names="keys_only")
+            self.assert_rejected_but_open("GET", "/kv/range?reverse=" + text, 400, names="reverse")
+            self.assert_rejected_but_open("GET", "/kv/range?keys_only=" + text, 400,
+                                          names="keys_only")
 
     def test_keys_only(self):
         page = self.scan(self.below() + "&keys_only=true")
@@ -181,8 +183,9 @@ class Range(RangeCase):
         cursor = self.scan(self.below() + "&delimiter=/&limit=1")["next_cursor"]
         equal_bounds = "start=%s&end=%s0" % (self.prefix, self.prefix.removesuffix("/"))
 
-        self.refused("GET", "/kv/range?%s&delimiter=/&cursor=%s" % (equal_bounds, cursor), 400,
-                     code="invalid_cursor")
+        self.assert_rejected("GET", "/kv/range?%s&delimiter=/&cursor=%s" % (equal_bounds, cursor),
+                             400,
+                             code="invalid_cursor")
 
     def test_random_combinations_of_bounds_equal_the_model(self):
         base = "random-listings-"
@@ -214,11 +217,11 @@ class Range(RangeCase):
         flat = query.replace("&delimiter=/", "")
         for made, used in ((query, flat), (flat, query)):  # keys would be left out, or repeated
             cursor = self.scan(made + "&limit=2")["next_cursor"]
-            self.refused_and_kept("GET", "/kv/range?%s&cursor=%s" % (used, cursor), 400,
-                                  code="invalid_cursor")
-        self.refused_and_kept("GET", "/kv/range?delimiter=", 400, names="delimiter")
-        self.refused_and_kept("GET", "/kv/range?count_only=true&delimiter=/", 400,
-                              names="delimiter")
+            self.assert_rejected_but_open("GET", "/kv/range?%s&cursor=%s" % (used, cursor), 400,
+                                          code="invalid_cursor")
+        self.assert_rejected_but_open("GET", "/kv/range?delimiter=", 400, names="delimiter")
+        self.assert_rejected_but_open("GET", "/kv/range?count_only=true&delimiter=/", 400,
+                                      names="delimiter")
 
     def test_page_with_a_matching_tag(self):
         target = "/kv/range?" + self.below()
@@ -228,8 +231,8 @@ class Range(RangeCase):
         self.delete(self.key("a0"))
         answer = self.request("GET", target, headers=[("If-None-Match", tag)])
         self.assertEqual((answer.status, answer.json()["count"]), (200, 11))
-        self.refused_and_kept("GET", target, 400, headers=[("If-None-Match", "42")],
-                              names="If-None-Match")
+        self.assert_rejected_but_open("GET", target, 400, headers=[("If-None-Match", "42")],
+                                      names="If-None-Match")
 
     @pytest.mark.full_only
     def test_page_is_known_until_it_changes(self):
@@ -281,12 +284,12 @@ class Range(RangeCase):
         for query, name in (("colour=1", "colour"), ("limit=1&limit=1", "limit"), ("raw", "raw"),
                             ("start=a&start=a", "start"), ("sync=true", "sync"), ("key=a", "key"),
                             ("encoding=hex", "encoding")):
-            self.refused_and_kept("GET", "/kv/range?" + query, 400, names=name)
+            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, names=name)
 
     def test_accept(self):
         self.assertEqual(self.request("GET", "/kv/range", headers=[("Accept", "*/*")]).status, 200)
         for accept in ("application/octet-stream", "text/plain"):
-            self.refused_and_kept("GET", "/kv/range", 406, headers=[("Accept", accept)])
+            self.assert_rejected_but_open("GET", "/kv/range", 406, headers=[("Accept", accept)])
 
     def test_deleted_keys_are_not_returned(self):
         self.delete(self.key("c0"))
@@ -366,7 +369,7 @@ class Cursors(RangeCase):
         return page["next_cursor"]
 
     def refuse_cursor(self, query):
-        self.refused_and_kept("GET", "/kv/range?" + query, 400, code="invalid_cursor")
+        self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, code="invalid_cursor")
 
     def test_pages_of_every_size_are_complete(self):
         for limit in range(1, 14):

@@ -9,7 +9,7 @@ import unittest
 
 import pytest
 
-from contention import count_under_lock, holder
+from contention import count_under_lock, lock_info
 from harness import Case, Daemon, b64, budget_choose, chunked, run_varved
 from tokens import REALM, TOKENS, AccessCase
 
@@ -57,10 +57,10 @@ class Values(RawCase):
             self.assertEqual(self.request("GET", "/raw/" + name).body, name.encode())
         self.assertEqual(self.get(b"a//../b\0\xff+"), b"a//../b%00%FF+")
         for name in ("", "%zz", "k" * 4097, "?key=a"):
-            self.refused("GET", "/raw/" + name, 400, code="invalid_key")
-        self.refused("LOCK", "/raw/" + "k" * 4092, 400, b"", code="invalid_key")
+            self.assert_rejected("GET", "/raw/" + name, 400, code="invalid_key")
+        self.assert_rejected("LOCK", "/raw/" + "k" * 4092, 400, b"", code="invalid_key")
         for path in ("/kv/a", "/kv/batch", "/kv?key=a", "/health"):
-            self.refused("LOCK", path, 405, b"")
+            self.assert_rejected("LOCK", path, 405, b"")
 
     def test_other_parameters_are_ignored(self):
         query = "?a=1&a=2&%zz&raw=no&encoding=x&key=b&" + "&".join("p%d" % i for i in range(40))
@@ -145,12 +145,12 @@ class Ranges(RawCase):
 class Locks(RawCase):
     def test_one_holder(self):
         self.assert_problem(self.ask("POST", 409, b"x", "?ID=a"), 409, "lock_not_held")
-        self.ask("LOCK", 200, holder("a"))
+        self.ask("LOCK", 200, lock_info("a"))
         self.assertEqual((self.get(self.key("k")), self.get(self.key("k.lock"))),
-                         (None, holder("a")))
-        self.assertEqual(self.ask("LOCK", 423, holder("a")).body, holder("a"))
-        for body in (holder("b"), holder("inner"), holder(""), b"{}", b"a", b'{"ID":1}'):
-            self.assertEqual(self.ask("UNLOCK", 409, body).body, holder("a"))
+                         (None, lock_info("a")))
+        self.assertEqual(self.ask("LOCK", 423, lock_info("a")).body, lock_info("a"))
+        for body in (lock_info("b"), lock_info("inner"), lock_info(""), b"{}", b"a", b'{"ID":1}'):
+            self.assertEqual(self.ask("UNLOCK", 409, body).body, lock_info("a"))
         self.ask("POST", 200, b"state", "?ID=a")
         for query in ("?ID=b", "?ID=", "?ID", "?ID=aa"):
             self.ask("POST", 409, b"x", query)
@@ -161,9 +161,9 @@ class Locks(RawCase):
         self.assertEqual((self.get(self.key("k")), self.get(self.key("k.lock"))), (b"state", None))
 
     def test_a_lock_without_an_id_needs_force_or_time(self):
-        for body in (b"", b"text", holder("")):
+        for body in (b"", b"text", lock_info("")):
             self.ask("LOCK", 200, body)
-            self.ask("UNLOCK", 409, holder(""))
+            self.ask("UNLOCK", 409, lock_info(""))
             self.ask("POST", 409, b"x", "?ID=")
             self.ask("UNLOCK", 200)
         self.ask("LOCK", 200, b"", "?ttl_ms=1")

@@ -164,7 +164,7 @@ class HeadBesideGet(Case):
                 self.assertIsNone(answer.header("Content-Length"))
                 self.assertIsNone(answer.header("Transfer-Encoding"))
                 self.assertTrue(answer.says_close())
-                self.assertTrue(conn.closed())
+                self.assertTrue(conn.wait_closed())
 
     def test_service(self):
         for target in ("/health", "/health/live", "/health/ready", "/version", "/openapi.json"):
@@ -275,7 +275,7 @@ class QueryForms(Case):
         for query in ("%72aw", "r%61w", "%72%61%77"):
             answer = self.request("GET", "/kv/%s?%s" % (self.prefix, query))
             self.assertEqual(answer.body, b"v", query)
-        self.refused_and_kept("GET", "/kv/%s?%%72aw&raw" % self.prefix, 400, names="raw")
+        self.assert_rejected_but_open("GET", "/kv/%s?%%72aw&raw" % self.prefix, 400, names="raw")
 
     def test_values_are_decoded(self):
         answer = self.request("GET", "/kv/%s?encoding=%%75tf8" % self.prefix)
@@ -306,7 +306,7 @@ class QueryForms(Case):
 
     def test_repeated_parameter_of_either_form(self):
         for query in ("key=a&key=a", "key64=YQ&key64=YQ", "key=a&%6bey=a"):
-            self.refused_and_kept("GET", "/kv?" + query, 400, names=query.partition("=")[0])
+            self.assert_rejected_but_open("GET", "/kv?" + query, 400, names=query.partition("=")[0])
 
     def test_fragment_is_part_of_nothing(self):
         """Clients never send a fragment. If one does, it is refused or belongs to the key."""
@@ -336,8 +336,8 @@ class LargestKeys(Case):
         for op in ({"op": "get"}, {"op": "delete"}, {"op": "check", "revision": 0},
                    {"op": "put", "value": ""}):
             for member, text in (("key", key.decode()), ("key64", url64(key))):
-                problem = self.refused_and_kept("POST", "/kv/batch", 400,
-                                                {"ops": [{**op, member: text}]})
+                problem = self.assert_rejected_but_open("POST", "/kv/batch", 400,
+                                                        {"ops": [{**op, member: text}]})
                 self.assertEqual(problem["errors"][0]["pointer"], "/ops/0/" + member)
 
     def test_longest_key_of_characters_of_several_bytes(self):
@@ -347,5 +347,5 @@ class LargestKeys(Case):
         self.put(key, b"v")
         self.assertEqual(self.get(key), b"v")
         self.batch([{"op": "delete", "key": key.decode()}])
-        self.refused_and_kept("POST", "/kv/batch", 400,
-                              {"ops": [{"op": "get", "key": key.decode() + "x"}]})
+        self.assert_rejected_but_open("POST", "/kv/batch", 400,
+                                      {"ops": [{"op": "get", "key": key.decode() + "x"}]})

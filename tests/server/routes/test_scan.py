@@ -12,12 +12,11 @@ import time
 
 import pytest
 
-from harness import Case, Daemon, b64, budget_choose, make_request, percent, until, url64
+from constants import BATCH_OPS_MAX
+from harness import (ACCEPT_NDJSON, Case, Daemon, b64, budget_choose, make_request, percent, until,
+                     url64)
 
 pytestmark = pytest.mark.concurrent
-
-NDJSON = [("Accept", "application/x-ndjson")]
-BATCH_OPS_MAX = 10000
 
 
 def load(daemon, count, value=""):
@@ -31,7 +30,7 @@ def load(daemon, count, value=""):
 
 
 def stream_request(query=""):
-    return make_request("GET", "/kv/range?" + query, headers=NDJSON)
+    return make_request("GET", "/kv/range?" + query, headers=ACCEPT_NDJSON)
 
 
 def cut_off(daemon, reason):
@@ -98,20 +97,20 @@ class Count(Case):
             answer = conn.request("HEAD", target)
             self.assertEqual((answer.status, answer.header("Content-Type")),
                              (200, "application/json"))
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_not_with_limit_or_cursor(self):
         cursor = self.scan("limit=1&" + self.below())["next_cursor"]
         for query in ("limit=5", "cursor=" + percent(cursor.encode())):
-            self.refused_and_kept("GET", "/kv/range?count_only=true&" + query, 400,
-                                  code="invalid_parameter", names="count_only")
+            self.assert_rejected_but_open("GET", "/kv/range?count_only=true&" + query, 400,
+                                          code="invalid_parameter", names="count_only")
 
     def test_refused(self):
         for query in ("count_only", "count_only=1", "count_only=", "count_only=TRUE"):
-            self.refused_and_kept("GET", "/kv/range?" + query, 400, names="count_only")
-        self.refused_and_kept("GET", "/kv/range?count_only=true&start=b&end=a", 400)
-        self.refused_and_kept("GET", "/kv/range?count_only=true", 406,
-                              headers=[("Accept", "text/plain")])
+            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, names="count_only")
+        self.assert_rejected_but_open("GET", "/kv/range?count_only=true&start=b&end=a", 400)
+        self.assert_rejected_but_open("GET", "/kv/range?count_only=true", 406,
+                                      headers=[("Accept", "text/plain")])
 
     def test_connection_continues(self):
         with self.connect() as conn:
@@ -186,7 +185,7 @@ class Stream(Case):
 
     def stream(self, query):
         """Returns the items and the last line."""
-        answer = self.request("GET", "/kv/range?" + query, headers=NDJSON)
+        answer = self.request("GET", "/kv/range?" + query, headers=ACCEPT_NDJSON)
         self.assertEqual(answer.status, 200, answer)
         self.assertEqual(answer.header("Content-Type"), "application/x-ndjson")
         self.assertEqual(answer.body[-1:], b"\n")
@@ -251,8 +250,9 @@ class Stream(Case):
 
     def test_refused(self):
         for query in ("limit=0", "limit=x", "start=b&end=a", "colour=1", "cursor=x", "raw"):
-            self.refused_and_kept("GET", "/kv/range?" + query, 400, headers=NDJSON)
-        self.refused_and_kept("GET", "/kv/range?count_only=true", 406, headers=NDJSON)
+            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, headers=ACCEPT_NDJSON)
+        self.assert_rejected_but_open("GET", "/kv/range?count_only=true", 406,
+                                      headers=ACCEPT_NDJSON)
 
     def test_accept(self):
         for accept, kind in (("application/x-ndjson;q=0.5, application/json", "application/json"),
@@ -265,11 +265,11 @@ class Stream(Case):
 
     def test_head(self):
         with self.connect() as conn:
-            answer = conn.request("HEAD", "/kv/range?" + self.below(), headers=NDJSON)
+            answer = conn.request("HEAD", "/kv/range?" + self.below(), headers=ACCEPT_NDJSON)
             self.assertEqual((answer.status, answer.header("Content-Type")),
                              (200, "application/x-ndjson"))
             self.assertIsNone(answer.header("Transfer-Encoding"))
-            self.assertTrue(conn.closed())
+            self.assertTrue(conn.wait_closed())
 
     def test_connection_continues(self):
         with self.connect() as conn:
@@ -280,7 +280,7 @@ class Stream(Case):
 
     def test_http_1_0(self):
         with self.connect() as conn:
-            conn.send(make_request("GET", "/kv/range?" + self.below(), headers=NDJSON,
+            conn.send(make_request("GET", "/kv/range?" + self.below(), headers=ACCEPT_NDJSON,
                                    version="HTTP/1.0"))
             answer = conn.response()
         self.assertEqual(answer.header("Transfer-Encoding"), None)
@@ -407,7 +407,8 @@ class StreamOfMany(Case):
     def test_slow_stream_is_closed_for_a_new_one(self):
         daemon = self.begin("--max-streams", "2", "--response-min-rate", "1GiB")
         connections = [self.open_stream(daemon) for _ in range(2)]
-        self.assertEqual(daemon.request("GET", "/kv/range?limit=1", headers=NDJSON).status, 200)
+        self.assertEqual(daemon.request("GET", "/kv/range?limit=1", headers=ACCEPT_NDJSON).status,
+                         200)
         self.assertGreater(cut_off(daemon, "slow"), 0)
         for conn in connections:
             conn.close()
@@ -436,14 +437,14 @@ class StreamOfMany(Case):
         daemon = self.begin()
         count = self.KEYS // 2
         query = "start=n/%07d&keys_only=true" % count
-        expected = daemon.request("GET", "/kv/range?" + query, headers=NDJSON).body
+        expected = daemon.request("GET", "/kv/range?" + query, headers=ACCEPT_NDJSON).body
         self.assertEqual(expected.count(b"\n"), count + 1)
         wrong = []
 
         def read():
             with daemon.connect() as conn:
                 for _ in range(budget_choose(2, 3, 3)):
-                    answer = conn.request("GET", "/kv/range?" + query, headers=NDJSON)
+                    answer = conn.request("GET", "/kv/range?" + query, headers=ACCEPT_NDJSON)
                     if answer.body != expected:
                         wrong.append(answer)
         threads = [threading.Thread(target=read) for _ in range(24)]
@@ -476,7 +477,7 @@ class StreamOfMany(Case):
         conn = self.open_stream(daemon)
         self.assert_cut_off(conn)
         until(lambda: cut_off(daemon, "error") == 1)
-        daemon.log_lines("the stream was cut off after")
+        daemon.wait_for_log_lines("the stream was cut off after")
         self.assert_all_gone(daemon)
         self.assert_problem(daemon.request("GET", "/kv/range?count_only=true"), 500, "corruption")
         daemon.stop()
@@ -484,12 +485,13 @@ class StreamOfMany(Case):
     def test_damage_at_the_start(self):
         daemon = self.begin()
         self.damage(daemon, 0.0001)
-        self.assert_problem(daemon.request("GET", "/kv/range", headers=NDJSON), 500, "corruption")
+        self.assert_problem(daemon.request("GET", "/kv/range", headers=ACCEPT_NDJSON), 500,
+                            "corruption")
         self.assert_all_gone(daemon)
         daemon.stop()
 
     RESET = (  # requests that are reset at any point
-        make_request("GET", "/kv/range", headers=NDJSON),
+        make_request("GET", "/kv/range", headers=ACCEPT_NDJSON),
         make_request("GET", "/kv/range?count_only=true"),
         make_request("GET", "/kv/range?start=n/0000001&limit=1000"),
         make_request("GET", "/kv/n/0000001"),

@@ -60,7 +60,8 @@ class Times(CommandCase):
                  for given in (0, -1, LATEST_MS + 1, 1.5, "1")]
         wrong += [self.op(kind, "k", modified_at_ms=1) for kind in ("add", "touch", "delete")]
         for op in wrong:
-            self.refused("POST", "/kv/batch", 400, {"ops": [op]}, names="/ops/0/modified_at_ms")
+            self.assert_rejected("POST", "/kv/batch", 400, {"ops": [op]},
+                                 names="/ops/0/modified_at_ms")
 
     def test_a_get_after_a_put_shows_only_a_given_time(self):
         self.put_old("a")

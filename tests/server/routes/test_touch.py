@@ -35,7 +35,7 @@ class Touch(Case):
         self.put(self.key("k"), b"v")
         self.batch([self.op("touch", "k", ttl_ms=20)])
         self.daemon.until(lambda: self.get(self.key("k")) is None)
-        self.refused("POST", "/kv/batch", 412, {"ops": [self.op("touch", "k", ttl=100)]})
+        self.assert_rejected("POST", "/kv/batch", 412, {"ops": [self.op("touch", "k", ttl=100)]})
 
     def test_sees_earlier_writes(self):
         got = self.batch([self.put_op("k", b"new"), self.op("touch", "k", ttl=9000),
@@ -48,15 +48,15 @@ class Touch(Case):
         for name in ("absent", "k"):
             ops = [self.op("check", "k", revision=revision), self.op("delete", "k"),
                    self.op("touch", name, ttl=100)]
-            problem = self.refused("POST", "/kv/batch", 412, {"ops": ops},
-                                   code="precondition_failed")
+            problem = self.assert_rejected("POST", "/kv/batch", 412, {"ops": ops},
+                                           code="precondition_failed")
             self.assertEqual(problem["failed_ops"], [{"index": 2, "current_revision": 0}])
         self.assertEqual(self.item("k")["revision"], revision)
 
     def test_a_check_guards_it(self):
         revision = self.put(self.key("k"), b"v")
         ops = [self.op("touch", "k", ttl=100), self.op("check", "k", revision=revision + 1)]
-        problem = self.refused("POST", "/kv/batch", 412, {"ops": ops})
+        problem = self.assert_rejected("POST", "/kv/batch", 412, {"ops": ops})
         self.assertEqual(problem["failed_ops"], [{"index": 1, "current_revision": revision}])
 
     def test_the_feed_shows_a_put(self):
@@ -69,8 +69,9 @@ class Touch(Case):
     def test_mistakes(self):
         for members in ({"value": ""}, {"ttl": 0}, {"ttl": 1, "ttl_ms": 1}, {"expires_at": 1},
                         {"revision": 1}, {"by": 1}):
-            self.refused("POST", "/kv/batch", 400, {"ops": [self.op("touch", "k", **members)]},
-                         code="invalid_body")
+            self.assert_rejected("POST", "/kv/batch", 400,
+                                 {"ops": [self.op("touch", "k", **members)]},
+                                 code="invalid_body")
 
     @pytest.mark.full_only
     def test_never_brings_back_an_older_value(self):
@@ -112,7 +113,7 @@ class CheckValue(Case):
         return self.op("check", name, value=b64(value))
 
     def failed_ops(self, *ops):
-        return self.refused("POST", "/kv/batch", 412, {"ops": ops})["failed_ops"]
+        return self.assert_rejected("POST", "/kv/batch", 412, {"ops": ops})["failed_ops"]
 
     def test_compares_the_bytes(self):
         revision = self.put(self.key("k"), b"mine")
@@ -134,8 +135,8 @@ class CheckValue(Case):
         self.assertEqual(self.failed_ops(self.check("k", b"v"), self.op("check", "k", revision=0),
                                          self.put_op("result", b"")),
                          [{"index": 1, "current_revision": revision}])
-        self.refused("POST", "/kv/batch", 400, names="not both",
-                     body={"ops": [self.op("check", "k", value="", revision=revision)]})
+        self.assert_rejected("POST", "/kv/batch", 400, names="not both",
+                             body={"ops": [self.op("check", "k", value="", revision=revision)]})
 
     @pytest.mark.full_only
     def test_no_write_follows_the_end_of_the_value(self):

@@ -4,14 +4,12 @@ import json
 
 import pytest
 
-from harness import RECENT_MS, Case, b64, percent
+from constants import VALUE_BYTES_MAX
+from harness import JSON, RAW, RECENT_MS, Case, b64, percent
 
 pytestmark = pytest.mark.quick
 
-VALUE_BYTES_MAX = 16 << 20
 JSON_DEPTH_MAX = 64
-RAW = [("Content-Type", "application/octet-stream")]
-JSON = [("Content-Type", "application/json")]
 
 BAD_BASE64 = ("a", "ab", "abc", "YQ", "YQ=", "YQ===", "Y===", "YR==", "YWJ=", "YW=I", "=YWJ",
               "YWJj\n",
@@ -101,10 +99,10 @@ class ReadRaw(Case):
 
     def test_raw_with_encoding(self):
         for query in ("?raw&encoding=utf8", "?encoding=base64&raw"):
-            self.refused_and_kept("GET", "/kv/" + self.prefix + query, 400)
+            self.assert_rejected_but_open("GET", "/kv/" + self.prefix + query, 400)
 
     def test_raw_parameter_has_no_value(self):
-        self.refused_and_kept("GET", "/kv/" + self.prefix + "?raw=1", 400, names="raw")
+        self.assert_rejected_but_open("GET", "/kv/" + self.prefix + "?raw=1", 400, names="raw")
 
     def test_range_header_is_ignored(self):
         self.put(self.key(), b"0123456789")
@@ -133,7 +131,7 @@ class PutJson(Case):
         self.put(self.key(), b"before")
         for body in bodies:
             with self.subTest(body=body[:80]):
-                self.refused_and_kept("PUT", self.target(), status, body, headers)
+                self.assert_rejected_but_open("PUT", self.target(), status, body, headers)
         self.assert_untouched()
 
     def test_base64_value(self):
@@ -184,8 +182,8 @@ class PutJson(Case):
         self.put(self.key(), b"before")
         for kind in ("text/html", "application/xml", "application/jsonx", "text/json", "json",
                      "multipart/form-data; boundary=x", "application/octet-streams", "*/*"):
-            problem = self.refused("PUT", self.target(), 415, '{"value":""}',
-                                   [("Content-Type", kind)])
+            problem = self.assert_rejected("PUT", self.target(), 415, '{"value":""}',
+                                           [("Content-Type", kind)])
             self.assertIn("application/json", json.dumps(problem))
         self.assert_untouched()
 
@@ -219,11 +217,12 @@ class PutJson(Case):
             document = self.request("GET", self.target() + "?encoding=json").json()
             self.assertEqual(document["encoding"], encoding, value[:9])
         for text in ("{", "{]", "01", "nul", '{"a":1,"a":2}', "'a'"):
-            self.refused("PUT", self.target(), 400, '{"value":%s,"encoding":"json"}' % text, JSON)
+            self.assert_rejected("PUT", self.target(), 400, '{"value":%s,"encoding":"json"}' % text,
+                                 JSON)
 
     def test_plain_value_is_pointed_to_its_path(self):
         for query in ("", "?raw"):
-            problem = self.refused("PUT", self.target() + query, 400, b"hello")
+            problem = self.assert_rejected("PUT", self.target() + query, 400, b"hello")
             self.assertIn("/raw/KEY", problem["detail"])
 
     def test_text_as_fetch_sends_it(self):
@@ -232,7 +231,7 @@ class PutJson(Case):
         for value in ("Ada", '{"value":"aGk="}'):
             self.assertEqual(self.put_text(value, text).status, 200)
             self.assertEqual(self.get(self.key()), value.encode())
-        detail = self.refused("POST", "/kv/batch", 415, "Ada", text)["detail"]
+        detail = self.assert_rejected("POST", "/kv/batch", 415, "Ada", text)["detail"]
         for kind in ("text/plain", "application/json", "application/x-ndjson"):
             self.assertIn(kind, detail)
 
@@ -263,8 +262,8 @@ class PutJson(Case):
 
     def test_unknown_member_is_named(self):
         self.put(self.key(), b"before")
-        self.refused_and_kept("PUT", self.target(), 400, '{"value":"","colour":1}', JSON,
-                              names="colour")
+        self.assert_rejected_but_open("PUT", self.target(), 400, '{"value":"","colour":1}', JSON,
+                                      names="colour")
         self.assert_untouched()
 
     def test_repeated_member(self):
@@ -294,19 +293,22 @@ class PutJson(Case):
         self.put(self.key(), b"before")
         for query in ("?colour=1", "?sync=true&colour=1", "?limit=1", "?raw", "?encoding=utf8"):
             name = query.lstrip("?").split("&")[-1].split("=")[0]
-            self.refused("PUT", self.target() + query, 400, '{"value":""}', JSON, names=name)
+            self.assert_rejected("PUT", self.target() + query, 400, '{"value":""}', JSON,
+                                 names=name)
         self.assert_untouched()
 
     def test_repeated_parameter_is_named(self):
-        self.refused("PUT", self.target() + "?sync=true&sync=true", 400, '{"value":""}', JSON,
-                     names="sync")
+        self.assert_rejected("PUT", self.target() + "?sync=true&sync=true", 400, '{"value":""}',
+                             JSON,
+                             names="sync")
 
     def test_sync_parameter(self):
         for query in ("?sync=true", "?sync=false"):
             self.assertEqual(self.put_text('{"value":"aGk="}', JSON, query).status, 200)
             self.assertEqual(self.get(self.key()), b"hi")
         for query in ("?sync=yes", "?sync=1", "?sync", "?sync=", "?sync=TRUE"):
-            self.refused("PUT", self.target() + query, 400, '{"value":""}', JSON, names="sync")
+            self.assert_rejected("PUT", self.target() + query, 400, '{"value":""}', JSON,
+                                 names="sync")
 
     def test_largest_value_as_json(self):
         value = pattern(VALUE_BYTES_MAX)
@@ -397,7 +399,7 @@ class Delete(Case):
         for query in ("?sync=true", "?sync=false"):
             self.assertEqual(self.request("DELETE", "/kv/" + self.prefix + query).status, 204)
         for query in ("?sync=x", "?colour=1", "?raw", "?sync=true&sync=false", "?encoding=utf8"):
-            self.refused_and_kept("DELETE", "/kv/" + self.prefix + query, 400)
+            self.assert_rejected_but_open("DELETE", "/kv/" + self.prefix + query, 400)
 
 
 class ReadParameters(Case):
@@ -405,13 +407,13 @@ class ReadParameters(Case):
         for query in ("colour=1", "colour", "encoding=utf8&colour=1", "limit=1", "sync=true", "Raw",
                       "ENCODING=utf8"):
             name = query.split("&")[-1].split("=")[0]
-            self.refused_and_kept("GET", "/kv/a?" + query, 400, names=name)
+            self.assert_rejected_but_open("GET", "/kv/a?" + query, 400, names=name)
 
     def test_repeated_parameter_is_named(self):
         for query, name in (("encoding=utf8&encoding=utf8", "encoding"), ("raw&raw", "raw"),
                             ("encoding=utf8&raw&encoding=base64", "encoding")):
-            self.refused_and_kept("GET", "/kv/a?" + query, 400, names=name)
+            self.assert_rejected_but_open("GET", "/kv/a?" + query, 400, names=name)
 
     def test_encoding_that_is_unknown(self):
         for text in ("hex", "UTF8", "utf-8", "", "base64url"):
-            self.refused_and_kept("GET", "/kv/a?encoding=" + text, 400, names="encoding")
+            self.assert_rejected_but_open("GET", "/kv/a?encoding=" + text, 400, names="encoding")

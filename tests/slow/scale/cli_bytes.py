@@ -11,7 +11,8 @@ import subprocess
 import time
 
 import harness
-from programs import MIB, run_varve, varve_path
+from constants import MIB
+from programs import run_varve, varve_path
 
 
 class Client(harness.unittest.TestCase):
@@ -23,7 +24,7 @@ class Client(harness.unittest.TestCase):
     def start_server(self):
         self.daemon = harness.Daemon()
         self.addCleanup(self.daemon.remove)
-        return "http://127.0.0.1:%d" % self.daemon.start().port
+        return self.daemon.start().url
 
     def varve(self, url, *args, given=b""):
         done = run_varve(url, *args, given=given)

@@ -43,7 +43,7 @@ def wipe_under_load(pool, wiped, others):
             for i in range(WRITERS)]
     try:
         wiped.kill()
-        wiped.empty()
+        wiped.delete_data()
         wiped.start(wait=False)
         while wiped.state() != "ready" and not any(job.done() for job in jobs):
             assert wiped.process.poll() is None and time.monotonic() < deadline, wiped.log_tail()

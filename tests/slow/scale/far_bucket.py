@@ -23,8 +23,8 @@ class FarBucket(ServerCase):
         return seconds
 
     def test_a_restore_takes_at_most_a_sixth_of_the_time_of_one_request_after_the_other(self):
-        s3 = self.serve(FolderAsS3(self.dir))
-        self.send_until(0).stop()
+        s3 = self.serve_as_s3(FolderAsS3(self.dir))
+        self.back_up_until(0).stop()
         forge_changes(self.folder, range(1, OBJECTS + 1))
         s3.page_size, s3.hook = 1000, lambda method, key: time.sleep(DELAY_S)
 

@@ -34,7 +34,7 @@ def catch_up(machine, leader, bits_per_s, lacked_bytes):
             pids.add(found[0])
         has_snapshot.append(machine.member.receives_snapshot())
         time.sleep(0.5)
-        return machine.node.answers("/health/ready")
+        return machine.node.responds_ok("/health/ready")
 
     has_snapshot = []
     with machine.slow_link(bits_per_s):
@@ -57,7 +57,7 @@ def main(size, bits_per_s):
         group = site.group("shop", 2).start()
         others = list(group.machines)
         last = write(others[0].node, "data", size)
-        group.outrun_etcds_log(others)
+        group.write_until_etcd_needs_snapshot(others)
         far = group.add_machine()
 
         joined = catch_up(far, others[0], bits_per_s, size)
@@ -66,7 +66,7 @@ def main(size, bits_per_s):
         far.node.stop()
         missed_bytes = int(size * MISSED_SHARE)
         last = write(others[0].node, "missed", missed_bytes)
-        group.outrun_etcds_log(others)
+        group.write_until_etcd_needs_snapshot(others)
 
         returned = catch_up(far, others[0], bits_per_s, missed_bytes)
         assert get(far.node, last[0]) == last[1]

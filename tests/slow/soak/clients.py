@@ -10,7 +10,7 @@ import time
 import zlib
 
 import varve
-from tokens import showing
+from tokens import bearer_token
 
 RECORDS, RECORD_BYTES, RECORDS_PER_BATCH = 200_000, 1000, 200
 LOCKS = 2
@@ -124,13 +124,15 @@ class Clients:
     def read_cache(self):
         """On a new connection, like a compiler's cache. The object may have been evicted."""
         key, checksum = random.choice(self.objects)
-        answer = random.choice(self.nodes).request("GET", "/raw/" + key, None, showing(self.token))
+        answer = random.choice(self.nodes).request("GET", "/raw/" + key, None,
+                                                   bearer_token(self.token))
         assert answer.status == 404 or zlib.crc32(answer.body) == checksum, answer
 
     def fill_cache(self):
         key = f"builds/{random.getrandbits(128):032x}"
         value = random.randbytes(random.randrange(CACHE_OBJECT_BYTES_MAX))
-        answer = random.choice(self.nodes).request("PUT", "/raw/" + key, value, showing(self.token))
+        answer = random.choice(self.nodes).request("PUT", "/raw/" + key, value,
+                                                   bearer_token(self.token))
         assert answer.status == 200, answer
         self.acknowledged.append("builds")
         self.objects.append((key, zlib.crc32(value)))

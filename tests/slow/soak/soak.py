@@ -13,7 +13,7 @@ import zlib
 import pytest
 
 import harness
-from buckets import BucketCase, FolderAsS3, Sender, export
+from buckets import BackupProcess, BucketCase, FolderAsS3, export
 from clients import Clients, Follower
 from cluster import open_site, varve
 from samples import disk_bytes, find_problems, measure_node, measure_process
@@ -60,12 +60,12 @@ class Soak(BucketCase):
         self.members = []
         node.settings = SETTINGS | {"secret_file": self.site.secret_file, "peer_url": node.url,
                                     "resp_listen": node.settings["resp_listen"]}
-        self.adopt(node).start()
+        self.add_backup_dir(node).start()
         self.soak()
 
     def test_cluster(self):
         group = self.site.group("node", 3, **SETTINGS)
-        self.nodes = [self.adopt(node) for node in group.nodes]
+        self.nodes = [self.add_backup_dir(node) for node in group.nodes]
         self.members = [machine.member for machine in group.machines]
         group.start()
         self.soak()
@@ -76,7 +76,7 @@ class Soak(BucketCase):
         self.following = in_background(self.follower.follow_until, LAST_KEY)
         self.clients.load_records()
         self.start_prometheus()
-        self.start_backup()
+        self.start_continuous_backup()
 
         # The phases keep to the clock, so that each base of the backup falls into a busy one.
         self.began = end = time.monotonic()
@@ -92,19 +92,19 @@ class Soak(BucketCase):
     def create_token(self, name, scopes):
         return varve(self.nodes, "token", "create", name, "--scopes=" + scopes).strip()
 
-    def start_backup(self):
+    def start_continuous_backup(self):
         """It makes a base now, and one in each later cycle."""
-        bucket = self.serve(FolderAsS3(self.dir))
+        bucket = self.serve_as_s3(FolderAsS3(self.dir))
         bucket.page_size = 1000
         bucket.hook = lambda method, key: self.bucket_requests.append(method)
-        self.encrypt()
+        self.use_encryption()
 
         env = self.env | {"VARVE_CACERT": self.site.ca_file,
                           "VARVE_CLIENT_TOKEN": self.create_token("backup", "backup")}
         options = ["--interval=10s", f"--every={CYCLE_S + 10}s", f"--keep={CYCLE_S + 10}s",
                    *self.key_args]
         urls = ",".join(node.address_url for node in self.nodes)
-        self.sender = Sender(urls, self.bucket, options, env).start()
+        self.sender = BackupProcess(urls, self.bucket, options, env).start()
         self.addCleanup(self.sender.remove)
 
     def start_prometheus(self):
@@ -191,8 +191,8 @@ class Soak(BucketCase):
         self.assertEqual({name: self.follower.puts[name] for name in acknowledged}, acknowledged)
         expected = {key: copy.checksum for key, copy in self.follower.live().items()}
 
-        self.sender.until(lambda: self.has(revision))
-        self.tool("restore", self.dir / "restored")
+        self.sender.until(lambda: self.can_restore(revision))
+        self.run_tool("restore", self.dir / "restored")
         self.assertTrue(checksums(self.dir / "restored") == expected, "the bucket differs")
 
         for node in self.nodes:

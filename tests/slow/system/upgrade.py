@@ -12,7 +12,7 @@ import pytest
 from buckets import BucketCase, export, launcher_of, url_of
 from cluster import open_site, start_varve, varve
 from harness import Daemon, clean_env, run_varved, until, varved_path
-from tokens import showing
+from tokens import bearer_token
 
 pytestmark = pytest.mark.races_timer
 
@@ -123,18 +123,18 @@ class Upgrade(BucketCase):
         self.assertEqual({key: content[key][0] for key in written}, written)
 
         revision = daemon.request("GET", "/kv/range?limit=1").json()["revision"]
-        sender.until(lambda: self.has(revision))
+        sender.until(lambda: self.can_restore(revision))
         for release in OLD, NEW:
             with programs_of(release):
-                self.assertTrue(self.restored() == content, release.name)
+                self.assertTrue(self.restored_content() == content, release.name)
 
     def test_a_single_server(self):
         """Each release opens the other's store, after a clean stop and after a crash."""
-        daemon, written = self.adopt(Daemon(["--memtable-entries=1000"])), {}
+        daemon, written = self.add_backup_dir(Daemon(["--memtable-entries=1000"])), {}
         for step, release in enumerate([OLD, NEW, OLD, NEW, OLD]):
             start_with(release, daemon)
             with programs_of(release):
-                sender = self.send([daemon], "--every=5s")
+                sender = self.start_backup([daemon], "--every=5s")
 
             load = Load(self, self.dir / f"step{step}", [daemon])
             load.wait_for_progress()
@@ -152,9 +152,9 @@ class Upgrade(BucketCase):
         # The delay is varved's default, which the harness otherwise sets to 0.
         with programs_of(OLD):
             group = open_site(self).group("shop", drain_delay="1s")
-            nodes = [self.adopt(node) for node in group.nodes]
+            nodes = [self.add_backup_dir(node) for node in group.nodes]
             group.start()
-            sender = self.send(nodes)
+            sender = self.start_backup(nodes)
         load = Load(self, self.dir / "load", nodes)
         load.wait_for_progress()
 
@@ -169,14 +169,14 @@ class Upgrade(BucketCase):
 
                 # The second time, a node fetches its store from those of the other release.
                 if turn >= 2 and node is nodes[0]:
-                    node.empty()
+                    node.delete_data()
                 start_with(release, node)
                 until(is_healthy, group.log_tails)
                 load.wait_for_progress()
 
             sender.stop()
             with programs_of(release):
-                sender = self.send(nodes)
+                sender = self.start_backup(nodes)
 
         written = load.finish()
         for node in nodes:
@@ -189,7 +189,7 @@ class Access(unittest.TestCase):
         """Checks how each node responds to a put with this token."""
         for node in nodes:
             def put():
-                found = node.request("PUT", "/raw/k", b"v", showing(token)).status
+                found = node.request("PUT", "/raw/k", b"v", bearer_token(token)).status
                 return found != 503 and found
             self.assertEqual(node.until(put), status)
 

@@ -26,20 +26,23 @@ import urllib.parse
 
 import harness
 from cluster import Node
+from exit_status import ToolExit
 from programs import run_varve, varve_path
 from tokens import write_private
 
-KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
+AWS_KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
 BUCKET_KEY = hashlib.sha256(b"of the test").hexdigest()
-SECRETS = [*KEYS.values(), BUCKET_KEY]  # no output may have them
+SECRETS = [*AWS_KEYS.values(), BUCKET_KEY]  # no output may have them
 
 
-def utc(time_ms):
+def format_utc(time_ms):
+    """A Unix time in milliseconds, as RFC 3339 writes it."""
     moment = datetime.datetime.fromtimestamp(time_ms // 1000, datetime.timezone.utc)
     return moment.strftime("%Y-%m-%dT%H:%M:%S") + ".%03dZ" % (time_ms % 1000)
 
 
 def url_of(*daemons):
+    """The URLs of these daemons, separated by commas."""
     return ",".join(daemon.url if isinstance(daemon, Node) else "http://127.0.0.1:%d" % daemon.port
                     for daemon in daemons)
 
@@ -63,7 +66,7 @@ def export(place):
     return content
 
 
-def pack(name, lines):
+def pack_object(name, lines):
     """An object as FORMAT.md describes it. Its frame of zstd has uncompressed blocks."""
     plain = b"".join(json.dumps(line, separators=(",", ":")).encode() + b"\n"
                      for line in [{"object": name}, *lines])
@@ -84,8 +87,8 @@ def forge_changes(folder, revisions, value=str, time_ms=None):
         put = {"op": "put", "value": value(revision), "encoding": "utf8", "revision": revision,
                "time_ms": time_ms}
         paths.append(folder / name)
-        paths[-1].write_bytes(pack(name, [put | {"key": "k%d" % revision, "more": True},
-                                          put | {"key": "last"}]))
+        paths[-1].write_bytes(pack_object(name, [put | {"key": "k%d" % revision, "more": True},
+                                                 put | {"key": "last"}]))
     return paths
 
 
@@ -95,7 +98,7 @@ def age_files(folder):
         os.utime(path, (1e9, 1e9))
 
 
-class Sender:
+class BackupProcess:
     """A `varve backup to`, which can be killed and started again."""
 
     def __init__(self, url, bucket, args, env, launcher=()):
@@ -155,7 +158,7 @@ class BucketCase(unittest.TestCase):
         self.key_args = []  # for all commands
         self.listed = None, []  # what `has` has last seen: the objects and their spans
 
-    def adopt(self, daemon):
+    def add_backup_dir(self, daemon):
         """Gives a daemon a folder for backups, and removes it at the end."""
         self.addCleanup(daemon.remove)
         daemon.backup_dir = os.path.join(daemon.dir, "backups")
@@ -163,18 +166,19 @@ class BucketCase(unittest.TestCase):
         daemon.args += ["--backup-dir", daemon.backup_dir]
         return daemon
 
-    def encrypt(self):
+    def use_encryption(self):
+        """Gives all later commands a key file."""
         write_private(self.dir / "key", "varve-backup-key-%s\n" % BUCKET_KEY)
         self.key_args = ["--key-file", str(self.dir / "key")]
 
-    def clone(self, daemon):
+    def start_clone(self, daemon):
         """Starts a second server on a snapshot of the disk of `daemon`, which is stopped or idle.
         By a manifest that is a new file, the store would recognize a copy, so that is a link."""
         def copy(source, target):
             is_manifest = os.path.basename(source).startswith("manifest")
             (os.link if is_manifest else shutil.copy)(source, target)
 
-        clone = self.adopt(harness.Daemon())
+        clone = self.add_backup_dir(harness.Daemon())
         if daemon.process.poll() is None:
             harness.pause(daemon.process)
         shutil.copytree(daemon.data_dir, clone.data_dir, copy_function=copy)
@@ -182,18 +186,20 @@ class BucketCase(unittest.TestCase):
         daemon.process.send_signal(signal.SIGCONT)
         return clone
 
-    def send(self, daemons, *args):
-        sender = Sender(url_of(*daemons), self.bucket, [*args, *self.key_args], self.env,
-                        launcher_of(daemons[0])).start()
+    def start_backup(self, daemons, *args):
+        """Starts `varve backup to` for these daemons, and returns its BackupProcess."""
+        sender = BackupProcess(url_of(*daemons), self.bucket, [*args, *self.key_args], self.env,
+                               launcher_of(daemons[0])).start()
         self.addCleanup(sender.remove)
         return sender
 
     def spans(self):
+        """The periods that the bucket can restore, as `varve backup ls` lists them."""
         done = run_varve("http://127.0.0.1:1", "backup", "ls", str(self.bucket), "--json",
                          *self.key_args, env=self.env)
         return json.loads(done.stdout)["spans"] if done.stdout else []
 
-    def has(self, revision):
+    def can_restore(self, revision):
         """Whether the bucket can restore this revision. Tests poll this, so it starts the program
         again only when the objects have changed."""
         objects = self.bucket, self.object_sizes()
@@ -213,7 +219,7 @@ class BucketCase(unittest.TestCase):
         return [os.path.join(os.path.dirname(varve_path()), "varve-tool"), command,
                 str(self.bucket), *map(str, args), *self.key_args]
 
-    def tool(self, command, *args, code=0):
+    def run_tool(self, command, *args, code=0):
         """Runs restore or drill on the bucket, and returns all that it prints."""
         done = subprocess.run(self.tool_command(command, *args), env=harness.clean_env(self.env),
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
@@ -224,23 +230,24 @@ class BucketCase(unittest.TestCase):
             self.assertNotIn(text, done.stdout)
         return done.stdout
 
-    def restored(self, *args):
+    def restored_content(self, *args):
         """The content of a store that is restored with these options."""
         with tempfile.TemporaryDirectory(dir=self.dir) as store:
-            self.tool("restore", store, *args)
+            self.run_tool("restore", store, *args)
             return export(store)
 
-    def refused(self, *args, code=1):
+    def assert_restore_fails(self, *args, code=ToolExit.DAMAGED):
         """The message of a restore that must fail, and leave nothing behind."""
         before = os.listdir(self.dir)
-        message = self.tool("restore", self.dir / "refused", *args, code=code)
+        message = self.run_tool("restore", self.dir / "refused", *args, code=code)
         self.assertEqual(os.listdir(self.dir), before)
         return message
 
-    def lines(self):
+    def restored_timelines(self):
         """The content of each line that a plain restore offers, as {its name: content}."""
-        return {line: self.restored("--history", line)
-                for line in re.findall(r"the timeline (\S+)", self.refused(code=2))}
+        return {line: self.restored_content("--history", line)
+                for line in re.findall(r"the timeline (\S+)",
+                                       self.assert_restore_fails(code=ToolExit.USAGE))}
 
     def versions(self, key, *args, code=0):
         """The rows of `varve backup versions`, with their values as bytes."""
@@ -258,20 +265,23 @@ class BucketCase(unittest.TestCase):
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stderr.decode()
 
-    def serve(self, server):
+    def serve_as_s3(self, server):
         """Runs a server until the test ends, and makes it the endpoint of S3."""
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)
         self.bucket = "s3://bucket/shop"
-        self.env |= {**KEYS, "AWS_ENDPOINT_URL": "http://127.0.0.1:%d" % server.server_address[1]}
+        self.env |= {**AWS_KEYS,
+                     "AWS_ENDPOINT_URL": "http://127.0.0.1:%d" % server.server_address[1]}
         return server
 
 
 class ServerCase(BucketCase):
+    """A BucketCase with one running daemon."""
+
     def setUp(self):
         super().setUp()
-        self.daemon = self.adopt(harness.Daemon()).start()
+        self.daemon = self.add_backup_dir(harness.Daemon()).start()
 
     def put(self, key, value=b"v", daemon=None):
         """Returns the revision."""
@@ -279,44 +289,48 @@ class ServerCase(BucketCase):
         self.assertLess(answer.status, 300, answer)
         return int(answer.header("X-Varve-Revision"))
 
-    def put_table(self, key):
+    def put_and_flush(self, key):
+        """Puts a random value of 100 kB, and flushes it to a table. Returns the revision."""
         revision = self.put(key, random.randbytes(100000))
         self.daemon.request("POST", "/admin/flush?wait=true")
         return revision
 
     def objects(self, kind):
+        """The paths of the bucket's objects of one kind: "base", "changes" or "files"."""
         return sorted(self.folder.glob("files/*" if kind == "files" else "*/%s/*" % kind))
 
     def leave_no_commit_to_compare(self):
         """Empties the only object of changes, as version 0.3.0 wrote it. The next write then
         begins a gap."""
         beginning, = self.objects("changes")
-        beginning.write_bytes(pack(str(beginning.relative_to(self.folder)), []))
+        beginning.write_bytes(pack_object(str(beginning.relative_to(self.folder)), []))
 
-    def send_until(self, revision, *args, daemons=None):
-        sender = self.send(daemons or [self.daemon], *args)
-        sender.until(lambda: self.has(revision))
+    def back_up_until(self, revision, *args, daemons=None):
+        """Starts a backup, and waits until the bucket can restore this revision. Returns the
+        BackupProcess, which is still running."""
+        sender = self.start_backup(daemons or [self.daemon], *args)
+        sender.until(lambda: self.can_restore(revision))
         return sender
 
-    def put_and_send(self, sender, key, daemon=None):
+    def put_and_wait_for_backup(self, sender, key, daemon=None):
         """Waits until an object of changes ends with this write. Returns the revision."""
         before = set(self.objects("changes"))
         revision = self.put(key, daemon=daemon)
         sender.until(lambda: set(self.folder.glob("*/changes/*-%016d-*" % revision)) - before)
         return revision
 
-    def wait_fresh(self, sender, daemon=None):
+    def wait_until_backup_is_fresh(self, sender, daemon=None):
         """Waits until the metric covers all that was written."""
         now = time.time()
-        sender.until(lambda: self.reported_at(daemon) > now)
+        sender.until(lambda: self.reported_backup_time(daemon) > now)
 
     def serve_with_lifecycle(self):
-        return self.serve(Lifecycle(self.serve(FolderAsS3(self.dir)).server_port))
+        return self.serve_as_s3(Lifecycle(self.serve_as_s3(FolderAsS3(self.dir)).server_port))
 
-    def send_base(self):
+    def back_up_new_base(self):
         """Runs the command until it has added a base and the changes up to it."""
         count = len(self.objects("base"))
-        sender = self.send([self.daemon], "--every=1s")
+        sender = self.start_backup([self.daemon], "--every=1s")
         sender.until(lambda: "sending the changes" in sender.log())
         revision = self.put("base")
         sender.until(lambda: len(self.objects("base")) > count and
@@ -325,7 +339,8 @@ class ServerCase(BucketCase):
         sender.stop()
         return sender
 
-    def reported_at(self, daemon=None):
+    def reported_backup_time(self, daemon=None):
+        """The figure `offsite_backup_at` of the daemon's /stats."""
         daemon = daemon or self.daemon
         token = daemon.token if isinstance(daemon, Node) else "ops"
         answer = daemon.request("GET", "/stats", None, [("Authorization", "Bearer " + token)])
@@ -365,7 +380,7 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
         for key in keys:
             info = (self.root / key).stat()
             text += ("<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size>"
-                     "</Contents>" % (key, utc(int(info.st_mtime * 1000)), info.st_size))
+                     "</Contents>" % (key, format_utc(int(info.st_mtime * 1000)), info.st_size))
         # XML may write any character as an entity, in names and in tokens.
         text = text.replace("-", "&#45;")
         return self.change_page(text + "</ListBucketResult>").encode()

@@ -34,6 +34,8 @@ class BrowserError(AssertionError):
 
 
 class Browser:
+    """A Chromium process with a new profile."""
+
     def __init__(self):
         program = require_program(os.environ.get("CHROMIUM", "chromium"))
         self.dir = tempfile.mkdtemp(prefix="varve-chromium-")
@@ -102,7 +104,7 @@ class Tab:
         browser.tabs[self.session] = self
         for domain in ("Runtime", "Log", "Network", "Page"):
             self.call(domain + ".enable")
-        self.look()
+        self.set_viewport()
 
     def call(self, method, **params):
         return self.browser.call(method, self.session, **params)
@@ -112,7 +114,7 @@ class Tab:
         checks no certificates from now on."""
         self.call("Security.setIgnoreCertificateErrors", ignore=True)
         self.open(node.address_url + "/ui")
-        self.see("Paste a token")
+        self.wait_for_text("Paste a token")
         self.type("dialog input", node.token)
         self.press("Enter")
         self.until("!document.querySelector('dialog[open]')")
@@ -128,13 +130,14 @@ class Tab:
         elif event == "Log.entryAdded" and params["entry"]["source"] in ("security", "javascript"):
             self.faults.append(params["entry"]["text"])
 
-    def look(self, width=1180, height=800, scheme="light", scale=1):
+    def set_viewport(self, width=1180, height=800, scheme="light", scale=1):
         self.call("Emulation.setDeviceMetricsOverride", width=width, height=height,
                   deviceScaleFactor=scale, mobile=False)
         self.call("Emulation.setEmulatedMedia",
                   features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     def run(self, script):
+        """Evaluates JavaScript in the page, and returns its value."""
         result = self.call("Runtime.evaluate", expression=script, returnByValue=True,
                            awaitPromise=True, userGesture=True)
         if "exceptionDetails" in result:
@@ -183,10 +186,12 @@ class Tab:
         return ("[...document.querySelectorAll(%s)].find((e) => e.checkVisibility() && "
                 "e.textContent.includes(%s))" % (json.dumps(selector), json.dumps(text)))
 
-    def see(self, text, selector="body"):
+    def wait_for_text(self, text, selector="body"):
+        """Waits until a visible element that matches the selector contains the text."""
         self.until("Boolean(%s)" % self.finder(selector, text))
 
     def click(self, text, selector="a, button"):
+        """Waits for a visible element that contains the text, and clicks it."""
         self.until("(%s.click(), true)" % self.finder(selector, text))
 
     def type(self, selector, text):
@@ -213,7 +218,7 @@ class Tab:
         return self.run("window.pasted")
 
     def choose_file(self, path):
-        self.see("", "input[type=file]")
+        self.wait_for_text("", "input[type=file]")
         field = self.call("Runtime.evaluate", expression=self.finder("input[type=file]", ""))
         self.call("DOM.setFileInputFiles", files=[path], objectId=field["result"]["objectId"])
 

@@ -20,14 +20,14 @@ import threading
 import time
 
 from cluster import DAMAGES, QUIET_DAMAGES, cut_power
+from exit_status import VarvedExit
 from harness import SANITIZER_REPORT, ProtocolError, until
-from history import RAW
+from history import RAW_FIELD
 from nemesis import ALWAYS
-from workload import LASTING_S, served
+from workload import LASTING_S, try_request
 
 AT_ONCE = 3
 PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
-EXIT_FAILURE, EXIT_REMOVED = 1, 2
 SLOW_SYNC_S = 0.1  # as in faults.c
 BULK_FREE_BYTES, BULK_VALUE_BYTES = 20 << 20, 200000  # 12.8 MiB of the former are the margin
 EVERYTHING = "node etcd disk"
@@ -97,7 +97,7 @@ class ClusterFaults:
             self.victim = next((m for m in self.machines if m.member.is_leader()), self.victim)
         things = KINDS[kind][1].split()
         while True:
-            held = self.look()
+            held = self.check_health()
             waited_s = time.monotonic() - min(self.waiting.copy().values(), default=math.inf)
             for machine in (self.victim, *self.machines):
                 needs = {(other if thing != "copies" else None, thing) for thing in things
@@ -111,11 +111,12 @@ class ClusterFaults:
 
     def heal(self):
         """Waits until all faults have ended, and all nodes are ready."""
-        while self.look() or self.active:
+        while self.check_health() or self.active:
             time.sleep(0.05)
-        until(lambda: not self.look() and self._are_ready(self.machines), "all nodes are ready")
+        until(lambda: not self.check_health() and self._are_ready(self.machines),
+              "all nodes are ready")
 
-    def look(self):
+    def check_health(self):
         """Raises the error of a fault, or of a program that has ended. Returns what is held."""
         self.active = {thread: held for thread, held in self.active.items() if thread.is_alive()}
         if self.errors:
@@ -159,7 +160,7 @@ class ClusterFaults:
         """A node may fail to start on a full disk. Then it is started again, as systemd would."""
         for program in programs:
             status = program.process.poll()
-            if status == EXIT_FAILURE and "no space left" in program.log()[-2000:]:
+            if status == VarvedExit.FAILURE and "no space left" in program.log()[-2000:]:
                 self._note("restart after a full disk: " + program.log_path)
                 program.start(wait=False)
             elif status is not None:
@@ -172,7 +173,7 @@ class ClusterFaults:
     # Links.
 
     def _cut(self, links):
-        with self.site.cut(links):
+        with self.site.cut_links(links):
             self._last()
 
     def _links(self, machine):
@@ -196,7 +197,7 @@ class ClusterFaults:
     def cut_behind_balancer(self, machine):
         """The partition lasts until all clients of the load balancer have left that machine."""
         self._wait_for_copies()
-        with self.site.cut(self._links(machine)):
+        with self.site.cut_links(self._links(machine)):
             self._until(lambda: machine.node.state() == "cut_off", "it is cut off")
             since = time.monotonic()
             self._until(lambda: self.balanced.are_served_since(since), "its clients are served")
@@ -206,7 +207,7 @@ class ClusterFaults:
     def kill_node(self, machine):
         self._expect_running(machine.node)
         machine.node.kill()
-        machine.member.wait_end()
+        machine.member.wait_for_exit()
         self._last()
         machine.node.start(wait=False)
 
@@ -262,13 +263,15 @@ class ClusterFaults:
         self._wait_for_copies()
         machine.node.kill()
         other = self._others(machine)[0]
-        revision = self._until(lambda: other.member.ask("kv/range", key="AA==").get("header"),
+        revision = self._until(lambda: other.member.try_request("kv/range",
+                                                                key="AA==").get("header"),
                                "etcd responds")["revision"]
 
         def is_trimmed():
-            served(other.node, "PUT", "/kv/ballast/0", random.randbytes(50000), [RAW])
+            try_request(other.node, "PUT", "/kv/ballast/0", random.randbytes(50000), [RAW_FIELD])
             time.sleep(0.3)
-            return "compacted" in str(other.member.ask("kv/range", key="AA==", revision=revision))
+            return "compacted" in str(other.member.try_request("kv/range", key="AA==",
+                                                               revision=revision))
 
         self._until(is_trimmed, "the log is trimmed")
         machine.node.start(wait=False)
@@ -323,13 +326,13 @@ class ClusterFaults:
         """Clients fill them, at all nodes at once. A delete must pass, and make room for puts."""
         def put(node):
             key = "/kv/bulk/%016x" % self.random.getrandbits(64)
-            return served(node, "PUT", key, random.randbytes(BULK_VALUE_BYTES), [RAW])
+            return try_request(node, "PUT", key, random.randbytes(BULK_VALUE_BYTES), [RAW_FIELD])
 
         def is_full():
             self._expect_running(*nodes)
             with concurrent.futures.ThreadPoolExecutor(2 * len(nodes)) as pool:
                 list(pool.map(put, 2 * nodes))
-            return any((answer := served(node, "GET", "/stats")) and
+            return any((answer := try_request(node, "GET", "/stats")) and
                        answer.json()["cluster"]["room_bytes"] < 6 * BULK_VALUE_BYTES
                        for node in nodes)
 
@@ -338,13 +341,13 @@ class ClusterFaults:
         for node in nodes:
             node.disk.leave_free(BULK_FREE_BYTES)
         self._until(is_full, "the disks are full")
-        self._until(lambda: served(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+        self._until(lambda: try_request(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
                     "a delete passes")
         for node in nodes:
             self._until(lambda node=node: put(node), "a put passes again")
         for node in nodes:
             node.free_disk()
-        self._until(lambda: served(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+        self._until(lambda: try_request(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
                     "the rest is deleted")
 
     def failing_disk(self, machine):
@@ -354,7 +357,7 @@ class ClusterFaults:
         switch = self.random.choice(("sync_fails", "write_fails", "read_fails", "open_fails"))
         node.switches.set(switch, self.random.choice((100000, ALWAYS)))
         self._last()
-        if node.process.poll() not in (None, EXIT_FAILURE):
+        if node.process.poll() not in (None, VarvedExit.FAILURE):
             self._expect_running(node)
         node.kill()
         node.switches.set(switch, 0)
@@ -365,7 +368,7 @@ class ClusterFaults:
     def _cut_power(self, machines):
         """A machine without power closes no connection."""
         self._expect_running(*(machine.node for machine in machines))
-        with self.site.cut(self._links(machines[0])) if self.site.has_links \
+        with self.site.cut_links(self._links(machines[0])) if self.site.has_links \
                 else contextlib.nullcontext():
             cut_power(machines)
             self._last()
@@ -385,14 +388,14 @@ class ClusterFaults:
 
     def _start_empty(self, machine):
         machine.node.kill()
-        machine.node.empty()
+        machine.node.delete_data()
         machine.node.start(wait=False)
 
     def damaged_table(self, machine):
         """The node reports the damage, heals, or closes its store. It never serves it."""
         node = machine.node
         self._wait_for_copies()
-        self._until(lambda: served(node, "POST", "/admin/flush?wait=true"), "a flush")
+        self._until(lambda: try_request(node, "POST", "/admin/flush?wait=true"), "a flush")
         node.kill()
         for path in glob.glob(node.data_dir + "/*.sst"):
             with open(path, "r+b") as table:
@@ -401,7 +404,7 @@ class ClusterFaults:
                           at)
         node.start(wait=False)
         self._last()
-        served(node, "POST", "/admin/compact")
+        try_request(node, "POST", "/admin/compact")
         self._last()
         self._expect_running(node)
         self._start_empty(machine)
@@ -437,13 +440,13 @@ class ClusterFaults:
         self._expect_running(*(one.node for one in machines))
         cut_power(machines)
         how = self.random.choice(QUIET_DAMAGES)
-        self._note("%s: %s %s" % (machine.name, how, machine.member.damage_quietly(how)))
+        self._note("%s: %s %s" % (machine.name, how, machine.member.damage_undetectably(how)))
         before = machine.node.log().count(OUTVOTED)
         for one in machines:
             one.start()
 
         self._until(lambda: self._expect_running(machine.node) or
-                    machine.node.answers("/health/ready"), "its member is verified")
+                    machine.node.responds_ok("/health/ready"), "its member is verified")
         self.outvoted[machine] += machine.node.log().count(OUTVOTED) - before
         self._remove_old_data(machine.member)
 
@@ -473,8 +476,8 @@ class ClusterFaults:
 
     def _wipe(self, machine):
         cut_power([machine])
-        machine.node.empty()
-        machine.member.empty()
+        machine.node.delete_data()
+        machine.member.delete_data()
 
     def _remove(self, machine, asked):
         """One attempt. True once the cluster has no such node."""
@@ -535,9 +538,9 @@ class ClusterFaults:
 
         self._until(lambda: self._remove(machine, other), "the node is removed")
         self._until(lambda: machine.node.process.poll() is not None, "the removed node exits")
-        if machine.node.process.returncode != EXIT_REMOVED or machine.member.find():
+        if machine.node.process.returncode != VarvedExit.BAD_SETTINGS or machine.member.find():
             raise AssertionError("%s has not ended as a removed node should" % machine.name)
-        machine.member.empty()
+        machine.member.delete_data()
         machine.node.start(wait=False)
         self._wait_for_copies()
 

@@ -10,7 +10,6 @@ import contextlib
 import http.client
 import json
 import os
-import pathlib
 import re
 import shlex
 import shutil

@@ -5,8 +5,9 @@ import json
 import time
 
 
-def add_at_once(case, daemons, key, rounds, clients=32):
-    """Each add must succeed, and get a sum that no other gets."""
+def assert_concurrent_adds(case, daemons, key, rounds, clients=32):
+    """Many clients add to one key at once. Each add must succeed, and get a sum that no other
+    gets."""
     def add(number):
         with daemons[number % len(daemons)].connect() as conn:
             return [conn.request("POST", "/kv/batch", {"ops": [{"op": "add", "key": key, "by": 3}]})
@@ -22,7 +23,8 @@ def add_at_once(case, daemons, key, rounds, clients=32):
         case.assertEqual(daemon.request("GET", "/raw/" + key).body, b"%d" % total)
 
 
-def holder(name):
+def lock_info(name):
+    """The body of a LOCK or UNLOCK request for the lock ID `name`."""
     return json.dumps({"Who": "somebody", "ID": name, "Info": {"ID": "inner"}}).encode()
 
 
@@ -32,12 +34,12 @@ def count_under_lock(daemons, path, rounds):
         name = "client-%d" % number
         with daemon.connect() as conn:
             for _ in range(rounds):
-                while (status := conn.request("LOCK", path, holder(name)).status) == 423:
+                while (status := conn.request("LOCK", path, lock_info(name)).status) == 423:
                     time.sleep(0.005)
                 old = conn.request("GET", path)
                 new = b"%d" % (int(old.body) + 1 if old.status == 200 else 1)
                 statuses = [status, conn.request("POST", path + "?ID=" + name, new).status,
-                            conn.request("UNLOCK", path, holder(name)).status]
+                            conn.request("UNLOCK", path, lock_info(name)).status]
                 assert statuses == [200] * 3, statuses
 
     with concurrent.futures.ThreadPoolExecutor(len(daemons)) as pool:

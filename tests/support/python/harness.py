@@ -28,7 +28,13 @@ from importlib import import_module
 from importlib.util import find_spec
 
 TOP = pathlib.Path(__file__).resolve().parents[3]  # of the sources
+
+# Header fields of requests.
 RAW = [("Content-Type", "application/octet-stream")]
+JSON = [("Content-Type", "application/json")]
+CHUNKED = RAW + [("Transfer-Encoding", "chunked")]
+ACCEPT_NDJSON = [("Accept", "application/x-ndjson")]
+
 STOP_TIMEOUT_S = 60
 ANSWER_TIMEOUT_S = 60
 WAIT_TIMEOUT_S = 120
@@ -128,6 +134,7 @@ def varved_path():
 
 
 def budget_choose(small, standard, large):
+    """Returns the argument that belongs to VARVE_BUDGET."""
     return {"small": small, "long": large}.get(BUDGET, standard)
 
 
@@ -356,6 +363,10 @@ class Daemon:
         if os.environ.get("VARVED_TLS") == "1":
             self.use_tls()
 
+    @property
+    def url(self):
+        return "%s://%s:%d" % ("https" if self.tls else "http", self.host, self.port)
+
     def use_tls(self, is_ca=True):
         self.certificate, key = make_certificate(self.dir, is_ca=is_ca)
         self.args += ["--tls-cert-file", self.certificate, "--tls-key-file", key]
@@ -374,7 +385,7 @@ class Daemon:
             self.wait_ready()
         return self
 
-    def answers(self, target):
+    def responds_ok(self, target):
         """Whether a GET gets status 200. The daemon need not listen yet, but must not exit."""
         if self.process.poll() is not None:
             raise AssertionError("varved exited with %d during its start\n%s"
@@ -385,7 +396,7 @@ class Daemon:
             return False
 
     def wait_ready(self):
-        self.until(lambda: self.answers("/health/ready"), "varved is ready")
+        self.until(lambda: self.responds_ok("/health/ready"), "varved is ready")
 
     def signal(self, number):
         if number == signal.SIGSTOP:
@@ -393,7 +404,8 @@ class Daemon:
         else:
             self.process.send_signal(number)
 
-    def wait_end(self):
+    def wait_for_exit(self):
+        """Returns the exit status. Kills the daemon and fails if it takes too long."""
         try:
             return self.process.wait(STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
@@ -405,7 +417,7 @@ class Daemon:
     def stop(self):
         """Stops the daemon with SIGTERM, like an init system. It must exit with status 0."""
         self.signal(signal.SIGTERM)
-        code = self.wait_end()
+        code = self.wait_for_exit()
         log = self.log()
         if code != 0 or SANITIZER_REPORT.search(log):
             raise AssertionError("varved exited with %d\n%s" % (code, self.log_tail()))
@@ -429,7 +441,7 @@ class Daemon:
         """Like the function until, and a failure shows the log."""
         return until(holds, lambda: "%s\n%s" % (what, self.log_tail()))
 
-    def log_lines(self, mark):
+    def wait_for_log_lines(self, mark):
         """The lines with `mark`. Waits for the first, because a separate thread writes the log."""
         return self.until(lambda: [line for line in self.log().splitlines() if mark in line],
                           "no line with %r in the log" % mark)
@@ -461,6 +473,8 @@ class ClosedError(ProtocolError):
 
 
 class Response:
+    """An HTTP response, with its whole body."""
+
     def __init__(self, version, status, reason, headers, body):
         self.version = version
         self.status = status
@@ -491,6 +505,8 @@ class Response:
 
 
 class Connection:
+    """An HTTP/1.1 connection to a server, on which a test can also send and read raw bytes."""
+
     def __init__(self, port, tls=None, host="127.0.0.1", timeout=ANSWER_TIMEOUT_S):
         self.socket = socket.create_connection((host, port), timeout=timeout)
         if tls is not None:
@@ -518,7 +534,7 @@ class Connection:
         for at in range(0, len(data), piece):
             self.send(data[at:at + piece])
 
-    def end_sending(self):
+    def shutdown_write(self):
         """Closes the sending side of the socket, without a TLS close message."""
         socket.socket.shutdown(self.socket, socket.SHUT_WR)
 
@@ -547,8 +563,9 @@ class Connection:
         poll.register(self.socket, select.POLLIN)
         return not self.pending and not poll.poll(0)
 
-    def closed(self, timeout=ANSWER_TIMEOUT_S):
-        """Whether the server has closed the connection without sending more data."""
+    def wait_closed(self, timeout=ANSWER_TIMEOUT_S):
+        """Waits for the server's next step. True if it closes the connection; false if it sends
+        more data, or does nothing until the timeout."""
         if self.pending:
             return False
         self.socket.settimeout(timeout)
@@ -706,6 +723,7 @@ def crc32c(data):
 
 
 def url64(data):
+    """URL-safe base64 without padding, as in the member `key64`."""
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
@@ -761,7 +779,7 @@ class Case(unittest.TestCase):
     def connect(self):
         return self.daemon.connect()
 
-    def library_is_1_0(self):
+    def has_libmicrohttpd_1(self):
         """Whether the daemon uses libmicrohttpd 1.0 or later, which itself refuses more
         malformed requests."""
         build = self.request("GET", "/version").json()["build"]
@@ -770,6 +788,7 @@ class Case(unittest.TestCase):
     # Requests that must succeed, with checks that apply to all such responses.
 
     def put(self, key, value, query=""):
+        """Puts a raw value, checks the response, and returns the revision."""
         answer = self.request("PUT", "/kv/" + percent(key) + query, value,
                               [("Content-Type", "application/octet-stream")])
         self.assertEqual(answer.status, 200, answer)
@@ -779,6 +798,7 @@ class Case(unittest.TestCase):
         return document["revision"]
 
     def delete(self, key):
+        """Deletes a key, checks the response, and returns the revision."""
         answer = self.request("DELETE", "/kv/" + percent(key))
         self.assertEqual((answer.status, answer.body), (204, b""), answer)
         return int(answer.header("X-Varve-Revision"))
@@ -793,12 +813,14 @@ class Case(unittest.TestCase):
         return answer.body
 
     def op(self, kind, name, **members):
+        """An operation of a batch, on this test's key `name`."""
         return {"op": kind, "key": self.prefix + name, **members}
 
     def put_op(self, name, value):
         return self.op("put", name, value=b64(value))
 
     def batch(self, ops, query=""):
+        """Sends a batch that must succeed, and returns the JSON response."""
         answer = self.request("POST", "/kv/batch" + query, {"ops": ops})
         self.assertEqual(answer.status, 200, answer)
         self.assertEqual(sorted(answer.json()), ["results", "revision"])
@@ -806,6 +828,7 @@ class Case(unittest.TestCase):
         return answer.json()
 
     def scan(self, query):
+        """Returns a page of GET /kv/range, after checking its form."""
         answer = self.request("GET", "/kv/range?" + query)
         self.assertEqual(answer.status, 200, answer)
         self.assertEqual(answer.header("Content-Type").split(";")[0], "application/json")
@@ -837,21 +860,21 @@ class Case(unittest.TestCase):
             self.assertIn(names, answer.body.decode())
         return problem
 
-    def refused(self, method, target, status, body=None, headers=(), code=None, names=None):
+    def assert_rejected(self, method, target, status, body=None, headers=(), code=None, names=None):
         """Sends a request that must be refused. The connection must stay open unless the
         response announces a close."""
         with self.connect() as conn:
             answer = conn.request(method, target, body, headers)
             problem = self.assert_problem(answer, status, code, names)
             if answer.says_close():
-                self.assertTrue(conn.closed(), "says close but keeps the connection")
+                self.assertTrue(conn.wait_closed(), "says close but keeps the connection")
             else:
                 self.assertEqual(conn.request("GET", "/health/live").status, 200)
         return problem
 
-    def refused_and_kept(self, method, target, status, body=None, headers=(), code=None,
-                         names=None):
-        """Like refused, but the connection must stay open."""
+    def assert_rejected_but_open(self, method, target, status, body=None, headers=(), code=None,
+                                 names=None):
+        """Like assert_rejected, but the connection must stay open."""
         with self.connect() as conn:
             answer = conn.request(method, target, body, headers)
             problem = self.assert_problem(answer, status, code, names)
@@ -883,6 +906,8 @@ class ProcessCase(unittest.TestCase):
 
 
 class TlsCase(ProcessCase):
+    """Each test starts its own daemon, which speaks TLS."""
+
     def setUp(self):
         self.daemon = Daemon(self.args, self.env)
         self.addCleanup(self.daemon.remove)

@@ -31,7 +31,7 @@ CLIENTS = 8
 FILLERS = 6
 FILL_KEYS, FILL_BATCH, FILL_BYTES = 2000, 16, 4000
 RECENT = 6  # number of revisions of a key that a client remembers, most of them outdated
-RAW = ("Content-Type", "application/octet-stream")
+RAW_FIELD = ("Content-Type", "application/octet-stream")
 RETRY_S = 0.01
 RESP_REFUSALS = ("LOADING", "BUSY", "OOM", "EXECABORT", "ERR max number of clients")
 HANG_S = 50      # shorter than the timeout of the clients
@@ -99,7 +99,7 @@ class Run:
         self.daemon.start()
         self.ready_at.append(time.monotonic_ns())
 
-    def look(self):
+    def check_health(self):
         """Raises an error if the daemon has exited by itself, if a write waits for long while
         /health reports no problem, or if a write waits for very long."""
         if not self.daemon.alive():
@@ -146,6 +146,8 @@ class Filler:
 
 
 class Client:
+    """Sends random requests on its own connection, and records them in the history."""
+
     def __init__(self, run, number, seed):
         self.run = run
         self.number = number
@@ -341,7 +343,7 @@ class Client:
         query = self._sync()
         target = "/kv/%s%s" % (key, query and "?" + query)
         if self.random.random() < 0.5:
-            request = make_request("PUT", target, pad(value), [RAW, *headers])
+            request = make_request("PUT", target, pad(value), [RAW_FIELD, *headers])
         else:
             request = make_request("PUT", target, {"value": b64(pad(value))}, headers)
         return [("put", key, value)], condition, request, read_put
@@ -562,7 +564,7 @@ def read_all(run):
 
 def watch(run, is_reached):
     while not is_reached():
-        run.look()
+        run.check_health()
         time.sleep(0.0005)
 
 

@@ -191,6 +191,8 @@ class Antichain:
 
 
 class Checker:
+    """Searches for an order of the operations that explains all responses."""
+
     def __init__(self, history, keys):
         self.history = history
         for number, op in enumerate(history):

@@ -17,6 +17,8 @@ BUSY = (b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: clos
 
 
 class LossyProxy:
+    """Forwards the connections that it accepts at `url` to a server's port."""
+
     def __init__(self, port, tls=None):
         """Clients speak plain HTTP to it. `tls` is the ssl.SSLContext for a server with TLS."""
         self.tls = tls
@@ -64,11 +66,11 @@ class LossyProxy:
         while self.streams:
             self.streams.pop().set()
 
-    def hold(self, mark):
+    def hold_requests(self, mark):
         """Keeps requests with these bytes in `held`, until `released` is set."""
         self.hold_mark, self.held, self.released = mark, [], threading.Event()
 
-    def forget(self, how):
+    def forget_connections(self, how):
         """What is sent on a present connection goes nowhere, and gets a "reset" or "silence"."""
         self.forgotten = dict.fromkeys(self.clients, how)
 

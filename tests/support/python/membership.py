@@ -4,45 +4,48 @@ import contextlib
 import unittest
 
 from cluster import open_site
+from exit_status import VarvedExit
 from harness import ProtocolError, require, until
-from workload import served
+from workload import try_request
 
-EXIT_SETTINGS = 2
 # The waits for a namesake and for a dead learner are multiples of this timeout.
-SHORT = {"cluster_timeout": "1s"}
+SHORT_TIMEOUT = {"cluster_timeout": "1s"}
 
 
-def view(node):
-    """{} while it does not listen."""
+def cluster_view(node):
+    """The node's response to GET /cluster, or {} while it does not listen."""
     with contextlib.suppress(OSError, ProtocolError):
         return node.request("GET", "/cluster").json()
     return {}
 
 
-def members(node):
-    return {one["name"]: one for one in view(node).get("etcd", {}).get("members", [])}
+def etcd_members(node):
+    """The members of etcd as this node sees them, by name."""
+    return {one["name"]: one for one in cluster_view(node).get("etcd", {}).get("members", [])}
 
 
-def problem(node):
-    return view(node).get("etcd", {}).get("problem", "")
+def etcd_problem(node):
+    """The problem with etcd that the node reports. Empty if there is none."""
+    return cluster_view(node).get("etcd", {}).get("problem", "")
 
 
 def member_id(node):
-    return view(node).get("etcd", {}).get("member_id")
+    return cluster_view(node).get("etcd", {}).get("member_id")
 
 
-def reason(node):
-    """That of /health; "" while it does not listen."""
+def health_reason(node):
+    """The reason that /health gives, or "" while the node does not listen."""
     with contextlib.suppress(OSError, ProtocolError):
         return node.request("GET", "/health").json().get("reason", "")
     return ""
 
 
 def voters(node):
-    return sorted(name for name, one in members(node).items() if one["votes"])
+    """The sorted names of the members of etcd that vote, as this node sees them."""
+    return sorted(name for name, one in etcd_members(node).items() if one["votes"])
 
 
-def address(node):
+def host_and_port(node):
     return node.url.removeprefix("https://")
 
 
@@ -55,42 +58,50 @@ class Writer:
     def write(self, node, count=5):
         for _ in range(count):
             key = "model/%d" % len(self.acknowledged)
-            answer = until(lambda key=key: served(node, "PUT", "/raw/" + key, key.encode()),
+            answer = until(lambda key=key: try_request(node, "PUT", "/raw/" + key, key.encode()),
                            node.log_tail)
             assert answer.status == 200, answer.body
             self.acknowledged.add(key)
 
-    def lost(self, node):
+    def lost_keys(self, node):
+        """The acknowledged keys that this node does not return with their values."""
         return {key for key in self.acknowledged if get(node, key) != key.encode()}
 
 
 def put(node, key, value=b"value"):
-    until(lambda: served(node, "PUT", "/raw/" + key, value), node.log_tail)
+    """Repeats the put until the node serves it."""
+    until(lambda: try_request(node, "PUT", "/raw/" + key, value), node.log_tail)
 
 
 def get(node, key):
-    return until(lambda: served(node, "GET", "/raw/" + key), node.log_tail).body
+    """Repeats the get until the node serves it, and returns the body of the response."""
+    return until(lambda: try_request(node, "GET", "/raw/" + key), node.log_tail).body
 
 
 class MembersCase(unittest.TestCase):
     def make_group(self, nodes, isolates=False, **settings):
+        """Creates `self.group` with the nodes n0, n1 and so on, and does not start it."""
         site = open_site(self, isolates)
         require(not isolates or site.has_disks and site.has_links,
                 "no file system or network namespace can be set up")
         self.group = site.group("n", nodes, **settings)
         return self.group
 
-    def await_can_lose(self, node, count):
-        node.until(lambda: (seen := view(node)).get("state") == "ready" and
+    def wait_until_tolerates_failures(self, node, count):
+        """Waits until the node is ready, and says that the cluster can lose `count` nodes."""
+        node.until(lambda: (seen := cluster_view(node)).get("state") == "ready" and
                    seen["can_lose"] == count, "it can lose %d" % count)
 
     def assert_exits(self, machine, text):
+        """Asserts that the node exits for bad settings, logs `text`, and leaves no etcd."""
         machine.node.until(lambda: not machine.node.alive(), "it exits")
-        self.assertEqual(machine.node.process.returncode, EXIT_SETTINGS, machine.node.log_tail())
+        self.assertEqual(machine.node.process.returncode, VarvedExit.BAD_SETTINGS,
+                         machine.node.log_tail())
         self.assertIn(text, machine.node.log_tail())
         self.assertIsNone(machine.member.find())
 
-    def remove(self, asked, name):
+    def remove_node(self, asked, name):
+        """Removes the node `name` from the cluster, by a request to the node `asked`."""
         asked.until(lambda: asked.request("DELETE", "/admin/cluster/nodes/" + name).status
                     in (204, 404))
-        self.assertNotIn(name, members(asked))
+        self.assertNotIn(name, etcd_members(asked))

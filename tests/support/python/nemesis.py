@@ -55,18 +55,22 @@ class Switches:
                 "ASAN_OPTIONS": ":".join(filter(None, (asan, "verify_asan_link_order=0")))}
 
     def set(self, name, per_million):
+        """Makes the fault `name` hit this many of a million calls. Some switches take a value
+        instead; see faults.c."""
         struct.pack_into("=i", self.memory, 8 * SWITCHES.index(name), per_million)
 
     def clear(self):
         for name in SWITCHES:
             self.set(name, 0)
 
-    def failed(self):
+    def injected_count(self):
         """The number of injected faults."""
         return sum(struct.unpack_from("=%dI" % (2 * len(SWITCHES)), self.memory)[1::2])
 
 
 class Nemesis:
+    """Injects one fault at a time into the daemon of a history.Run."""
+
     def __init__(self, run, switches, source):
         self.run = run
         self.daemon = run.daemon
@@ -104,7 +108,7 @@ class Nemesis:
     def terminate(self):
         """The exit status may report a fault that happened before."""
         self.daemon.signal(signal.SIGTERM)
-        self.run.restart(self.daemon.wait_end)
+        self.run.restart(self.daemon.wait_for_exit)
 
     def pause(self):
         self.daemon.signal(signal.SIGSTOP)
@@ -138,7 +142,7 @@ class Nemesis:
         asking = threading.Thread(target=self._ask, args=(targets, errors))
         asking.start()
         while asking.is_alive():
-            self.run.look()
+            self.run.check_health()
             time.sleep(0.001)
         if errors:
             raise AssertionError(errors[0])
@@ -188,7 +192,7 @@ class Nemesis:
         second."""
         mark, end = self.run.sent + requests, time.monotonic() + 1
         while self.run.sent < mark and time.monotonic() < end and not self.run.is_over():
-            self.run.look()
+            self.run.check_health()
             time.sleep(0.001)
 
     # Recovery after a fault.
@@ -197,7 +201,7 @@ class Nemesis:
         """Waits until a write succeeds. Until then /health must report the reason."""
         begin = since_ok = time.monotonic()
         while not self.run.is_over():
-            self.run.look()
+            self.run.check_health()
             if self._can_write():
                 return
             state = self._health()
@@ -234,5 +238,6 @@ class Nemesis:
 
 
 def fault_switches(folder):
+    """Returns the Switches, or skips the test if faults.so is not built."""
     require_built("FAULTS")
     return Switches(folder)

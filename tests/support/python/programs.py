@@ -5,7 +5,6 @@ import subprocess
 import harness
 from harness import require_built
 
-MIB = 1 << 20
 TIMEOUT_S = 60
 
 
@@ -14,13 +13,15 @@ def varve_path():
 
 
 def run_varve(url, *args, given=b"", launcher=(), **more):
-    """Runs a command. Its output and its errors are returned as bytes."""
+    """Runs varve with `given` as its input. Returns the CompletedProcess, whose output and errors
+    are bytes."""
     env = harness.clean_env({"VARVE_URL": url, **more.pop("env", {})})
     return subprocess.run([*launcher, varve_path(), *args], env=env, input=given,
                           capture_output=True, timeout=TIMEOUT_S, check=False, **more)
 
 
-def tool(*args):
+def run_varve_tool(*args):
+    """Returns the CompletedProcess. Its `stdout` has the errors too."""
     path = require_built("VARVE_TOOL")
     return subprocess.run([path, *args], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           timeout=120, check=False)

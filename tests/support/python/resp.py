@@ -11,10 +11,12 @@ class Resp(Connection):
     """Speaks RESP 2, or 3 after HELLO 3."""
 
     def call(self, *words):
+        """Sends one command, and returns its reply. Raises ReplyError for an error."""
         self.send(pack(*words))
         return self.reply()
 
     def pipeline(self, calls):
+        """Sends all commands at once. Returns their replies, with a ReplyError for each error."""
         self.send(b"".join(pack(*call) for call in calls))
         return [self.reply(raises=False) for _ in calls]
 
@@ -75,9 +77,9 @@ class CommandCase(Case):
         self.addCleanup(conn.close)
         return conn
 
-    def exchange(self, data, piece=None):
+    def send_and_read_all(self, data, piece=None):
         """Returns the complete response to `data`, until the connection closes."""
         with Connection(self.resp_port) as conn:
             conn.send_slowly(data, piece or max(1, len(data)))
-            conn.end_sending()
+            conn.shutdown_write()
             return conn.read_to_end()

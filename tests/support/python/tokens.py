@@ -16,27 +16,32 @@ REALM = 'Bearer realm="varve"'
 
 
 def digest(token):
+    """The form in which a token file lists this token."""
     return "sha256:" + hashlib.sha256(token.encode()).hexdigest()
 
 
 def token_lines(tokens):
+    """The text of a token file for {name: (scopes, token)}."""
     return "# name scopes digest\n" + "".join(
         "%s %s %s\n" % (name, scopes, digest(token)) for name, (scopes, token) in tokens.items())
 
 
 def write_private(path, text, mode=0o600):
+    """Writes a file that by default only its owner can read."""
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w",
               encoding="utf-8") as file:
         file.write(text)
     os.chmod(path, mode)
 
 
-def showing(token):
+def bearer_token(token):
+    """The header fields that send this token."""
     return [("Authorization", "Bearer " + token)]
 
 
 def bearer(name):
-    return showing(TOKENS[name][1])
+    """The header fields that send the token with this name in TOKENS."""
+    return bearer_token(TOKENS[name][1])
 
 
 class AccessCase(ProcessCase):
@@ -53,6 +58,7 @@ class AccessCase(ProcessCase):
         self.daemon.start()
 
     def request(self, name, method, target, body=None, headers=()):
+        """Sends a request with the token that has this name in TOKENS, or with none."""
         return self.daemon.request(method, target, body,
                                    [*(bearer(name) if name else ()), *headers])
 

@@ -18,7 +18,7 @@ import time
 
 import history
 from harness import ProtocolError, make_request, until
-from history import RAW, pad, read_page, read_put
+from history import RAW_FIELD, pad, read_page, read_put
 from linear import INFINITE, Op, TooManyOrders, Violation, check, expires
 from stream import Follower, check_stream
 
@@ -51,10 +51,11 @@ class AnyNode:
         return next(self.turns).connect()
 
     def request(self, method, target):
-        return until(lambda: served(next(self.turns), method, target), "a response to " + target)
+        return until(lambda: try_request(next(self.turns), method, target),
+                     "a response to " + target)
 
 
-def served(node, method, target, body=None, headers=()):
+def try_request(node, method, target, body=None, headers=()):
     """The response, or None if the node is down or cannot serve the request now."""
     try:
         answer = node.request(method, target, body, headers)
@@ -64,7 +65,7 @@ def served(node, method, target, body=None, headers=()):
     return None if is_refused else answer
 
 
-class Wanderer(Follower):
+class RoamingFollower(Follower):
     """Gives up its position only if no node has it, which happens after all have fetched."""
 
     def __init__(self, run):
@@ -121,7 +122,7 @@ class Client(history.Client):
         key, value, ttl_ms = self._brief()
         condition, headers = self.random.choice(((None, ()), self._condition(key)))
         request = make_request("PUT", "/kv/%s?ttl_ms=%d" % (key, ttl_ms), pad(value),
-                               [RAW, *headers])
+                               [RAW_FIELD, *headers])
         return [("put", key, value)], condition, request, read_put
 
     def _draw_command(self):
@@ -163,7 +164,7 @@ class Run(history.Run):
         self.refusals, self.resp_port = REFUSALS, True
         self.counts = {"%s-count/%d" % (name, i): [] for i in range(COUNTERS)}
         self.kept = {}  # key: Kept
-        self.follower = Wanderer(self)
+        self.follower = RoamingFollower(self)
         works = [Client(self, number, self.random.random()).work
                  for number in range(CLIENTS_PER_NODE * len(nodes))]
         works += [lambda node=node: self._repeat(self._count, node, 2) for node in nodes]
@@ -203,21 +204,22 @@ class Run(history.Run):
         ttl = self.random.choice(("", "?ttl=%d" % LASTING_S, "?ttl_ms=%d000" % LASTING_S))
         if self.random.random() < 0.5:
             size = self.random.randrange(8000)
-            served(node, "PUT", "/kv/ballast/%d%s" % (self.random.randrange(BALLAST_KEYS), ttl),
-                   self.random.randbytes(size), [RAW])
+            try_request(node, "PUT",
+                        "/kv/ballast/%d%s" % (self.random.randrange(BALLAST_KEYS), ttl),
+                        self.random.randbytes(size), [RAW_FIELD])
             return
         key = "kept/%s/%016x" % (self.name, self.random.getrandbits(64))
         sent_s = time.time()
-        if answer := served(node, "PUT", "/kv/" + key + ttl, b"", [RAW]):
+        if answer := try_request(node, "PUT", "/kv/" + key + ttl, b"", [RAW_FIELD]):
             self.kept[key] = Kept(read_put(answer)[1], sent_s)
 
     def _upload(self, node):
         """Writes a value that travels in parts, and reads one. Each ends with its own hash."""
         data = self.random.randbytes(self.random.randrange(*LARGE_BYTES))
         data += self.random.choice((b"", bytes(len(data))))  # half of them are compressed
-        served(node, "PUT", "/kv/large/%d" % self.random.randrange(LARGE_KEYS),
-               data + hashlib.sha256(data).digest(), [RAW])
-        answer = served(node, "GET", "/raw/large/%d" % self.random.randrange(LARGE_KEYS))
+        try_request(node, "PUT", "/kv/large/%d" % self.random.randrange(LARGE_KEYS),
+                    data + hashlib.sha256(data).digest(), [RAW_FIELD])
+        answer = try_request(node, "GET", "/raw/large/%d" % self.random.randrange(LARGE_KEYS))
         if answer and answer.status == 200 and \
                 hashlib.sha256(answer.body[:-32]).digest() != answer.body[-32:]:
             raise Violation("a large value was put together wrongly")
@@ -234,7 +236,7 @@ class Run(history.Run):
         if self.errors:
             raise self.errors[0]
         for node in self.nodes:  # settles the writes of unknown outcome
-            until(lambda node=node: served(node, "GET", "/kv/none"), "a read at " + node.url)
+            until(lambda node=node: try_request(node, "GET", "/kv/none"), "a read at " + node.url)
         for number, node in enumerate(self.nodes):
             until(lambda number=number: self._read_all(number), "all is expired at " + node.url)
         for key, counts in self.counts.items():
@@ -245,7 +247,7 @@ class Run(history.Run):
 
     def _read_all(self, client):
         op = Op([("get", key) for key in self.keys], time.monotonic_ns(), 0, client=client)
-        answer = served(self.node_of(client), "GET", "/kv/range?prefix=%s/" % self.name)
+        answer = try_request(self.node_of(client), "GET", "/kv/range?prefix=%s/" % self.name)
         if not answer:
             return False
         op.end, op.outcome = time.monotonic_ns(), read_page(answer, self.keys)
@@ -299,7 +301,7 @@ def check_counter(counts):
 def read_store(node):
     """{key: item}, with values, revisions and expiries, or None if the node cannot tell now."""
     items, target = {}, "/kv/range?limit=1000"
-    while answer := served(node, "GET", target):
+    while answer := try_request(node, "GET", target):
         page = answer.json()
         items |= {item["key"]: item for item in page["items"]}
         if not page["truncated"]:

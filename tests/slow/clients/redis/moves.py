@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 
-from cluster import PATIENT, Site, start_groups, varve
+from cluster import LONG_TIMEOUTS, Site, start_groups, varve
 from harness import until
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -80,7 +80,7 @@ def let_each_finish_a_round(clients, when):
 
 
 def main(site):
-    a, b = start_groups([site.group(name, 2, **PATIENT) for name in "ab"])
+    a, b = start_groups([site.group(name, 2, **LONG_TIMEOUTS) for name in "ab"])
     varve(a, "cluster", "shard", a.url, b.url)
     node, port = a.nodes[0], a.nodes[0].resp_port
     varve(a, "import", given="".join(  # so that a move lasts

@@ -12,11 +12,11 @@ import threading
 
 import harness
 from cluster import Site
+from constants import MIB
 from harness import until
 from nemesis import ALWAYS, Switches
 from tokens import TOKENS, bearer, token_lines, write_private
 
-MIB = 1 << 20
 TABLE_HEADER_BYTES = 32
 USUAL = {"Content-Type": "application/octet-stream", **dict(bearer("root"))}
 LARGE_BYTES = 8 * MIB  # more than the buffers of the sockets hold
@@ -204,7 +204,7 @@ def opening(server):
 
 def stopping_in_compaction(server):
     def stop():
-        until(server.switches.failed, "a compaction")
+        until(server.switches.injected_count, "a compaction")
         server.daemon.signal(signal.SIGTERM)
 
     server.start_with_table("--drain-timeout=2s")

@@ -2,7 +2,7 @@
 dots, and etcd as a child of each node.
 
     site = open_site(self)                          # closed when the test ends
-    group = site.group("shop", nodes=3, etcd_keep_bytes="1MiB", **PATIENT).start()
+    group = site.group("shop", nodes=3, etcd_keep_bytes="1MiB", **LONG_TIMEOUTS).start()
     group.nodes[0].request("PUT", "/raw/k", b"v")   # with TLS and the administrator's token
     varve(group, "get", "k")                        # the command, with the URLs of all nodes
 
@@ -21,6 +21,6 @@ from .balancer import Balancer, KeepAliveWriters
 from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, node_tool, start_varve, varve
 from .etcd import DAMAGES, QUIET_DAMAGES, EtcdProcess
 from .isolation import Disk, call
-from .node import PATIENT, Node
+from .node import LONG_TIMEOUTS, Node
 from .site import Site, cut_power, new_secret, open_site, start_groups, write_secret
 from .slots import SLOTS, claims_of, read_map, settled_claims, shard, slot_of

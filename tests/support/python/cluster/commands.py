@@ -46,7 +46,8 @@ def start_varve(target, *args, stdin=subprocess.DEVNULL):
 
 
 def varve(target, *args, given="", code=0):
-    """Returns the output, or after a failure the message."""
+    """Runs varve with `given` as its input, and asserts the exit status `code`. Returns the output,
+    or after a failure the message."""
     with start_varve(target, *args, stdin=subprocess.PIPE) as process:
         try:
             output, errors = process.communicate(given, COMMAND_TIMEOUT_S)

@@ -36,7 +36,7 @@ class Member:
             conn.socket.settimeout(timeout)  # an earlier request may have had another
             return conn.request("POST", "/v3/" + path, request).json()
 
-    def ask(self, path, **request):
+    def try_request(self, path, **request):
         """Like request, but {} if there is no response within two seconds."""
         try:
             return self.request(path, 2, **request)
@@ -44,10 +44,10 @@ class Member:
             return {}
 
     def serves(self):
-        return "header" in self.ask("kv/range", key="AA==")
+        return "header" in self.try_request("kv/range", key="AA==")
 
     def is_leader(self):
-        status = self.ask("maintenance/status")
+        status = self.try_request("maintenance/status")
         return "leader" in status and status["leader"] == status["header"]["member_id"]
 
     def read(self, revision=0):
@@ -112,7 +112,7 @@ class Child(Member):
     def kill(self):
         self.signal(signal.SIGKILL)
 
-    def wait_end(self):
+    def wait_for_exit(self):
         until(lambda: not self.find(), "%s's etcd ends with its varved" % self.machine.name)
 
     def damage(self, how="wal"):
@@ -128,7 +128,7 @@ class Child(Member):
                 file.write(b"x" * (256 if how == "wal" else 256 << 10))
         self.disk.sync()
 
-    def damage_quietly(self, how):
+    def damage_undetectably(self, how):
         """Changes a few bytes in the member's database, in one of QUIET_DAMAGES. etcd runs with
         it, and notices nothing. Returns False if the file has no such data yet."""
         path = pathlib.Path(self.data_dir, "member/snap/db")
@@ -154,7 +154,7 @@ class Child(Member):
         self.disk.sync()
         return bool(places)
 
-    def is_deaf(self):
+    def peer_port_hangs(self):
         """Whether its peer port lets a handshake time out."""
         context = ssl._create_unverified_context()
         try:
@@ -164,12 +164,12 @@ class Child(Member):
             return isinstance(error, TimeoutError)
         return False
 
-    def deafen(self):
+    def hang_peer_port(self):
         """etcd's peer port stops accepting once it has run out of file descriptors."""
         pid = self.pid
         limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (1, limits[1]))
-        until(self.is_deaf, "the peer port is deaf")
+        until(self.peer_port_hangs, "the peer port is deaf")
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
 
     def receives_snapshot(self):
@@ -179,7 +179,7 @@ class Child(Member):
         """The folders that have been put aside."""
         return sorted(glob.glob(self.data_dir + ".old-*"))
 
-    def empty(self):
+    def delete_data(self):
         for path in (self.data_dir, *self.old_data()):
             shutil.rmtree(path, ignore_errors=True)
         with contextlib.suppress(FileNotFoundError):

@@ -18,6 +18,7 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def call(*command, script=None):
+    """Runs a command that must succeed."""
     done = subprocess.run(command, input=script or "", capture_output=True, text=True, check=False,
                           env=os.environ | {"PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"})
     if done.returncode != 0:

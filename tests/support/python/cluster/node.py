@@ -13,7 +13,7 @@ from resp import Resp
 DISK_BYTES = 256 << 20
 # With these settings no request times out, and no leader changes, even on a slow machine. An
 # election takes 5 to 10 s.
-PATIENT = {"cluster_timeout": "50s"}
+LONG_TIMEOUTS = {"cluster_timeout": "50s"}
 REQUEST_HEAD = re.compile(rb"[A-Z]+ \S+ HTTP/1\.1\r\n(.+\r\n)*")
 
 
@@ -67,9 +67,9 @@ class Node(Daemon):
     def start(self, wait=True, streams=True):
         self.site.expect_open()
         self.starts += 1
-        if "cluster" in self.settings and not PATIENT.items() <= self.settings.items():
+        if "cluster" in self.settings and not LONG_TIMEOUTS.items() <= self.settings.items():
             assert harness.RUNS_ALONE, ("a busy machine can exceed this node's cluster_timeout; "
-                                        "give it PATIENT, or mark the test with races_timer")
+                                        "give it LONG_TIMEOUTS, or mark the test with races_timer")
 
         # As in varved, TLS and tokens follow from peer_url.
         is_secured = self.settings.get("peer_url", "").startswith("https:")
@@ -98,11 +98,12 @@ class Node(Daemon):
             etcd = self.request("GET", "/cluster").json()["etcd"]
             up = [member for member in etcd["members"] if member["state"] != "down"]
             return etcd["members"] and len(up) <= 1 and not etcd["has_quorum"]
-        self.until(lambda: self.answers("/health/live") and is_alone(), "it has lost the quorum")
+        self.until(lambda: self.responds_ok("/health/live") and is_alone(),
+                   "it has lost the quorum")
 
     def create_cluster(self):
         """Does what `varve cluster init` does. All hosts in cluster_join must have been started."""
-        self.until(lambda: self.answers("/health/live") and
+        self.until(lambda: self.responds_ok("/health/live") and
                    self.request("POST", "/admin/cluster/init").status == 200, "it is created")
 
     # Requests. Each connection costs a TLS handshake, so keep one for a loop of your own.
@@ -127,7 +128,7 @@ class Node(Daemon):
         return conn
 
     def state(self):
-        """None while it does not listen."""
+        """The node's state in GET /cluster, or None while it does not listen."""
         try:
             return self.request("GET", "/cluster").json().get("state")
         except (OSError, ProtocolError):
@@ -139,7 +140,8 @@ class Node(Daemon):
         return (answer.status, self.request("GET", "/health/ready").status,
                 answer.json().get("reason", ""))
 
-    def figures(self):
+    def cluster_stats(self):
+        """The section "cluster" of GET /stats."""
         return self.request("GET", "/stats").json()["cluster"]
 
     # Faults
@@ -150,7 +152,7 @@ class Node(Daemon):
         require_built("FAULTS")
         return self._switches
 
-    def empty(self):
+    def delete_data(self):
         shutil.rmtree(self.data_dir, ignore_errors=True)
         self.disk.sync()
 

@@ -66,13 +66,13 @@ class Machine:
         """Returns when etcd has exited too."""
         self.node.kill()
         if self.member:
-            self.member.wait_end()
+            self.member.wait_for_exit()
 
     def wipe(self):
         """Kills it, and deletes the data of both programs."""
         self.kill()
         for program in self.programs:
-            program.empty()
+            program.delete_data()
 
 
 class Group:
@@ -139,7 +139,7 @@ class Group:
             node.stop()
 
     @staticmethod
-    def outrun_etcds_log(machines):
+    def write_until_etcd_needs_snapshot(machines):
         """Writes at these machines, which are a quorum, until their etcds have dropped the entries
         that an absent member lacks. Returns the size of the snapshot that it then gets instead."""
         def write_entries(node):
@@ -178,7 +178,7 @@ def cut_power(machines):
         machine.node.process.kill()
     for machine in machines:
         machine.node.process.wait()
-        machine.member.wait_end()
+        machine.member.wait_for_exit()
         for program in machine.programs:
             program.disk.lose_power()
 
@@ -263,7 +263,7 @@ class Site:
         self-signed, and valid for all host names and for 127.0.0.1."""
         return make_certificate(self.dir, "other", ["*." + DOMAIN])
 
-    def stand_in_tls(self):
+    def fake_node_tls(self):
         """The ssl.SSLContext for a server of the test that takes the place of a node. Commands
         trust it from now on, and the nodes that exist do so from their next start."""
         certificate, key = self.other_certificate
@@ -325,7 +325,7 @@ class Site:
         finally:
             change("del")
 
-    def cut(self, links):
+    def cut_links(self, links):
         """A context in which all packets from the first to the second machine of each pair are
         dropped."""
         return self._drop(["from %s to %s" % (source.address, target.address)

@@ -3,7 +3,7 @@
 import binascii
 
 from harness import until
-from workload import served
+from workload import try_request
 
 SLOTS = 16384
 
@@ -27,7 +27,7 @@ def shard(**nodes):
 
 def read_map(group):
     """The group's map, or None if none of its nodes serves."""
-    answers = (served(node, "GET", "/cluster/slots") for node in group.nodes)
+    answers = (try_request(node, "GET", "/cluster/slots") for node in group.nodes)
     answer = next(filter(None, answers), None)
     return answer and answer.json()
 
