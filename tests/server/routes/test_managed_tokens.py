@@ -72,8 +72,7 @@ class Commands(Secured):
         self.assertRegex(self.varve("token", "ls"), r"old +read,write +token_file +\(all keys\)\n"
                          r"cluster-admin .* secret .*\n.*\nshop +read,write +managed +shop/\n")
         self.daemon.wait_for_log_lines("audit: created the token shop: token=cluster-admin "
-                                       "outcome=ok "
-                                       "scopes=read,write prefix=shop/")
+                                       "outcome=ok scopes=read,write prefix=shop/")
         self.assertNotIn(token, self.list.read_text() + self.daemon.log())
 
         self.reload()
