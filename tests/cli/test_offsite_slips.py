@@ -92,7 +92,8 @@ class Pruning(SlipCase):
         self.daemon.start()
         for number in range(count):
             switches.set("clock_set", number * days_apart * DAY_S)
-            sender = self.start_backup([self.daemon], "--every=%dd" % (days_apart - 1), "--keep=90d")
+            sender = self.start_backup([self.daemon], "--every=%dd" % (days_apart - 1),
+                                       "--keep=90d")
             sender.until(lambda: "is complete" in sender.log())
             sender.stop()
         return switches
@@ -292,7 +293,8 @@ class Replace(SlipCase):
         notes.mkdir()
         (notes / "todo.txt").touch()
 
-        results = [run_varve_tool("repair", notes), run_varve_tool("backup", notes, self.dir / "new")]
+        results = [run_varve_tool("repair", notes),
+                   run_varve_tool("backup", notes, self.dir / "new")]
 
         self.assertEqual([done.returncode for done in results], [CANNOT, CANNOT])
         self.assertEqual(os.listdir(notes), ["todo.txt"])

@@ -20,614 +20,803 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-#define BACKUP "/backup"
-#define RESTORED "/restored"
-#define FILES_MAX 64
-#define PATH_MAX_BYTES 64
+#define BACKUP_DIR "/backup"
+#define BACKUP_LIST BACKUP_DIR "/" BACKUP_LIST_NAME
+#define RESTORED_DIR "/restored"
 
-static void fill(struct fixture *f, unsigned writes)
+#define KEYS 300u
+#define VALUE_BYTES 200u
+#define BACKUP_TIME_MS 1700000000000
+#define LISTED_FILES_MIN 5 /* two tables, a WAL segment, the manifest and CURRENT */
+
+/* Puts random values under random keys, and keeps the fixture's model and revision up to date. */
+static void put_random_keys(struct fixture *f, unsigned writes)
 {
-    uint8_t value[200];
+    uint8_t value[VALUE_BYTES];
     char key[32];
     for (unsigned i = 0; i < writes; i++) {
-        snprintf(key, sizeof key, "key-%03u", (unsigned)prng_below(&f->prng, 300));
+        snprintf(key, sizeof key, "key-%03u", (unsigned)prng_below(&f->prng, KEYS));
         prng_bytes(&f->prng, value, sizeof value);
         struct varve_slice k = varve_slice_str(key), v = varve_slice_of(value, sizeof value);
-        ck_assert_int_eq(varve_put(f->db, k, v, VARVE_SYNC_OFF, &f->revision), VARVE_OK);
+        ck_ok(varve_put(f->db, k, v, VARVE_SYNC_OFF, &f->revision));
         model_put(&f->model, k, v, f->revision);
     }
 }
 
-/* Creates a store with tables on two levels and data in the WAL, and backs it up. */
-static void set_up(struct fixture *f)
+/* Creates a store with tables on two levels and data in the WAL, and backs it up to BACKUP_DIR.
+ * Returns what the backup reports about itself. */
+static struct varve_backup_info open_filled_store_and_back_it_up(struct fixture *f)
 {
     fixture_prepare(f);
     fixture_add_faults(f);
     f->prng = prng_make(3);
     fixture_open(f);
-    crash_env_set_wall_ms(f->crash, 1700000000000);
-    fill(f, 400);
+    crash_env_set_wall_ms(f->crash, BACKUP_TIME_MS);
+    put_random_keys(f, 400);
     rig_compact_fully(f->db);
-    fill(f, 60);
+    put_random_keys(f, 60);
     rig_flush(f->db);
-    fill(f, 30);
+    put_random_keys(f, 30);
+
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
-    ck_assert_int_eq(varve_backup_create(f->db, BACKUP, 0, &info, &error), VARVE_OK);
-    ck_assert_uint_eq(info.revision, f->revision);
-    ck_assert_uint_eq(info.store_time_ms, 1700000000000);
-    ck_assert_uint_ge(info.files, 5);
-    ck_assert_uint_gt(info.bytes, 300 * 200);
+    ck_ok(varve_backup_create(f->db, BACKUP_DIR, /* flags */ 0, &info, &error));
+    return info;
 }
 
-TEST(test_restores_what_was_backed_up)
+/*
+ * Restoring.
+ */
+
+TEST(new_backup_reports_its_revision_time_and_size)
 {
     struct fixture f;
-    struct varve_backup_info info = {0}, again = {0};
-    struct env_file_info file = {0};
-    struct model then = {0};
-    set_up(&f);
-    model_clone(&f.model, &then);
-    uint64_t revision = f.revision;
-    fill(&f, 300);
-    rig_compact_fully(f.db);
 
-    ck_assert_int_eq(backup_verify(BACKUP, f.env, &info, NULL), VARVE_OK);
-    ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, &again, NULL), VARVE_OK);
-    ck_assert_uint_eq(info.revision, revision);
-    ck_assert_mem_eq(&info, &again, sizeof info);
-    ck_assert(!rig_path_exists(f.env, RESTORED "/BACKUP"));
-    ck_assert(!rig_path_exists(f.env, RESTORED ".partial"));
-    must_ok(env_info(f.env, RESTORED "/CURRENT", &file));
-    ck_assert_uint_eq(file.link_count, 1);
-    ck_assert_int_eq(store_verify(f.env, RESTORED, NULL, NULL, NULL, NULL), VARVE_OK);
-    expect_usable_copy(f.env, RESTORED, &then, revision);
-    ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, NULL), VARVE_OK);
+    const struct varve_backup_info info = open_filled_store_and_back_it_up(&f);
 
-    /* An existing target is not changed. */
-    ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, NULL, NULL), VARVE_EXISTS);
-    ck_assert_int_eq(backup_restore(BACKUP, RIG_STORE, f.env, NULL, NULL), VARVE_EXISTS);
-    rig_expect_model(f.db, &f.model);
-    model_deinit(&then);
+    ck_assert_uint_eq(info.revision, f.revision);
+    ck_assert_uint_eq(info.store_time_ms, BACKUP_TIME_MS); /* the clock stands still */
+    ck_assert_uint_ge(info.files, LISTED_FILES_MIN);
+    ck_assert_uint_gt(info.bytes, KEYS * VALUE_BYTES); /* random values do not compress */
     fixture_deinit(&f);
 }
 
-/* The paths of a backup's files. */
-struct file_paths {
-    char paths[FILES_MAX][PATH_MAX_BYTES];
-    uint64_t bytes[FILES_MAX];
+TEST(restored_store_equals_the_store_at_the_time_of_the_backup)
+{
+    struct fixture f;
+    struct model model_at_backup = {0};
+    open_filled_store_and_back_it_up(&f);
+    model_clone(&f.model, &model_at_backup);
+    const uint64_t revision_at_backup = f.revision;
+    put_random_keys(&f, 300); /* the store moves on, and replaces the backup's tables */
+    rig_compact_fully(f.db);
+
+    struct varve_backup_info verified = {0}, restored = {0};
+    ck_ok(backup_verify(BACKUP_DIR, f.env, &verified, NULL));
+    ck_ok(backup_restore(BACKUP_DIR, RESTORED_DIR, f.env, &restored, NULL));
+
+    ck_assert_uint_eq(verified.revision, revision_at_backup);
+    ck_assert_mem_eq(&verified, &restored, sizeof verified);
+    ck_ok(store_verify(f.env, RESTORED_DIR, NULL, NULL, NULL, NULL));
+    expect_usable_copy(f.env, RESTORED_DIR, &model_at_backup, revision_at_backup);
+    rig_expect_model(f.db, &f.model);
+    model_deinit(&model_at_backup);
+    fixture_deinit(&f);
+}
+
+/* A restore copies files and never links them, so using the new store cannot harm the backup. */
+TEST(restored_store_is_a_plain_store_that_shares_nothing_with_the_backup)
+{
+    struct fixture f;
+    open_filled_store_and_back_it_up(&f);
+
+    ck_ok(backup_restore(BACKUP_DIR, RESTORED_DIR, f.env, NULL, NULL));
+
+    ck_assert(!rig_path_exists(f.env, RESTORED_DIR "/" BACKUP_LIST_NAME));
+    ck_assert(!rig_path_exists(f.env, RESTORED_DIR ".partial"));
+    struct env_file_info current = {0};
+    must_ok(env_info(f.env, RESTORED_DIR "/CURRENT", &current));
+    ck_assert_uint_eq(current.link_count, 1);
+    expect_usable_copy(f.env, RESTORED_DIR, &f.model, f.revision); /* writes to the new store */
+    ck_ok(backup_verify(BACKUP_DIR, f.env, NULL, NULL));
+    fixture_deinit(&f);
+}
+
+TEST(restore_refuses_to_overwrite_a_closed_or_an_open_store)
+{
+    struct fixture f;
+    open_filled_store_and_back_it_up(&f);
+    put_random_keys(&f, 10); /* now the open store differs from the backup */
+    ck_ok(backup_restore(BACKUP_DIR, RESTORED_DIR, f.env, NULL, NULL));
+
+    ck_status(backup_restore(BACKUP_DIR, RESTORED_DIR, f.env, NULL, NULL), VARVE_EXISTS);
+    ck_status(backup_restore(BACKUP_DIR, RIG_STORE, f.env, NULL, NULL), VARVE_EXISTS);
+
+    rig_expect_model(f.db, &f.model);
+    fixture_deinit(&f);
+}
+
+TEST(restore_refuses_a_target_with_other_files_and_leaves_it_unchanged)
+{
+    struct fixture f;
+    struct varve_error error = {0};
+    open_filled_store_and_back_it_up(&f);
+    must_ok(env_make_dir(f.env, "/used"));
+    must_ok(env_make_dir(f.env, "/used/photos"));
+
+    ck_status(backup_restore(BACKUP_DIR, "/used", f.env, NULL, &error), VARVE_EXISTS);
+
+    ck_assert(rig_path_exists(f.env, "/used/photos"));
+    ck_assert(!rig_path_exists(f.env, "/used/LOCK"));
+    fixture_deinit(&f);
+}
+
+/* A checkpoint lacks the list of files, the file BACKUP, so it cannot be verified as a backup. */
+TEST(restore_refuses_a_source_that_is_a_checkpoint_or_missing)
+{
+    struct fixture f;
+    struct varve_error error = {0};
+    open_filled_store_and_back_it_up(&f);
+    ck_ok(varve_checkpoint(f.db, "/checkpoint", NULL));
+
+    ck_status(backup_restore("/checkpoint", RESTORED_DIR, f.env, NULL, &error), VARVE_CORRUPT);
+    ck_assert_str_eq(error.path, "/checkpoint/BACKUP");
+    ck_status(backup_restore("/nowhere", RESTORED_DIR, f.env, NULL, &error), VARVE_NOT_FOUND);
+
+    ck_assert(!rig_path_exists(f.env, RESTORED_DIR));
+    fixture_deinit(&f);
+}
+
+/*
+ * Damaged backups.
+ */
+
+#define FILES_MAX 64
+
+struct backup_files {
+    struct found_file {
+        char path[64];
+        uint64_t bytes;
+        uint64_t listed_bytes; /* what the checksum in the backup's list covers */
+    } files[FILES_MAX];
     size_t count;
 };
 
-static void path_gather(void *context, const char *path, struct varve_slice content)
+static void note_backup_file(void *context, const char *path, struct varve_slice content)
 {
-    struct file_paths *files = context;
-    if (strncmp(path, BACKUP "/", strlen(BACKUP "/")) != 0 || strstr(path, "/LOCK") != NULL)
+    struct backup_files *found = context;
+    if (strncmp(path, BACKUP_DIR "/", strlen(BACKUP_DIR "/")) != 0 || strstr(path, "/LOCK") != NULL)
         return;
-    must(files->count < FILES_MAX);
-    snprintf(files->paths[files->count], PATH_MAX_BYTES, "%s", path);
-    files->bytes[files->count++] = content.size;
+    must(found->count < FILES_MAX);
+    struct found_file *file = &found->files[found->count++];
+    snprintf(file->path, sizeof file->path, "%s", path);
+    file->bytes = file->listed_bytes = content.size;
 }
 
-/* Both verify and restore must reject the backup and name this file. */
-static void expect_refused(struct env *env, const char *path)
+/* The caller frees the list with backup_list_deinit. */
+static struct backup_list read_backup_list(struct fixture *f)
+{
+    struct backup_list list = {0};
+    must_ok(backup_read_list(f->env, BACKUP_DIR, &list, NULL));
+    return list;
+}
+
+/* Returns the files in BACKUP_DIR, including the list itself, but without LOCK. */
+static struct backup_files find_backup_files(struct fixture *f)
+{
+    struct backup_files found = {0};
+    crash_env_each_file(f->crash, note_backup_file, &found);
+
+    struct backup_list list = read_backup_list(f);
+    for (size_t l = 0; l < list.count; l++) {
+        char path[FILENAME_BYTES_MAX];
+        must_ok(filename_path(path, BACKUP_DIR, list.files[l].kind, list.files[l].id));
+        for (size_t i = 0; i < found.count; i++)
+            if (strcmp(found.files[i].path, path) == 0)
+                found.files[i].listed_bytes = list.files[l].bytes;
+    }
+    backup_list_deinit(&list);
+    return found;
+}
+
+static bool is_wal_segment(const struct found_file *file)
+{
+    return strstr(file->path, ".wal") != NULL;
+}
+
+/* Checks that verify and restore return VARVE_CORRUPT and name the file at `path`, and that the
+ * restore leaves no directory. */
+static void expect_verify_and_restore_blame(struct env *env, const char *path)
 {
     struct varve_error error = {0};
-    enum varve_status status = backup_verify(BACKUP, env, NULL, &error);
+    enum varve_status status = backup_verify(BACKUP_DIR, env, NULL, &error);
     ck_assert_msg(status == VARVE_CORRUPT, "%s: verify returns %s", path,
                   varve_status_name(status));
     ck_assert_str_eq(error.path, path);
+
     error = (struct varve_error){0};
-    status = backup_restore(BACKUP, RESTORED, env, NULL, &error);
+    status = backup_restore(BACKUP_DIR, RESTORED_DIR, env, NULL, &error);
     ck_assert_msg(status == VARVE_CORRUPT, "%s: restore returns %s", path,
                   varve_status_name(status));
     ck_assert_str_eq(error.path, path);
-    ck_assert(!rig_path_exists(env, RESTORED) && !rig_path_exists(env, RESTORED ".partial"));
+    ck_assert(!rig_path_exists(env, RESTORED_DIR));
+    ck_assert(!rig_path_exists(env, RESTORED_DIR ".partial"));
 }
 
-/* Returns the file's size in the backup's file list, or `bytes` if the file is not listed. */
-static uint64_t bytes_that_count(struct env *env, const char *path, uint64_t bytes)
+static const struct file_damage {
+    const char *name;
+    enum { FLIP_BIT, TRUNCATE, APPEND_BYTE, REMOVE } kind;
+    enum { AT_FIRST_BYTE, AT_MIDDLE, AT_LAST_BYTE } place;
+} file_damages[] = {
+    {"a bit of the first byte is flipped", FLIP_BIT, AT_FIRST_BYTE},
+    {"a bit in the middle is flipped", FLIP_BIT, AT_MIDDLE},
+    {"a bit of the last byte is flipped", FLIP_BIT, AT_LAST_BYTE},
+    {"the file is emptied", TRUNCATE, AT_FIRST_BYTE},
+    {"the second half is missing", TRUNCATE, AT_MIDDLE},
+    {"the last byte is missing", TRUNCATE, AT_LAST_BYTE},
+    {.name = "a byte is appended", .kind = APPEND_BYTE},
+    {.name = "the file is removed", .kind = REMOVE},
+};
+
+static void damage_file(struct crash_env *disk, const struct found_file *file,
+                        const struct file_damage *damage)
 {
-    struct buf text = {0};
-    struct backup_list list = {0};
-    must_ok(env_read_file(env, BACKUP "/" BACKUP_LIST_NAME, 1 << 20, &text));
-    must_ok(backup_list_decode(buf_slice(&text), &list));
-    for (size_t i = 0; i < list.count; i++) {
-        char name[FILENAME_BYTES_MAX];
-        must_ok(filename_path(name, BACKUP, list.files[i].kind, list.files[i].id));
-        if (strcmp(name, path) == 0)
-            bytes = list.files[i].bytes;
+    const uint64_t offsets[] = {[AT_FIRST_BYTE] = 0,
+                                [AT_MIDDLE] = file->listed_bytes / 2,
+                                [AT_LAST_BYTE] = file->listed_bytes - 1};
+    struct env_file *handle = NULL;
+    switch (damage->kind) {
+    case FLIP_BIT:
+        ck_assert(crash_env_flip_byte(disk, file->path, offsets[damage->place], /* mask */ 0x10));
+        break;
+    case TRUNCATE:
+        ck_assert(crash_env_truncate_file(disk, file->path, offsets[damage->place]));
+        break;
+    case APPEND_BYTE:
+        must_ok(env_open(crash_env_env(disk), file->path, ENV_OPEN_WRITE, &handle));
+        must_ok(env_file_write(handle, file->bytes, varve_slice_str("x")));
+        must_ok(env_file_close(handle));
+        break;
+    case REMOVE:
+        must_ok(env_remove(crash_env_env(disk), file->path));
+        break;
     }
+}
+
+/* Each file is damaged in turn, on its own clone of the disk. */
+TEST_EACH(verify_and_restore_refuse_a_damaged_backup_and_name_the_file, damage, file_damages)
+{
+    struct fixture f;
+    open_filled_store_and_back_it_up(&f);
+    const struct backup_files backup = find_backup_files(&f);
+    ck_assert_uint_ge(backup.count, LISTED_FILES_MIN + 1); /* and the list itself */
+
+    for (size_t i = 0; i < backup.count; i++) {
+        const struct found_file *file = &backup.files[i];
+        if (damage->kind == APPEND_BYTE && is_wal_segment(file))
+            continue; /* a segment may be longer than its frames, so that is no damage */
+        struct crash_env *clone = crash_env_clone(f.crash);
+
+        damage_file(clone, file, damage);
+
+        expect_verify_and_restore_blame(crash_env_env(clone), file->path);
+        crash_env_free(clone);
+    }
+    fixture_deinit(&f);
+}
+
+/* The backup lists a WAL segment with the length of its frames. The rest of the file is
+ * preallocated, or has old frames from before the file was recycled. */
+TEST(changed_byte_after_the_frames_of_a_wal_segment_is_no_damage)
+{
+    struct fixture f;
+    open_filled_store_and_back_it_up(&f);
+    const struct backup_files backup = find_backup_files(&f);
+
+    unsigned changed_files = 0;
+    for (size_t i = 0; i < backup.count; i++) {
+        const struct found_file *file = &backup.files[i];
+        if (file->listed_bytes == file->bytes)
+            continue;
+        ck_assert(is_wal_segment(file));
+        ck_assert(crash_env_flip_byte(f.crash, file->path, file->listed_bytes, /* mask */ 0xff));
+        changed_files++;
+    }
+    ck_assert_uint_gt(changed_files, 0);
+
+    ck_ok(backup_verify(BACKUP_DIR, f.env, NULL, NULL));
+    ck_ok(backup_restore(BACKUP_DIR, RESTORED_DIR, f.env, NULL, NULL));
+    expect_usable_copy(f.env, RESTORED_DIR, &f.model, f.revision);
+    fixture_deinit(&f);
+}
+
+/* A file may be truncated after its size was checked. Asking for one byte more than the file has
+ * simulates that. */
+TEST(checksum_and_copy_report_a_file_that_shrinks_as_corrupt)
+{
+    struct fixture f;
+    const char *path = BACKUP_DIR "/CURRENT";
+    struct env_file_info info = {0};
+    uint32_t crc = 0;
+    open_filled_store_and_back_it_up(&f);
+    must_ok(env_info(f.env, path, &info));
+    ck_ok(file_checksum(f.env, path, info.size_bytes, NULL, &crc));
+
+    ck_status(file_checksum(f.env, path, info.size_bytes + 1, NULL, &crc), VARVE_CORRUPT);
+    ck_status(file_copy(f.env, path, "/target", info.size_bytes + 1, NULL, &crc), VARVE_CORRUPT);
+
+    /* The failed copy leaves its target to the caller, and a copy never overwrites a file. */
+    ck_status(file_copy(f.env, path, "/target", /* bytes */ 1, NULL, &crc), VARVE_EXISTS);
+    fixture_deinit(&f);
+}
+
+/* All checksums are right, so only a comparison with the files' content can find this. */
+TEST(verify_refuses_a_list_whose_revision_differs_from_that_of_the_files)
+{
+    struct fixture f;
+    struct buf text = {0};
+    open_filled_store_and_back_it_up(&f);
+    struct backup_list list = read_backup_list(&f);
+
+    list.revision++;
+    must_ok(backup_list_encode(&list, &text));
+    must_ok(env_replace_file(f.env, BACKUP_DIR, BACKUP_LIST, buf_slice(&text)));
+
+    struct varve_error error = {0};
+    ck_status(backup_verify(BACKUP_DIR, f.env, NULL, &error), VARVE_CORRUPT);
+    ck_assert_ptr_nonnull(strstr(error.text, "revision"));
     backup_list_deinit(&list);
     buf_deinit(&text);
-    return bytes;
+    fixture_deinit(&f);
 }
 
-static void file_lengthen(struct env *env, const char *path, uint64_t bytes)
+/* A list without its last line, which has the checksum. A file has a name, a size and a CRC. */
+#define SEGMENT_LINE "000002.wal 4096 000000ff\n"
+#define MANIFEST_LINE "manifest-000005 7 00000001\n"
+#define CURRENT_LINE "CURRENT 41 12345678\n"
+static const char valid_list[] = "varve-backup 1 revision=9 time_ms=8 files=4\n"
+                                 "000003.sst 10 0000000a\n" SEGMENT_LINE MANIFEST_LINE CURRENT_LINE;
+
+static const struct list_edit {
+    const char *name;
+    const char *old_text, *new_text;
+    enum varve_status expected;
+} list_edits[] = {
+    {"no change", "1 rev", "1 rev", VARVE_OK},
+    {"a later version", "varve-backup 1", "varve-backup 2", VARVE_UNSUPPORTED},
+    {"a capital in the first word", "varve-backup", "Varve-backup", VARVE_CORRUPT},
+    {"a leading zero", "revision=9", "revision=09", VARVE_CORRUPT},
+    {"a negative number", "revision=9", "revision=-9", VARVE_CORRUPT},
+    {"a number beyond 64 bits", "revision=9", "revision=99999999999999999999999", VARVE_CORRUPT},
+    {"a wrong number of files", "files=4", "files=5", VARVE_CORRUPT},
+    {"a trailing space", "files=4\n", "files=4 \n", VARVE_CORRUPT},
+    {"an empty line", "files=4\n", "files=4\n\n", VARVE_CORRUPT},
+    {"two spaces", "000003.sst 10", "000003.sst  10", VARVE_CORRUPT},
+    {"a path outside the backup", "000003.sst", "../003.sst", VARVE_CORRUPT},
+    {"a file that is never backed up", "000003.sst", "LOCK", VARVE_CORRUPT},
+    {"an id of five digits", "000003.sst", "00003.sst", VARVE_CORRUPT},
+    {"no size", "000003.sst 10", "000003.sst", VARVE_CORRUPT},
+    {"a capital in a CRC", "0000000a", "0000000A", VARVE_CORRUPT},
+    {"a CRC without leading zeros", "0000000a", "a", VARVE_CORRUPT},
+    {"the same table twice", SEGMENT_LINE, "000003.sst 10 0000000a\n", VARVE_CORRUPT},
+    {"tables in descending order", SEGMENT_LINE, "000002.sst 10 0000000a\n", VARVE_CORRUPT},
+    {"two manifests", SEGMENT_LINE, "manifest-000004 1 0000000a\n", VARVE_CORRUPT},
+    {"no CURRENT", CURRENT_LINE, "", VARVE_CORRUPT},
+    {"CURRENT twice", CURRENT_LINE, CURRENT_LINE CURRENT_LINE, VARVE_CORRUPT},
+    {"no manifest", MANIFEST_LINE, "", VARVE_CORRUPT},
+    {"no line break after the last file", CURRENT_LINE, "CURRENT 41 12345678", VARVE_CORRUPT},
+};
+
+/* Each row replaces a part of a valid list. The list gets a matching checksum afterwards, so only
+ * the parser can refuse it. */
+TEST_EACH(backup_list_is_accepted_only_in_its_canonical_form, edit, list_edits)
 {
-    struct env_file *file = NULL;
-    must_ok(env_open(env, path, ENV_OPEN_WRITE, &file));
-    must_ok(env_file_write(file, bytes, varve_slice_str("x")));
-    must_ok(env_file_close(file));
+    struct buf text = {0};
+    const char *at = strstr(valid_list, edit->old_text);
+    must(at != NULL);
+    must_ok(buf_append_format(&text, "%.*s%s%s", (int)(at - valid_list), valid_list, edit->new_text,
+                              at + strlen(edit->old_text)));
+    const uint32_t crc = crc32c_extend(0, text.data, text.size);
+    must_ok(buf_append_format(&text, "crc32c=%08" PRIx32 "\n", crc));
+
+    struct backup_list list = {0};
+    const enum varve_status status = backup_list_decode(buf_slice(&text), &list);
+
+    ck_status(status, edit->expected);
+    backup_list_deinit(&list);
+    buf_deinit(&text);
+}
+
+/* A damaged digit must not pass for a later version of the format, which is VARVE_UNSUPPORTED. */
+TEST(list_with_an_unknown_version_and_a_wrong_checksum_is_corrupt)
+{
+    const char *text = "varve-backup 2 and more\ncrc32c=00000000\n";
+    struct backup_list list = {0};
+
+    ck_status(backup_list_decode(varve_slice_str(text), &list), VARVE_CORRUPT);
 }
 
 /*
- * Simulates a file that is truncated after its size was checked, by asking for one byte more than
- * the file has.
+ * A backup is not a store.
  */
-TEST(test_file_that_shrinks_while_read)
-{
-    struct fixture f;
-    uint32_t crc = 0;
-    struct env_file_info info = {0};
-    set_up(&f);
-    must_ok(env_info(f.env, BACKUP "/CURRENT", &info));
-    ck_assert_int_eq(file_checksum(f.env, BACKUP "/CURRENT", info.size_bytes, NULL, &crc),
-                     VARVE_OK);
-    ck_assert_int_eq(file_checksum(f.env, BACKUP "/CURRENT", info.size_bytes + 1, NULL, &crc),
-                     VARVE_CORRUPT);
-    ck_assert_int_eq(file_copy(f.env, BACKUP "/CURRENT", "/x", info.size_bytes + 1, NULL, &crc),
-                     VARVE_CORRUPT);
-    ck_assert_int_eq(file_copy(f.env, BACKUP "/CURRENT", "/x", 1, NULL, &crc), VARVE_EXISTS);
-    fixture_deinit(&f);
-}
 
-TEST(test_rejects_a_damaged_file)
-{
-    struct fixture f;
-    struct file_paths files = {0};
-    set_up(&f);
-    crash_env_each_file(f.crash, path_gather, &files);
-    ck_assert_uint_ge(files.count, 6);
-    for (size_t i = 0; i < files.count; i++) {
-        const char *path = files.paths[i];
-        uint64_t bytes = bytes_that_count(f.env, path, files.bytes[i]);
-        const uint64_t offsets[] = {0, bytes / 2, bytes - 1};
-        for (size_t k = 0; k < 3; k++) {
-            struct crash_env *image = crash_env_clone(f.crash);
-            ck_assert(crash_env_flip_byte(image, path, offsets[k], 0x10));
-            expect_refused(crash_env_env(image), path);
-            crash_env_free(image);
-        }
-        const uint64_t lengths[] = {0, bytes / 2, bytes - 1};
-        for (size_t k = 0; k < 3; k++) {
-            struct crash_env *image = crash_env_clone(f.crash);
-            ck_assert(crash_env_truncate_file(image, path, lengths[k]));
-            expect_refused(crash_env_env(image), path);
-            crash_env_free(image);
-        }
-        if (strstr(path, ".wal") == NULL) {
-            struct crash_env *image = crash_env_clone(f.crash);
-            file_lengthen(crash_env_env(image), path, files.bytes[i]);
-            expect_refused(crash_env_env(image), path);
-            crash_env_free(image);
-        }
-        struct crash_env *image = crash_env_clone(f.crash);
-        must_ok(env_remove(crash_env_env(image), path));
-        expect_refused(crash_env_env(image), path);
-        crash_env_free(image);
-    }
-    fixture_deinit(&f);
-}
-
-/*
- * Bytes beyond a segment's sealed length are not checked: a recycled segment has old frames there.
- */
-TEST(test_segment_is_checked_up_to_its_sealed_length)
-{
-    struct fixture f;
-    struct file_paths files = {0};
-    unsigned seen = 0;
-    set_up(&f);
-    crash_env_each_file(f.crash, path_gather, &files);
-    for (size_t i = 0; i < files.count; i++) {
-        uint64_t bytes = bytes_that_count(f.env, files.paths[i], files.bytes[i]);
-        if (bytes == files.bytes[i])
-            continue;
-        ck_assert(strstr(files.paths[i], ".wal") != NULL);
-        ck_assert(crash_env_flip_byte(f.crash, files.paths[i], bytes, 0xff));
-        seen++;
-    }
-    ck_assert_uint_gt(seen, 0);
-    ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, NULL), VARVE_OK);
-    ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, NULL, NULL), VARVE_OK);
-    expect_usable_copy(f.env, RESTORED, &f.model, f.revision);
-    fixture_deinit(&f);
-}
-
-TEST(test_rejects_other_directories)
-{
-    struct fixture f;
-    struct varve_error error = {0};
-    set_up(&f);
-    ck_assert_int_eq(varve_checkpoint(f.db, "/checkpoint", NULL), VARVE_OK);
-    ck_assert_int_eq(backup_restore("/checkpoint", RESTORED, f.env, NULL, &error), VARVE_CORRUPT);
-    ck_assert_str_eq(error.path, "/checkpoint/BACKUP");
-    ck_assert_int_eq(backup_restore("/nowhere", RESTORED, f.env, NULL, &error), VARVE_NOT_FOUND);
-    ck_assert(!rig_path_exists(f.env, RESTORED));
-
-    fixture_deinit(&f);
-}
-
-/* The target can be a mount point, which exists already and cannot be replaced. After a power cut
- * at any file operation, an incomplete directory must not open as a store, and the next restore
- * must succeed. */
-TEST(test_restores_into_an_empty_directory)
+/* Opening would change the backup's files, which would then no longer match its list. */
+TEST(backup_cannot_be_opened_or_destroyed_as_a_store)
 {
     struct fixture f;
     struct varve_error error = {0};
     struct varve_db *db = NULL;
-    struct prng prng = prng_make(3);
-    set_up(&f);
-    must_ok(env_make_dir(f.env, "/volume"));
-    must_ok(env_make_dir(f.env, "/volume/lost+found"));
-    must_ok(env_make_dir(f.env, "/used"));
-    must_ok(env_make_dir(f.env, "/used/photos"));
-    must_ok(env_sync_dir(f.env, "/"));
-    must_ok(env_sync_dir(f.env, "/volume"));
-    ck_assert_int_eq(backup_restore(BACKUP, "/used", f.env, NULL, &error), VARVE_EXISTS);
-    ck_assert(!rig_path_exists(f.env, "/used/LOCK") && rig_path_exists(f.env, "/used/photos"));
+    open_filled_store_and_back_it_up(&f);
 
-    uint64_t refused = 0;
-    for (uint64_t k = crash_env_operations(f.crash); refused == 0 || db == NULL; k++) {
-        struct crash_env *image = crash_env_clone(f.crash);
-        struct env *env = crash_env_env(image);
-        crash_env_cut_power_after(image, k);
-        enum varve_status status = backup_restore(BACKUP, "/volume", env, NULL, &error);
-        struct crash_env *after =
-            crash_env_copy_after_power_cut(image, prng_next(&prng), CRASH_LOSE_SOME_UNSYNCED);
-        env = crash_env_env(after);
-        f.options.create_if_missing = false;
-        enum varve_status opened = db_open("/volume", &f.options, env, true, &db, &error);
-        if (opened == VARVE_OK) {
-            rig_expect_model(db, &f.model);
-            ck_assert_int_eq(varve_close(db), VARVE_OK);
-        } else {
-            ck_assert(status != VARVE_OK);
-            ck_assert(opened == VARVE_NOT_FOUND || strstr(error.text, "not finished") != NULL);
-            refused += opened != VARVE_NOT_FOUND;
-            ck_assert_int_eq(backup_restore(BACKUP, "/volume", env, NULL, &error), VARVE_OK);
-            expect_usable_copy(env, "/volume", &f.model, f.revision);
-            db = NULL;
-        }
-        crash_env_free(after);
-        crash_env_free(image);
-    }
+    ck_status(db_open(BACKUP_DIR, &f.options, f.env, /* stepped */ true, &db, &error),
+              VARVE_INVALID);
+    ck_assert_ptr_nonnull(strstr(error.text, "varve-tool restore"));
+    ck_status(db_destroy(BACKUP_DIR, f.env, &error), VARVE_INVALID);
+
+    ck_ok(backup_verify(BACKUP_DIR, f.env, NULL, NULL));
+    fixture_deinit(&f);
+}
+
+/* A user may open a backup on purpose, by moving its list of files away. Putting the list back
+ * does not undo that, because the open has written a new manifest. */
+TEST(backup_that_was_opened_without_its_list_stays_an_ordinary_store)
+{
+    struct fixture f;
+    struct varve_error error = {0};
+    struct varve_db *db = NULL;
+    open_filled_store_and_back_it_up(&f);
+
+    must_ok(env_rename(f.env, BACKUP_LIST, BACKUP_DIR "/list"));
+    ck_ok(db_open(BACKUP_DIR, &f.options, f.env, /* stepped */ true, &db, NULL));
+    must_ok(env_rename(f.env, BACKUP_DIR "/list", BACKUP_LIST));
+
+    /* It is no backup any more, neither while it is open nor afterwards. */
+    ck_status(backup_verify(BACKUP_DIR, f.env, NULL, &error), VARVE_LOCKED);
+    ck_status(backup_restore(BACKUP_DIR, RESTORED_DIR, f.env, NULL, &error), VARVE_LOCKED);
+    ck_ok(varve_close(db));
+    ck_status(backup_verify(BACKUP_DIR, f.env, NULL, &error), VARVE_CORRUPT);
+
+    /* It opens like any store, and destroying it also removes the outdated list. */
+    ck_ok(db_open(BACKUP_DIR, &f.options, f.env, /* stepped */ true, &db, NULL));
+    ck_ok(varve_close(db));
+    ck_ok(db_destroy(BACKUP_DIR, f.env, NULL));
+    ck_assert(!rig_path_exists(f.env, BACKUP_DIR));
+    fixture_deinit(&f);
+}
+
+TEST(destroy_keeps_a_users_file_that_has_the_name_of_a_backup_list)
+{
+    struct fixture f;
+    const char *users_file = RIG_STORE "/" BACKUP_LIST_NAME;
+    fixture_open_new_store(&f);
+    fixture_close(&f);
+    must_ok(env_replace_file(f.env, RIG_STORE, users_file, varve_slice_str("my notes")));
+
+    ck_ok(db_destroy(RIG_STORE, f.env, NULL));
+
+    ck_assert(rig_path_exists(f.env, users_file));
     fixture_deinit(&f);
 }
 
 /*
- * Opening a backup as a store would change its files, which would then no longer match the backup's
- * file list. The open is therefore refused unless the list is removed.
+ * Backups of a damaged store.
  */
-TEST(test_is_not_opened_as_a_store)
+
+/* Flips a bit in a data block of the first table below level 0, and returns the table's path. */
+static void damage_a_table(struct fixture *f, char ret_path[FILENAME_BYTES_MAX])
+{
+    const struct version *version = f->db->versions.manifest.mu.state.version;
+    size_t level = 1;
+    while (version->levels[level].run_count == 0)
+        level++;
+    const uint64_t id = version->levels[level].runs[0].tables[0]->meta.file_id;
+    const uint64_t in_first_block = 100;
+    must_ok(filename_path(ret_path, RIG_STORE, FILE_TABLE, id));
+    ck_assert(crash_env_flip_byte(f->crash, ret_path, in_first_block, /* mask */ 1));
+}
+
+/* Lets a backup find the damage, and runs the job that then quarantines the table. */
+static void damage_and_quarantine_a_table(struct fixture *f, char ret_path[FILENAME_BYTES_MAX])
+{
+    damage_a_table(f, ret_path);
+    ck_status(varve_backup_create(f->db, "/failed", /* flags */ 0, NULL, NULL), VARVE_CORRUPT);
+    rig_run_jobs(f->db);
+    rig_flush(f->db);
+}
+
+/* Damage must be found when the backup is made. At the restore it would be too late. */
+TEST(backup_of_a_store_with_a_damaged_table_fails_and_names_the_table)
 {
     struct fixture f;
     struct varve_error error = {0};
-    struct varve_db *opened = NULL;
-    set_up(&f);
-    ck_assert_int_eq(db_open(BACKUP, &f.options, f.env, true, &opened, &error), VARVE_INVALID);
-    ck_assert(strstr(error.text, "varve-tool restore") != NULL);
-    ck_assert_int_eq(db_destroy(BACKUP, f.env, &error), VARVE_INVALID);
-    ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, NULL), VARVE_OK);
+    char table_path[FILENAME_BYTES_MAX];
+    open_filled_store_and_back_it_up(&f);
+    damage_a_table(&f, table_path);
 
-    must_ok(env_rename(f.env, BACKUP "/BACKUP", BACKUP "/list"));
-    must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL));
-    must_ok(env_rename(f.env, BACKUP "/list", BACKUP "/BACKUP"));
-    ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, &error), VARVE_LOCKED);
-    ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, NULL, &error), VARVE_LOCKED);
-    ck_assert_int_eq(varve_close(opened), VARVE_OK);
-    ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, &error), VARVE_CORRUPT);
-    must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL)); /* an ordinary store now */
-    ck_assert_int_eq(varve_close(opened), VARVE_OK);
-    ck_assert_int_eq(db_destroy(BACKUP, f.env, NULL), VARVE_OK);
-    ck_assert(!rig_path_exists(f.env, BACKUP));
+    ck_status(varve_backup_create(f.db, "/second", /* flags */ 0, NULL, &error), VARVE_CORRUPT);
 
-    must_ok(db_open(BACKUP, &f.options, f.env, true, &opened, NULL));
-    must_ok(varve_close(opened));
-    must_ok(env_replace_file(f.env, BACKUP, BACKUP "/BACKUP", varve_slice_str("my notes")));
-    ck_assert_int_eq(db_destroy(BACKUP, f.env, NULL), VARVE_OK);
-    ck_assert(rig_path_exists(f.env, BACKUP "/BACKUP"));
+    ck_assert_ptr_nonnull(strstr(error.path, strrchr(table_path, '/')));
+    ck_assert(!rig_path_exists(f.env, "/second"));
+    ck_assert(!rig_path_exists(f.env, "/second.partial"));
+
+    /* It still fails once a job has quarantined the table. */
+    rig_run_jobs(f.db);
+    ck_status(varve_backup_create(f.db, "/second", /* flags */ 0, NULL, &error), VARVE_CORRUPT);
     fixture_deinit(&f);
 }
 
-/* Damage in the store is found when the backup is made, not when it is restored. */
-TEST(test_finds_damage_during_the_backup)
+/* A copy of a table would fail here for lack of space. A hard link needs none. */
+TEST(salvage_backup_links_a_damaged_table_whose_file_is_readable)
 {
     struct fixture f;
-    struct varve_error error = {0};
-    char path[FILENAME_BYTES_MAX];
-    set_up(&f);
-    const struct version *version = f.db->versions.manifest.mu.state.version;
-    size_t l = 1;
-    while (version->levels[l].run_count == 0)
-        l++;
-    uint64_t id = version->levels[l].runs[0].tables[0]->meta.file_id;
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, id));
-    ck_assert(crash_env_flip_byte(f.crash, path, 100, 1));
-    ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, NULL, &error), VARVE_CORRUPT);
-    ck_assert(strstr(error.path, strrchr(path, '/')) != NULL);
-    ck_assert(!rig_path_exists(f.env, "/second") && !rig_path_exists(f.env, "/second.partial"));
-
-    /* Once the damage is known, a normal backup still fails, but a salvage backup succeeds. */
-    struct varve_backup_info info = {0};
-    rig_run_jobs(f.db);
-    ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, NULL, &error), VARVE_CORRUPT);
-    const struct fault_rule no_copies = {
+    char table_path[FILENAME_BYTES_MAX];
+    open_filled_store_and_back_it_up(&f);
+    damage_and_quarantine_a_table(&f, table_path);
+    const struct fault_rule no_space_for_tables = {
         .operations = FAULT_WRITE, .pattern = "*.sst", .nth_call = 1, .status = VARVE_NO_SPACE};
-    rig_flush(f.db);
-    fault_env_set_rule(f.fault, &no_copies); /* a readable table is linked, and needs no space */
-    ck_assert_int_eq(varve_backup_create(f.db, "/second", VARVE_BACKUP_SALVAGE, &info, &error),
-                     VARVE_OK);
-    fault_env_set_rule(f.fault, NULL);
+    fault_env_set_rule(f.fault, &no_space_for_tables);
+
+    struct varve_backup_info info = {0};
+    ck_ok(varve_backup_create(f.db, "/second", VARVE_BACKUP_SALVAGE, &info, NULL));
+
     ck_assert_uint_eq(info.tables_damaged, 1);
-    must_ok(env_remove(f.env, path));
-    ck_assert_int_eq(varve_backup_create(f.db, "/third", VARVE_BACKUP_SALVAGE, &info, &error),
-                     VARVE_OK);
+    fixture_deinit(&f);
+}
+
+TEST(salvage_backup_of_a_store_with_a_missing_table_restores_and_opens)
+{
+    struct fixture f;
+    char table_path[FILENAME_BYTES_MAX];
+    open_filled_store_and_back_it_up(&f);
+    damage_and_quarantine_a_table(&f, table_path);
+    must_ok(env_remove(f.env, table_path));
+
+    ck_ok(varve_backup_create(f.db, "/second", VARVE_BACKUP_SALVAGE, NULL, NULL));
+
+    struct varve_db *restored = NULL;
+    ck_ok(backup_restore("/second", RESTORED_DIR, f.env, NULL, NULL));
+    ck_ok(db_open(RESTORED_DIR, &f.options, f.env, /* stepped */ true, &restored, NULL));
+    ck_ok(varve_close(restored));
+    fixture_deinit(&f);
+}
+
+/* Where hard links do not work, as on another disk, tables are copied by other code. */
+TEST(without_hard_links_only_a_salvage_backup_tolerates_a_missing_table)
+{
+    struct fixture f;
+    char table_path[FILENAME_BYTES_MAX];
+    open_filled_store_and_back_it_up(&f);
+    damage_and_quarantine_a_table(&f, table_path);
+    must_ok(env_remove(f.env, table_path));
     const struct fault_rule no_links = {
         .operations = FAULT_LINK, .nth_call = 1, .is_permanent = true, .status = VARVE_UNSUPPORTED};
     fault_env_set_rule(f.fault, &no_links);
-    ck_assert_int_eq(varve_backup_create(f.db, "/copied", VARVE_BACKUP_SALVAGE, &info, &error),
-                     VARVE_OK);
+
+    struct varve_backup_info info = {0};
+    ck_ok(varve_backup_create(f.db, "/salvage", VARVE_BACKUP_SALVAGE, &info, NULL));
     ck_assert_uint_eq(info.tables_damaged, 1);
-    ck_assert_int_eq(varve_backup_create(f.db, "/refused", 0, NULL, &error), VARVE_IO);
-    fault_env_set_rule(f.fault, NULL);
-    ck_assert_int_eq(backup_restore("/third", RESTORED, f.env, NULL, &error), VARVE_OK);
-    struct varve_db *restored = NULL;
-    must_ok(db_open(RESTORED, &f.options, f.env, true, &restored, &error));
-    ck_assert_int_eq(varve_close(restored), VARVE_OK);
+
+    ck_status(varve_backup_create(f.db, "/ordinary", /* flags */ 0, NULL, NULL), VARVE_IO);
     fixture_deinit(&f);
 }
 
-struct cut_check {
+/*
+ * Power cuts.
+ */
+
+/* A mount point exists already and cannot be replaced by a rename, so the restore fills it in
+ * place. The power is cut at each file operation in turn, until a complete store survives. */
+TEST(power_cut_during_a_restore_into_a_mount_point_leaves_no_half_store)
+{
+    struct fixture f;
+    struct prng prng = prng_make(3);
+    open_filled_store_and_back_it_up(&f);
+    must_ok(env_make_dir(f.env, "/volume"));
+    must_ok(env_make_dir(f.env, "/volume/lost+found"));
+    must_ok(env_sync_dir(f.env, "/"));
+    must_ok(env_sync_dir(f.env, "/volume"));
+    f.options.create_if_missing = false;
+
+    bool was_unfinished_once = false, opens = false;
+    for (uint64_t cut = crash_env_operations(f.crash); !was_unfinished_once || !opens; cut++) {
+        struct crash_env *disk = crash_env_clone(f.crash);
+        crash_env_cut_power_after(disk, cut);
+        const enum varve_status restore_status =
+            backup_restore(BACKUP_DIR, "/volume", crash_env_env(disk), NULL, NULL);
+        struct crash_env *after_cut =
+            crash_env_copy_after_power_cut(disk, prng_next(&prng), CRASH_LOSE_SOME_UNSYNCED);
+
+        struct env *env = crash_env_env(after_cut);
+        struct varve_db *db = NULL;
+        struct varve_error error = {0};
+        const enum varve_status open_status =
+            db_open("/volume", &f.options, env, /* stepped */ true, &db, &error);
+
+        opens = open_status == VARVE_OK;
+        if (opens) { /* then it must be complete */
+            rig_expect_model(db, &f.model);
+            ck_ok(varve_close(db));
+        } else { /* then the restore must have failed, and a second one must succeed */
+            ck_assert_int_ne(restore_status, VARVE_OK);
+            ck_assert(open_status == VARVE_NOT_FOUND || strstr(error.text, "not finished") != NULL);
+            was_unfinished_once |= open_status != VARVE_NOT_FOUND;
+            ck_ok(backup_restore(BACKUP_DIR, "/volume", env, NULL, NULL));
+            expect_usable_copy(env, "/volume", &f.model, f.revision);
+        }
+        crash_env_free(after_cut);
+        crash_env_free(disk);
+    }
+    fixture_deinit(&f);
+}
+
+/* A directory that must be either complete or absent after any power cut. */
+struct atomic_dir {
     struct fixture *f;
     const char *path;
-    bool is_backup;
+    bool is_backup; /* otherwise it is a store */
     struct prng prng;
-    unsigned images, found;
+    unsigned power_cuts, cuts_that_left_it;
 };
 
-static void cut_hook(void *context)
+static void expect_complete_or_absent_after_power_cut(void *context)
 {
-    struct cut_check *check = context;
-    const enum crash_loss modes[] = {CRASH_LOSE_UNSYNCED, CRASH_KEEP_UNSYNCED,
-                                     CRASH_LOSE_SOME_UNSYNCED, CRASH_LOSE_SOME_UNSYNCED};
-    for (size_t i = 0; i < sizeof modes / sizeof modes[0]; i++) {
+    struct atomic_dir *dir = context;
+    const enum crash_loss losses[] = {CRASH_LOSE_UNSYNCED, CRASH_KEEP_UNSYNCED,
+                                      CRASH_LOSE_SOME_UNSYNCED, CRASH_LOSE_SOME_UNSYNCED};
+    for (size_t i = 0; i < COUNT_OF(losses); i++) {
         struct crash_env *image =
-            crash_env_copy_after_power_cut(check->f->crash, prng_next(&check->prng), modes[i]);
+            crash_env_copy_after_power_cut(dir->f->crash, prng_next(&dir->prng), losses[i]);
         struct env *env = crash_env_env(image);
-        check->images++;
-        if (rig_path_exists(env, check->path)) {
-            check->found++;
-            ck_assert_int_eq(check->is_backup
-                                 ? backup_verify(check->path, env, NULL, NULL)
-                                 : store_verify(env, check->path, NULL, NULL, NULL, NULL),
-                             VARVE_OK);
+        dir->power_cuts++;
+        if (rig_path_exists(env, dir->path)) {
+            dir->cuts_that_left_it++;
+            ck_ok(dir->is_backup ? backup_verify(dir->path, env, NULL, NULL)
+                                 : store_verify(env, dir->path, NULL, NULL, NULL, NULL));
         }
         crash_env_free(image);
     }
 }
 
-/* Calls cut_hook before each operation that changes the disk. */
-static struct fault_rule cut_rule(struct cut_check *check)
+/* From now on, simulates four power cuts before each operation that may change the disk. */
+static void expect_complete_or_absent_at_every_power_cut(struct atomic_dir *dir)
 {
-    return (struct fault_rule){.operations = FAULT_ANY & ~(FAULT_READ | FAULT_SIZE | FAULT_INFO),
-                               .nth_call = 1,
-                               .is_permanent = true,
-                               .status = VARVE_OK,
-                               .hook = cut_hook,
-                               .context = check};
+    const unsigned reads = FAULT_READ | FAULT_SIZE | FAULT_INFO;
+    const struct fault_rule rule = {.operations = FAULT_ANY & ~reads,
+                                    .nth_call = 1,
+                                    .is_permanent = true,
+                                    .hook = expect_complete_or_absent_after_power_cut,
+                                    .context = dir};
+    dir->prng = prng_make(1);
+    fault_env_set_rule(dir->f->fault, &rule);
 }
 
-/* A power cut at any time during backup or restore leaves a complete result or none. */
-TEST(test_power_cuts)
+TEST(power_cut_during_a_backup_or_restore_leaves_a_complete_result_or_none)
 {
     struct fixture f;
     struct varve_backup_info info = {0};
-    set_up(&f);
-    fill(&f, 20);
-    db_abandon(f.db);
-    struct fault_env *fault = fault_env_new(f.env);
-    struct env *env = fault_env_env(fault);
-    f.db = rig_open(env, &f.options);
-    struct cut_check check = {.f = &f, .path = "/second", .is_backup = true, .prng = prng_make(1)};
-    const struct fault_rule rule = cut_rule(&check);
-    fault_env_set_rule(fault, &rule);
-    ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, &info, NULL), VARVE_OK);
-    check.path = RESTORED;
-    check.is_backup = false;
-    ck_assert_int_eq(backup_restore("/second", RESTORED, env, NULL, NULL), VARVE_OK);
-    fault_env_set_rule(fault, NULL);
-    struct crash_env *image = crash_env_copy_after_power_cut(f.crash, 1, CRASH_LOSE_UNSYNCED);
-    ck_assert_int_eq(backup_verify("/second", crash_env_env(image), NULL, NULL), VARVE_OK);
-    expect_usable_copy(crash_env_env(image), RESTORED, &f.model, info.revision);
-    crash_env_free(image);
-    ck_assert_uint_gt(check.images, 100);
-    ck_assert_uint_ge(check.found, 2);
-    db_abandon(f.db);
-    f.db = NULL;
-    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
-    fault_env_free(fault);
+    open_filled_store_and_back_it_up(&f);
+    put_random_keys(&f, 20);
+    fixture_kill(&f);
+    fixture_open(&f);
+
+    struct atomic_dir result = {.f = &f, .path = "/second", .is_backup = true};
+    expect_complete_or_absent_at_every_power_cut(&result);
+    ck_ok(varve_backup_create(f.db, "/second", /* flags */ 0, &info, NULL));
+    result.path = RESTORED_DIR;
+    result.is_backup = false;
+    ck_ok(backup_restore("/second", RESTORED_DIR, f.env, NULL, NULL));
+    fault_env_set_rule(f.fault, NULL);
+
+    /* The simulation was not idle: it cut the power often, and also found something to verify. */
+    ck_assert_uint_gt(result.power_cuts, 100);
+    ck_assert_uint_ge(result.cuts_that_left_it, 2);
+
+    /* Once the calls have returned, both results are durable. */
+    struct fixture after_cut = fixture_copy_after_power_cut(&f, CRASH_LOSE_UNSYNCED);
+    ck_ok(backup_verify("/second", after_cut.env, NULL, NULL));
+    expect_usable_copy(after_cut.env, RESTORED_DIR, &f.model, info.revision);
+    fixture_deinit(&after_cut);
     fixture_deinit(&f);
 }
 
 static enum varve_status build_from_backup(void *env, const char *path,
                                            struct varve_error *ret_error)
 {
-    return backup_restore(BACKUP, path, env, NULL, ret_error);
+    return backup_restore(BACKUP_DIR, path, env, NULL, ret_error);
 }
 
-/* A store that is built in a subdirectory, too, appears whole or not at all. */
-TEST(test_power_cuts_while_a_store_is_built)
+/* A restore that has to open the store before it is complete builds it in a subdirectory of the
+ * target, and then moves the files up. */
+TEST(power_cut_while_a_store_is_built_in_a_subdirectory_leaves_all_or_nothing)
 {
     struct fixture f;
     struct varve_backup_info info = {0};
-    set_up(&f);
-    must_ok(backup_verify(BACKUP, f.env, &info, NULL));
-    struct fault_env *fault = fault_env_new(f.env);
-    struct env *env = fault_env_env(fault);
-    struct cut_check check = {.f = &f, .path = RESTORED, .prng = prng_make(1)};
-    const struct fault_rule rule = cut_rule(&check);
-    fault_env_set_rule(fault, &rule);
-    must_ok(staged_dir_build_store(env, RESTORED, build_from_backup, env, NULL));
-    fault_env_set_rule(fault, NULL);
+    open_filled_store_and_back_it_up(&f);
+    ck_ok(backup_verify(BACKUP_DIR, f.env, &info, NULL));
 
-    struct crash_env *image = crash_env_copy_after_power_cut(f.crash, 1, CRASH_LOSE_UNSYNCED);
-    expect_usable_copy(crash_env_env(image), RESTORED, &f.model, info.revision);
-    ck_assert(!rig_path_exists(crash_env_env(image), RESTORED "/restoring"));
-    crash_env_free(image);
-    ck_assert_uint_ge(check.found, 1);
-    ck_assert_uint_eq(fault_env_open_handles(fault), 0);
-    fault_env_free(fault);
+    struct atomic_dir store = {.f = &f, .path = RESTORED_DIR, .is_backup = false};
+    expect_complete_or_absent_at_every_power_cut(&store);
+    ck_ok(staged_dir_build_store(f.env, RESTORED_DIR, build_from_backup, f.env, NULL));
+    fault_env_set_rule(f.fault, NULL);
+    ck_assert_uint_ge(store.cuts_that_left_it, 1); /* there was something to verify */
+
+    /* Once the call has returned, the store is durable, and the subdirectory is gone. */
+    struct fixture after_cut = fixture_copy_after_power_cut(&f, CRASH_LOSE_UNSYNCED);
+    expect_usable_copy(after_cut.env, RESTORED_DIR, &f.model, info.revision);
+    ck_assert(!rig_path_exists(after_cut.env, RESTORED_DIR "/" STAGED_DIR_WORK));
+    fixture_deinit(&after_cut);
     fixture_deinit(&f);
 }
 
-/*
- * After a power cut at any point of a removal, the backup's path either holds the complete backup
- * or does not exist.
- */
-TEST(test_removal)
+/* A half-removed backup under its own name would look like one that can be restored. */
+TEST(power_cut_during_a_removal_leaves_the_complete_backup_or_none)
 {
     struct fixture f;
     struct varve_error error = {0};
-    uint64_t count = 0;
-    set_up(&f);
-    ck_assert_int_eq(varve_checkpoint(f.db, "/checkpoint", NULL), VARVE_OK);
-    ck_assert_int_eq(backup_remove("/checkpoint", f.env, &error), VARVE_CORRUPT);
-    struct fault_env *fault = fault_env_new(f.env);
-    struct cut_check check = {.f = &f, .path = BACKUP, .is_backup = true, .prng = prng_make(1)};
-    const struct fault_rule rule = cut_rule(&check);
-    fault_env_set_rule(fault, &rule);
-    ck_assert_int_eq(backup_remove(BACKUP, fault_env_env(fault), &error), VARVE_OK);
-    fault_env_free(fault);
-    ck_assert(!rig_path_exists(f.env, BACKUP));
-    ck_assert(!rig_path_exists(f.env, BACKUP ".partial"));
-    ck_assert_int_eq(staged_dir_sweep(f.env, "/", &count), VARVE_OK);
-    ck_assert_uint_eq(count, 0);
-    ck_assert_uint_ge(check.found, 2);
+    open_filled_store_and_back_it_up(&f);
+
+    struct atomic_dir backup = {.f = &f, .path = BACKUP_DIR, .is_backup = true};
+    expect_complete_or_absent_at_every_power_cut(&backup);
+    ck_ok(backup_remove(BACKUP_DIR, f.env, &error));
+    fault_env_set_rule(f.fault, NULL);
+    ck_assert_uint_ge(backup.cuts_that_left_it, 2); /* the early cuts had something to verify */
+
+    ck_assert(!rig_path_exists(f.env, BACKUP_DIR));
+    ck_assert(!rig_path_exists(f.env, BACKUP_DIR ".partial"));
+    uint64_t leftovers = 0;
+    ck_ok(staged_dir_sweep(f.env, "/", &leftovers));
+    ck_assert_uint_eq(leftovers, 0);
     fixture_deinit(&f);
 }
 
-static const char list_text[] = "varve-backup 1 revision=9 time_ms=8 files=4\n"
-                                "000003.sst 10 0000000a\n"
-                                "000002.wal 4096 000000ff\n"
-                                "manifest-000005 7 00000001\n"
-                                "CURRENT 41 12345678\n";
-
-static enum varve_status list_try(const char *body)
-{
-    struct buf text = {0};
-    struct backup_list list = {0};
-    must_ok(buf_append_format(&text, "%s", body));
-    must_ok(
-        buf_append_format(&text, "crc32c=%08" PRIx32 "\n", crc32c_extend(0, text.data, text.size)));
-    enum varve_status status = backup_list_decode(buf_slice(&text), &list);
-    backup_list_deinit(&list);
-    buf_deinit(&text);
-    return status;
-}
-
-/* Lists with a valid checksum are still refused if their text is not canonical. */
-TEST(test_rejects_lists_that_are_not_canonical)
-{
-    static const struct {
-        const char *from, *to;
-        enum varve_status status;
-    } cases[] = {
-        {"1 rev", "1 rev", VARVE_OK},
-        {"varve-backup 1", "varve-backup 2", VARVE_UNSUPPORTED},
-        {"varve-backup", "Varve-backup", VARVE_CORRUPT},
-        {"revision=9", "revision=09", VARVE_CORRUPT},
-        {"revision=9", "revision=-9", VARVE_CORRUPT},
-        {"revision=9", "revision=99999999999999999999999", VARVE_CORRUPT},
-        {"files=4", "files=5", VARVE_CORRUPT},
-        {"files=4\n", "files=4 \n", VARVE_CORRUPT},
-        {"files=4\n", "files=4\n\n", VARVE_CORRUPT},
-        {"000003.sst 10", "000003.sst  10", VARVE_CORRUPT},
-        {"000003.sst", "../003.sst", VARVE_CORRUPT},
-        {"000003.sst", "LOCK", VARVE_CORRUPT},
-        {"000003.sst", "00003.sst", VARVE_CORRUPT},
-        {"000003.sst 10", "000003.sst", VARVE_CORRUPT},
-        {"0000000a", "0000000A", VARVE_CORRUPT},
-        {"0000000a", "a", VARVE_CORRUPT},
-        {"000002.wal 4096 000000ff\n", "000003.sst 10 0000000a\n", VARVE_CORRUPT},
-        {"000002.wal 4096 000000ff\n", "000002.sst 10 0000000a\n", VARVE_CORRUPT},
-        {"000002.wal 4096 000000ff\n", "manifest-000004 1 0000000a\n", VARVE_CORRUPT},
-        {"CURRENT 41 12345678\n", "", VARVE_CORRUPT},
-        {"CURRENT 41 12345678\n", "CURRENT 41 12345678\nCURRENT 41 12345678\n", VARVE_CORRUPT},
-        {"manifest-000005 7 00000001\n", "", VARVE_CORRUPT},
-        {"CURRENT 41 12345678\n", "CURRENT 41 12345678", VARVE_CORRUPT},
-    };
-    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        const char *at = strstr(list_text, cases[i].from);
-        struct buf text = {0};
-        must(at != NULL);
-        must_ok(buf_append_format(&text, "%.*s%s%s", (int)(at - list_text), list_text, cases[i].to,
-                                  at + strlen(cases[i].from)));
-        enum varve_status status = list_try((const char *)text.data);
-        ck_assert_msg(status == cases[i].status, "%s gives %s", cases[i].to,
-                      varve_status_name(status));
-        buf_deinit(&text);
-    }
-    /* An unknown version is reported only if the checksum is valid. */
-    static const char newer[] = "varve-backup 2 and more\ncrc32c=00000000\n";
-    struct backup_list list = {0};
-    ck_assert_int_eq(backup_list_decode(varve_slice_str(newer), &list), VARVE_CORRUPT);
-}
-
-/* The file list is well-formed, but its revision does not match the backup's files. */
-TEST(test_rejects_a_list_of_another_revision)
+/* Only a backup's list of files proves that the directory is not a store that somebody uses. */
+TEST(backup_removal_refuses_a_checkpoint)
 {
     struct fixture f;
-    struct buf text = {0};
-    struct backup_list list = {0};
     struct varve_error error = {0};
-    set_up(&f);
-    must_ok(env_read_file(f.env, BACKUP "/" BACKUP_LIST_NAME, 1 << 20, &text));
-    must_ok(backup_list_decode(buf_slice(&text), &list));
-    list.revision++;
-    buf_clear(&text);
-    must_ok(backup_list_encode(&list, &text));
-    must_ok(env_replace_file(f.env, BACKUP, BACKUP "/" BACKUP_LIST_NAME, buf_slice(&text)));
-    ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, &error), VARVE_CORRUPT);
-    ck_assert(strstr(error.text, "revision") != NULL);
-    backup_list_deinit(&list);
-    buf_deinit(&text);
+    open_filled_store_and_back_it_up(&f);
+    ck_ok(varve_checkpoint(f.db, "/checkpoint", NULL));
+
+    ck_status(backup_remove("/checkpoint", f.env, &error), VARVE_CORRUPT);
+
+    ck_assert(rig_path_exists(f.env, "/checkpoint/CURRENT"));
     fixture_deinit(&f);
 }
 
-#define LOAD_BACKUPS 10
-
-TEST(test_under_load)
+/* This test has real threads and a real disk. The writers log each write with its revision, so the
+ * content at any revision is known afterwards. */
+TEST(backups_taken_during_concurrent_writes_restore_to_their_revisions)
 {
+    enum { BACKUPS = 10, WRITES_BEFORE_EACH = 700, WRITES_AFTERWARDS = 3000 };
     struct tmpdir dir;
     struct varve_options options;
     struct varve_db *db = NULL;
-    struct varve_backup_info infos[LOAD_BACKUPS] = {0};
-    char path[LOAD_BACKUPS][TMPDIR_PATH_BYTES + 16];
-
     tmpdir_make(&dir);
     rig_options(&options);
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
-    struct writer_threads *load = writer_threads_start(db, 23);
-    for (int i = 0; i < LOAD_BACKUPS; i++) {
-        snprintf(path[i], sizeof path[i], "%s/backup-%d", dir.path, i);
-        writer_threads_wait_for_writes(load, 700);
-        ck_assert_int_eq(varve_backup_create(db, path[i], 0, &infos[i], NULL), VARVE_OK);
+    struct writer_threads *writers = writer_threads_start(db, /* seed */ 23);
+
+    struct varve_backup_info infos[BACKUPS] = {0};
+    char paths[BACKUPS][TMPDIR_PATH_BYTES + 16];
+    for (int i = 0; i < BACKUPS; i++) {
+        snprintf(paths[i], sizeof paths[i], "%s/backup-%d", dir.path, i);
+        writer_threads_wait_for_writes(writers, WRITES_BEFORE_EACH);
+        ck_ok(varve_backup_create(db, paths[i], /* flags */ 0, &infos[i], NULL));
     }
-    writer_threads_wait_for_writes(load, 3000);
-    writer_threads_stop(load);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    for (int i = 0; i < LOAD_BACKUPS; i++) {
-        struct model model = {0};
+    writer_threads_wait_for_writes(writers, WRITES_AFTERWARDS);
+    writer_threads_stop(writers);
+    ck_ok(varve_close(db));
+
+    for (int i = 0; i < BACKUPS; i++) {
+        struct model expected = {0};
         const char *restored = tmpdir_path(&dir, "restored");
-        writer_threads_model_at(load, infos[i].revision, &model);
-        ck_assert_int_eq(varve_backup_verify(path[i], NULL, NULL), VARVE_OK);
-        ck_assert_int_eq(varve_backup_restore(path[i], restored, NULL, NULL), VARVE_OK);
-        expect_usable_copy(env_posix(), restored, &model, infos[i].revision);
-        ck_assert_int_eq(varve_destroy(restored, NULL), VARVE_OK);
-        model_deinit(&model);
+        writer_threads_model_at(writers, infos[i].revision, &expected);
+        ck_ok(varve_backup_verify(paths[i], NULL, NULL));
+        ck_ok(varve_backup_restore(paths[i], restored, NULL, NULL));
+        expect_usable_copy(env_posix(), restored, &expected, infos[i].revision);
+        ck_ok(varve_destroy(restored, NULL));
+        model_deinit(&expected);
     }
-    writer_threads_free(load);
+    writer_threads_free(writers);
     tmpdir_remove(&dir);
 }

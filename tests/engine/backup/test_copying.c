@@ -7,194 +7,189 @@
 #include "copy_rig.h"
 #include "engine/backup/staged_dir.h"
 #include "engine/recovery/verify.h"
-#include "fixture.h"
 #include "must.h"
+#include "recovery_rig.h"
+#include "sizes.h"
 #include "suite.h"
 
-#define COPY "/copy"
+#define CHECKPOINT_DIR "/copy"
 
-/*
- * State for testing that writes, WAL rotations and flushes continue during the slow copy of a WAL
- * segment. The segment must keep its content even if the store no longer needs it.
- */
-struct copying {
+/* A checkpoint that has to copy files, and what its hooks have seen. A fault environment has one
+ * rule at a time, so each hook installs the next. */
+struct slow_copy {
     struct fixture f;
-    struct model then;
-    uint64_t pinned;
+    struct model model_at_checkpoint;
+    uint64_t copied_segment; /* 0 until a segment is being copied */
 };
 
-static void write_while_copied(void *context)
+/* The third hook runs during the copy of a WAL segment. It writes and flushes until the store no
+ * longer needs that segment. */
+static void write_and_flush_during_the_copy(void *context)
 {
-    struct copying *copying = context;
-    struct fixture *f = &copying->f;
+    struct slow_copy *copy = context;
+    struct fixture *f = &copy->f;
     const struct wal_pin *pin = f->db->wal.pins.mu.first;
     if (pin == NULL) /* no segment is being copied yet */
         return;
     fault_env_set_rule(f->fault, NULL);
-    ck_assert(!mutex_is_held(&f->db->versions.manifest.mu.lock) &&
-              !mutex_is_held(&f->db->wal.lock));
-    copying->pinned = pin->last;
-    model_clone(&f->model, &copying->then);
+    ck_assert(!mutex_is_held(&f->db->versions.manifest.mu.lock));
+    ck_assert(!mutex_is_held(&f->db->wal.lock));
+    copy->copied_segment = pin->last;
+    model_clone(&f->model, &copy->model_at_checkpoint);
+
     for (int i = 0; i < 8; i++) {
         fixture_write_random_keys(f, 40);
         rig_flush(f->db);
     }
-    ck_assert_uint_gt(atomic_load(&f->db->core.figures.first_live_segment), copying->pinned);
+    ck_assert_uint_gt(atomic_load(&f->db->core.figures.first_live_segment), copy->copied_segment);
 }
 
-/*
- * Writes keys after the checkpoint's flush, so that there is a WAL segment to copy. Then installs
- * write_while_copied as the next hook.
- */
-static void write_before_the_cut(void *context)
+/* The second hook runs at the end of the checkpoint's flush. It writes more keys, so that there is
+ * a WAL segment to copy. */
+static void write_after_the_flush(void *context)
 {
-    struct copying *copying = context;
-    const struct fault_rule rule = {.operations = FAULT_OPEN,
-                                    .pattern = "*.wal",
-                                    .nth_call = 1,
-                                    .is_permanent = true,
-                                    .status = VARVE_OK,
-                                    .hook = write_while_copied,
-                                    .context = copying};
-    fault_env_set_rule(copying->f.fault, NULL);
-    fixture_write_random_keys(&copying->f, 20);
-    fault_env_set_rule(copying->f.fault, &rule);
+    struct slow_copy *copy = context;
+    const struct fault_rule at_each_segment = {.operations = FAULT_OPEN,
+                                               .pattern = "*.wal",
+                                               .nth_call = 1,
+                                               .is_permanent = true,
+                                               .hook = write_and_flush_during_the_copy,
+                                               .context = copy};
+    fault_env_set_rule(copy->f.fault, NULL);
+    fixture_write_random_keys(&copy->f, 20);
+    fault_env_set_rule(copy->f.fault, &at_each_segment);
 }
 
-static void links_do_not_work(void *context)
+/* The first hook runs when the checkpoint's trial link fails. */
+static void arrange_writes_and_flushes_during_the_copy(void *context)
 {
-    struct copying *copying = context;
-    const struct fault_rule rule = {.operations = FAULT_CLOSE,
-                                    .pattern = "*.sst",
-                                    .nth_call = 1,
-                                    .status = VARVE_OK,
-                                    .hook = write_before_the_cut,
-                                    .context = copying};
-    fault_env_set_rule(copying->f.fault, &rule);
+    struct slow_copy *copy = context;
+    const struct fault_rule at_end_of_flush = {.operations = FAULT_CLOSE,
+                                               .pattern = "*.sst",
+                                               .nth_call = 1,
+                                               .hook = write_after_the_flush,
+                                               .context = copy};
+    fault_env_set_rule(copy->f.fault, &at_end_of_flush);
 }
 
-TEST(test_writes_continue_while_segments_are_copied)
+/* Without hard links, a checkpoint copies WAL segments to a disk that may be slow. It must hold no
+ * lock meanwhile, and the store must not recycle such a segment even when it has flushed it. */
+TEST(writes_and_flushes_continue_while_a_checkpoint_copies_a_wal_segment)
 {
-    struct copying copying = {0};
-    struct fixture *f = &copying.f;
-    uint64_t revision = 0;
-    const struct fault_rule rule = {.operations = FAULT_LINK,
-                                    .nth_call = 1,
-                                    .status = VARVE_UNSUPPORTED,
-                                    .hook = links_do_not_work,
-                                    .context = &copying};
+    struct slow_copy copy = {0};
+    struct fixture *f = &copy.f;
     fixture_open_with_faults(f);
     fixture_write_random_keys(f, 50);
-    fault_env_set_rule(f->fault, &rule);
-    ck_assert_int_eq(varve_checkpoint(f->db, COPY, &revision), VARVE_OK);
-    ck_assert_uint_ne(copying.pinned, 0);
-    ck_assert_int_eq(store_verify(f->env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
-    expect_usable_copy(f->env, COPY, &copying.then, revision);
+    const struct fault_rule no_links = {.operations = FAULT_LINK,
+                                        .nth_call = 1,
+                                        .status = VARVE_UNSUPPORTED,
+                                        .hook = arrange_writes_and_flushes_during_the_copy,
+                                        .context = &copy};
+    fault_env_set_rule(f->fault, &no_links);
+
+    uint64_t revision = 0;
+    ck_ok(varve_checkpoint(f->db, CHECKPOINT_DIR, &revision));
+
+    ck_assert_uint_ne(copy.copied_segment, 0); /* the writes have taken place */
+    ck_ok(store_verify(f->env, CHECKPOINT_DIR, NULL, NULL, NULL, NULL));
+    expect_usable_copy(f->env, CHECKPOINT_DIR, &copy.model_at_checkpoint, revision);
     rig_expect_model(f->db, &f->model);
 
-    /* The copied segment has been recycled or removed: only live segments and spares remain. */
+    /* Afterwards the copied segment is released: only the files that the WAL needs remain. */
     const struct wal_set *wal = &f->db->wal;
+    const uint64_t live = wal->next.id - atomic_load(&f->db->core.figures.first_live_segment);
+    const uint64_t preallocated = wal->next.writer.file != NULL ? 1 : 0;
     ck_assert_ptr_null(wal->pins.mu.first);
-    uint64_t live = wal->next.id - atomic_load(&f->db->core.figures.first_live_segment) +
-                    (wal->next.writer.file != NULL);
-    ck_assert_uint_eq(rig_count_files(f->env, RIG_STORE, ".wal"), live + wal->spares.mu.count);
-    model_deinit(&copying.then);
+    ck_assert_uint_eq(rig_count_files(f->env, RIG_STORE, ".wal"),
+                      live + preallocated + wal->spares.mu.count);
+    model_deinit(&copy.model_at_checkpoint);
     fixture_deinit(f);
 }
 
-static void make_file(struct env *env, const char *path)
+static void make_empty_file(struct fixture *f, const char *path)
 {
-    struct env_file *file = NULL;
-    must_ok(env_open(env, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file));
-    must_ok(env_file_close(file));
+    fixture_write_file(f, path, "", 0);
 }
 
-/*
- * The next copy removes all interrupted copies in its parent directory, whatever their names, and
- * nothing else.
- */
-TEST(test_removes_interrupted_copies)
+/* An unfinished copy is a directory NAME.partial with a marker file. It is abandoned if nobody
+ * holds its lock. Backups have names that change daily, so no retry would remove it. */
+TEST(checkpoint_removes_abandoned_copies_beside_it_and_nothing_else)
 {
     struct fixture f;
-    struct staged_dir other = {0};
-    const char *const foreign[] = {"/letters.partial", "/store.partial", "/friday"};
+    struct staged_dir abandoned = {0}, in_progress = {0};
     fixture_open_with_faults(&f);
     fixture_write_random_keys(&f, 10);
-    /* An interrupted copy after a restart: nobody holds its lock. */
-    must_ok(staged_dir_begin(&other, f.env, "/monday", NULL));
-    make_file(f.env, "/monday.partial/000007.sst");
-    env_unlock_file(f.env, other.lock);
-    /* A copy that another process is creating now. */
-    must_ok(staged_dir_begin(&other, f.env, "/tuesday", NULL));
-    make_file(f.env, "/tuesday.partial/000007.sst");
-    /*
-     * These must stay: an interrupted copy that contains an unrelated file, a store whose name ends
-     * in .partial, and a directory without that ending.
-     */
-    for (size_t i = 0; i < sizeof foreign / sizeof foreign[0]; i++)
-        must_ok(env_make_dir(f.env, foreign[i]));
-    make_file(f.env, "/letters.partial/" STAGED_DIR_MARKER);
-    make_file(f.env, "/letters.partial/letter");
-    make_file(f.env, "/store.partial/CURRENT");
-    make_file(f.env, "/store.partial/LOCK");
-    make_file(f.env, "/friday/" STAGED_DIR_MARKER);
+    must_ok(staged_dir_begin(&abandoned, f.env, "/abandoned", NULL));
+    make_empty_file(&f, "/abandoned.partial/000007.sst");
+    env_unlock_file(f.env, abandoned.lock);
+    must_ok(staged_dir_begin(&in_progress, f.env, "/in-progress", NULL));
+    make_empty_file(&f, "/in-progress.partial/000007.sst");
+    must_ok(env_make_dir(f.env, "/with-users-file.partial"));
+    make_empty_file(&f, "/with-users-file.partial/" STAGED_DIR_MARKER);
+    make_empty_file(&f, "/with-users-file.partial/letter");
+    must_ok(env_make_dir(f.env, "/store-without-marker.partial"));
+    make_empty_file(&f, "/store-without-marker.partial/CURRENT");
+    make_empty_file(&f, "/store-without-marker.partial/LOCK");
+    must_ok(env_make_dir(f.env, "/other-ending"));
+    make_empty_file(&f, "/other-ending/" STAGED_DIR_MARKER);
 
-    ck_assert_int_eq(varve_checkpoint(f.db, "/wednesday/", NULL), VARVE_OK);
-    ck_assert(!rig_path_exists(f.env, "/monday.partial"));
-    ck_assert(rig_path_exists(f.env, "/tuesday.partial/000007.sst"));
-    ck_assert(rig_path_exists(f.env, "/letters.partial/letter"));
-    ck_assert(rig_path_exists(f.env, "/store.partial/CURRENT"));
-    ck_assert(rig_path_exists(f.env, "/friday/" STAGED_DIR_MARKER));
-    ck_assert(!rig_path_exists(f.env, "/wednesday/" STAGED_DIR_MARKER));
-    staged_dir_end(&other);
-    ck_assert(!rig_path_exists(f.env, "/tuesday.partial"));
+    ck_ok(varve_checkpoint(f.db, "/new/", NULL));
+
+    ck_assert(!rig_path_exists(f.env, "/abandoned.partial"));
+    ck_assert(rig_path_exists(f.env, "/in-progress.partial/000007.sst"));
+    ck_assert(rig_path_exists(f.env, "/with-users-file.partial/letter"));
+    ck_assert(rig_path_exists(f.env, "/store-without-marker.partial/CURRENT"));
+    ck_assert(rig_path_exists(f.env, "/other-ending/" STAGED_DIR_MARKER));
+    ck_assert(!rig_path_exists(f.env, "/new/" STAGED_DIR_MARKER)); /* it is finished */
+    staged_dir_end(&in_progress); /* its owner gives up, and removes it */
+    ck_assert(!rig_path_exists(f.env, "/in-progress.partial"));
     fixture_deinit(&f);
 }
 
-/* A fault hook that interrupts the checkpoint while it is copying a table file. */
-static void interrupt_copy(void *context)
+static void interrupt_the_running_copy(void *context)
 {
     struct fixture *f = context;
-    struct varve_stats stats = rig_stats(f->db);
-    ck_assert_uint_eq(stats.copies, 1);
+    ck_assert_uint_eq(rig_stats(f->db).copies, 1);
     varve_interrupt(f->db);
 }
 
-static void watch_copy(void *context)
+static void arrange_interrupt_at_second_chunk_of_a_table(void *context)
 {
     struct fixture *f = context;
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "*.sst",
                                     .nth_call = 2,
-                                    .status = VARVE_OK,
-                                    .hook = interrupt_copy,
+                                    .hook = interrupt_the_running_copy,
                                     .context = f};
     fault_env_set_rule(f->fault, &rule);
 }
 
-TEST(test_interrupt_within_a_file)
+/* A shutdown must not wait for the copy of a large file. */
+TEST(interrupt_stops_a_checkpoint_in_the_middle_of_copying_a_table)
 {
-    static uint8_t value[5 << 20];
+    const uint64_t chunk_bytes = MIB(1); /* the unit in which file_copy works */
+    static uint8_t five_chunks[MIB(5)];
     struct fixture f;
+    fixture_open_with_faults(&f);
+    fixture_kill(&f);
+    f.options.max_value_bytes = sizeof five_chunks;
+    fixture_open(&f);
+    ck_ok(varve_put(f.db, varve_slice_str("key"), varve_slice_of(five_chunks, sizeof five_chunks),
+                    VARVE_SYNC_OFF, NULL));
+    rig_flush(f.db);
     const struct fault_rule no_links = {.operations = FAULT_LINK,
                                         .nth_call = 1,
                                         .status = VARVE_UNSUPPORTED,
-                                        .hook = watch_copy,
+                                        .hook = arrange_interrupt_at_second_chunk_of_a_table,
                                         .context = &f};
-    fixture_open_with_faults(&f);
-    db_abandon(f.db);
-    f.options.max_value_bytes = sizeof value;
-    f.db = rig_open(f.env, &f.options);
-    ck_assert_int_eq(varve_put(f.db, varve_slice_str("key"), varve_slice_of(value, sizeof value),
-                               VARVE_SYNC_OFF, NULL),
-                     VARVE_OK);
-    rig_flush(f.db);
     fault_env_set_rule(f.fault, &no_links);
-    ck_assert_int_eq(varve_checkpoint(f.db, COPY, NULL), VARVE_CANCELLED);
-    struct varve_stats stats = rig_stats(f.db);
-    ck_assert_uint_eq(stats.copies, 0);
-    ck_assert_uint_gt(stats.copied_bytes, 1 << 20);
-    ck_assert_uint_lt(stats.copied_bytes, 3 << 20);
-    ck_assert(!rig_path_exists(f.env, COPY ".partial"));
+
+    ck_status(varve_checkpoint(f.db, CHECKPOINT_DIR, NULL), VARVE_CANCELLED);
+
+    const struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_eq(stats.copies, 0); /* none is running any more */
+    ck_assert_uint_gt(stats.copied_bytes, 1 * chunk_bytes);
+    ck_assert_uint_lt(stats.copied_bytes, 3 * chunk_bytes);
+    ck_assert(!rig_path_exists(f.env, CHECKPOINT_DIR ".partial"));
     fixture_deinit(&f);
 }
