@@ -1,6 +1,6 @@
 /*
  * The wall clock is changed while keys expire. Each key must live as long as requested, and a key
- * that was read as expired must not reappear.
+ * that was read as expired must not reappear. "Store time" in engine/core/README.md has the rules.
  */
 #include <pthread.h>
 #include <stdatomic.h>
@@ -9,269 +9,336 @@
 #include "must.h"
 #include "suite.h"
 
-#define START_S 1800000000ull
+#define START_S 1800000000ull /* a Unix time in 2027 */
 #define HOUR_S 3600ull
 #define YEAR_S (365 * 24 * HOUR_S)
 
+/* After a crash, a store that cannot tell how long it was down adds this much to its time. */
+#define CRASH_MARGIN_S (STORE_CLOCK_LEASE_MS / 1000)
+
 static uint64_t wall_now_s; /* what the wall clock shows */
 
-static void wall_set(struct fixture *f, uint64_t wall_s)
+/* Sets the wall clock, as an administrator would. No time passes. */
+static void set_wall_clock(struct fixture *f, uint64_t wall_s)
 {
     wall_now_s = wall_s;
     crash_env_set_wall_ms(f->crash, wall_s * 1000);
 }
 
-static void pass(struct fixture *f, uint64_t seconds)
+static void pass_seconds(struct fixture *f, uint64_t seconds)
 {
     wall_now_s += seconds;
     crash_env_pass_ms(f->crash, seconds * 1000);
 }
 
-static void set_up(struct fixture *f, uint64_t wall_s)
+static void open_store_at(struct fixture *f, uint64_t wall_s)
 {
     fixture_prepare(f);
-    wall_set(f, wall_s);
+    set_wall_clock(f, wall_s);
     fixture_open(f);
 }
 
-/* Closes the store (if `clean`) or cuts the power, then reopens the store `seconds` later. */
-static void machine_off(struct fixture *f, bool clean, uint64_t seconds)
+enum shutdown { POWER_CUT, CLEAN_SHUTDOWN };
+
+/* Restarts the machine, whose wall clock then shows `wall_s`, and opens the store again. */
+static void reboot_at(struct fixture *f, enum shutdown shutdown, uint64_t wall_s)
 {
-    if (clean)
+    if (shutdown == CLEAN_SHUTDOWN)
         fixture_close(f);
     fixture_cut_power(f, CRASH_LOSE_UNSYNCED);
-    wall_set(f, wall_now_s + seconds);
+    set_wall_clock(f, wall_s);
     fixture_open(f);
 }
 
-/*
- * Puts a key that expires in `seconds`. Computes the expiry from the wall clock, like a program
- * that does not know store time.
- */
-static void put_for(struct fixture *f, const char *key, uint64_t seconds)
+/* Computes the expiry from the wall clock, like a program that does not know store time. */
+static void put_for_seconds(struct fixture *f, const char *key, uint64_t seconds)
 {
     rig_put_expiring_at(f->db, key, "v", (wall_now_s + seconds) * 1000);
 }
 
-/* Checks that the key expires in `seconds` by the wall clock, or is absent if `seconds` is 0. */
-static void expect_left(struct fixture *f, const char *key, uint64_t seconds)
+/* Checks that a get and an iterator both show an expiry in `seconds` by the wall clock. */
+static void expect_seconds_left(struct fixture *f, const char *key, uint64_t seconds)
 {
+    const uint64_t expected_ms = (wall_now_s + seconds) * 1000;
     struct varve_value value = {0};
-    struct varve_iterator *it = NULL;
-    enum varve_status status = varve_get(f->db, varve_slice_str(key), NULL, &value);
-    ck_assert_int_eq(status, seconds > 0 ? VARVE_OK : VARVE_NOT_FOUND);
-    ck_assert_uint_eq(value.attributes.expires_at_ms,
-                      seconds > 0 ? (wall_now_s + seconds) * 1000 : 0);
+    ck_ok(varve_get(f->db, varve_slice_str(key), NULL, &value));
+    ck_assert_uint_eq(value.attributes.expires_at_ms, expected_ms);
     varve_value_release(&value);
-    ck_assert_int_eq(varve_iterator_new(f->db, NULL, &it), VARVE_OK);
-    status = varve_iterator_seek(it, varve_slice_str(key));
-    if (seconds > 0)
-        ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms,
-                          (wall_now_s + seconds) * 1000);
-    else
-        ck_assert(status != VARVE_OK ||
-                  varve_slice_compare(varve_iterator_key(it), varve_slice_str(key)) != 0);
+
+    struct varve_iterator *it = NULL;
+    ck_ok(varve_iterator_new(f->db, NULL, &it));
+    ck_ok(varve_iterator_seek(it, varve_slice_str(key)));
+    ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms, expected_ms);
     varve_iterator_free(it);
 }
 
-/* A new key lives exactly as long as requested. */
-static void expect_times_hold(struct fixture *f)
+/* Checks that neither a get nor an iterator finds the key. */
+static void expect_expired(struct fixture *f, const char *key)
 {
-    put_for(f, "new", 2);
-    rig_put_expiring_at(f->db, "new by duration", "v", varve_expiry_after_ms(f->db, 2000));
-    pass(f, 1);
-    expect_left(f, "new", 1);
-    expect_left(f, "new by duration", 1);
-    pass(f, 1);
-    expect_left(f, "new", 0);
-    expect_left(f, "new by duration", 0);
+    struct varve_value value = {0};
+    ck_status(varve_get(f->db, varve_slice_str(key), NULL, &value), VARVE_NOT_FOUND);
+    ck_assert_uint_eq(value.attributes.expires_at_ms, 0);
+
+    struct varve_iterator *it = NULL;
+    ck_ok(varve_iterator_new(f->db, NULL, &it));
+    const enum varve_status status = varve_iterator_seek(it, varve_slice_str(key));
+    ck_assert(status != VARVE_OK ||
+              varve_slice_compare(varve_iterator_key(it), varve_slice_str(key)) != 0);
+    varve_iterator_free(it);
 }
 
-static const struct {
+/* Checks that new keys live exactly as long as requested, by Unix time and by duration. */
+static void pass_2_seconds_and_expect_new_keys_to_expire(struct fixture *f)
+{
+    put_for_seconds(f, "new", 2);
+    rig_put_expiring_at(f->db, "new by duration", "v", varve_expiry_after_ms(f->db, 2000));
+
+    pass_seconds(f, 1);
+    expect_seconds_left(f, "new", 1);
+    expect_seconds_left(f, "new by duration", 1);
+
+    pass_seconds(f, 1);
+    expect_expired(f, "new");
+    expect_expired(f, "new by duration");
+}
+
+#define LARGEST_FOLLOWED_STEP_S (23 * HOUR_S)
+
+static const struct clock_step {
+    const char *name;
     int64_t by_s;
-    bool believed; /* the store accepts the step as time that passed */
-} steps[] = {
-    {5, true},
-    {HOUR_S, true},
-    {23 * HOUR_S, true},
-    {10 * YEAR_S, false},
-    {-5, false},
-    {-(int64_t)HOUR_S, false},
-    {-(int64_t)(10 * YEAR_S), false},
+    bool is_followed; /* store time follows a step ahead of up to a day */
+} clock_steps[] = {
+    {"5 seconds ahead", 5, .is_followed = true},
+    {"an hour ahead", HOUR_S, .is_followed = true},
+    {"23 hours ahead", LARGEST_FOLLOWED_STEP_S, .is_followed = true},
+    {"10 years ahead", 10 * YEAR_S, .is_followed = false},
+    {"5 seconds back", -5, .is_followed = false},
+    {"an hour back", -(int64_t)HOUR_S, .is_followed = false},
+    {"10 years back", -(int64_t)(10 * YEAR_S), .is_followed = false},
 };
 
-/* The clock is wrong for a second and then right again, while reads and writes continue. */
-TEST_LOOP(clock_step_that_is_corrected, 0, COUNT_OF(steps))
-{
-    struct fixture f;
-    int64_t by_s = steps[_i].by_s, lost_s = steps[_i].believed ? by_s : 0;
-    set_up(&f, START_S);
-    put_for(&f, "short", 4);
-    put_for(&f, "long", 48 * HOUR_S);
-    wall_set(&f, START_S + (uint64_t)by_s);
-    expect_left(&f, "short", lost_s > 0 ? 0 : 4);
-    put_for(&f, "meanwhile", 10);
-    pass(&f, 1);
-    expect_left(&f, "meanwhile", 9);
-    wall_set(&f, START_S + 1);
-    expect_left(&f, "short", lost_s > 0 ? 0 : 3);
-    expect_left(&f, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s);
-    expect_left(&f, "meanwhile", 9);
-    struct varve_stats stats = rig_stats(f.db);
-    ck_assert_int_eq(stats.clock_offset_ms, lost_s * 1000);
-    ck_assert_uint_eq(stats.clock_steps, 2);
-    expect_times_hold(&f);
-    rig_run_idle_work(f.db);
-    for (int clean = 0; clean < 2; clean++) {
-        machine_off(&f, clean, 2);
-        expect_left(&f, "short", 0);
-        expect_left(&f, "meanwhile", 9 - (clean ? 8 : 4));
-        expect_left(&f, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s - (clean ? 8 : 4));
-        expect_times_hold(&f);
-    }
-    fixture_close_and_deinit(&f);
-}
-
-/* Expiry is correct even if the write is the first operation after a clock step. */
-TEST_LOOP(first_write_after_a_clock_step, 0, COUNT_OF(steps))
-{
-    struct fixture f;
-    set_up(&f, START_S);
-    for (unsigned i = 0; i < 2; i++) {
-        wall_set(&f, START_S + (i == 0 ? (uint64_t)steps[_i].by_s : 0));
-        put_for(&f, "k", 5);
-        expect_left(&f, "k", 5);
-    }
-    fixture_close_and_deinit(&f);
-}
-
-/* If the clock keeps jumping an hour forward and back, store time gains that hour only once. */
-TEST(clock_that_jumps_back_and_forth)
-{
-    struct fixture f;
-    set_up(&f, START_S);
-    put_for(&f, "k", 2 * HOUR_S);
-    for (unsigned i = 0; i < 100; i++) {
-        wall_set(&f, START_S + HOUR_S);
-        expect_left(&f, "k", HOUR_S);
-        wall_set(&f, START_S);
-        expect_left(&f, "k", HOUR_S);
-    }
-    pass(&f, HOUR_S - 1);
-    expect_left(&f, "k", 1);
-    pass(&f, 1);
-    expect_left(&f, "k", 0);
-    fixture_close_and_deinit(&f);
-}
-
-/* A device without a clock battery starts in 1970 each time and sets its clock later. */
-TEST(device_without_a_clock_battery)
-{
-    struct fixture f;
-    set_up(&f, 100);
-    put_for(&f, "first", 2 * HOUR_S);
-    pass(&f, 10);
-    wall_set(&f, START_S);
-    expect_left(&f, "first", 2 * HOUR_S - 10);
-    expect_times_hold(&f);
-    put_for(&f, "second", 2 * HOUR_S);
-    for (int clean = 0; clean < 2; clean++) {
-        uint64_t off_s = wall_now_s + 60;
-        wall_now_s = 100;
-        machine_off(&f, clean, 0); /* off for a minute, which the store cannot detect */
-        expect_left(&f, "second", 2 * HOUR_S - (clean ? 25 : 1)); /* a crash costs a second */
-        put_for(&f, "third", 30);
-        pass(&f, 20);
-        wall_set(&f, off_s + 20);
-        expect_left(&f, "third", 10);
-        expect_times_hold(&f);
-        expect_left(&f, "second", 2 * HOUR_S - (clean ? 47 : 23));
-        pass(&f, 2);
-    }
-    fixture_close_and_deinit(&f);
-}
-
-/*
- * Simulates a store written by an older version that trusted any wall clock. Its store time is ten
- * years ahead, and the manifest does not record that clock offset.
+/* The store takes a step ahead of up to a day for time that has passed, as in a suspended machine.
+ * Store time never goes back, so existing keys lose that time. No other step costs them anything.
  */
-TEST(old_store_with_time_far_ahead)
+TEST_EACH(corrected_clock_step_costs_keys_only_the_time_that_the_store_followed, step, clock_steps)
 {
+    const uint64_t lost_s = step->is_followed ? (uint64_t)step->by_s : 0;
     struct fixture f;
-    set_up(&f, START_S);
-    put_for(&f, "k", 10 * YEAR_S + HOUR_S);
-    mutex_lock(&f.db->versions.manifest.mu.lock);
-    f.db->versions.manifest.mu.state.store_time_ms = (START_S + 10 * YEAR_S) * 1000;
-    f.db->versions.manifest.mu.state.wall_time_ms = (START_S + 10 * YEAR_S) * 1000;
-    must_ok(manifest_rotate_locked(&f.db->versions.manifest));
-    mutex_unlock(&f.db->versions.manifest.mu.lock);
-    machine_off(&f, false, 0);
-    expect_left(&f, "k", HOUR_S - 1);
-    expect_times_hold(&f);
-    machine_off(&f, true, HOUR_S - 4);
-    expect_left(&f, "k", 1);
-    expect_times_hold(&f);
-    expect_left(&f, "k", 0);
-    fixture_close_and_deinit(&f);
-}
+    open_store_at(&f, START_S);
+    put_for_seconds(&f, "4 s", 4); /* less than any step */
+    put_for_seconds(&f, "48 h", 48 * HOUR_S);
 
-/* A key that expired by a clock step and was read as absent stays absent, even if the process
- * dies without another write and the clock is corrected. */
-TEST(keys_read_as_expired_stay_absent)
-{
-    struct fixture f;
-    const struct varve_snapshot *snapshot = NULL;
-    set_up(&f, START_S);
-    put_for(&f, "k", 60);
-    ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshot), VARVE_OK);
-    wall_set(&f, START_S + HOUR_S);
-    expect_left(&f, "k", 0);
-    struct varve_value value = {0};
-    ck_assert_int_eq(varve_get(f.db, varve_slice_str("k"), snapshot, &value), VARVE_OK);
-    varve_value_release(&value);
-    varve_snapshot_release(f.db, snapshot);
+    /* The clock is wrong for one second, in which another key is put. */
+    set_wall_clock(&f, START_S + (uint64_t)step->by_s);
+    if (step->is_followed)
+        expect_expired(&f, "4 s");
+    else
+        expect_seconds_left(&f, "4 s", 4);
+    put_for_seconds(&f, "10 s", 10);
+    pass_seconds(&f, 1);
+    uint64_t elapsed_s = 1;
+    expect_seconds_left(&f, "10 s", 10 - elapsed_s);
+
+    /* The clock is corrected. */
+    set_wall_clock(&f, START_S + elapsed_s);
+    if (step->is_followed)
+        expect_expired(&f, "4 s");
+    else
+        expect_seconds_left(&f, "4 s", 4 - elapsed_s);
+    expect_seconds_left(&f, "48 h", 48 * HOUR_S - elapsed_s - lost_s);
+    expect_seconds_left(&f, "10 s", 10 - elapsed_s);
+    ck_assert_int_eq(rig_stats(f.db).clock_offset_ms, (int64_t)lost_s * 1000);
+    ck_assert_uint_eq(rig_stats(f.db).clock_steps, 2); /* the step and its correction */
+    pass_2_seconds_and_expect_new_keys_to_expire(&f);
+    elapsed_s += 2;
+
+    /* Reboots of two seconds change nothing about that. */
     rig_run_idle_work(f.db);
-    db_abandon(f.db);
-    wall_set(&f, START_S);
-    fixture_open(&f);
-    expect_left(&f, "k", 0);
-    expect_times_hold(&f);
-    rig_compact_fully(f.db);
-    expect_left(&f, "k", 0);
+    for (enum shutdown shutdown = POWER_CUT; shutdown <= CLEAN_SHUTDOWN; shutdown++) {
+        reboot_at(&f, shutdown, wall_now_s + 2);
+        elapsed_s += 2;
+        expect_expired(&f, "4 s");
+        expect_seconds_left(&f, "10 s", 10 - elapsed_s);
+        expect_seconds_left(&f, "48 h", 48 * HOUR_S - elapsed_s - lost_s);
+        pass_2_seconds_and_expect_new_keys_to_expire(&f);
+        elapsed_s += 2;
+    }
     fixture_close_and_deinit(&f);
 }
 
-/* Expiry times stay correct across a clock correction, both in a batch that is written again and in
- * one whose expiry was computed before the correction. */
-TEST(expiries_of_batches_in_flight)
+/* The put itself has to notice the step, before it converts the expiry to store time. */
+TEST_EACH(put_that_is_the_first_call_after_a_clock_step_gets_its_full_lifetime, step, clock_steps)
 {
+    struct fixture f;
+    open_store_at(&f, START_S);
+
+    set_wall_clock(&f, START_S + (uint64_t)step->by_s);
+    put_for_seconds(&f, "k", 5);
+    expect_seconds_left(&f, "k", 5);
+
+    set_wall_clock(&f, START_S); /* the correction is a step too */
+    put_for_seconds(&f, "k", 5);
+    expect_seconds_left(&f, "k", 5);
+    fixture_close_and_deinit(&f);
+}
+
+/* Store time follows a jump ahead, but never goes back. If it followed each of these jumps, a
+ * flapping clock would expire every key. */
+TEST(clock_that_keeps_jumping_an_hour_ahead_and_back_costs_keys_one_hour)
+{
+    struct fixture f;
+    open_store_at(&f, START_S);
+    put_for_seconds(&f, "k", 2 * HOUR_S);
+
+    for (unsigned i = 0; i < 100; i++) {
+        set_wall_clock(&f, START_S + HOUR_S);
+        expect_seconds_left(&f, "k", HOUR_S);
+        set_wall_clock(&f, START_S);
+        expect_seconds_left(&f, "k", HOUR_S);
+    }
+
+    pass_seconds(&f, HOUR_S - 1);
+    expect_seconds_left(&f, "k", 1);
+    pass_seconds(&f, 1);
+    expect_expired(&f, "k");
+    fixture_close_and_deinit(&f);
+}
+
+/* A device without a clock battery boots in 1970 each time, and learns the real time later. That
+ * jump of decades must not expire its keys. */
+TEST(keys_keep_their_lifetime_on_a_device_that_always_boots_in_1970)
+{
+    const uint64_t boot_in_1970_s = 100, lifetime_s = 2 * HOUR_S;
+    struct fixture f;
+    open_store_at(&f, boot_in_1970_s);
+    put_for_seconds(&f, "from 1970", lifetime_s);
+    pass_seconds(&f, 10);
+
+    set_wall_clock(&f, START_S);
+    expect_seconds_left(&f, "from 1970", lifetime_s - 10);
+    pass_2_seconds_and_expect_new_keys_to_expire(&f);
+
+    /* The device is off for a minute, twice. The store cannot know that, and does not count it. */
+    put_for_seconds(&f, "from real time", lifetime_s);
+    uint64_t counted_s = 0;
+    for (enum shutdown shutdown = POWER_CUT; shutdown <= CLEAN_SHUTDOWN; shutdown++) {
+        const uint64_t real_time_at_boot_s = wall_now_s + 60;
+        reboot_at(&f, shutdown, boot_in_1970_s);
+        counted_s += shutdown == POWER_CUT ? CRASH_MARGIN_S : 0;
+        expect_seconds_left(&f, "from real time", lifetime_s - counted_s);
+
+        put_for_seconds(&f, "30 s", 30);
+        pass_seconds(&f, 20);
+        set_wall_clock(&f, real_time_at_boot_s + 20);
+        expect_seconds_left(&f, "30 s", 30 - 20);
+        pass_2_seconds_and_expect_new_keys_to_expire(&f);
+        counted_s += 20 + 2;
+        expect_seconds_left(&f, "from real time", lifetime_s - counted_s);
+
+        pass_seconds(&f, 2);
+        counted_s += 2;
+    }
+    fixture_close_and_deinit(&f);
+}
+
+/* Writes a manifest in which both store time and the wall clock are at `time_s`. */
+static void forge_saved_time(struct fixture *f, uint64_t time_s)
+{
+    mutex_lock(&f->db->versions.manifest.mu.lock);
+    f->db->versions.manifest.mu.state.store_time_ms = time_s * 1000;
+    f->db->versions.manifest.mu.state.wall_time_ms = time_s * 1000;
+    must_ok(manifest_rotate_locked(&f->db->versions.manifest));
+    mutex_unlock(&f->db->versions.manifest.mu.lock);
+}
+
+/* An older version trusted any wall clock, and recorded no offset from it. Store time must continue
+ * from what it saved, and must not stand still until the wall clock has caught up. */
+TEST(keys_expire_on_time_in_a_store_whose_saved_time_is_ten_years_ahead)
+{
+    struct fixture f;
+    open_store_at(&f, START_S);
+    put_for_seconds(&f, "k", 10 * YEAR_S + HOUR_S);
+    forge_saved_time(&f, START_S + 10 * YEAR_S);
+
+    reboot_at(&f, POWER_CUT, START_S);
+
+    uint64_t left_s = HOUR_S - CRASH_MARGIN_S;
+    expect_seconds_left(&f, "k", left_s);
+    pass_2_seconds_and_expect_new_keys_to_expire(&f);
+    left_s -= 2;
+
+    /* Time also passes while the machine is off: here, all but the key's last second. */
+    reboot_at(&f, CLEAN_SHUTDOWN, wall_now_s + left_s - 1);
+    expect_seconds_left(&f, "k", 1);
+    pass_2_seconds_and_expect_new_keys_to_expire(&f);
+    expect_expired(&f, "k");
+    fixture_close_and_deinit(&f);
+}
+
+/* A reader has acted on the key's absence, so the store must save its time although nobody writes.
+ */
+TEST(key_seen_as_expired_stays_absent_after_a_crash_and_a_clock_correction)
+{
+    struct fixture f;
+    const struct varve_snapshot *before_step = NULL;
+    open_store_at(&f, START_S);
+    put_for_seconds(&f, "k", 60);
+    ck_ok(varve_snapshot_acquire(f.db, &before_step));
+    set_wall_clock(&f, START_S + HOUR_S);
+    expect_expired(&f, "k");
+    struct varve_value value = {0};
+    ck_ok(varve_get(f.db, varve_slice_str("k"), before_step, &value)); /* it keeps its own time */
+    varve_value_release(&value);
+    varve_snapshot_release(f.db, before_step);
+    rig_run_idle_work(f.db);
+
+    fixture_kill(&f);
+    set_wall_clock(&f, START_S);
+    fixture_open(&f);
+
+    expect_expired(&f, "k");
+    pass_2_seconds_and_expect_new_keys_to_expire(&f);
+    rig_compact_fully(f.db);
+    expect_expired(&f, "k");
+    fixture_close_and_deinit(&f);
+}
+
+static void batch_put_for_seconds(struct varve_batch *batch, const char *key, uint64_t seconds)
+{
+    const struct varve_attributes attributes = {.expires_at_ms = (wall_now_s + seconds) * 1000};
+    ck_ok(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str("v"), &attributes));
+}
+
+/* A write converts a batch's expiries to store time. Writing the batch again must not convert them
+ * a second time, with the offset of another clock. */
+TEST(expiries_prepared_before_a_clock_correction_keep_their_lifetime_after_it)
+{
+    const uint64_t lifetime_s = 5;
     struct fixture f;
     struct varve_batch *batch = NULL;
-    set_up(&f, START_S);
-    wall_set(&f, START_S + 10 * YEAR_S);
-    uint64_t expires_at = varve_expiry_after_ms(f.db, 5000);
-    ck_assert_uint_eq(varve_expiry_unix_ms(f.db, expires_at), (wall_now_s + 5) * 1000);
-    ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
-    ck_assert_int_eq(varve_batch_put_with(
-                         batch, varve_slice_str("a"), varve_slice_str("v"),
-                         &(struct varve_attributes){.expires_at_ms = (wall_now_s + 5) * 1000ull}),
-                     VARVE_OK);
-    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
-    wall_set(&f, START_S);
-    rig_put_expiring_at(f.db, "b", "v", expires_at);
-    ck_assert_int_eq(varve_batch_put_with(
-                         batch, varve_slice_str("c"), varve_slice_str("v"),
-                         &(struct varve_attributes){.expires_at_ms = (wall_now_s + 5) * 1000ull}),
-                     VARVE_OK);
-    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
-    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    open_store_at(&f, START_S);
+    set_wall_clock(&f, START_S + 10 * YEAR_S);
+    const uint64_t early_expiry = varve_expiry_after_ms(f.db, lifetime_s * 1000);
+    ck_assert_uint_eq(varve_expiry_unix_ms(f.db, early_expiry), (wall_now_s + lifetime_s) * 1000);
+    ck_ok(varve_batch_new(&batch));
+    batch_put_for_seconds(batch, "written before and after", lifetime_s);
+    ck_ok(varve_write(f.db, batch, VARVE_SYNC_ON, NULL));
+
+    set_wall_clock(&f, START_S);
+    rig_put_expiring_at(f.db, "computed before", "v", early_expiry);
+    batch_put_for_seconds(batch, "added after", lifetime_s);
+    ck_ok(varve_write(f.db, batch, VARVE_SYNC_ON, NULL));
+    ck_ok(varve_write(f.db, batch, VARVE_SYNC_ON, NULL));
+
+    const char *const keys[] = {"written before and after", "computed before", "added after"};
+    pass_seconds(&f, lifetime_s - 1);
+    for (size_t i = 0; i < COUNT_OF(keys); i++)
+        expect_seconds_left(&f, keys[i], 1);
+    pass_seconds(&f, 1);
+    for (size_t i = 0; i < COUNT_OF(keys); i++)
+        expect_expired(&f, keys[i]);
     varve_batch_free(batch);
-    pass(&f, 4);
-    for (const char *const *key = (const char *const[]){"a", "b", "c", NULL}; *key != NULL; key++)
-        expect_left(&f, *key, 1);
-    pass(&f, 1);
-    for (const char *const *key = (const char *const[]){"a", "b", "c", NULL}; *key != NULL; key++)
-        expect_left(&f, *key, 0);
     fixture_close_and_deinit(&f);
 }
 
@@ -280,52 +347,59 @@ TEST(expiries_of_batches_in_flight)
 
 struct readers {
     struct store_clock clock;
-    _Atomic uint64_t latest;
+    _Atomic uint64_t latest_ms; /* the highest time that any of them has got */
     _Atomic unsigned running;
 };
 
-static void *clock_reader(void *context)
+static void *read_clock_and_expect_no_step_back(void *context)
 {
     struct readers *readers = context;
     for (unsigned i = 0; i < READS; i++) {
         bool stepped = false;
-        uint64_t before = atomic_load(&readers->latest);
+        uint64_t before = atomic_load(&readers->latest_ms);
         uint64_t now = store_clock_ms(&readers->clock, &stepped);
         must(now >= before);
-        while (before < now && !atomic_compare_exchange_weak(&readers->latest, &before, now))
+        while (before < now && !atomic_compare_exchange_weak(&readers->latest_ms, &before, now))
             ;
     }
     readers->running--;
     return NULL;
 }
 
-/*
- * Store time never goes back for any thread. The test uses the real clocks. If `_i` is 1, the main
- * thread also keeps stepping the wall clock.
- */
-TEST_LOOP(store_time_is_monotonic_for_all_threads, 0, 2)
+static const struct wall_clock {
+    const char *name;
+    bool keeps_stepping;
+} wall_clocks[] = {
+    {"the wall clock runs normally", .keeps_stepping = false},
+    {"the wall clock keeps stepping", .keeps_stepping = true},
+};
+
+/* No thread may get a time below one that any thread has got. This test uses the real clocks. */
+TEST_EACH(store_time_neither_goes_back_nor_runs_away_in_concurrent_readers, wall, wall_clocks)
 {
     struct fault_env *fault = fault_env_new(env_posix());
     struct env *env = fault_env_env(fault);
     struct readers readers = {.running = READERS};
-    const struct log log = {0};
+    const struct log no_log = {0};
+    store_clock_init(&readers.clock, env, &no_log);
+    const uint64_t began_ms = env_wall_ms(env);
+
     pthread_t threads[READERS];
-    store_clock_init(&readers.clock, env, &log);
-    uint64_t began_ms = env_wall_ms(env);
     for (unsigned i = 0; i < READERS; i++)
-        must(pthread_create(&threads[i], NULL, clock_reader, &readers) == 0);
+        must(pthread_create(&threads[i], NULL, read_clock_and_expect_no_step_back, &readers) == 0);
     for (unsigned i = 0; readers.running > 0; i++)
-        if (_i == 1)
-            fault_env_set_wall_offset_ms(fault,
-                                         steps[i % (sizeof steps / sizeof steps[0])].by_s * 1000);
+        if (wall->keeps_stepping)
+            fault_env_set_wall_offset_ms(fault, clock_steps[i % COUNT_OF(clock_steps)].by_s * 1000);
     for (unsigned i = 0; i < READERS; i++)
         must(pthread_join(threads[i], NULL) == 0);
     fault_env_set_wall_offset_ms(fault, 0);
-    /* Store time may run ahead by the largest accepted clock step (23 hours), but only once.
-     * Without steps it must not run ahead at all. */
-    uint64_t passed_ms = env_wall_ms(env) - began_ms;
-    uint64_t max_ms = began_ms + passed_ms + (_i == 1 ? 23 * HOUR_S * 1000 + passed_ms : 0);
-    ck_assert_uint_le(readers.latest, max_ms);
+
+    /* Steps may put store time ahead by the largest one that it follows, but only once. The test's
+     * own duration is added as slack. */
+    const uint64_t ended_ms = env_wall_ms(env), duration_ms = ended_ms - began_ms;
+    const uint64_t lead_ms_max =
+        wall->keeps_stepping ? LARGEST_FOLLOWED_STEP_S * 1000 + duration_ms : 0;
+    ck_assert_uint_le(readers.latest_ms, ended_ms + lead_ms_max);
     store_clock_deinit(&readers.clock);
     fault_env_free(fault);
 }

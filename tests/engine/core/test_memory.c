@@ -10,328 +10,456 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "crash_env.h"
 #include "engine/core/memory_budget.h"
 #include "engine/core/options.h"
 #include "engine/write/batch.h"
-#include "fake_clock.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
 #include "os/env_posix.h"
 #include "os/heap.h"
 #include "sizes.h"
-#include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
-TEST(budget_accounting)
+/*
+ * The account by itself.
+ */
+
+TEST(budget_counts_each_kind_separately_and_adds_them_up)
 {
-    struct memory_budget memory;
-    _Atomic size_t queued = 0;
-    memory_budget_init(&memory, 1000);
-    memory_budget_attach(&memory, MEMORY_QUEUE, &queued);
-    ck_assert_uint_eq(memory_budget_used(&memory), 0);
-    for (int kind = 0; kind < MEMORY_KIND_COUNT; kind++) {
-        memory_budget_charge(&memory, (enum memory_kind)kind, 10 << kind);
-        ck_assert_uint_eq(memory_budget_used_by(&memory, (enum memory_kind)kind), 10 << kind);
-        ck_assert_uint_eq(memory_budget_used(&memory), (10 << (kind + 1)) - 10);
+    struct memory_budget budget;
+    memory_budget_init(&budget, /* limit_bytes */ 1000);
+    ck_assert_uint_eq(memory_budget_used(&budget), 0);
+
+    size_t total = 0;
+    for (enum memory_kind kind = 0; kind < MEMORY_KIND_COUNT; kind++) {
+        const size_t bytes = (size_t)10 << kind; /* different for each kind */
+        memory_budget_charge(&budget, kind, (int64_t)bytes);
+        total += bytes;
+        ck_assert_uint_eq(memory_budget_used_by(&budget, kind), bytes);
+        ck_assert_uint_eq(memory_budget_used(&budget), total);
     }
-    atomic_store(&queued, 70);
-    ck_assert_uint_eq(memory_budget_used_by(&memory, MEMORY_QUEUE), (10 << MEMORY_QUEUE) + 70);
-    ck_assert_uint_eq(memory_budget_used(&memory), 700);
-    /* The near-limit threshold is 900 (90 %). Of the 700 bytes used, the cache's 20 and the tables'
-     * 40 are reclaimable, which leaves 640. */
-    ck_assert(!memory_budget_is_near(&memory, 200));
-    ck_assert(memory_budget_is_near(&memory, 201));
-    ck_assert(!memory_budget_is_over(&memory, 300));
-    ck_assert(memory_budget_is_over(&memory, 301));
-    ck_assert_uint_eq(memory_budget_cache_room(&memory, 0), 900 - 640);
-    ck_assert_uint_eq(memory_budget_cache_room(&memory, 100), 900 - 740);
-    struct memory_meter *meter = memory_budget_meter(&memory, MEMORY_READS);
-    memory_meter_charge(meter, 5000);
-    ck_assert_uint_eq(memory_budget_used_by(&memory, MEMORY_READS), (10 << MEMORY_READS) + 5000);
-    ck_assert_uint_eq(memory_budget_cache_room(&memory, 0), 0);
-    memory_meter_charge(meter, -5000);
-    memory_meter_charge(NULL, 1);
-    atomic_store(&queued, 0);
-    for (int kind = 0; kind < MEMORY_KIND_COUNT; kind++)
-        memory_budget_charge(&memory, (enum memory_kind)kind, -(10 << kind));
-    memory_budget_deinit(&memory);
+
+    for (enum memory_kind kind = 0; kind < MEMORY_KIND_COUNT; kind++)
+        memory_budget_charge(&budget, kind, -(10 << kind));
+    ck_assert_uint_eq(memory_budget_used(&budget), 0);
+    memory_budget_deinit(&budget);
 }
 
-/* Sets a 1 MiB cache, 256 KiB memtables with 32 KiB chunks, and a 4 MiB budget (90 % is 3.6
- * MiB). */
-static void options_make(struct varve_options *options)
+/* The write queue has a counter of its own, and code that does not know the budget gets a meter. */
+TEST(attached_counter_and_meter_add_to_the_usage_of_their_kind)
 {
-    rig_options(options);
-    options->memtable_bytes = KIB(256);
-    options->memtable_entries = 1000000;
-    options->max_memtables = 8;
-    options->memory_budget_bytes = MIB(4);
+    struct memory_budget budget;
+    _Atomic size_t queued = 0;
+    memory_budget_init(&budget, /* limit_bytes */ 1000);
+    memory_budget_attach(&budget, MEMORY_QUEUE, &queued);
+    struct memory_meter *read_meter = memory_budget_meter(&budget, MEMORY_READS);
+    memory_budget_charge(&budget, MEMORY_QUEUE, 300);
+    memory_budget_charge(&budget, MEMORY_READS, 80);
+
+    atomic_store(&queued, 70);
+    memory_meter_charge(read_meter, 5000);
+    memory_meter_charge(NULL, 1); /* having no meter is allowed */
+
+    ck_assert_uint_eq(memory_budget_used_by(&budget, MEMORY_QUEUE), 300 + 70);
+    ck_assert_uint_eq(memory_budget_used_by(&budget, MEMORY_READS), 80 + 5000);
+    ck_assert_uint_eq(memory_budget_used(&budget), 300 + 70 + 80 + 5000);
+    atomic_store(&queued, 0); /* deinit asserts that everything is given back */
+    memory_meter_charge(read_meter, -5000);
+    memory_budget_charge(&budget, MEMORY_QUEUE, -300);
+    memory_budget_charge(&budget, MEMORY_READS, -80);
+    memory_budget_deinit(&budget);
 }
 
-#define VALUE_BYTES 1000u
+TEST(budget_is_near_above_90_percent_of_its_limit_and_over_above_the_limit)
+{
+    const size_t limit = 1000, near = 900, used = 700;
+    struct memory_budget budget;
+    memory_budget_init(&budget, limit);
 
-static enum varve_status put(struct varve_db *db, uint64_t number)
+    memory_budget_charge(&budget, MEMORY_MEMTABLES, used);
+
+    /* The second argument is what the caller is about to allocate. */
+    ck_assert(!memory_budget_is_near(&budget, near - used));
+    ck_assert(memory_budget_is_near(&budget, near - used + 1));
+    ck_assert(!memory_budget_is_over(&budget, limit - used));
+    ck_assert(memory_budget_is_over(&budget, limit - used + 1));
+    memory_budget_charge(&budget, MEMORY_MEMTABLES, -(int64_t)used);
+    memory_budget_deinit(&budget);
+}
+
+/* What cached blocks and open tables use now does not reduce their own room. */
+TEST(room_for_the_cache_is_what_other_kinds_leave_of_90_percent_of_the_limit)
+{
+    const size_t limit = 1000, near = 900, others = 4 * 160;
+    const int64_t charges[MEMORY_KIND_COUNT] = {
+        [MEMORY_CACHE] = 20,  [MEMORY_TABLES] = 40,   [MEMORY_MEMTABLES] = 160,
+        [MEMORY_READS] = 160, [MEMORY_WRITERS] = 160, [MEMORY_QUEUE] = 160};
+    struct memory_budget budget;
+    memory_budget_init(&budget, limit);
+    for (enum memory_kind kind = 0; kind < MEMORY_KIND_COUNT; kind++)
+        memory_budget_charge(&budget, kind, charges[kind]);
+
+    ck_assert_uint_eq(memory_budget_cache_room(&budget, /* more_bytes */ 0), near - others);
+    ck_assert_uint_eq(memory_budget_cache_room(&budget, /* more_bytes */ 100), near - others - 100);
+
+    memory_budget_charge(&budget, MEMORY_READS, 5 * limit); /* the room must not wrap around */
+    ck_assert_uint_eq(memory_budget_cache_room(&budget, /* more_bytes */ 0), 0);
+    memory_budget_charge(&budget, MEMORY_READS, -5 * (int64_t)limit);
+    for (enum memory_kind kind = 0; kind < MEMORY_KIND_COUNT; kind++)
+        memory_budget_charge(&budget, kind, -charges[kind]);
+    memory_budget_deinit(&budget);
+}
+
+/*
+ * What a store charges. Closing a store asserts that it has given everything back.
+ */
+
+#define BUDGET_BYTES MIB(4)
+#define CACHE_BYTES MIB(1) /* from rig_options */
+#define MEMTABLE_BYTES KIB(256)
+#define MEMTABLE_CHUNK_BYTES (MEMTABLE_BYTES / 8) /* the unit in which a memtable grows */
+#define VALUE_BYTES 1000u
+#define KEYS_IN_ONE_MEMTABLE 200u
+
+/* Sets the sizes above, and allows eight memtables. */
+static void prepare_small_budget(struct fixture *f)
+{
+    fixture_prepare(f);
+    f->options.memtable_bytes = MEMTABLE_BYTES;
+    f->options.memtable_entries = 1000000;
+    f->options.max_memtables = 8;
+    f->options.memory_budget_bytes = BUDGET_BYTES;
+}
+
+static void open_with_small_budget(struct fixture *f)
+{
+    prepare_small_budget(f);
+    fixture_open(f);
+}
+
+/* Keys are big-endian numbers, so that they sort by number. */
+static void put_value(struct varve_db *db, uint64_t number, const uint8_t value[VALUE_BYTES])
+{
+    const uint64_t key = __builtin_bswap64(number);
+    must_ok(varve_put(db, varve_slice_of(&key, sizeof key), varve_slice_of(value, VALUE_BYTES),
+                      VARVE_SYNC_OFF, NULL));
+}
+
+/* Puts a random value, which does not compress. */
+static void put_key(struct varve_db *db, uint64_t number)
 {
     uint8_t value[VALUE_BYTES];
     struct prng prng = prng_make(number);
     prng_bytes(&prng, value, sizeof value);
-    uint64_t key = __builtin_bswap64(number);
-    return varve_put(db, varve_slice_of(&key, sizeof key), varve_slice_of(value, sizeof value),
-                     VARVE_SYNC_OFF, NULL);
+    put_value(db, number, value);
 }
 
-static void put_many(struct varve_db *db, uint64_t from, uint64_t count)
+static void put_first_keys(struct varve_db *db, uint64_t count)
 {
-    for (uint64_t i = from; i < from + count; i++)
-        ck_assert_int_eq(put(db, i), VARVE_OK);
+    for (uint64_t number = 0; number < count; number++)
+        put_key(db, number);
 }
 
-static void get(struct varve_db *db, uint64_t number)
+/* Puts `count` keys from *next_number on, and advances that number. */
+static void put_more_keys(struct varve_db *db, uint64_t *next_number, uint64_t count)
+{
+    for (uint64_t i = 0; i < count; i++)
+        put_key(db, (*next_number)++);
+}
+
+/* The caller releases the value with varve_value_release. */
+static struct varve_value get_and_hold(struct varve_db *db, uint64_t number)
 {
     struct varve_value value = {0};
-    uint64_t key = __builtin_bswap64(number);
-    ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
+    const uint64_t key = __builtin_bswap64(number);
+    ck_ok(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value));
     ck_assert_uint_eq(value.data.size, VALUE_BYTES);
+    return value;
+}
+
+static void get_key(struct varve_db *db, uint64_t number)
+{
+    struct varve_value value = get_and_hold(db, number);
     varve_value_release(&value);
 }
 
-static size_t kinds_sum(const struct varve_stats *stats)
+static size_t sum_of_kinds(const struct varve_stats *stats)
 {
     return stats->memory_memtable_bytes + stats->memory_cache_bytes + stats->memory_table_bytes +
            stats->memory_read_bytes + stats->memory_writer_bytes + stats->memory_queue_bytes;
 }
 
-/* Each counter grows and shrinks with the memory that it counts. Closing a store asserts that
- * all are 0. */
-TEST(counters_of_each_kind)
+TEST(empty_store_reports_its_budget_and_charges_nothing_for_tables)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
-    options_make(&options);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    struct varve_stats empty = rig_stats(db);
-    ck_assert_uint_eq(empty.memory_budget_bytes, MIB(4));
-    ck_assert_uint_eq(empty.memory_used_bytes, kinds_sum(&empty));
-    ck_assert_uint_eq(empty.memory_writer_bytes + empty.memory_table_bytes, 0);
+    struct fixture f;
 
-    put_many(db, 0, 200);
-    struct varve_stats filled = rig_stats(db);
-    ck_assert_uint_ge(filled.memory_memtable_bytes, 200 * VALUE_BYTES);
-    ck_assert_uint_ge(filled.memory_memtable_bytes, filled.memtable_bytes);
-    ck_assert_uint_eq(filled.memory_queue_bytes, 0);
-    rig_flush(db);
+    open_with_small_budget(&f);
+
+    const struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_eq(stats.memory_budget_bytes, f.options.memory_budget_bytes);
+    ck_assert_uint_eq(stats.memory_used_bytes, sum_of_kinds(&stats));
+    ck_assert_uint_eq(stats.memory_writer_bytes, 0);
+    ck_assert_uint_eq(stats.memory_table_bytes, 0);
+    fixture_close_and_deinit(&f);
+}
+
+TEST(committed_puts_are_charged_to_the_memtables_and_no_longer_to_the_queue)
+{
+    struct fixture f;
+    open_with_small_budget(&f);
+
+    put_first_keys(f.db, KEYS_IN_ONE_MEMTABLE);
+
+    const struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_ge(stats.memory_memtable_bytes, KEYS_IN_ONE_MEMTABLE * VALUE_BYTES);
+    ck_assert_uint_ge(stats.memory_memtable_bytes, stats.memtable_bytes); /* whole chunks count */
+    ck_assert_uint_eq(stats.memory_queue_bytes, 0);
+    fixture_close_and_deinit(&f);
+}
+
+TEST(block_of_a_scan_that_bypasses_the_cache_is_charged_to_reads_until_it_ends)
+{
+    struct fixture f;
+    open_with_small_budget(&f);
+    const uint64_t empty_cache_bytes = rig_stats(f.db).memory_cache_bytes; /* its hash tables */
+    put_first_keys(f.db, KEYS_IN_ONE_MEMTABLE);
+    rig_flush(f.db);
 
     struct varve_iterator *it = NULL;
-    struct varve_iterator_options unkept = {.fill_cache = false};
-    ck_assert_int_eq(varve_iterator_new(db, &unkept, &it), VARVE_OK);
-    ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_OK);
-    struct varve_stats reading = rig_stats(db);
+    ck_ok(varve_iterator_new(f.db, &(struct varve_iterator_options){.fill_cache = false}, &it));
+    ck_ok(varve_iterator_seek_first(it));
+
+    const struct varve_stats reading = rig_stats(f.db);
+    const uint64_t filter_bytes = KEYS_IN_ONE_MEMTABLE * f.options.bloom_bits_per_key / 8;
     ck_assert_uint_ge(reading.memory_read_bytes, VALUE_BYTES);
-    ck_assert_uint_ge(reading.memory_table_bytes, 200 * 10 / 8); /* at least the filter */
-    ck_assert_uint_eq(reading.memory_cache_bytes, empty.memory_cache_bytes);
-    ck_assert_int_eq(varve_iterator_next(it), VARVE_OK);
+    ck_assert_uint_ge(reading.memory_table_bytes, filter_bytes); /* the table is open now */
+    ck_assert_uint_eq(reading.memory_cache_bytes, empty_cache_bytes);
+    ck_ok(varve_iterator_next(it));
     varve_iterator_free(it);
-    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
-
-    get(db, 7);
-    struct varve_stats cached = rig_stats(db);
-    ck_assert_uint_ge(cached.memory_cache_bytes, empty.memory_cache_bytes + VALUE_BYTES);
-    ck_assert_uint_eq(cached.memory_read_bytes, 0);
-    ck_assert_uint_eq(cached.memory_used_bytes, kinds_sum(&cached));
-    ck_assert_uint_eq(cached.memory_writer_bytes, 0);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    ck_assert_uint_eq(rig_stats(f.db).memory_read_bytes, 0);
+    fixture_close_and_deinit(&f);
 }
 
-/* A pinned block outlives its table, and stays charged to the cache until it is released. */
-TEST(pinned_blocks_of_dropped_tables)
+TEST(block_of_a_get_is_charged_to_the_cache_alone)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
-    options_make(&options);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    put_many(db, 0, 200);
-    rig_flush(db);
-    struct varve_value value = {0};
-    uint64_t key = __builtin_bswap64(5);
-    ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
-    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
-    put_many(db, 0, 200);
-    rig_compact_fully(db); /* replaces the table */
-    ck_assert_uint_ge(rig_stats(db).memory_cache_bytes, VALUE_BYTES);
-    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
-    ck_assert_uint_eq(value.data.size, VALUE_BYTES);
-    varve_value_release(&value);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    struct fixture f;
+    open_with_small_budget(&f);
+    const uint64_t empty_cache_bytes = rig_stats(f.db).memory_cache_bytes; /* its hash tables */
+    put_first_keys(f.db, KEYS_IN_ONE_MEMTABLE);
+    rig_flush(f.db);
+
+    get_key(f.db, /* number */ 7);
+
+    const struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_ge(stats.memory_cache_bytes, empty_cache_bytes + VALUE_BYTES);
+    ck_assert_uint_eq(stats.memory_read_bytes, 0);
+    ck_assert_uint_eq(stats.memory_writer_bytes, 0); /* the flush has given its memory back */
+    ck_assert_uint_eq(stats.memory_used_bytes, sum_of_kinds(&stats));
+    fixture_close_and_deinit(&f);
 }
 
-/* varve_value_pinned_bytes returns how much memory a value keeps in use: all memtables, or its
- * block. */
-TEST(pinned_bytes_of_a_value)
+TEST(block_that_a_value_pins_stays_charged_to_the_cache_after_its_table_is_gone)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
-    options_make(&options);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    struct varve_value value = {0};
-    uint64_t key = __builtin_bswap64(5);
-    ck_assert_uint_eq(varve_value_pinned_bytes(&value), 0);
-    put_many(db, 0, 400); /* more than fits into one memtable */
-    ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
-    ck_assert_uint_eq(rig_stats(db).memtables, 2);
-    ck_assert_uint_eq(varve_value_pinned_bytes(&value), rig_stats(db).memtable_bytes);
-    varve_value_release(&value);
-    rig_flush(db);
-    ck_assert_int_eq(varve_get(db, varve_slice_of(&key, sizeof key), NULL, &value), VARVE_OK);
-    ck_assert_uint_ge(varve_value_pinned_bytes(&value), VALUE_BYTES);
-    ck_assert_uint_lt(varve_value_pinned_bytes(&value), 3 * VALUE_BYTES);
-    varve_value_release(&value);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    struct fixture f;
+    open_with_small_budget(&f);
+    put_first_keys(f.db, KEYS_IN_ONE_MEMTABLE);
+    rig_flush(f.db);
+    struct varve_value pinned = get_and_hold(f.db, /* number */ 5);
+    ck_assert_uint_eq(rig_stats(f.db).memory_read_bytes, 0);
+
+    put_first_keys(f.db, KEYS_IN_ONE_MEMTABLE);
+    rig_compact_fully(f.db); /* replaces the table */
+
+    ck_assert_uint_ge(rig_stats(f.db).memory_cache_bytes, VALUE_BYTES);
+    ck_assert_uint_eq(rig_stats(f.db).memory_read_bytes, 0);
+    ck_assert_uint_eq(pinned.data.size, VALUE_BYTES);
+    varve_value_release(&pinned);
+    fixture_close_and_deinit(&f);
 }
 
-static struct varve_iterator *pin(struct varve_db *db)
+/* The service copies a value that pins much more than its own size, so it needs this number. */
+TEST(value_pins_all_memtables_before_a_flush_and_only_its_block_afterwards)
 {
-    struct varve_iterator *it = NULL;
-    ck_assert_int_eq(varve_iterator_new(db, NULL, &it), VARVE_OK);
-    return it;
+    struct fixture f;
+    const struct varve_value no_value = {0};
+    ck_assert_uint_eq(varve_value_pinned_bytes(&no_value), 0);
+    open_with_small_budget(&f);
+    put_first_keys(f.db, 2 * KEYS_IN_ONE_MEMTABLE);
+    ck_assert_uint_eq(rig_stats(f.db).memtables, 2);
+
+    struct varve_value from_memtable = get_and_hold(f.db, /* number */ 5);
+    ck_assert_uint_eq(varve_value_pinned_bytes(&from_memtable), rig_stats(f.db).memtable_bytes);
+    varve_value_release(&from_memtable);
+
+    rig_flush(f.db);
+    struct varve_value from_table = get_and_hold(f.db, /* number */ 5);
+    /* A block of 1 KiB has one or two values. */
+    ck_assert_uint_ge(varve_value_pinned_bytes(&from_table), VALUE_BYTES);
+    ck_assert_uint_lt(varve_value_pinned_bytes(&from_table), 3 * VALUE_BYTES);
+    varve_value_release(&from_table);
+    fixture_close_and_deinit(&f);
 }
 
-/* Idle iterators pin memtables. Once 90 % of the budget is used, the active memtable is flushed
- * early; above 100 %, new iterators are refused. The store keeps working no matter how much memory
- * the iterators pin, and returns to normal when they move or pause. */
-TEST(pinned_memtables)
+/*
+ * What yields when memory is short.
+ */
+
+#define NEAR_BUDGET_BYTES (BUDGET_BYTES / 10 * 9)
+#define PIN_ATTEMPTS 24u /* memtables of 200 KiB; the budget holds about 20 */
+
+struct idle_iterators {
+    struct varve_iterator *opened[PIN_ATTEMPTS];
+    size_t count, refused;
+};
+
+/* PIN_ATTEMPTS times: fills a memtable, tries to pin it with an iterator, and flushes it. Checks
+ * that no flush is early below 90 % of the budget, and that iterators are refused only above it. */
+static struct idle_iterators pin_memtables_beyond_the_budget(struct varve_db *db,
+                                                             uint64_t *next_number)
 {
-    enum { PINS = 24 };
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
-    options_make(&options);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    struct varve_iterator *pins[PINS];
-    uint64_t number = 0;
-    size_t near = options.memory_budget_bytes / 10 * 9;
+    struct idle_iterators iterators = {0};
     bool was_near = false;
-    size_t refused = 0;
+    for (size_t i = 0; i < PIN_ATTEMPTS; i++) {
+        const uint64_t early_flushes = rig_stats(db).early_flushes;
+        while (rig_stats(db).memtable_bytes < KIB(200) &&
+               rig_stats(db).early_flushes == early_flushes)
+            put_more_keys(db, next_number, 1);
 
-    for (size_t i = 0; i < PINS; i++) {
-        uint64_t early = rig_stats(db).early_flushes;
-        while (rig_stats(db).memtable_bytes < KIB(200)) {
-            put_many(db, number++, 1);
-            if (rig_stats(db).early_flushes > early)
-                break;
-        }
-        struct varve_stats stats = rig_stats(db);
-        if (!was_near && stats.memory_used_bytes < near - KIB(64))
+        const struct varve_stats stats = rig_stats(db);
+        if (!was_near && stats.memory_used_bytes < NEAR_BUDGET_BYTES - 2 * MEMTABLE_CHUNK_BYTES)
             ck_assert_uint_eq(stats.early_flushes, 0);
-        was_near = was_near || stats.memory_used_bytes >= near;
-        bool is_over = rig_stats(db).memory_used_bytes > options.memory_budget_bytes;
-        pins[i] = NULL;
-        ck_assert_int_eq(varve_iterator_new(db, NULL, &pins[i]), is_over ? VARVE_BUSY : VARVE_OK);
-        if (!is_over)
-            ck_assert_int_eq(varve_iterator_seek_first(pins[i]), VARVE_OK);
-        refused += is_over;
+        was_near = was_near || stats.memory_used_bytes >= NEAR_BUDGET_BYTES;
+
+        struct varve_iterator *it = NULL;
+        if (stats.memory_used_bytes > BUDGET_BYTES) {
+            ck_status(varve_iterator_new(db, NULL, &it), VARVE_BUSY);
+            iterators.refused++;
+        } else {
+            ck_ok(varve_iterator_new(db, NULL, &it));
+            ck_ok(varve_iterator_seek_first(it));
+            iterators.opened[iterators.count++] = it;
+        }
         rig_flush(db);
         rig_run_jobs(db);
     }
-    ck_assert_uint_gt(refused, 0);
-    ck_assert_uint_lt(refused, PINS / 2);
     ck_assert(was_near);
-    struct varve_stats held = rig_stats(db);
-    ck_assert_uint_ge(held.early_flushes, 3);
-    ck_assert_uint_gt(held.memory_memtable_bytes, near / 2);
-    ck_assert_uint_lt(held.cache_bytes_max, options.block_cache_bytes);
-    ck_assert_uint_eq(held.cache_bytes_max, options.block_cache_bytes / 4);
+    return iterators;
+}
 
-    /* Over the memory budget, a write waits only for a pending flush. None is pending here. */
-    for (size_t i = 0; i < 2000; i++)
-        put_many(db, number++, 1);
-    for (uint64_t i = 0; i < number; i += 7)
-        get(db, i);
-    held = rig_stats(db);
-    ck_assert_uint_lt(held.flushes, 2000 / 25); /* does not create many tiny tables */
-    for (size_t i = 0; i < PINS - refused; i++) {
+/* An idle iterator keeps its memtables alive. Above 90 % of the budget the store flushes early and
+ * shrinks its cache, and above 100 % it refuses new iterators. But it must never stop working. */
+TEST(store_keeps_working_while_idle_iterators_pin_its_budget_and_then_recovers)
+{
+    const uint64_t cache_floor = CACHE_BYTES / 4; /* the cache never shrinks further */
+    struct fixture f;
+    uint64_t keys = 0;
+    open_with_small_budget(&f);
+
+    const struct idle_iterators iterators = pin_memtables_beyond_the_budget(f.db, &keys);
+    const struct varve_stats pinned = rig_stats(f.db);
+    ck_assert_uint_gt(iterators.refused, 0);
+    ck_assert_uint_lt(iterators.refused, iterators.count);
+    ck_assert_uint_ge(pinned.early_flushes, 3); /* the last few of 24 memtables */
+    ck_assert_uint_gt(pinned.memory_memtable_bytes, NEAR_BUDGET_BYTES / 2);
+    ck_assert_uint_eq(pinned.cache_bytes_max, cache_floor);
+
+    /* Writes and reads still succeed. An early flush takes at least an eighth of a memtable, so
+     * there is no flood of tiny tables. */
+    const uint64_t more_keys = 2000, keys_per_flush_min = 25;
+    put_more_keys(f.db, &keys, more_keys);
+    for (uint64_t number = 0; number < keys; number += 7)
+        get_key(f.db, number);
+    ck_assert_uint_lt(rig_stats(f.db).flushes, more_keys / keys_per_flush_min);
+
+    /* An iterator releases flushed memtables when it pauses, and also when it moves. */
+    for (size_t i = 0; i < iterators.count; i++) {
         if (i % 2 == 0)
-            varve_iterator_pause(pins[i]);
+            varve_iterator_pause(iterators.opened[i]);
         else
-            ck_assert_int_eq(varve_iterator_next(pins[i]), VARVE_OK);
+            ck_ok(varve_iterator_next(iterators.opened[i]));
     }
-    rig_run_jobs(db);
-    struct varve_stats after = rig_stats(db);
-    ck_assert_uint_lt(after.memory_used_bytes, near);
-    ck_assert_uint_gt(after.cache_bytes_max, options.block_cache_bytes / 4);
-    put_many(db, number, 400);
-    ck_assert_uint_eq(rig_stats(db).early_flushes, after.early_flushes);
-    for (size_t i = 0; i < PINS - refused; i++)
-        varve_iterator_free(pins[i]);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    rig_run_jobs(f.db);
+    const struct varve_stats released = rig_stats(f.db);
+    ck_assert_uint_lt(released.memory_used_bytes, NEAR_BUDGET_BYTES);
+    ck_assert_uint_gt(released.cache_bytes_max, cache_floor);
+    put_more_keys(f.db, &keys, 2 * KEYS_IN_ONE_MEMTABLE);
+    ck_assert_uint_eq(rig_stats(f.db).early_flushes, released.early_flushes);
+
+    for (size_t i = 0; i < iterators.count; i++)
+        varve_iterator_free(iterators.opened[i]);
+    fixture_close_and_deinit(&f);
 }
 
-/* If flushes are slow, writes stall above the memory limit, but not below it. */
-TEST(writes_wait_for_flushes)
+/* The store has no threads, so a flush runs only when a write waits for it. That is the slowest
+ * possible flush, and only the budget keeps memtables from piling up. */
+TEST(writes_wait_for_a_slow_flush_instead_of_exceeding_the_budget)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
-    options_make(&options);
-    options.memtable_bytes = MIB(1);
-    options.max_memtables = 64;
-    options.block_cache_bytes = MIB(1);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    uint64_t number = 0;
-    while (rig_stats(db).memory_stalls == 0 && number < 20000)
-        put_many(db, number++, 1);
-    struct varve_stats stats = rig_stats(db);
+    const uint64_t keys_of_five_budgets = 20000;
+    struct fixture f;
+    uint64_t keys = 0;
+    prepare_small_budget(&f);
+    f.options.memtable_bytes = BUDGET_BYTES / 4;
+    f.options.max_memtables = 64;
+    fixture_open(&f);
+
+    /* The first wait comes late: more than half of the budget is in use even after its flush. */
+    while (rig_stats(f.db).memory_stalls == 0 && keys < keys_of_five_budgets)
+        put_more_keys(f.db, &keys, 1);
+    const struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.memory_stalls, 1);
-    ck_assert_uint_eq(stats.stalls, 1);
-    ck_assert_uint_gt(stats.memory_used_bytes, options.memory_budget_bytes / 2);
-    ck_assert_uint_le(stats.memory_used_bytes, options.memory_budget_bytes);
-    ck_assert_uint_ge(number * VALUE_BYTES, options.memory_budget_bytes / 2);
-    for (uint64_t i = 0; i < 20000; i++) {
-        put_many(db, number++, 1);
+    ck_assert_uint_eq(stats.stalls, 1); /* there was none for another reason */
+    ck_assert_uint_ge(keys * VALUE_BYTES, BUDGET_BYTES / 2);
+    ck_assert_uint_gt(stats.memory_used_bytes, BUDGET_BYTES / 2);
+    ck_assert_uint_le(stats.memory_used_bytes, BUDGET_BYTES);
+
+    for (uint64_t i = 0; i < keys_of_five_budgets; i++) {
+        put_more_keys(f.db, &keys, 1);
         if (i % 100 == 0)
-            ck_assert_uint_le(rig_stats(db).memory_used_bytes, options.memory_budget_bytes);
+            ck_assert_uint_le(rig_stats(f.db).memory_used_bytes, BUDGET_BYTES);
     }
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    fixture_close_and_deinit(&f);
 }
 
-/* When memory is short, the store shrinks a full cache instead of flushing a memtable early. */
-TEST(cache_shrinks_first)
+TEST(full_cache_shrinks_before_a_memtable_is_flushed_early)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
-    options_make(&options);
-    options.block_cache_bytes = MIB(3);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    put_many(db, 0, 4000);
-    rig_flush(db);
-    rig_run_jobs(db);
-    for (uint64_t i = 0; i < 4000; i++)
-        get(db, i);
-    struct varve_stats full = rig_stats(db);
-    ck_assert_uint_gt(full.memory_cache_bytes, MIB(2));
+    struct fixture f;
+    uint64_t keys = 0;
+    prepare_small_budget(&f);
+    f.options.block_cache_bytes = BUDGET_BYTES / 4 * 3;
+    fixture_open(&f);
+    put_more_keys(f.db, &keys, 4000); /* 4 MB, which is more than the cache holds */
+    rig_flush(f.db);
+    rig_run_jobs(f.db);
+    for (uint64_t number = 0; number < keys; number++)
+        get_key(f.db, number);
+    const struct varve_stats before = rig_stats(f.db);
+    ck_assert_uint_gt(before.memory_cache_bytes, BUDGET_BYTES / 2);
+
+    /* Iterators pin four memtables of 200 KiB, and a fifth one begins to fill. */
     struct varve_iterator *pins[4];
-    uint64_t number = 4000;
-    for (size_t i = 0; i < 4; i++) {
-        put_many(db, number, 200);
-        number += 200;
-        pins[i] = pin(db);
-        rig_flush(db);
+    for (size_t i = 0; i < COUNT_OF(pins); i++) {
+        put_more_keys(f.db, &keys, KEYS_IN_ONE_MEMTABLE);
+        ck_ok(varve_iterator_new(f.db, NULL, &pins[i]));
+        rig_flush(f.db);
     }
-    put_many(db, number, 100);
-    struct varve_stats tight = rig_stats(db);
-    ck_assert_uint_lt(tight.memory_cache_bytes, full.memory_cache_bytes - KIB(200));
-    ck_assert_uint_lt(tight.cache_bytes_max, full.cache_bytes_max);
-    ck_assert_uint_le(tight.memory_used_bytes, options.memory_budget_bytes);
-    ck_assert_uint_eq(tight.early_flushes, full.early_flushes);
-    for (size_t i = 0; i < 4; i++)
+    put_more_keys(f.db, &keys, KEYS_IN_ONE_MEMTABLE / 2);
+
+    const struct varve_stats after = rig_stats(f.db);
+    ck_assert_uint_lt(after.memory_cache_bytes, before.memory_cache_bytes - KIB(200));
+    ck_assert_uint_lt(after.cache_bytes_max, before.cache_bytes_max);
+    ck_assert_uint_le(after.memory_used_bytes, BUDGET_BYTES);
+    ck_assert_uint_eq(after.early_flushes, before.early_flushes);
+    for (size_t i = 0; i < COUNT_OF(pins); i++)
         varve_iterator_free(pins[i]);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    fixture_close_and_deinit(&f);
 }
+
+/*
+ * Indexes and filters. Long keys make them large.
+ */
+
+#define TABLES_NEVER_CLOSED 16u /* no shortage of memory closes the last 16 open tables */
 
 #define LONG_KEY_BYTES 400u
 #define LONG_KEYS_ALIKE 16u
@@ -348,7 +476,7 @@ static struct varve_slice long_key(uint64_t number, uint8_t key[LONG_KEY_BYTES])
     return varve_slice_of(key, LONG_KEY_BYTES);
 }
 
-static void put_long(struct varve_db *db, uint64_t number)
+static void put_long_key(struct varve_db *db, uint64_t number)
 {
     uint8_t key[LONG_KEY_BYTES];
     ck_assert_int_eq(varve_put(db, long_key(number, key), varve_slice_of(&number, sizeof number),
@@ -356,7 +484,7 @@ static void put_long(struct varve_db *db, uint64_t number)
                      VARVE_OK);
 }
 
-static void get_long(struct varve_db *db, uint64_t number)
+static void get_long_key(struct varve_db *db, uint64_t number)
 {
     uint8_t key[LONG_KEY_BYTES];
     struct varve_value value = {0};
@@ -367,187 +495,195 @@ static void get_long(struct varve_db *db, uint64_t number)
 }
 
 #define LONG_KEYS 14000u
-#define LARGE_BYTES 150000u
 
-static void put_all_long(struct varve_db *db)
+static void put_and_flush_all_long_keys(struct varve_db *db)
 {
     for (uint64_t i = 0; i < LONG_KEYS; i++)
-        put_long(db, i);
+        put_long_key(db, i);
     rig_flush(db);
     rig_run_jobs(db);
 }
 
-static void get_all_long(struct varve_db *db)
+static void get_all_long_keys(struct varve_db *db)
 {
     for (uint64_t i = 0; i < LONG_KEYS; i++)
-        get_long(db, i);
+        get_long_key(db, i);
 }
 
-/* The indexes and filters of all tables need more memory than the cache has. If the budget has
- * memory for them, no get has to open a table. Otherwise the tables still stay open, but load their
- * indexes and filters one partition at a time. */
-TEST(indexes_larger_than_the_cache)
+/* Opening a table for a get would be slow. If the budget has room, indexes and filters may exceed
+ * the cache. If not, they are read in partitions like blocks, and the tables still stay open. */
+TEST(gets_open_no_table_even_if_the_indexes_are_larger_than_the_cache)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct fault_env *calls = fault_env_new(crash_env_env(crash));
-    struct varve_options options;
-    options_make(&options);
-    options.block_restart_interval = 1;
-    options.memory_budget_bytes = 0;
-    struct varve_db *db = rig_open(fault_env_env(calls), &options);
-    put_all_long(db);
-    get_all_long(db);
-    const struct varve_stats roomy = rig_stats(db);
-    ck_assert_uint_gt(roomy.memory_table_bytes, options.block_cache_bytes / 2 * 3);
+    struct fixture f;
+    prepare_small_budget(&f);
+    fixture_add_faults(&f); /* to count calls */
+    f.options.block_restart_interval = 1;
+    f.options.memory_budget_bytes = 0; /* the default budget, which has room */
+    fixture_open(&f);
+    put_and_flush_all_long_keys(f.db);
+    get_all_long_keys(f.db);
+    const struct varve_stats roomy = rig_stats(f.db);
+    ck_assert_uint_gt(roomy.memory_table_bytes, CACHE_BYTES / 2 * 3);
     ck_assert_uint_le(roomy.cache_bytes, roomy.cache_bytes_max);
     ck_assert_uint_eq(roomy.tables_open, roomy.tables);
-    uint64_t opens = fault_env_calls(calls, FAULT_OPEN);
-    const uint64_t reads = fault_env_calls(calls, FAULT_READ);
-    get_all_long(db);
-    ck_assert_uint_eq(fault_env_calls(calls, FAULT_OPEN), opens);
-    ck_assert_uint_le(fault_env_calls(calls, FAULT_READ), reads + LONG_KEYS);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
 
-    options.memory_budget_bytes = MIB(4); /* leaves tables no memory beyond the cache */
-    db = rig_open(fault_env_env(calls), &options);
-    /* The stride of 101 visits each table often, so evicted tables are reopened. */
+    /* With room, a get opens nothing, and reads at most its one data block. */
+    uint64_t opens = fault_env_calls(f.fault, FAULT_OPEN);
+    const uint64_t reads = fault_env_calls(f.fault, FAULT_READ);
+    get_all_long_keys(f.db);
+    ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_OPEN), opens);
+    ck_assert_uint_le(fault_env_calls(f.fault, FAULT_READ), reads + LONG_KEYS);
+
+    /* Without room, it opens nothing either, once gets in a scattered order have opened all. */
+    fixture_close(&f);
+    f.options.memory_budget_bytes = BUDGET_BYTES;
+    fixture_open(&f);
     for (uint64_t i = 0; i < LONG_KEYS; i++)
-        get_long(db, i * 101 % LONG_KEYS);
-    opens = fault_env_calls(calls, FAULT_OPEN);
-    get_all_long(db);
-    ck_assert_uint_eq(fault_env_calls(calls, FAULT_OPEN), opens);
-    const struct varve_stats tight = rig_stats(db);
+        get_long_key(f.db, i * 101 % LONG_KEYS);
+    opens = fault_env_calls(f.fault, FAULT_OPEN);
+    get_all_long_keys(f.db);
+    const struct varve_stats tight = rig_stats(f.db);
+    ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_OPEN), opens);
     ck_assert_uint_eq(tight.tables_open, tight.tables);
-    ck_assert_uint_le(tight.cache_bytes, options.block_cache_bytes);
-    ck_assert_uint_gt(tight.tables, 16);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    fault_env_free(calls);
-    crash_env_free(crash);
+    ck_assert_uint_gt(tight.tables, TABLES_NEVER_CLOSED);
+    ck_assert_uint_le(tight.cache_bytes, CACHE_BYTES);
+    fixture_close_and_deinit(&f);
 }
 
-/* If other components use up the memory budget, the store makes room for writes by closing tables,
- * not by flushing early. */
-TEST(tables_are_closed_when_memory_is_short)
+TEST(write_that_needs_memory_closes_tables_instead_of_flushing_early_or_waiting)
 {
-    struct crash_env *crash = crash_env_new(1);
+    const uint64_t budget_bytes = MIB(8), near_budget_bytes = budget_bytes / 10 * 9;
+    struct fixture f;
+    prepare_small_budget(&f);
+    f.options.block_restart_interval = 1;
+    f.options.memory_budget_bytes = budget_bytes;
+    fixture_open(&f);
+    put_and_flush_all_long_keys(f.db);
+    fixture_close(&f);
+    fixture_open(&f); /* a reopened store has no spare chunks for its memtable */
+    get_all_long_keys(f.db);
+    const struct varve_stats before = rig_stats(f.db);
+    ck_assert_uint_gt(before.memory_table_bytes, CACHE_BYTES / 2 * 3); /* large indexes are open */
+    /* Readers take everything up to 90 % of the budget, where the store begins to make room. */
+    const int64_t readers_bytes = (int64_t)(near_budget_bytes - before.memory_used_bytes);
+    memory_budget_charge(&f.db->core.memory, MEMORY_READS, readers_bytes);
+
+    static uint8_t value[150000]; /* more than evicting blocks could free */
+    for (size_t key = 0; key < 2; key++)
+        ck_ok(varve_put(f.db, varve_slice_of(&key, sizeof key), varve_slice_of(value, sizeof value),
+                        VARVE_SYNC_OFF, NULL));
+
+    const struct varve_stats after = rig_stats(f.db);
+    ck_assert_uint_gt(after.memory_memtable_bytes, before.memory_memtable_bytes + sizeof value);
+    ck_assert_uint_lt(after.tables_open, before.tables_open);
+    ck_assert_uint_gt(after.tables_open, TABLES_NEVER_CLOSED);
+    ck_assert_uint_le(after.memory_used_bytes, near_budget_bytes);
+    ck_assert_uint_eq(after.early_flushes, before.early_flushes);
+    ck_assert_uint_eq(after.memory_stalls, before.memory_stalls);
+    memory_budget_charge(&f.db->core.memory, MEMORY_READS, -readers_bytes);
+    fixture_close_and_deinit(&f);
+}
+
+/*
+ * Limits that follow from the options.
+ */
+
+#define TABLES_BEYOND_CACHE_BYTES MIB(64)
+
+static const struct cache_limit {
+    const char *name;
+    uint64_t budget_bytes, expected_bytes;
+} cache_limits[] = {
+    {"the default budget", 0, MIB(256) + TABLES_BEYOND_CACHE_BYTES},
+    {"a budget with room for all", MIB(1024), MIB(256) + TABLES_BEYOND_CACHE_BYTES},
+    /* Of 90 % of the budget, four memtables take 256 MiB, and the write queue 800 / 4. */
+    {"a budget with room for some", MIB(800), MIB(720 - 256 - 200)},
+    {"a budget without room", MIB(700), MIB(256)},
+};
+
+/* Cached blocks and open tables together get block_cache_bytes, 256 MiB by default. They get up to
+ * 64 MiB more if full memtables and a full write queue leave that much of 90 % of the budget. */
+TEST_EACH(blocks_and_tables_may_exceed_the_cache_size_as_far_as_the_budget_allows, limit,
+          cache_limits)
+{
     struct varve_options options;
-    options_make(&options);
-    options.block_restart_interval = 1;
-    options.memory_budget_bytes = MIB(8);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    put_all_long(db);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    db = rig_open(crash_env_env(crash), &options); /* a reopened store has no spare chunks */
-    get_all_long(db);
-    const struct varve_stats roomy = rig_stats(db);
-    ck_assert_uint_gt(roomy.memory_table_bytes, options.block_cache_bytes / 2 * 3);
-    const int64_t others = (int64_t)(MIB(8) / 10 * 9 - roomy.memory_used_bytes);
-    memory_budget_charge(&db->core.memory, MEMORY_READS, others);
-    const uint64_t memtable_bytes = rig_stats(db).memory_memtable_bytes;
-    uint8_t *value = must_calloc(1, LARGE_BYTES); /* more than evicting blocks could free */
-    for (size_t i = 0; i < 2; i++)
-        ck_assert_int_eq(varve_put(db, varve_slice_of(&i, sizeof i),
-                                   varve_slice_of(value, LARGE_BYTES), VARVE_SYNC_OFF, NULL),
-                         VARVE_OK);
-    free(value);
-    const struct varve_stats tight = rig_stats(db);
-    ck_assert_uint_gt(tight.memory_memtable_bytes, memtable_bytes + LARGE_BYTES);
-    ck_assert_uint_lt(tight.tables_open, roomy.tables_open);
-    ck_assert_uint_gt(tight.tables_open, 16);
-    ck_assert_uint_le(tight.memory_used_bytes, MIB(8) / 10 * 9);
-    ck_assert_uint_eq(tight.early_flushes, roomy.early_flushes);
-    ck_assert_uint_eq(tight.memory_stalls, roomy.memory_stalls);
-    memory_budget_charge(&db->core.memory, MEMORY_READS, -others);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
-}
-
-static size_t together_bytes(const struct varve_options *options)
-{
-    struct memory_budget unused = {0};
-    memory_budget_init(&unused, limits_memory_bytes(options));
-    const size_t bytes = limits_cache_bytes(options, &unused);
-    memory_budget_deinit(&unused);
-    return bytes;
-}
-
-/* Cached blocks and open tables together may exceed block_cache_bytes by 64 MiB, if the memory
- * budget has room for that. */
-TEST(limit_of_blocks_and_tables)
-{
-    struct varve_options options;
+    struct memory_budget unused_budget = {0};
     varve_options_init(&options);
-    ck_assert_uint_eq(together_bytes(&options), MIB(256 + 64));
-    options.memory_budget_bytes = MIB(1024);
-    ck_assert_uint_eq(together_bytes(&options), MIB(256 + 64));
-    /* 90 % is 720 MiB. Memtables take 256 and the write queue 200, which leaves 264. */
-    options.memory_budget_bytes = MIB(800);
-    ck_assert_uint_eq(together_bytes(&options), MIB(264));
-    options.memory_budget_bytes = MIB(700);
-    ck_assert_uint_eq(together_bytes(&options), MIB(256));
+    options.memory_budget_bytes = limit->budget_bytes;
+    memory_budget_init(&unused_budget, limits_memory_bytes(&options));
+
+    const size_t bytes = limits_cache_bytes(&options, &unused_budget);
+
+    ck_assert_uint_eq(bytes, limit->expected_bytes);
+    memory_budget_deinit(&unused_budget);
 }
 
-TEST(too_small_budgets_are_rejected)
+/* One memtable is filled while the other is flushed. */
+TEST(budget_must_hold_the_cache_and_two_memtables)
 {
     struct varve_options options;
     struct varve_error error = {0};
     varve_options_init(&options);
-    ck_assert_uint_eq(options.memory_budget_bytes, 0);
-    size_t least = options.block_cache_bytes + 2 * options.memtable_bytes;
+    ck_assert_uint_eq(options.memory_budget_bytes, 0); /* by default there is none */
+    const size_t least = options.block_cache_bytes + 2 * options.memtable_bytes;
+
     options.memory_budget_bytes = least;
-    ck_assert_int_eq(varve_options_check(&options, &error), VARVE_OK);
+    ck_ok(varve_options_check(&options, &error));
+
     options.memory_budget_bytes = least - 1;
-    ck_assert_int_eq(varve_options_check(&options, &error), VARVE_INVALID);
+    ck_status(varve_options_check(&options, &error), VARVE_INVALID);
     ck_assert_ptr_nonnull(strstr(error.text, "memory_budget_bytes"));
     ck_assert_ptr_nonnull(strstr(error.text, "block_cache_bytes"));
+
     options.memory_budget_bytes = 1;
-    ck_assert_int_eq(varve_options_check(&options, &error), VARVE_INVALID);
+    ck_status(varve_options_check(&options, &error), VARVE_INVALID);
 }
 
-/* The default budget is the sum of what all parts may use, so nothing is flushed early. */
-TEST(default_budget)
+TEST(default_budget_is_the_sum_of_the_limits_of_all_parts)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
-    options_make(&options);
-    options.memory_budget_bytes = 0;
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    ck_assert_uint_eq(rig_stats(db).memory_budget_bytes, 8 * KIB(256) + options.block_cache_bytes +
-                                                             MIB(64) + options.write_queue_bytes);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    struct fixture f;
+    prepare_small_budget(&f);
+    f.options.memory_budget_bytes = 0; /* the default */
+
+    fixture_open(&f);
+
+    ck_assert_uint_eq(rig_stats(f.db).memory_budget_bytes,
+                      f.options.max_memtables * f.options.memtable_bytes +
+                          f.options.block_cache_bytes + TABLES_BEYOND_CACHE_BYTES +
+                          f.options.write_queue_bytes);
+    fixture_close_and_deinit(&f);
 }
 
 /*
- * A busy store keeps the chunks of several memtables for reuse. An idle store keeps only enough for
- * one memtable.
+ * Memory is returned.
  */
-TEST(spare_chunks_are_freed_when_idle)
+
+/* A busy store keeps the chunks of flushed memtables for reuse, which avoids page faults. */
+TEST(idle_store_keeps_spare_chunks_for_only_one_memtable)
 {
-    const uint64_t idle_us = 5000000;
-    struct crash_env *crash = crash_env_new(1);
-    struct env *env = crash_env_env(crash);
-    fake_clock_install(env, 0);
-    clock_us = 1000000;
-    struct varve_options options;
-    options_make(&options);
-    struct varve_db *db = rig_open(env, &options);
-    put_many(db, 0, 3 * KIB(256) / VALUE_BYTES);
-    ck_assert_uint_gt(rig_stats(db).memory_memtable_bytes, 3 * KIB(256));
-    rig_flush(db);
-    rig_run_jobs(db);
-    clock_us += idle_us - 1;
-    db_idle(db);
-    ck_assert_uint_gt(rig_stats(db).memory_memtable_bytes, 3 * KIB(256));
+    struct fixture f;
+    prepare_small_budget(&f);
+    fixture_add_clock(&f);
+    fixture_open(&f);
+    put_first_keys(f.db, 3 * MEMTABLE_BYTES / VALUE_BYTES);
+    ck_assert_uint_gt(rig_stats(f.db).memory_memtable_bytes, 3 * MEMTABLE_BYTES);
+    rig_flush(f.db);
+    rig_run_jobs(f.db);
+
+    clock_us += CORE_IDLE_US - 1;
+    db_idle(f.db);
+    ck_assert_uint_gt(rig_stats(f.db).memory_memtable_bytes, 3 * MEMTABLE_BYTES);
+
     clock_us += 1;
-    db_idle(db);
-    ck_assert_uint_le(rig_stats(db).memory_memtable_bytes, KIB(256) + 2 * KIB(32));
-    ck_assert_uint_ge(rig_stats(db).memory_memtable_bytes, KIB(256));
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
+    db_idle(f.db);
+    const uint64_t of_the_empty_active_memtable = 2 * MEMTABLE_CHUNK_BYTES; /* at most */
+    ck_assert_uint_ge(rig_stats(f.db).memory_memtable_bytes, MEMTABLE_BYTES);
+    ck_assert_uint_le(rig_stats(f.db).memory_memtable_bytes,
+                      MEMTABLE_BYTES + of_the_empty_active_memtable);
+    fixture_close_and_deinit(&f);
 }
 
-/* Sanitizers keep freed memory, and add their own. */
+/* The resident size of this process. It is 0 under sanitizers, which keep freed memory. */
 static size_t resident_bytes(void)
 {
     unsigned long pages = 0;
@@ -558,11 +694,10 @@ static size_t resident_bytes(void)
     return pages * (size_t)sysconf(_SC_PAGESIZE);
 }
 
-/* The values compress to nothing, so the files are small. Each is read three times in a row, so
- * that its block is reached through a hint. */
-TEST(ten_times_the_cache_is_read_within_the_budget_and_returned)
+/* This compares the store's account with the resident size of the process, on a real disk. */
+TEST(reading_ten_times_the_cache_stays_within_the_budget_and_close_returns_it)
 {
-    static const uint8_t value[VALUE_BYTES];
+    static const uint8_t zeros[VALUE_BYTES]; /* they compress, so the files are small */
     const size_t cache_bytes = MIB(8), keys = 10 * cache_bytes / VALUE_BYTES;
     struct tmpdir dir;
     struct varve_options options;
@@ -573,142 +708,142 @@ TEST(ten_times_the_cache_is_read_within_the_budget_and_returned)
     options.block_cache_bytes = cache_bytes;
     options.memory_budget_bytes = MIB(16);
     tmpdir_make(&dir);
-    const size_t before = resident_bytes();
-    must_ok(db_open(tmpdir_path(&dir, "store"), &options, env_posix(), true, &db, NULL));
-    for (uint64_t i = 0; i < keys; i++) {
-        const uint64_t key = __builtin_bswap64(i);
-        must_ok(varve_put(db, varve_slice_of(&key, sizeof key), varve_slice_of(value, sizeof value),
-                          VARVE_SYNC_OFF, NULL));
+    const size_t resident_before = resident_bytes();
+    must_ok(
+        db_open(tmpdir_path(&dir, "store"), &options, env_posix(), /* stepped */ true, &db, NULL));
+    for (uint64_t number = 0; number < keys; number++)
+        put_value(db, number, zeros);
+
+    /* Half of the keys are read, scattered by a prime. Each is read three times in a row, so that
+     * its block is also reached through the cache's shortcut, a hint. */
+    const uint64_t repeats = 3, prime = 7919;
+    for (uint64_t i = 0; i < repeats * keys / 2; i++) {
+        get_key(db, i / repeats * prime % keys);
+        if (i % 1000 == 0) {
+            const struct varve_stats stats = rig_stats(db);
+            ck_assert_uint_le(stats.memory_used_bytes, options.memory_budget_bytes);
+            ck_assert_uint_le(stats.memory_cache_bytes, cache_bytes + cache_bytes / 64); /* slack */
+        }
     }
-    for (uint64_t i = 0; i < 3 * keys / 2; i++) {
-        get(db, i / 3 * 7919 % keys);
-        if (i % 1000 != 0)
-            continue;
-        const struct varve_stats stats = rig_stats(db);
-        ck_assert_uint_le(stats.memory_used_bytes, options.memory_budget_bytes);
-        ck_assert_uint_le(stats.memory_cache_bytes, cache_bytes + cache_bytes / 64);
-    }
-    ck_assert_uint_gt(rig_stats(db).memory_cache_bytes, cache_bytes / 2);
-    ck_assert_uint_le(resident_bytes(), before + options.memory_budget_bytes + MIB(8));
-    void *behind = must_calloc(1, KIB(100)); /* keeps the heap from shrinking by itself */
+    const size_t freed_buffers_bytes = MIB(8); /* the process keeps these, outside any budget */
+    ck_assert_uint_gt(rig_stats(db).memory_cache_bytes, cache_bytes / 2); /* the cache was used */
+    ck_assert_uint_le(resident_bytes(),
+                      resident_before + options.memory_budget_bytes + freed_buffers_bytes);
+
+    void *top_of_heap = must_calloc(1, KIB(100)); /* keeps the heap from shrinking by itself */
     must_ok(varve_close(db));
-    ck_assert_uint_le(resident_bytes(), before + cache_bytes / 2);
-    free(behind);
+    ck_assert_uint_le(resident_bytes(), resident_before + cache_bytes / 2);
+    free(top_of_heap);
     tmpdir_remove(&dir);
 }
 
-/* Paused iterators */
+/*
+ * Iterators and large values.
+ */
 
-#define PAUSED_VALUE_BYTES MIB(1)
-
-/* Opens a store with a budget of 16 MiB. Its only key has a large value, in the memtable. */
-static struct varve_db *open_with_large_value(struct crash_env *crash, struct varve_slice value)
+/* Opens a store with a budget of 16 MiB, and puts its only key. Returns that key's value, which
+ * has random bytes in static storage. */
+static struct varve_slice open_with_one_value_of_1_mib(struct fixture *f)
 {
-    struct varve_options options;
-    rig_options(&options);
-    options.memtable_bytes = MIB(4);
-    options.memory_budget_bytes = MIB(16);
-    struct varve_db *db = rig_open(crash_env_env(crash), &options);
-    must_ok(varve_put(db, varve_slice_str("large"), value, VARVE_SYNC_OFF, NULL));
-    return db;
-}
-
-/* Returns PAUSED_VALUE_BYTES random bytes, in static storage. */
-static struct varve_slice make_large_value(void)
-{
-    static uint8_t bytes[PAUSED_VALUE_BYTES];
-    struct prng prng = prng_make(1);
-    prng_bytes(&prng, bytes, sizeof bytes);
-    return varve_slice_of(bytes, sizeof bytes);
+    static uint8_t bytes[MIB(1)];
+    const struct varve_slice value = varve_slice_of(bytes, sizeof bytes);
+    fixture_prepare(f);
+    f->options.memtable_bytes = MIB(4);
+    f->options.memory_budget_bytes = MIB(16);
+    fixture_open(f);
+    prng_bytes(&f->prng, bytes, sizeof bytes);
+    must_ok(varve_put(f->db, varve_slice_str("large"), value, VARVE_SYNC_OFF, NULL));
+    return value;
 }
 
 /* Each iterator reads its own copy of the value's block. All copies would take twice the budget. */
 TEST(paused_iterators_keep_at_most_an_eighth_of_the_budget)
 {
-    const struct varve_slice value = make_large_value();
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_db *db = open_with_large_value(crash, value);
-    rig_flush(db);
+    struct fixture f;
+    const struct varve_slice value = open_with_one_value_of_1_mib(&f);
+    rig_flush(f.db);
 
     struct varve_iterator *iterators[32];
-    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
-        must_ok(varve_iterator_new(db, NULL, &iterators[i]));
+    for (size_t i = 0; i < COUNT_OF(iterators); i++) {
+        must_ok(varve_iterator_new(f.db, NULL, &iterators[i]));
         must_ok(varve_iterator_seek_first(iterators[i]));
         varve_iterator_pause(iterators[i]);
     }
 
-    ck_assert_uint_le(rig_stats(db).memory_read_bytes, MIB(16) / 8);
-    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
+    ck_assert_uint_le(rig_stats(f.db).memory_read_bytes, f.options.memory_budget_bytes / 8);
+    for (size_t i = 0; i < COUNT_OF(iterators); i++) {
         must_ok(varve_iterator_resume(iterators[i]));
-        ck_assert_int_eq(varve_slice_compare(varve_iterator_value(iterators[i]), value), 0);
+        ck_slice_eq(varve_iterator_value(iterators[i]), value);
         varve_iterator_free(iterators[i]);
     }
-    must_ok(varve_close(db));
-    crash_env_free(crash);
+    fixture_close_and_deinit(&f);
 }
 
-/* A backward move copies what it shows, and no budget counts those copies. If `_i` is 1, each
- * iterator has also read the value before its pause. */
-TEST_LOOP(paused_backward_scans_of_keys_keep_no_copy_of_a_large_value, 0, 2)
+static const struct key_scan {
+    const char *name;
+    bool reads_value;
+} key_scans[] = {
+    {"the value was not read", .reads_value = false},
+    {"the value was read before the pause", .reads_value = true},
+};
+
+/* A backward move copies what it shows, and no budget counts those copies. */
+TEST_EACH(paused_backward_scans_of_keys_keep_no_copy_of_a_large_value, scan, key_scans)
 {
-    const bool reads_value = _i == 1;
-    const struct varve_iterator_options options = {.keys_only = true};
-    const struct varve_slice value = make_large_value();
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_db *db = open_with_large_value(crash, value);
-    const size_t before = resident_bytes();
+    const struct varve_iterator_options keys_only = {.keys_only = true};
+    struct fixture f;
+    const struct varve_slice value = open_with_one_value_of_1_mib(&f);
+    const size_t resident_before = resident_bytes();
 
     struct varve_iterator *iterators[64];
     struct varve_slice read = {0};
-    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
-        must_ok(varve_iterator_new(db, &options, &iterators[i]));
+    for (size_t i = 0; i < COUNT_OF(iterators); i++) {
+        must_ok(varve_iterator_new(f.db, &keys_only, &iterators[i]));
         must_ok(varve_iterator_seek_last(iterators[i]));
-        if (reads_value)
+        if (scan->reads_value)
             must_ok(varve_iterator_read_value(iterators[i], &read));
         varve_iterator_pause(iterators[i]);
     }
 
     /* The copies would take 64 MiB. A quarter of that leaves room for what malloc keeps. */
-    ck_assert_uint_le(resident_bytes(), before + MIB(16));
-    rig_flush(db); /* the value moves into a block of its own */
-    for (size_t i = 0; i < ARRAY_COUNT(iterators); i++) {
+    ck_assert_uint_le(resident_bytes(), resident_before + MIB(16));
+    /* Each iterator still finds the value, although it has moved into a table. */
+    rig_flush(f.db);
+    for (size_t i = 0; i < COUNT_OF(iterators); i++) {
         must_ok(varve_iterator_resume(iterators[i]));
-        ck_assert_uint_eq(varve_iterator_value_bytes(iterators[i]), PAUSED_VALUE_BYTES);
+        ck_assert_uint_eq(varve_iterator_value_bytes(iterators[i]), value.size);
         must_ok(varve_iterator_read_value(iterators[i], &read));
-        ck_assert_int_eq(varve_slice_compare(read, value), 0);
+        ck_slice_eq(read, value);
         varve_iterator_free(iterators[i]);
     }
-    must_ok(varve_close(db));
-    crash_env_free(crash);
+    fixture_close_and_deinit(&f);
 }
 
 /* An iterator reads one table of each run at the same time, but shows only one value. */
 TEST(iterator_releases_a_large_value_when_it_moves_on)
 {
-    const struct varve_slice value = make_large_value();
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_db *db = open_with_large_value(crash, value);
-    rig_flush(db);
-
+    struct fixture f;
+    const struct varve_slice value = open_with_one_value_of_1_mib(&f);
+    rig_flush(f.db);
     /* Each table gets a key at either end, so the iterator needs them all until its last keys. */
     const char *const tables[][2] = {{"a1", "z1"}, {"b1", "z2"}, {"c1", "z3"}};
-    for (size_t t = 0; t < ARRAY_COUNT(tables); t++) {
-        for (size_t k = 0; k < ARRAY_COUNT(tables[t]); k++)
-            must_ok(varve_put(db, varve_slice_str(tables[t][k]), value, VARVE_SYNC_OFF, NULL));
-        rig_flush(db);
+    for (size_t t = 0; t < COUNT_OF(tables); t++) {
+        for (size_t k = 0; k < COUNT_OF(tables[t]); k++)
+            must_ok(varve_put(f.db, varve_slice_str(tables[t][k]), value, VARVE_SYNC_OFF, NULL));
+        rig_flush(f.db);
     }
 
     struct varve_iterator *iterator = NULL;
-    must_ok(varve_iterator_new(db, NULL, &iterator));
+    must_ok(varve_iterator_new(f.db, NULL, &iterator));
     enum varve_status status = varve_iterator_seek_first(iterator);
     for (; status == VARVE_OK; status = varve_iterator_next(iterator)) {
-        ck_assert_int_eq(varve_slice_compare(varve_iterator_value(iterator), value), 0);
-        ck_assert_uint_lt(rig_stats(db).memory_read_bytes, 2 * value.size);
+        ck_slice_eq(varve_iterator_value(iterator), value);
+        ck_assert_uint_lt(rig_stats(f.db).memory_read_bytes, 2 * value.size);
     }
-    ck_assert_int_eq(status, VARVE_END);
+
+    ck_status(status, VARVE_END);
     varve_iterator_free(iterator);
-    must_ok(varve_close(db));
-    crash_env_free(crash);
+    fixture_close_and_deinit(&f);
 }
 
 static bool is_resident(uint8_t *address)
@@ -719,7 +854,8 @@ static bool is_resident(uint8_t *address)
     return is_mapped && (state & 1) != 0;
 }
 
-/* glibc changes to such settings by itself, once a program has freed a large block. */
+/* The test tells malloc to put large blocks on the heap, and to keep them when they are freed.
+ * glibc changes to such settings by itself, once a program has freed a large block. */
 TEST(large_batch_returns_its_pages_although_the_heap_keeps_freed_memory)
 {
 #ifdef __GLIBC__
@@ -735,5 +871,6 @@ TEST(large_batch_returns_its_pages_although_the_heap_keeps_freed_memory)
     ck_assert(is_resident(middle));
 
     varve_batch_free(batch);
+
     ck_assert(!is_resident(middle));
 }

@@ -15,14 +15,13 @@
 #include <unistd.h>
 
 #include "base/buf.h"
-#include "crash_env.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
+#include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"
 
-#define KEYS 400 /* enough for a few flushes and log segments */
+#define KEYS 400 /* enough for a few flushes and WAL segments */
 
 static struct tmpdir dir;
 
@@ -36,6 +35,7 @@ static void teardown(void)
     tmpdir_remove(&dir);
 }
 
+/* Returns a path in the temporary directory of the running test. */
 static const char *in_dir(const char *name)
 {
     return tmpdir_path(&dir, name);
@@ -63,7 +63,8 @@ static void close_store(struct varve_db *db)
     ck_assert_int_eq(varve_close(db), VARVE_OK);
 }
 
-static void fill(struct varve_db *db, char letter)
+/* Puts KEYS keys that begin with `letter`, such as a00007. Every fiftieth put is synced. */
+static void put_keys(struct varve_db *db, char letter)
 {
     char key[16], value[200];
     memset(value, letter, sizeof value);
@@ -74,8 +75,8 @@ static void fill(struct varve_db *db, char letter)
     }
 }
 
-/* Returns how many of the keys that fill() writes for `letter` exist in the store. */
-static int count(struct varve_db *db, char letter)
+/* Returns how many of the keys that put_keys writes for `letter` exist in the store. */
+static int count_keys(struct varve_db *db, char letter)
 {
     char key[16];
     int found = 0;
@@ -90,7 +91,7 @@ static int count(struct varve_db *db, char letter)
     return found;
 }
 
-static void touch(const char *name, const char *content)
+static void write_file(const char *name, const char *content)
 {
     FILE *file = fopen(in_dir(name), "w");
     must(file != NULL && fputs(content, file) >= 0 && fclose(file) == 0);
@@ -101,8 +102,7 @@ static bool exists(const char *name)
     return access(in_dir(name), F_OK) == 0;
 }
 
-/* Waits for a child process and returns its exit status. */
-static int child_end(pid_t child)
+static int wait_for_exit_status(pid_t child)
 {
     int how = -1;
     must(child > 0 && waitpid(child, &how, 0) == child);
@@ -110,399 +110,541 @@ static int child_end(pid_t child)
     return WEXITSTATUS(how);
 }
 
-TEST(renamed_store_keeps_working)
+/* Runs a shell command in the test's directory. */
+static void run_shell(const char *command)
 {
-    struct varve_db *first = open_store(in_dir("data"));
-    fill(first, 'a');
-    must(rename(in_dir("data"), in_dir("data.old")) == 0);
-    struct varve_db *second = open_store(in_dir("data"));
-    fill(second, 'b');
-    fill(first, 'c');
-    fill(second, 'd');
-    close_store(first);
-    close_store(second);
-
-    second = open_store(in_dir("data"));
-    ck_assert_int_eq(count(second, 'b') + count(second, 'd'), 2 * KEYS);
-    ck_assert_int_eq(count(second, 'a') + count(second, 'c'), 0);
-    close_store(second);
-    first = open_store(in_dir("data.old"));
-    ck_assert_int_eq(count(first, 'a') + count(first, 'c'), 2 * KEYS);
-    close_store(first);
+    char line[1000];
+    snprintf(line, sizeof line, "cd '%s' && %s", dir.path, command);
+    must(system(line) == 0);
 }
 
-TEST(relative_path_after_a_change_of_directory)
+/* Opens a store without threads. It checks its directory only when the test calls db_idle. */
+static struct varve_db *open_stepped(const char *path, const struct varve_options *options)
 {
-    char before[4096];
-    must(getcwd(before, sizeof before) != NULL && chdir(dir.path) == 0);
+    struct varve_db *db = NULL;
+    ck_ok(db_open(path, options, env_posix(), /* stepped */ true, &db, NULL));
+    return db;
+}
+
+/*
+ * The directory's path changes.
+ */
+
+/* A store reaches its files through a descriptor of its directory, not by their paths. */
+TEST(open_store_that_is_renamed_never_writes_into_the_one_that_takes_its_path)
+{
+    struct varve_db *renamed = open_store(in_dir("data"));
+    put_keys(renamed, 'a');
+
+    must(rename(in_dir("data"), in_dir("data.old")) == 0);
+    struct varve_db *successor = open_store(in_dir("data"));
+    put_keys(successor, 'x');
+    put_keys(renamed, 'b');
+    put_keys(successor, 'y');
+    close_store(renamed);
+    close_store(successor);
+
+    successor = open_store(in_dir("data"));
+    ck_assert_int_eq(count_keys(successor, 'x') + count_keys(successor, 'y'), 2 * KEYS);
+    ck_assert_int_eq(count_keys(successor, 'a') + count_keys(successor, 'b'), 0);
+    close_store(successor);
+    renamed = open_store(in_dir("data.old"));
+    ck_assert_int_eq(count_keys(renamed, 'a') + count_keys(renamed, 'b'), 2 * KEYS);
+    close_store(renamed);
+}
+
+TEST(store_opened_by_a_relative_path_survives_a_change_of_the_working_directory)
+{
+    char original_dir[4096];
+    must(getcwd(original_dir, sizeof original_dir) != NULL && chdir(dir.path) == 0);
     struct varve_db *db = open_store("store/");
+
     must(chdir("/") == 0);
-    fill(db, 'a');
+    put_keys(db, 'a');
     close_store(db);
+
     must(chdir(in_dir("store")) == 0);
     db = open_store(".");
-    ck_assert_int_eq(count(db, 'a'), KEYS);
-    must(chdir(before) == 0);
-    close_store(db);
-    must(symlink(in_dir("store"), in_dir("link")) == 0);
-    db = open_store(in_dir("link//"));
-    ck_assert_int_eq(count(db, 'a'), KEYS);
-    ck_assert_int_eq(try_open(in_dir("store"), &db, NULL), VARVE_LOCKED);
+    ck_assert_int_eq(count_keys(db, 'a'), KEYS);
+    must(chdir(original_dir) == 0);
     close_store(db);
 }
 
-TEST(removed_lock_file_still_excludes_others)
+TEST(store_opened_through_a_symbolic_link_is_locked_under_its_real_path_too)
 {
-    struct varve_db *second = NULL;
-    struct varve_db *db = open_store(in_dir("store"));
+    struct varve_db *db = open_store(in_dir("store")), *second = NULL;
+    put_keys(db, 'a');
+    close_store(db);
+    must(symlink(in_dir("store"), in_dir("link")) == 0);
+
+    db = open_store(in_dir("link//"));
+
+    ck_assert_int_eq(count_keys(db, 'a'), KEYS);
+    ck_status(try_open(in_dir("store"), &second, NULL), VARVE_LOCKED);
+    close_store(db);
+}
+
+/*
+ * Files are removed while the store is open.
+ */
+
+/* People remove a lock file that they think is stale. So the store locks its directory as well. */
+TEST(store_stays_locked_after_its_lock_file_is_removed)
+{
+    struct varve_db *db = open_store(in_dir("store")), *second = NULL;
+
     must(unlink(in_dir("store/LOCK")) == 0);
-    ck_assert_int_eq(try_open(in_dir("store"), &second, NULL), VARVE_LOCKED);
-    ck_assert_int_eq(varve_destroy(in_dir("store"), NULL), VARVE_LOCKED);
-    ck_assert_int_eq(varve_verify(in_dir("store"), NULL, NULL, NULL, NULL), VARVE_LOCKED);
-    ck_assert(exists("store/CURRENT") && !exists("store/LOCK"));
+
+    ck_status(try_open(in_dir("store"), &second, NULL), VARVE_LOCKED);
+    ck_status(varve_destroy(in_dir("store"), NULL), VARVE_LOCKED);
+    ck_status(varve_verify(in_dir("store"), NULL, NULL, NULL, NULL), VARVE_LOCKED);
+    ck_assert(exists("store/CURRENT") && !exists("store/LOCK")); /* they have changed nothing */
+    close_store(db);
+    close_store(open_store(in_dir("store")));
+}
+
+TEST(directory_in_place_of_the_lock_file_lets_nobody_into_an_open_store)
+{
+    struct varve_db *db = open_store(in_dir("store")), *second = NULL;
+
+    must(unlink(in_dir("store/LOCK")) == 0);
     must(mkdir(in_dir("store/LOCK"), 0700) == 0);
-    ck_assert_int_eq(try_open(in_dir("store"), &second, NULL), VARVE_INVALID);
-    ck_assert_int_eq(varve_verify(in_dir("store"), NULL, NULL, NULL, NULL), VARVE_LOCKED);
+
+    /* An open refuses any store whose LOCK is a directory, before it tries to lock it. */
+    ck_status(try_open(in_dir("store"), &second, NULL), VARVE_INVALID);
+    ck_status(varve_verify(in_dir("store"), NULL, NULL, NULL, NULL), VARVE_LOCKED);
     must(rmdir(in_dir("store/LOCK")) == 0);
     close_store(db);
     close_store(open_store(in_dir("store")));
 }
 
-static void note_line(void *context, enum varve_log_level level, const char *text)
+static char last_warning[600];
+
+static void note_warning(void *context, enum varve_log_level level, const char *text)
 {
     if (level <= VARVE_LOG_WARNING)
-        snprintf(context, 600, "%s", text);
+        snprintf(last_warning, sizeof last_warning, "%s", text);
 }
 
-/* Opens a store, changes its files with the shell command, and lets the store check them. */
-static struct varve_db *open_and_change(const char *name, const char *shell, char log_text[600])
+/* Opens "store" without threads, and lets it fill `last_warning`. */
+static struct varve_db *open_store_noting_warnings(void)
 {
     struct varve_options options;
-    struct varve_db *db = NULL;
-    char command[1000];
-    log_text[0] = '\0';
     rig_options(&options);
-    options.log = note_line;
-    options.log_context = log_text;
-    must_ok(db_open(in_dir(name), &options, env_posix(), true, &db, NULL));
-    snprintf(command, sizeof command, "cd '%s' && %s", dir.path, shell);
-    must(system(command) == 0);
-    db_idle(db);
-    return db;
+    options.log = note_warning;
+    last_warning[0] = '\0';
+    return open_stepped(in_dir("store"), &options);
 }
 
-TEST(removed_and_moved_files_are_reported)
+TEST(check_of_an_untouched_directory_logs_no_warning)
 {
-    char log_text[600];
-    struct varve_db *db = open_and_change("quiet", "true", log_text);
-    ck_assert_str_eq(log_text, "");
+    struct varve_db *db = open_store_noting_warnings();
+
+    db_idle(db); /* checks the directory */
+
+    ck_assert_str_eq(last_warning, "");
     close_store(db);
-    db = open_and_change("unlocked", "rm unlocked/LOCK", log_text);
-    ck_assert(strstr(log_text, "LOCK was removed") != NULL);
+}
+
+TEST(removed_lock_file_is_reported_in_the_log)
+{
+    struct varve_db *db = open_store_noting_warnings();
+
+    run_shell("rm store/LOCK");
+    db_idle(db); /* checks the directory */
+
+    ck_assert_ptr_nonnull(strstr(last_warning, "LOCK was removed"));
     close_store(db);
-    db = open_and_change("moved", "mv moved elsewhere && mkdir moved", log_text);
-    ck_assert(strstr(log_text, "moved while in use") != NULL);
+}
+
+TEST(moved_directory_is_reported_in_the_log_and_still_takes_writes)
+{
+    struct varve_db *db = open_store_noting_warnings();
+
+    run_shell("mv store elsewhere && mkdir store");
+    db_idle(db); /* checks the directory */
+
+    ck_assert_ptr_nonnull(strstr(last_warning, "moved while in use"));
     rig_put(db, "a", "1", VARVE_SYNC_ON);
     close_store(db);
+}
 
-    /* Each command damages CURRENT or the manifest. Unless the open store rewrites them, the next
-     * open finds no store or an older state. */
-    const char *const losses[] = {"rm lost/CURRENT", "rm lost/manifest-*",
-                                  "for f in lost/manifest-*; do head -c 60 $f > x; cp x $f; done"};
-    for (size_t i = 0; i < sizeof losses / sizeof losses[0]; i++) {
-        db = open_and_change("lost", losses[i], log_text);
-        ck_assert(strstr(log_text, "both were rewritten") != NULL);
-        must(unlink(in_dir("lost/CURRENT")) == 0);
-        close_store(db);
-    }
-    close_store(open_store(in_dir("lost")));
+static const struct file_loss {
+    const char *name;
+    const char *command;
+} metadata_losses[] = {
+    {"CURRENT is removed", "rm store/CURRENT"},
+    {"the manifest is removed", "rm store/manifest-*"},
+    {"the manifest is cut short", "for f in store/manifest-*; do head -c 60 $f > x; cp x $f; done"},
+};
 
-    /* The directory is gone, so any write acknowledged now would be lost when the process exits. */
-    db = open_and_change("removed", "rm -r removed", log_text);
-    ck_assert(strstr(log_text, "removed while in use") != NULL);
-    ck_assert_int_eq(varve_delete(db, varve_slice_str("a"), VARVE_SYNC_ON, NULL), VARVE_READ_ONLY);
+/* Otherwise the next open would find no store, or an older state of it. */
+TEST_EACH(open_store_rewrites_current_and_the_manifest_if_one_is_lost, loss, metadata_losses)
+{
+    struct varve_db *db = open_store_noting_warnings();
+
+    run_shell(loss->command);
+    db_idle(db); /* checks the directory */
+    ck_assert_ptr_nonnull(strstr(last_warning, "both were rewritten"));
+
+    run_shell("rm store/CURRENT"); /* the close checks once more */
+    close_store(db);
+    close_store(open_store(in_dir("store")));
+}
+
+/* A write to a removed file would be acknowledged, and then lost when the process exits. */
+TEST(store_whose_directory_is_removed_reports_that_and_becomes_read_only)
+{
+    struct varve_db *db = open_store_noting_warnings();
+
+    run_shell("rm -r store");
+    db_idle(db); /* checks the directory */
+
+    ck_assert_ptr_nonnull(strstr(last_warning, "removed while in use"));
+    ck_status(varve_delete(db, varve_slice_str("a"), VARVE_SYNC_ON, NULL), VARVE_READ_ONLY);
     db_abandon(db);
 }
 
-static void ignore(struct varve_write_receiver *receiver, struct varve_write_request *list)
+/*
+ * Forks and file descriptors.
+ */
+
+static void ignore_results(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
     (void)receiver;
     (void)list;
 }
 
-/* Runs in a forked child and uses the parent's store. Each call must be refused without blocking.
- * Returns the child's exit status: 0 if all calls were refused. */
-static int child_calls(struct varve_db *db, struct varve_iterator *it, struct varve_value *value,
-                       const struct varve_snapshot *snapshot)
+/* Runs in a forked child, and makes every kind of call on its parent's store. Aborts unless each is
+ * refused. The calls that only release something must return without harm. */
+static void expect_every_call_refused(struct varve_db *db, struct varve_iterator *it,
+                                      struct varve_value *value,
+                                      const struct varve_snapshot *snapshot)
 {
     const struct varve_slice key = varve_slice_str("a00000");
-    struct varve_write_receiver receiver = {.deliver = ignore};
+    struct varve_write_receiver receiver = {.deliver = ignore_results};
     struct varve_batch *batch = NULL;
-    struct varve_value other = {0};
-    struct varve_iterator *other_it = NULL;
-    const struct varve_snapshot *other_snapshot = NULL;
-    char path[300];
-
+    struct varve_value new_value = {0};
+    struct varve_iterator *new_it = NULL;
+    const struct varve_snapshot *new_snapshot = NULL;
     must_ok(varve_batch_new(&batch));
     must_ok(varve_batch_put(batch, key, key));
     struct varve_write_request request = {.batch = batch, .receiver = &receiver};
-    snprintf(path, sizeof path, "%s/copy", dir.path);
-    const enum varve_status calls[] = {
-        varve_put(db, key, key, VARVE_SYNC_ON, NULL),
-        varve_delete(db, key, VARVE_SYNC_OFF, NULL),
-        varve_write_async(db, &request),
-        varve_get(db, key, NULL, &other),
-        varve_get_with(db, key, NULL, VARVE_GET_CACHED, &other),
-        varve_snapshot_acquire(db, &other_snapshot),
-        varve_iterator_new(db, NULL, &other_it),
-        varve_iterator_next(it),
-        varve_iterator_prev(it),
-        varve_iterator_seek_first(it),
-        varve_flush(db, true),
-        varve_compact(db, true),
-        varve_checkpoint(db, path, NULL),
-        varve_backup_create(db, path, 0, NULL, NULL),
-    };
-    for (size_t i = 0; i < sizeof calls / sizeof calls[0]; i++)
-        if (calls[i] != VARVE_CLOSED)
-            return (int)i + 1;
+
+    must(varve_put(db, key, key, VARVE_SYNC_ON, NULL) == VARVE_CLOSED);
+    must(varve_delete(db, key, VARVE_SYNC_OFF, NULL) == VARVE_CLOSED);
+    must(varve_write_async(db, &request) == VARVE_CLOSED);
+    must(varve_get(db, key, NULL, &new_value) == VARVE_CLOSED);
+    must(varve_get_with(db, key, NULL, VARVE_GET_CACHED, &new_value) == VARVE_CLOSED);
+    must(varve_snapshot_acquire(db, &new_snapshot) == VARVE_CLOSED);
+    must(varve_iterator_new(db, NULL, &new_it) == VARVE_CLOSED);
+    must(varve_iterator_next(it) == VARVE_CLOSED);
+    must(varve_iterator_prev(it) == VARVE_CLOSED);
+    must(varve_iterator_seek_first(it) == VARVE_CLOSED);
+    must(varve_flush(db, /* wait */ true) == VARVE_CLOSED);
+    must(varve_compact(db, /* wait */ true) == VARVE_CLOSED);
+    must(varve_checkpoint(db, in_dir("copy"), NULL) == VARVE_CLOSED);
+    must(varve_backup_create(db, in_dir("copy"), /* flags */ 0, NULL, NULL) == VARVE_CLOSED);
     varve_write_async_list(db, &request);
-    struct varve_stats stats = rig_stats(db);
+    must(request.status == VARVE_CLOSED);
+    must(rig_stats(db).state == VARVE_STATE_READ_ONLY);
+
     varve_interrupt(db);
     varve_value_release(value);
     varve_snapshot_release(db, snapshot);
     varve_iterator_free(it);
-    if (request.status != VARVE_CLOSED || stats.state != VARVE_STATE_READ_ONLY)
-        return 100;
-    return varve_close(db) == VARVE_CLOSED ? 0 : 101;
+    must(varve_close(db) == VARVE_CLOSED);
 }
 
-TEST(forked_child_is_refused)
+/* A child has the store's memory and files, but not its threads. A call that went ahead there could
+ * wait forever for a lock, or write into the parent's files. */
+TEST(forked_child_is_refused_every_call_and_leaves_the_parents_store_intact)
 {
     struct varve_value value = {0};
     struct varve_iterator *it = NULL;
     const struct varve_snapshot *snapshot = NULL;
     struct varve_db *db = open_store(in_dir("store"));
-    fill(db, 'a');
+    put_keys(db, 'a');
     must_ok(varve_get(db, varve_slice_str("a00007"), NULL, &value));
     must_ok(varve_snapshot_acquire(db, &snapshot));
     must_ok(varve_iterator_new(db, NULL, &it));
     must_ok(varve_iterator_seek_first(it));
-    pid_t child = fork();
+
+    const pid_t child = fork();
     if (child == 0) {
-        alarm(60);
-        _exit(child_calls(db, it, &value, snapshot));
+        alarm(60); /* kills the child if a call blocks */
+        expect_every_call_refused(db, it, &value, snapshot);
+        _exit(EXIT_SUCCESS);
     }
-    ck_assert_int_eq(child_end(child), 0);
-    ck_assert_int_eq(varve_iterator_next(it), VARVE_OK);
+    ck_assert_int_eq(wait_for_exit_status(child), EXIT_SUCCESS);
+
+    ck_ok(varve_iterator_next(it));
     varve_iterator_free(it);
     varve_snapshot_release(db, snapshot);
     varve_value_release(&value);
-    fill(db, 'b');
+    put_keys(db, 'b');
     close_store(db);
     db = open_store(in_dir("store"));
-    ck_assert_int_eq(count(db, 'a') + count(db, 'b'), 2 * KEYS);
+    ck_assert_int_eq(count_keys(db, 'a') + count_keys(db, 'b'), 2 * KEYS);
     close_store(db);
 }
 
-/* A forked child inherits its parent's descriptors. The child must not prevent the parent from
- * closing the store, nor another process from opening it after the parent has died. */
-TEST(forked_child_holds_no_lock)
+enum { READ_END, WRITE_END };
+
+/* Keeps a forked child alive until the test closes the pipe's write end. */
+__attribute__((noreturn)) static void exit_when_pipe_is_closed(const int pipe_ends[2])
 {
-    int ready[2], hold[2];
     char byte = 0;
-    must(pipe(ready) == 0 && pipe(hold) == 0);
-    pid_t parent = fork();
-    if (parent == 0) {
+    close(pipe_ends[WRITE_END]);
+    _exit(read(pipe_ends[READ_END], &byte, 1) == 0 ? EXIT_SUCCESS : EXIT_FAILURE);
+}
+
+/* A forked child inherits its parent's descriptors, and with them it would inherit the lock. */
+TEST(surviving_child_of_a_dead_process_does_not_keep_the_store_locked)
+{
+    int child_started[2], test_ended[2];
+    char byte = 0;
+    must(pipe(child_started) == 0 && pipe(test_ended) == 0);
+
+    const pid_t owner = fork();
+    if (owner == 0) {
         struct varve_db *db = NULL;
         must_ok(try_open(in_dir("store"), &db, NULL));
         if (fork() == 0) {
-            close(hold[1]);
-            must(write(ready[1], "r", 1) == 1);
-            _exit(read(hold[0], &byte, 1) == 0 ? 0 : 1); /* blocks until the test ends */
+            must(write(child_started[WRITE_END], "s", 1) == 1);
+            exit_when_pipe_is_closed(test_ended);
         }
-        must(read(ready[0], &byte, 1) == 1);
-        _exit(0); /* exits without closing the store, as if it was killed */
+        must(read(child_started[READ_END], &byte, 1) == 1);
+        _exit(EXIT_SUCCESS); /* without closing the store, as if it were killed */
     }
-    ck_assert_int_eq(child_end(parent), 0);
-    struct varve_db *db = open_store(in_dir("store"));
-    pid_t child = fork();
-    if (child == 0) {
-        close(hold[1]);
-        _exit(read(hold[0], &byte, 1) == 0 ? 0 : 1);
-    }
-    close_store(db);
+    ck_assert_int_eq(wait_for_exit_status(owner), EXIT_SUCCESS);
+
     close_store(open_store(in_dir("store")));
-    close(hold[1]);
-    ck_assert_int_eq(child_end(child), 0);
-    close(hold[0]);
-    close(ready[0]);
-    close(ready[1]);
+    for (int end = READ_END; end <= WRITE_END; end++) {
+        close(child_started[end]);
+        close(test_ended[end]);
+    }
 }
 
-/* A program closes its standard streams, but still prints to them. So the store must not use the
- * descriptors 0, 1 and 2 for its files. */
-TEST(standard_streams_never_reach_store_files)
+/* A forked child inherits its parent's descriptors, and with them it would inherit the lock. */
+TEST(store_can_be_closed_and_reopened_while_a_forked_child_lives)
 {
-    pid_t child = fork();
+    int test_ended[2];
+    must(pipe(test_ended) == 0);
+    struct varve_db *db = open_store(in_dir("store"));
+    const pid_t child = fork();
+    if (child == 0)
+        exit_when_pipe_is_closed(test_ended);
+
+    close_store(db);
+
+    close_store(open_store(in_dir("store")));
+    close(test_ended[WRITE_END]);
+    ck_assert_int_eq(wait_for_exit_status(child), EXIT_SUCCESS);
+    close(test_ended[READ_END]);
+}
+
+/* A program may close its standard streams, and still print to them. If the store had got the
+ * descriptors 0, 1 or 2 for its files, that text would end up in them. */
+TEST(store_never_uses_the_descriptors_of_closed_standard_streams)
+{
+    enum { OPEN_FAILED = 1, PUT_FAILED, STREAM_WAS_OPEN }; /* the child's exit statuses */
+    const char text[] = "a line for somebody who reads the output\n";
+
+    const pid_t child = fork();
     if (child == 0) {
         struct varve_db *db = NULL;
-        const char text[] = "a line for somebody who reads the output\n";
-        close(0);
-        close(1);
-        close(2);
+        for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++)
+            close(fd);
         if (try_open(in_dir("store"), &db, NULL) != VARVE_OK)
-            _exit(1);
+            _exit(OPEN_FAILED);
         for (int i = 0; i < KEYS; i++) {
             char key[16];
             snprintf(key, sizeof key, "a%05d", i);
             if (varve_put(db, varve_slice_str(key), varve_slice_str(text), VARVE_SYNC_OFF, NULL) !=
                 VARVE_OK)
-                _exit(2);
-            for (int fd = 0; fd < 3; fd++)
+                _exit(PUT_FAILED);
+            for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++)
                 if (write(fd, text, sizeof text) >= 0 || errno != EBADF)
-                    _exit(3);
+                    _exit(STREAM_WAS_OPEN);
         }
-        _exit(0);
+        _exit(EXIT_SUCCESS);
     }
-    ck_assert_int_eq(child_end(child), 0);
+
+    ck_assert_int_eq(wait_for_exit_status(child), EXIT_SUCCESS);
     struct varve_db *db = open_store(in_dir("store"));
-    ck_assert_int_eq(count(db, 'a'), KEYS);
+    ck_assert_int_eq(count_keys(db, 'a'), KEYS);
     close_store(db);
 }
 
-/* Three stores must all stay readable when the process has only one free file descriptor for their
- * tables. */
-TEST(stores_share_scarce_descriptors)
+/* Returns the limit as it was, which the caller sets again. */
+static struct rlimit allow_only_one_more_descriptor(void)
 {
-    static const char *const names[] = {"one", "two", "three"};
-    struct varve_db *stores[3] = {NULL};
-    struct rlimit before = {0};
-    for (size_t i = 0; i < 3; i++) {
+    struct rlimit usual = {0};
+    const int lowest_free = dup(STDIN_FILENO);
+    must(lowest_free >= 0 && close(lowest_free) == 0);
+    must(getrlimit(RLIMIT_NOFILE, &usual) == 0);
+    const struct rlimit one_more = {(rlim_t)lowest_free + 1, usual.rlim_max};
+    must(setrlimit(RLIMIT_NOFILE, &one_more) == 0);
+    return usual;
+}
+
+/* A store that finds no descriptor for a table makes all stores of the process close one. */
+TEST(three_stores_stay_readable_with_one_descriptor_for_all_their_tables)
+{
+    enum { STORES = 3, ROUNDS = 2 };
+    static const char *const names[STORES] = {"one", "two", "three"};
+    struct varve_db *stores[STORES] = {NULL};
+    for (size_t i = 0; i < STORES; i++) {
         stores[i] = open_store(in_dir(names[i]));
-        fill(stores[i], 'a');
+        put_keys(stores[i], 'a');
         rig_compact_fully(stores[i]);
         close_store(stores[i]);
     }
+    for (size_t i = 0; i < STORES; i++) /* without threads, whose jobs might take the descriptor */
+        stores[i] = open_stepped(in_dir(names[i]), NULL);
 
-    /* Without threads, because a background job might have the one descriptor just then. */
-    for (size_t i = 0; i < 3; i++)
-        ck_ok(db_open(in_dir(names[i]), NULL, env_posix(), true, &stores[i], NULL));
-    int lowest_free = dup(0);
-    must(lowest_free >= 0 && close(lowest_free) == 0);
-    must(getrlimit(RLIMIT_NOFILE, &before) == 0);
-    struct rlimit one_more = {(rlim_t)lowest_free + 1, before.rlim_max};
-    must(setrlimit(RLIMIT_NOFILE, &one_more) == 0);
+    const struct rlimit usual_limit = allow_only_one_more_descriptor();
     int found = 0;
-    for (size_t i = 0; i < 6; i++)
-        found += count(stores[i % 3], 'a');
-    must(setrlimit(RLIMIT_NOFILE, &before) == 0);
-    ck_assert_int_eq(found, 6 * KEYS);
-    for (size_t i = 0; i < 3; i++)
+    for (int round = 0; round < ROUNDS; round++)
+        for (size_t i = 0; i < STORES; i++)
+            found += count_keys(stores[i], 'a');
+    must(setrlimit(RLIMIT_NOFILE, &usual_limit) == 0);
+
+    ck_assert_int_eq(found, ROUNDS * STORES * KEYS);
+    for (size_t i = 0; i < STORES; i++)
         close_store(stores[i]);
 }
 
-TEST(files_of_other_engines_are_not_changed)
+/*
+ * Foreign files and links.
+ */
+
+/* LevelDB and RocksDB also have files named CURRENT, LOCK and *.sst. */
+TEST(directory_of_leveldb_or_rocksdb_is_refused_by_name_and_left_unchanged)
 {
     struct varve_db *db = NULL;
+    struct varve_error open_error = {0}, verify_error = {0};
+    must(mkdir(in_dir("other"), 0755) == 0);
+    write_file("other/CURRENT", "MANIFEST-000005\n");
+    write_file("other/000004.sst", "keys and values");
+
+    ck_status(try_open(in_dir("other"), &db, &open_error), VARVE_UNSUPPORTED);
+    ck_status(varve_destroy(in_dir("other"), NULL), VARVE_UNSUPPORTED);
+    ck_status(varve_verify(in_dir("other"), NULL, NULL, NULL, &verify_error), VARVE_UNSUPPORTED);
+
+    ck_assert_ptr_nonnull(strstr(open_error.text, "LevelDB or RocksDB"));
+    ck_assert_ptr_nonnull(strstr(verify_error.text, "LevelDB or RocksDB"));
+    ck_assert(exists("other/CURRENT") && exists("other/000004.sst") && !exists("other/LOCK"));
+}
+
+/* Without a manifest or a CURRENT of varve, a table may belong to another database. */
+TEST(destroy_keeps_a_lone_table_file_but_removes_an_empty_directory)
+{
     struct varve_error error = {0};
     must(mkdir(in_dir("other"), 0755) == 0);
-    touch("other/CURRENT", "MANIFEST-000005\n");
-    touch("other/000004.sst", "keys and values");
-    ck_assert_int_eq(try_open(in_dir("other"), &db, &error), VARVE_UNSUPPORTED);
-    ck_assert(strstr(error.text, "LevelDB or RocksDB") != NULL);
-    ck_assert_int_eq(varve_destroy(in_dir("other"), &error), VARVE_UNSUPPORTED);
-    ck_assert_int_eq(varve_verify(in_dir("other"), NULL, NULL, NULL, &error), VARVE_UNSUPPORTED);
-    ck_assert(strstr(error.text, "LevelDB or RocksDB") != NULL);
-    ck_assert(exists("other/CURRENT") && exists("other/000004.sst") && !exists("other/LOCK"));
+    write_file("other/000004.sst", "keys and values");
 
-    must(unlink(in_dir("other/CURRENT")) == 0); /* only the foreign table is left */
-    ck_assert_int_eq(varve_destroy(in_dir("other"), &error), VARVE_NOT_FOUND);
+    ck_status(varve_destroy(in_dir("other"), &error), VARVE_NOT_FOUND);
     ck_assert(exists("other/000004.sst") && !exists("other/LOCK"));
+
     must(unlink(in_dir("other/000004.sst")) == 0);
-    ck_assert_int_eq(varve_destroy(in_dir("other"), &error), VARVE_OK);
+    ck_ok(varve_destroy(in_dir("other"), &error));
     ck_assert(!exists("other"));
 }
 
-/* Other users might create links in the backup directory. A backup must not follow them. */
-TEST(backup_follows_no_symbolic_links)
+/* Other users may be able to write to the folder for backups. A backup is built in NAME.partial, so
+ * links that they plant there could make it overwrite any file, such as those of "victim". */
+TEST(backup_never_writes_through_links_planted_in_its_partial_directory)
 {
-    struct varve_error error = {0};
-    struct varve_db *other = open_store(in_dir("other"));
-    fill(other, 'o');
-    close_store(other);
+    const unsigned no_flags = 0;
+    struct varve_db *victim = open_store(in_dir("victim"));
+    put_keys(victim, 'v');
+    close_store(victim);
     struct varve_db *db = open_store(in_dir("store"));
-    fill(db, 'a');
+    put_keys(db, 'a');
     must(mkdir(in_dir("backups"), 0755) == 0);
-    must(symlink(in_dir("other"), in_dir("backups/one.partial")) == 0);
-    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/one"), 0, NULL, &error), VARVE_IO);
 
+    /* The directory itself is a link. */
+    must(symlink(in_dir("victim"), in_dir("backups/one.partial")) == 0);
+    ck_status(varve_backup_create(db, in_dir("backups/one"), no_flags, NULL, NULL), VARVE_IO);
+
+    /* Its files are links. That of LOCK fails the backup, and the others are just removed. */
     must(mkdir(in_dir("backups/two.partial"), 0755) == 0);
-    must(link(in_dir("other/CURRENT"), in_dir("backups/two.partial/STAGED")) == 0); /* a leftover */
-    must(symlink(in_dir("other/CURRENT"), in_dir("backups/two.partial/CURRENT.tmp")) == 0);
-    must(link(in_dir("other/CURRENT"), in_dir("backups/two.partial/BACKUP.tmp")) == 0);
+    must(link(in_dir("victim/CURRENT"), in_dir("backups/two.partial/STAGED")) == 0); /* ours */
+    must(symlink(in_dir("victim/CURRENT"), in_dir("backups/two.partial/CURRENT.tmp")) == 0);
+    must(link(in_dir("victim/CURRENT"), in_dir("backups/two.partial/BACKUP.tmp")) == 0);
     must(symlink(in_dir("elsewhere"), in_dir("backups/two.partial/LOCK")) == 0);
-    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/two"), 0, NULL, &error), VARVE_IO);
+    ck_status(varve_backup_create(db, in_dir("backups/two"), no_flags, NULL, NULL), VARVE_IO);
     ck_assert(!exists("elsewhere"));
     must(unlink(in_dir("backups/two.partial/LOCK")) == 0);
-    ck_assert_int_eq(varve_backup_create(db, in_dir("backups/two"), 0, NULL, &error), VARVE_OK);
-    ck_assert_int_eq(varve_backup_verify(in_dir("backups/two"), NULL, &error), VARVE_OK);
+    ck_ok(varve_backup_create(db, in_dir("backups/two"), no_flags, NULL, NULL));
+    ck_ok(varve_backup_verify(in_dir("backups/two"), NULL, NULL));
     close_store(db);
-    other = open_store(in_dir("other"));
-    ck_assert_int_eq(count(other, 'o'), KEYS);
-    close_store(other);
+
+    victim = open_store(in_dir("victim"));
+    ck_assert_int_eq(count_keys(victim, 'v'), KEYS);
+    close_store(victim);
 }
 
-/* If only CURRENT is lost, the error message includes the line that CURRENT must contain. */
-TEST(lost_current_can_be_restored)
+static const struct file_loss current_losses[] = {
+    {"CURRENT is removed", "rm store/CURRENT"},
+    {"CURRENT is emptied", "truncate -s 0 store/CURRENT"},
+};
+
+/* If only CURRENT is lost, the error ends with the line that it must contain. The test does what a
+ * user would do with that advice. */
+TEST_EACH(lost_current_can_be_restored_from_the_error_message, loss, current_losses)
 {
-    static const char *const losses[] = {"rm store/CURRENT", "truncate -s 0 store/CURRENT"};
     struct varve_error error = {0};
     struct varve_db *db = open_store(in_dir("store"));
-    fill(db, 'a');
+    put_keys(db, 'a');
     close_store(db);
-    must(chdir(dir.path) == 0);
-    for (size_t i = 0; i < sizeof losses / sizeof losses[0]; i++) {
-        must(system(losses[i]) == 0);
-        ck_assert_int_eq(try_open("store", &db, &error), VARVE_CORRUPT);
-        const char *line = strstr(error.text, "varve 1 manifest-");
-        ck_assert_msg(line != NULL, "%s", error.text);
-        FILE *file = fopen("store/CURRENT", "w");
-        must(file != NULL && fprintf(file, "%s\n", line) > 0 && fclose(file) == 0);
-        db = open_store("store");
-        ck_assert_int_eq(count(db, 'a'), KEYS);
-        close_store(db);
-    }
-    must(chdir("/") == 0);
+    run_shell(loss->command);
+
+    ck_status(try_open(in_dir("store"), &db, &error), VARVE_CORRUPT);
+    const char *line = strstr(error.text, "varve 1 manifest-");
+    ck_assert_msg(line != NULL, "%s", error.text);
+    FILE *current = fopen(in_dir("store/CURRENT"), "w");
+    must(current != NULL && fprintf(current, "%s\n", line) > 0 && fclose(current) == 0);
+
+    db = open_store(in_dir("store"));
+    ck_assert_int_eq(count_keys(db, 'a'), KEYS);
+    close_store(db);
 }
 
-/* Recovery saves the torn tail of the log in lost/. If lost/ is a symbolic link, opening the store
- * must fail. */
-TEST(recovery_follows_no_symbolic_links)
+/* Replaces the first occurrence of `old` in a file with other text of the same length. */
+static void overwrite_text_in_file(const char *path, const char *old, const char *replacement)
+{
+    struct buf content = {0};
+    struct env_file *file = NULL;
+    must_ok(env_read_file(env_posix(), path, /* limit */ MIB(64), &content));
+    const uint8_t *at = memmem(content.data, content.size, old, strlen(old));
+    must(at != NULL && strlen(replacement) == strlen(old));
+    must_ok(env_open(env_posix(), path, ENV_OPEN_WRITE, &file));
+    must_ok(env_file_write(file, (uint64_t)(at - content.data), varve_slice_str(replacement)));
+    must_ok(env_file_close(file));
+    buf_deinit(&content);
+}
+
+/* Recovery saves the torn tail of the WAL in the subdirectory "lost". A link there could make it
+ * write anywhere. */
+TEST(recovery_refuses_to_save_a_torn_tail_through_a_symbolic_link)
 {
     struct varve_options options;
-    struct varve_error error = {0};
-    struct varve_db *db = NULL;
-    struct buf log = {0};
     rig_options(&options);
-    must_ok(db_open(in_dir("store"), &options, env_posix(), true, &db, NULL));
+    struct varve_db *db = open_stepped(in_dir("store"), &options);
     rig_put(db, "a", "kept", VARVE_SYNC_ON);
     rig_put(db, "b", "torn", VARVE_SYNC_OFF);
     db_abandon(db);
-    const char *path = in_dir("store/000001.wal");
-    must_ok(env_read_file(env_posix(), path, (size_t)64 << 20, &log));
-    uint8_t *value = memmem(log.data, log.size, "torn", 4);
-    must(value != NULL);
-    struct env_file *file = NULL;
-    must_ok(env_open(env_posix(), path, ENV_OPEN_WRITE, &file));
-    must_ok(env_file_write(file, (uint64_t)(value - log.data), varve_slice_of("TORN", 4)));
-    must_ok(env_file_close(file));
-    buf_deinit(&log);
-
+    overwrite_text_in_file(in_dir("store/000001.wal"), "torn", "TORN");
     must(mkdir(in_dir("elsewhere"), 0755) == 0);
     must(symlink(in_dir("elsewhere"), in_dir("store/lost")) == 0);
-    ck_assert_int_eq(try_open(in_dir("store"), &db, &error), VARVE_IO);
-    must(rmdir(in_dir("elsewhere")) == 0); /* succeeds only if nothing was written there */
+
+    ck_status(try_open(in_dir("store"), &db, NULL), VARVE_IO);
+    ck_assert_msg(rmdir(in_dir("elsewhere")) == 0, "something was written through the link");
+
+    /* Without the link, the same recovery succeeds. */
     must(unlink(in_dir("store/lost")) == 0);
     db = open_store(in_dir("store"));
     rig_expect_value(db, "a", "kept");
@@ -511,107 +653,136 @@ TEST(recovery_follows_no_symbolic_links)
     close_store(db);
 }
 
-/* Opening a store must fail if CURRENT is a named pipe. Reading the pipe would block forever. */
-TEST(named_pipes_do_not_block)
+/* Reading the pipe would block forever. */
+TEST(open_fails_at_once_if_current_is_a_named_pipe)
 {
     struct varve_db *db = NULL;
     struct varve_error error = {0};
     close_store(open_store(in_dir("store")));
     must(unlink(in_dir("store/CURRENT")) == 0 && mkfifo(in_dir("store/CURRENT"), 0600) == 0);
-    ck_assert_int_eq(try_open(in_dir("store"), &db, &error), VARVE_IO);
-    ck_assert(strstr(error.text, "not a regular file") != NULL);
+
+    ck_status(try_open(in_dir("store"), &db, &error), VARVE_IO);
+
+    ck_assert_ptr_nonnull(strstr(error.text, "not a regular file"));
 }
 
-TEST(errors_name_the_reason)
+TEST(open_says_whether_the_parent_is_a_file_or_is_missing)
 {
     struct varve_db *db = NULL;
     struct varve_error error = {0};
-    touch("file", "");
-    ck_assert_int_eq(try_open(in_dir("file/store"), &db, &error), VARVE_IO);
-    ck_assert(strstr(error.text, "Not a directory") != NULL);
-    ck_assert_int_eq(try_open(in_dir("none/store"), &db, &error), VARVE_NOT_FOUND);
-    ck_assert(strstr(error.text, "parent directory does not exist") != NULL);
+    write_file("file", "");
+
+    ck_status(try_open(in_dir("file/store"), &db, &error), VARVE_IO);
+    ck_assert_ptr_nonnull(strstr(error.text, "Not a directory"));
+
+    ck_status(try_open(in_dir("missing/store"), &db, &error), VARVE_NOT_FOUND);
+    ck_assert_ptr_nonnull(strstr(error.text, "parent directory does not exist"));
+}
+
+/* Locking creates the file if it is missing, so following the link could create any file. */
+TEST(open_refuses_a_lock_file_that_is_a_symbolic_link)
+{
+    struct varve_db *db = NULL;
+    struct varve_error error = {0};
     close_store(open_store(in_dir("store")));
     must(unlink(in_dir("store/LOCK")) == 0 && symlink("elsewhere", in_dir("store/LOCK")) == 0);
-    ck_assert_int_eq(try_open(in_dir("store"), &db, &error), VARVE_IO);
-    ck_assert(strstr(error.text, "symbolic link") != NULL);
+
+    ck_status(try_open(in_dir("store"), &db, &error), VARVE_IO);
+
+    ck_assert_ptr_nonnull(strstr(error.text, "symbolic link"));
     ck_assert(!exists("store/elsewhere"));
 }
 
-/* A new store's directory entry is durable before the first write, with or without trailing slashes
- * in the path. */
-TEST(name_of_a_new_store_is_durable)
+/*
+ * On a simulated disk.
+ */
+
+static const struct new_store {
+    const char *name;
+    const char *path;
+    bool has_unsynced_dir; /* somebody has made the directory, but not synced its parent */
+} new_stores[] = {
+    {"a new directory", RIG_STORE, .has_unsynced_dir = false},
+    {"a new directory, with a slash", RIG_STORE "/", .has_unsynced_dir = false},
+    {"a new directory, with two slashes", RIG_STORE "//", .has_unsynced_dir = false},
+    {"an empty directory", RIG_STORE, .has_unsynced_dir = true},
+    {"an empty directory, with a slash", RIG_STORE "/", .has_unsynced_dir = true},
+    {"an empty directory, with two slashes", RIG_STORE "//", .has_unsynced_dir = true},
+};
+
+/* The open has to sync the parent directory, or the power cut would take the whole store away.
+ * Trailing slashes must not mislead it about which directory that is. */
+TEST_EACH(first_synced_write_to_a_new_store_survives_a_power_cut, store, new_stores)
 {
-    static const char *const paths[] = {"/store", "/store/", "/store//"};
-    for (size_t i = 0; i < sizeof paths / sizeof paths[0]; i++)
-        for (int made = 0; made < 2; made++) {
-            struct crash_env *crash = crash_env_new(1);
-            struct varve_options options;
-            struct varve_db *db = NULL;
-            rig_options(&options);
-            if (made == 1) /* the directory exists, but its parent was never synced */
-                must_ok(env_make_dir(crash_env_env(crash), "/store"));
-            must_ok(db_open(paths[i], &options, crash_env_env(crash), true, &db, NULL));
-            rig_put(db, "a", "1", VARVE_SYNC_ON);
-            struct crash_env *image = crash_env_copy_after_power_cut(crash, 1, CRASH_LOSE_UNSYNCED);
-            db_abandon(db);
-            db = rig_open(crash_env_env(image), &options);
-            rig_expect_value(db, "a", "1");
-            db_abandon(db);
-            crash_env_free(image);
-            crash_env_free(crash);
+    struct fixture f;
+    fixture_prepare(&f);
+    if (store->has_unsynced_dir)
+        must_ok(env_make_dir(f.env, RIG_STORE));
+    ck_ok(db_open(store->path, &f.options, f.env, /* stepped */ true, &f.db, NULL));
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+
+    fixture_open(&f);
+    rig_expect_value(f.db, "a", "1");
+    fixture_deinit(&f);
+}
+
+/* Failures are negative. Positive statuses are normal outcomes, such as VARVE_NOT_FOUND. */
+static void expect_success_failure_or_busy(enum varve_status status, uint64_t nth_call)
+{
+    ck_assert_msg((int)status <= 0 || status == VARVE_BUSY, "faults from call %llu on give %s",
+                  (unsigned long long)nth_call, varve_status_name(status));
+}
+
+static const struct name_fault {
+    const char *name;
+    unsigned operations;
+    enum varve_status status;
+} name_faults[] = {
+    {"files disappear", FAULT_ANY, VARVE_NOT_FOUND},
+    {"files appear", FAULT_OPEN | FAULT_RENAME, VARVE_EXISTS},
+};
+
+/* The file system and the store share their statuses. If VARVE_NOT_FOUND for a file reached the
+ * caller of a get, it would mean "no such key". The faults begin at ever later calls, in steps that
+ * grow by an eighth, up to the 200th. */
+TEST_EACH(missing_or_existing_file_is_never_reported_as_an_outcome_about_a_key, fault, name_faults)
+{
+    static const char filler[2000]; /* these puts fill memtables, so that files are created */
+    bool was_injected = true;
+    for (uint64_t nth_call = 1; nth_call < 200 && was_injected; nth_call += 1 + nth_call / 8) {
+        struct fixture f;
+        fixture_prepare(&f);
+        fixture_add_faults(&f);
+        fixture_open(&f);
+        put_keys(f.db, 'a');
+        rig_flush(f.db);
+        const struct fault_rule rule = {.operations = fault->operations,
+                                        .nth_call = nth_call,
+                                        .is_permanent = true,
+                                        .status = fault->status};
+        fault_env_set_rule(f.fault, &rule);
+
+        for (int i = 0; i < KEYS; i++) {
+            char text[16];
+            snprintf(text, sizeof text, "a%05d", i);
+            const struct varve_slice existing_key = varve_slice_str(text);
+            struct varve_value value = {0};
+            expect_success_failure_or_busy(varve_get(f.db, existing_key, NULL, &value), nth_call);
+            expect_success_failure_or_busy(varve_put(f.db, varve_slice_str("large"),
+                                                     varve_slice_of(filler, sizeof filler),
+                                                     VARVE_SYNC_OFF, NULL),
+                                           nth_call);
+            expect_success_failure_or_busy(varve_delete(f.db, existing_key, VARVE_SYNC_ON, NULL),
+                                           nth_call);
+            varve_value_release(&value);
         }
-}
 
-/* Makes `operations` fail with `fault` from the k-th call on, as if files had disappeared or
- * appeared. Reads and writes of an existing key may succeed or fail, but must not pass the fault on
- * as a normal result such as "key not found". Returns true if a fault was injected. */
-static bool outcomes_hold(unsigned operations, enum varve_status fault, uint64_t k)
-{
-    struct varve_options options;
-    struct crash_env *crash = crash_env_new(1);
-    struct fault_env *faults = fault_env_new(crash_env_env(crash));
-    const struct fault_rule rule = {
-        .operations = operations, .nth_call = k, .is_permanent = true, .status = fault};
-    char value[2000];
-    memset(value, 'v', sizeof value);
-    rig_options(&options);
-    struct varve_db *db = rig_open(fault_env_env(faults), &options);
-    fill(db, 'a');
-    rig_flush(db);
-    fault_env_set_rule(faults, &rule);
-    for (int i = 0; i < KEYS; i++) {
-        char key[16];
-        struct varve_value got = {0};
-        snprintf(key, sizeof key, "a%05d", i);
-        const enum varve_status outcomes[] = {
-            varve_get(db, varve_slice_str(key), NULL, &got),
-            varve_put(db, varve_slice_str("large"), varve_slice_of(value, sizeof value),
-                      VARVE_SYNC_OFF, NULL),
-            varve_delete(db, varve_slice_str(key), VARVE_SYNC_ON, NULL),
-        };
-        varve_value_release(&got);
-        for (size_t o = 0; o < sizeof outcomes / sizeof outcomes[0]; o++)
-            ck_assert_msg((int)outcomes[o] <= 0 || outcomes[o] == VARVE_BUSY,
-                          "%s from call %llu on: call %zu of key %d returns %s",
-                          varve_status_name(fault), (unsigned long long)k, o, i,
-                          varve_status_name(outcomes[o]));
+        was_injected = fault_env_selected_calls(f.fault) > 0;
+        fault_env_set_rule(f.fault, NULL);
+        fixture_deinit(&f);
     }
-    bool reached = fault_env_selected_calls(faults) > 0;
-    fault_env_set_rule(faults, NULL);
-    db_abandon(db);
-    fault_env_free(faults);
-    crash_env_free(crash);
-    return reached;
-}
-
-TEST(missing_files_are_never_missing_keys)
-{
-    for (uint64_t k = 1; k < 200 && outcomes_hold(FAULT_ANY, VARVE_NOT_FOUND, k); k += 1 + k / 8)
-        ;
-    const unsigned makes = FAULT_OPEN | FAULT_RENAME;
-    for (uint64_t k = 1; k < 200 && outcomes_hold(makes, VARVE_EXISTS, k); k += 1 + k / 8)
-        ;
 }
 
 int main(void)
