@@ -1,4 +1,4 @@
-/* Applying many edits at once gives the same result as applying them one by one, or the same
+/* Applying many edits number once gives the same result as applying them one by one, or the same
  * error. */
 #include <stdio.h>
 #include <stdlib.h>
@@ -8,23 +8,20 @@
 #include "suite.h"
 
 #define TABLES 24
-#define EDITS 400
+#define ABSENT (-1) /* in place of a level */
 
-/* Two manifest states built from the same edits, and each table's level (-1 if it is absent). */
+/* Two manifest states that get the same edits: `replayed` all number once, `applied` one by one. */
 struct pair {
     struct manifest_state replayed, applied;
     struct manifest_replay replay;
-    int level[TABLES];
 };
 
 static void pair_init(struct pair *pair)
 {
     *pair = (struct pair){0};
-    ck_assert_int_eq(manifest_state_init(&pair->replayed), VARVE_OK);
-    ck_assert_int_eq(manifest_state_init(&pair->applied), VARVE_OK);
+    ck_ok(manifest_state_init(&pair->replayed));
+    ck_ok(manifest_state_init(&pair->applied));
     pair->replay.state = &pair->replayed;
-    for (size_t i = 0; i < TABLES; i++)
-        pair->level[i] = -1;
 }
 
 static void pair_deinit(struct pair *pair)
@@ -34,48 +31,49 @@ static void pair_deinit(struct pair *pair)
     manifest_state_deinit(&pair->applied);
 }
 
-/* Adds table number `at` to the edit. Each table has its own key range, so it fits into any run. */
-static void add(struct manifest_edit *edit, uint32_t level, size_t at)
+/* Each number has its own key, so different tables fit into any run. The file id is number + 1. */
+static void add_table(struct manifest_edit *edit, uint32_t level, size_t number)
 {
     char key[8];
     struct manifest_table table = {.level = level,
-                                   .run_id = 1 + at % 3,
-                                   .file_id = at + 1,
-                                   .file_bytes = 1000 + at,
+                                   .run_id = 1 + number % 3,
+                                   .file_id = number + 1,
+                                   .file_bytes = 1000 + number,
                                    .entry_count = 1,
                                    .sequence_min = 1,
                                    .sequence_max = 9};
-    snprintf(key, sizeof key, "k%03zu", at);
-    ck_assert_int_eq(buf_append_slice(&table.smallest, varve_slice_str(key)), VARVE_OK);
-    ck_assert_int_eq(buf_append_fixed64(&table.smallest, entry_tag(9, ENTRY_PUT)), VARVE_OK);
-    ck_assert_int_eq(buf_assign(&table.largest, buf_slice(&table.smallest)), VARVE_OK);
-    ck_assert_int_eq(manifest_edit_add_table(edit, &table), VARVE_OK);
+    snprintf(key, sizeof key, "k%03zu", number);
+    ck_ok(buf_append_slice(&table.smallest, varve_slice_str(key)));
+    ck_ok(buf_append_fixed64(&table.smallest, entry_tag(9, ENTRY_PUT)));
+    ck_ok(buf_assign(&table.largest, buf_slice(&table.smallest)));
+    ck_ok(manifest_edit_add_table(edit, &table));
     manifest_table_deinit(&table);
 }
 
-static void take_out(struct manifest_edit *edit, uint32_t level, size_t at)
+static void remove_table(struct manifest_edit *edit, uint32_t level, size_t number)
 {
-    ck_assert_int_eq(manifest_edit_remove_table(edit, level, at + 1), VARVE_OK);
+    ck_ok(manifest_edit_remove_table(edit, level, number + 1));
 }
 
-static void pair_edit(struct pair *pair, struct manifest_edit *edit)
+/* Gives the edit to both states, and empties it. */
+static void replay_and_apply_edit(struct pair *pair, struct manifest_edit *edit)
 {
     struct version *version = NULL;
-    ck_assert_int_eq(manifest_replay_edit(&pair->replay, edit), VARVE_OK);
-    ck_assert_int_eq(manifest_state_prepare(&pair->applied, edit, NULL, &version, NULL), VARVE_OK);
+    ck_ok(manifest_replay_edit(&pair->replay, edit));
+    ck_ok(manifest_state_prepare(&pair->applied, edit, NULL, &version, NULL));
     manifest_state_apply(&pair->applied, edit, version);
     manifest_edit_deinit(edit);
     *edit = (struct manifest_edit){0};
 }
 
-static void assert_same(const struct pair *pair)
+static void expect_equal_states(const struct pair *pair)
 {
     struct buf bytes[2] = {{0}, {0}};
     const struct manifest_state *states[2] = {&pair->replayed, &pair->applied};
     for (size_t i = 0; i < 2; i++) {
         struct manifest_edit edit = {0};
-        ck_assert_int_eq(manifest_state_to_edit(states[i], 100, &edit), VARVE_OK);
-        ck_assert_int_eq(manifest_edit_encode(&edit, &bytes[i]), VARVE_OK);
+        ck_ok(manifest_state_to_edit(states[i], /* next_file_id */ 100, &edit));
+        ck_ok(manifest_edit_encode(&edit, &bytes[i]));
         manifest_edit_deinit(&edit);
     }
     ck_assert_int_eq(varve_slice_compare(buf_slice(&bytes[0]), buf_slice(&bytes[1])), 0);
@@ -83,68 +81,104 @@ static void assert_same(const struct pair *pair)
     buf_deinit(&bytes[1]);
 }
 
-TEST(replay_equals_single_edits)
+/* An open collects the table changes of all edits, and builds one version at the end. Building one
+ * for each edit, as a running store does, would take quadratic time. */
+TEST(replaying_random_edits_at_once_gives_the_same_state_as_applying_each)
 {
+    const unsigned edits = 400, levels = 4, changed_percent = 20, absent_percent = 40;
+    struct prng prng = prng_make(/* seed */ 5);
     struct pair pair;
-    struct manifest_edit edit = {0};
-    struct prng prng = prng_make(5);
-    size_t moves = 0;
     pair_init(&pair);
-    for (size_t e = 0; e < EDITS; e++) {
-        edit.has_last_sequence = edit.has_last_segment = true;
-        edit.last_sequence = edit.last_segment = e + 1;
-        for (size_t at = 0; at < TABLES; at++) {
-            int before = pair.level[at];
-            if (!prng_chance(&prng, 20))
+    int level_of[TABLES];
+    for (size_t table = 0; table < TABLES; table++)
+        level_of[table] = ABSENT;
+
+    size_t moves = 0; /* a table that one edit both removes and adds is the hard case */
+    for (unsigned e = 1; e <= edits; e++) {
+        struct manifest_edit edit = {.has_last_sequence = true,
+                                     .last_sequence = e,
+                                     .has_last_segment = true,
+                                     .last_segment = e};
+        for (size_t table = 0; table < TABLES; table++) {
+            if (!prng_chance(&prng, changed_percent))
                 continue;
-            pair.level[at] = prng_chance(&prng, 40) ? -1 : (int)prng_below(&prng, 4);
-            if (before >= 0)
-                take_out(&edit, (uint32_t)before, at);
-            if (pair.level[at] >= 0)
-                add(&edit, (uint32_t)pair.level[at], at);
-            moves += before >= 0 && pair.level[at] >= 0;
+            const int from = level_of[table];
+            const int to =
+                prng_chance(&prng, absent_percent) ? ABSENT : (int)prng_below(&prng, levels);
+            if (from != ABSENT)
+                remove_table(&edit, (uint32_t)from, table);
+            if (to != ABSENT)
+                add_table(&edit, (uint32_t)to, table);
+            level_of[table] = to;
+            moves += from != ABSENT && to != ABSENT;
         }
-        pair_edit(&pair, &edit);
+        replay_and_apply_edit(&pair, &edit);
     }
-    ck_assert_uint_gt(moves, 100);
-    ck_assert_int_eq(manifest_replay_end(&pair.replay, NULL), VARVE_OK);
-    assert_same(&pair);
+    ck_ok(manifest_replay_end(&pair.replay, NULL));
+
+    expect_equal_states(&pair);
+    ck_assert_uint_gt(moves, 100); /* the seed has produced plenty of them */
     pair_deinit(&pair);
 }
 
-/* Each of these edits is refused with an error text. */
-TEST(invalid_edits_are_rejected)
+/* The only table before each of these edits. */
+#define EXISTING_TABLE 4u
+#define ITS_LEVEL 1u
+
+static void remove_another_table(struct manifest_edit *edit)
 {
-    for (int what = 0; what < 5; what++) {
-        struct pair pair;
-        struct varve_error error = {0};
-        struct manifest_edit edit = {0};
-        pair_init(&pair);
-        add(&edit, 1, 4);
-        pair_edit(&pair, &edit);
-        switch (what) {
-        case 0: /* removes a table that is not there */
-            take_out(&edit, 1, 5);
-            break;
-        case 1: /* removes a table from the wrong level */
-            take_out(&edit, 2, 4);
-            break;
-        case 2: /* removes a table twice */
-            take_out(&edit, 1, 4);
-            take_out(&edit, 1, 4);
-            break;
-        case 3: /* adds a table that exists */
-            add(&edit, 2, 4);
-            break;
-        default: /* adds a table that overlaps another one of its run */
-            add(&edit, 1, 4);
-            edit.added[0].file_id = 9;
-            break;
-        }
-        ck_assert_int_eq(manifest_replay_edit(&pair.replay, &edit), VARVE_OK);
-        ck_assert_int_eq(manifest_replay_end(&pair.replay, &error), VARVE_CORRUPT);
-        ck_assert_int_ne(error.text[0], '\0');
-        manifest_edit_deinit(&edit);
-        pair_deinit(&pair);
-    }
+    remove_table(edit, ITS_LEVEL, EXISTING_TABLE + 1);
+}
+
+static void remove_from_another_level(struct manifest_edit *edit)
+{
+    remove_table(edit, ITS_LEVEL + 1, EXISTING_TABLE);
+}
+
+static void remove_twice(struct manifest_edit *edit)
+{
+    remove_table(edit, ITS_LEVEL, EXISTING_TABLE);
+    remove_table(edit, ITS_LEVEL, EXISTING_TABLE);
+}
+
+static void add_again(struct manifest_edit *edit)
+{
+    add_table(edit, ITS_LEVEL + 1, EXISTING_TABLE);
+}
+
+static void add_another_file_with_the_same_keys(struct manifest_edit *edit)
+{
+    const uint64_t unused_file_id = 9;
+    add_table(edit, ITS_LEVEL, EXISTING_TABLE);
+    edit->added[0].file_id = unused_file_id;
+}
+
+static const struct invalid_edit {
+    const char *name;
+    void (*fill)(struct manifest_edit *edit);
+} invalid_edits[] = {
+    {"it removes a table that is not there", remove_another_table},
+    {"it removes a table from the wrong level", remove_from_another_level},
+    {"it removes a table twice", remove_twice},
+    {"it adds a table that exists", add_again},
+    {"it adds a table that overlaps another of its run", add_another_file_with_the_same_keys},
+};
+
+/* A replay only collects table changes, so it reports a contradiction among them at its end. */
+TEST_EACH(replay_ends_as_corrupt_if_an_edit_contradicts_the_tables, invalid, invalid_edits)
+{
+    struct pair pair;
+    struct manifest_edit edit = {0};
+    pair_init(&pair);
+    add_table(&edit, ITS_LEVEL, EXISTING_TABLE);
+    replay_and_apply_edit(&pair, &edit);
+
+    invalid->fill(&edit);
+    ck_ok(manifest_replay_edit(&pair.replay, &edit));
+
+    struct varve_error error = {0};
+    ck_status(manifest_replay_end(&pair.replay, &error), VARVE_CORRUPT);
+    ck_assert_str_ne(error.text, "");
+    manifest_edit_deinit(&edit);
+    pair_deinit(&pair);
 }

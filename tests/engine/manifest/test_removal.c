@@ -4,157 +4,159 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 
 #include <varve/iterator.h>
 
 #include "engine/db.h"
 #include "fault_env.h"
 #include "must.h"
+#include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
-#define POLL_NS 1000000
-#define POLLS_MAX 60000 /* a minute */
-
-struct fixture {
+/* A store on the real disk, whose removals of table files are watched. */
+struct watched_store {
     struct tmpdir dir;
     struct fault_env *fault;
     struct varve_db *db;
-    pthread_t main_thread;
-    _Atomic size_t removed, removed_here; /* files removed: in total, and by the main thread */
-    _Atomic size_t warnings;
+    pthread_t test_thread;
+    _Atomic size_t removals, removals_by_test_thread;
+    _Atomic size_t removal_warnings;
 };
 
-static void note_remove(void *context)
+static void count_removal(void *context)
 {
-    struct fixture *f = context;
-    atomic_fetch_add(&f->removed, 1);
-    atomic_fetch_add(&f->removed_here, pthread_equal(pthread_self(), f->main_thread) != 0);
+    struct watched_store *s = context;
+    atomic_fetch_add(&s->removals, 1);
+    if (pthread_equal(pthread_self(), s->test_thread))
+        atomic_fetch_add(&s->removals_by_test_thread, 1);
 }
 
-static void note_log(void *context, enum varve_log_level level, const char *text)
+static void count_removal_warning(void *context, enum varve_log_level level, const char *text)
 {
-    struct fixture *f = context;
+    struct watched_store *s = context;
     if (level == VARVE_LOG_WARNING && strstr(text, "cannot remove table") != NULL)
-        atomic_fetch_add(&f->warnings, 1);
+        atomic_fetch_add(&s->removal_warnings, 1);
 }
 
-static void open_store(struct fixture *f, bool stepped)
+/* Each removal of a table file is counted, and then gets this status. VARVE_OK lets it proceed. */
+static void prepare_disk_whose_removals_return(struct watched_store *s, enum varve_status status)
 {
-    struct varve_options options;
-    varve_options_init(&options);
-    options.log = note_log;
-    options.log_context = f;
-    ck_assert_int_eq(db_open(tmpdir_path(&f->dir, "store"), &options, fault_env_env(f->fault),
-                             stepped, &f->db, NULL),
-                     VARVE_OK);
-}
-
-static void set_up(struct fixture *f, enum varve_status remove_status)
-{
-    memset(f, 0, sizeof *f);
-    tmpdir_make(&f->dir);
-    f->fault = fault_env_new(env_posix());
-    f->main_thread = pthread_self();
+    *s = (struct watched_store){.fault = fault_env_new(env_posix()), .test_thread = pthread_self()};
+    tmpdir_make(&s->dir);
     const struct fault_rule rule = {.operations = FAULT_REMOVE,
                                     .pattern = "*.sst",
                                     .nth_call = 1,
                                     .is_permanent = true,
-                                    .status = remove_status,
-                                    .hook = note_remove,
-                                    .context = f};
-    fault_env_set_rule(f->fault, &rule);
+                                    .status = status,
+                                    .hook = count_removal,
+                                    .context = s};
+    fault_env_set_rule(s->fault, &rule);
 }
 
-static void tear_down(struct fixture *f)
+static void remove_disk(struct watched_store *s)
 {
-    ck_assert_uint_eq(fault_env_open_handles(f->fault), 0);
-    fault_env_free(f->fault);
-    tmpdir_remove(&f->dir);
+    ck_assert_uint_eq(fault_env_open_handles(s->fault), 0);
+    fault_env_free(s->fault);
+    tmpdir_remove(&s->dir);
 }
 
-static enum varve_status count_table(void *context, const char *name)
+enum threading { WITH_THREADS, WITHOUT_THREADS };
+
+static void open_store(struct watched_store *s, enum threading threading)
 {
-    *(size_t *)context += strstr(name, ".sst") != NULL;
-    return VARVE_OK;
+    struct varve_options options;
+    varve_options_init(&options);
+    options.log = count_removal_warning;
+    options.log_context = s;
+    ck_ok(db_open(tmpdir_path(&s->dir, "store"), &options, fault_env_env(s->fault),
+                  /* stepped */ threading == WITHOUT_THREADS, &s->db, NULL));
 }
 
-static size_t files(struct fixture *f)
+static unsigned table_files(struct watched_store *s)
 {
-    size_t count = 0;
-    must_ok(env_list(env_posix(), tmpdir_path(&f->dir, "store"), count_table, &count));
-    return count;
+    return rig_count_files(env_posix(), tmpdir_path(&s->dir, "store"), ".sst");
 }
 
-/* Compacts two tables to one while an iterator still reads them, and returns that iterator. */
-static struct varve_iterator *two_compacted_tables(struct fixture *f)
+/* Returns an iterator that has the last references to the two old tables. */
+static struct varve_iterator *compact_two_tables_into_one_under_an_iterator(struct watched_store *s)
 {
     struct varve_iterator *it = NULL;
     for (int i = 0; i < 2; i++) {
-        ck_assert_int_eq(
-            varve_put(f->db, varve_slice_str("key"), varve_slice_str("v"), VARVE_SYNC_OFF, NULL),
-            VARVE_OK);
-        ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+        rig_put(s->db, "key", "v", VARVE_SYNC_OFF);
+        rig_flush(s->db);
     }
-    ck_assert_int_eq(varve_iterator_new(f->db, NULL, &it), VARVE_OK);
-    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
-    ck_assert_uint_eq(atomic_load(&f->removed), 0);
-    ck_assert_uint_eq(files(f), 3);
+    ck_ok(varve_iterator_new(s->db, NULL, &it));
+    rig_compact_fully(s->db);
+    ck_assert_uint_eq(atomic_load(&s->removals), 0);
+    ck_assert_uint_eq(table_files(s), 2 + 1);
     return it;
 }
 
-TEST(worker_removes_replaced_tables)
+/* Removing a large file takes milliseconds, and the reader may be an event loop. */
+TEST(worker_removes_replaced_tables_instead_of_their_last_reader)
 {
-    static struct fixture f;
-    set_up(&f, VARVE_OK);
-    open_store(&f, false);
-    varve_iterator_free(two_compacted_tables(&f));
-    for (int i = 0; i < POLLS_MAX && files(&f) > 1; i++)
-        nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
-    ck_assert_uint_eq(files(&f), 1);
-    ck_assert_uint_eq(atomic_load(&f.removed), 2);
-    ck_assert_uint_eq(atomic_load(&f.removed_here), 0);
-    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    tear_down(&f);
+    struct watched_store s;
+    prepare_disk_whose_removals_return(&s, VARVE_OK);
+    open_store(&s, WITH_THREADS);
+    struct varve_iterator *last_reader = compact_two_tables_into_one_under_an_iterator(&s);
+
+    varve_iterator_free(last_reader);
+    for (int waited_ms = 0; waited_ms < 60000 && table_files(&s) > 1; waited_ms++)
+        sleep_us(1000);
+
+    ck_assert_uint_eq(table_files(&s), 1);
+    ck_assert_uint_eq(atomic_load(&s.removals), 2);
+    ck_assert_uint_eq(atomic_load(&s.removals_by_test_thread), 0);
+    ck_ok(varve_close(s.db));
+    remove_disk(&s);
 }
 
-TEST(close_removes_replaced_tables)
+/* The close races with the worker, so the test is repeated. */
+TEST(close_finishes_the_removal_of_replaced_tables)
 {
     for (int round = 0; round < 20; round++) {
-        static struct fixture f;
-        set_up(&f, VARVE_OK);
-        open_store(&f, false);
-        varve_iterator_free(two_compacted_tables(&f));
-        ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-        ck_assert_uint_eq(files(&f), 1);
-        tear_down(&f);
+        struct watched_store s;
+        prepare_disk_whose_removals_return(&s, VARVE_OK);
+        open_store(&s, WITH_THREADS);
+        struct varve_iterator *last_reader = compact_two_tables_into_one_under_an_iterator(&s);
+
+        varve_iterator_free(last_reader);
+        ck_ok(varve_close(s.db));
+
+        ck_assert_uint_eq(table_files(&s), 1);
+        remove_disk(&s);
     }
 }
 
-TEST(store_without_threads_removes_tables_at_once)
+TEST(store_without_threads_removes_replaced_tables_with_their_last_reader)
 {
-    static struct fixture f;
-    set_up(&f, VARVE_OK);
-    open_store(&f, true);
-    varve_iterator_free(two_compacted_tables(&f));
-    ck_assert_uint_eq(files(&f), 1);
-    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    tear_down(&f);
+    struct watched_store s;
+    prepare_disk_whose_removals_return(&s, VARVE_OK);
+    open_store(&s, WITHOUT_THREADS);
+    struct varve_iterator *last_reader = compact_two_tables_into_one_under_an_iterator(&s);
+
+    varve_iterator_free(last_reader);
+
+    ck_assert_uint_eq(table_files(&s), 1);
+    ck_ok(varve_close(s.db));
+    remove_disk(&s);
 }
 
-TEST(next_open_removes_leftover_tables)
+TEST(failed_removal_of_a_table_is_logged_and_made_up_for_by_the_next_open)
 {
-    static struct fixture f;
-    set_up(&f, VARVE_IO);
-    open_store(&f, false);
-    varve_iterator_free(two_compacted_tables(&f));
-    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    ck_assert_uint_eq(atomic_load(&f.warnings), 2);
-    ck_assert_uint_eq(files(&f), 3);
-    fault_env_set_rule(f.fault, NULL);
-    open_store(&f, false);
-    ck_assert_uint_eq(files(&f), 1);
-    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    tear_down(&f);
+    struct watched_store s;
+    prepare_disk_whose_removals_return(&s, VARVE_IO);
+    open_store(&s, WITH_THREADS);
+    varve_iterator_free(compact_two_tables_into_one_under_an_iterator(&s));
+    ck_ok(varve_close(s.db));
+    ck_assert_uint_eq(atomic_load(&s.removal_warnings), 2);
+    ck_assert_uint_eq(table_files(&s), 2 + 1); /* the old ones are still there */
+
+    fault_env_set_rule(s.fault, NULL);
+    open_store(&s, WITH_THREADS);
+
+    ck_assert_uint_eq(table_files(&s), 1);
+    ck_ok(varve_close(s.db));
+    remove_disk(&s);
 }

@@ -18,66 +18,81 @@ struct fixture {
     struct array model;
 };
 
-/*
- * Common key prefixes that the tree is told to expect, rightly or wrongly. Most tests run once with
- * each prefix.
- */
-static const struct varve_slice expectations[] = {
-    {NULL, 0},
-    {(const uint8_t *)"a", 1},
-    {(const uint8_t *)"a\0\0\0", 4},
-    {(const uint8_t *)"abcdefgh", 8},
-    {(const uint8_t *)"the same key", 12},
-    {(const uint8_t *)"\xff\xff", 2},
-    {(const uint8_t *)"\0", 1},
-    {(const uint8_t *)"k0000000", 8},
-};
-#define EXPECTATIONS ((int)(sizeof expectations / sizeof *expectations))
+/* The slice of a string literal, which may contain zero bytes. */
+#define LITERAL(text)                                                                              \
+    {                                                                                              \
+        (const uint8_t *)(text), sizeof(text) - 1                                                  \
+    }
 
-static void set_up(struct fixture *f, int expectation)
+/* A tree is told which prefix its keys are likely to share. That guess may only affect its speed,
+ * so most tests run with each of these, although they are wrong for most keys. */
+static const struct guess {
+    const char *name;
+    struct varve_slice prefix;
+} prefix_guesses[] = {
+    {"no prefix is guessed", {NULL, 0}},
+    {"the guess is a", LITERAL("a")},
+    {"the guess is a and three zeros", LITERAL("a\0\0\0")},
+    {"the guess is abcdefgh", LITERAL("abcdefgh")},
+    {"the guess is 'the same key'", LITERAL("the same key")},
+    {"the guess is two bytes 0xff", LITERAL("\xff\xff")},
+    {"the guess is a zero byte", LITERAL("\0")},
+    {"the guess is k0000000", LITERAL("k0000000")},
+};
+
+static const struct varve_slice no_bytes = {NULL, 0};
+
+static void init_empty_tree(struct fixture *f, struct varve_slice guessed_prefix)
 {
-    const struct varve_slice expected = expectations[expectation];
     *f = (struct fixture){0};
     arena_init(&f->arena, CHUNK_BYTES);
-    ck_assert_int_eq(entry_tree_init(&f->tree, &f->arena, expected), VARVE_OK);
+    ck_ok(entry_tree_init(&f->tree, &f->arena, guessed_prefix));
 }
 
-static void tear_down(struct fixture *f)
+static void free_tree(struct fixture *f)
 {
     arena_deinit(&f->arena, NULL, 0);
     array_deinit(&f->model);
 }
 
-static void insert(struct fixture *f, struct varve_slice key, uint64_t tag,
-                   struct varve_slice value)
+/* Inserts into the tree, from memory that is reserved already, and into the model. */
+static void insert_reserved(struct fixture *f, struct varve_slice key, uint64_t tag,
+                            struct varve_slice value)
 {
-    ck_assert_int_eq(entry_tree_reserve(&f->tree, 1, key.size + value.size), VARVE_OK);
-    entry_tree_insert(&f->tree, key, tag, varve_slice_of(NULL, 0), value);
+    entry_tree_insert(&f->tree, key, tag, /* header */ no_bytes, value);
     array_add(&f->model, key, tag, value);
 }
 
-static void assert_same(struct varve_slice a, struct varve_slice b)
+static void insert(struct fixture *f, struct varve_slice key, uint64_t tag,
+                   struct varve_slice value)
+{
+    ck_ok(entry_tree_reserve(&f->tree, /* entries */ 1, key.size + value.size));
+    insert_reserved(f, key, tag, value);
+}
+
+static void expect_same_bytes(struct varve_slice a, struct varve_slice b)
 {
     ck_assert_uint_eq(a.size, b.size);
     ck_assert(a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
 }
 
-static void assert_position(const struct fixture *f, const struct tree_entry *node, size_t at)
+/* Checks that `node` is the entry at this index of the model, or NULL if that is past its end. */
+static void expect_model_entry(const struct fixture *f, const struct tree_entry *node, size_t at)
 {
     if (at >= f->model.count) {
         ck_assert_ptr_null(node);
         return;
     }
     ck_assert_ptr_nonnull(node);
-    assert_same(tree_entry_key(node), buf_slice(&f->model.entries[at].key));
-    assert_same(tree_entry_value(node), buf_slice(&f->model.entries[at].value));
+    expect_same_bytes(tree_entry_key(node), buf_slice(&f->model.entries[at].key));
+    expect_same_bytes(tree_entry_value(node), buf_slice(&f->model.entries[at].value));
 }
 
 /*
  * Checks the prefix that the tree learned. It is the common prefix of all keys, but never extends
  * into the last eight bytes of the shortest key.
  */
-static void assert_learned(const struct fixture *f)
+static void expect_common_prefix(const struct fixture *f)
 {
     const struct varve_slice lowest = entry_user_key(buf_slice(&f->model.entries[0].key));
     size_t shortest = SIZE_MAX, common = SIZE_MAX;
@@ -93,206 +108,265 @@ static void assert_learned(const struct fixture *f)
 }
 
 /* Scans the tree in both directions, and seeks to each entry and just after it. */
-static void assert_equals_model(struct fixture *f)
+static void expect_scans_and_seeks_match_model(struct fixture *f)
 {
     array_sort(&f->model);
-    assert_learned(f);
+    expect_common_prefix(f);
     const struct tree_entry *node = entry_tree_first(&f->tree);
     for (size_t i = 0; i <= f->model.count; i++) {
-        assert_position(f, node, i);
+        expect_model_entry(f, node, i);
         node = node != NULL ? tree_entry_next(node) : NULL;
     }
     node = entry_tree_last(&f->tree);
     for (size_t i = f->model.count; i-- > 0;) {
-        assert_position(f, node, i);
+        expect_model_entry(f, node, i);
         node = entry_tree_prev(&f->tree, node);
     }
     ck_assert_ptr_null(node);
     for (size_t i = 0; i < f->model.count; i++) {
         struct buf target = {0};
-        ck_assert_int_eq(buf_assign(&target, buf_slice(&f->model.entries[i].key)), VARVE_OK);
-        assert_position(f, entry_tree_seek(&f->tree, buf_slice(&target)), i);
+        ck_ok(buf_assign(&target, buf_slice(&f->model.entries[i].key)));
+        expect_model_entry(f, entry_tree_seek(&f->tree, buf_slice(&target)), i);
         uint8_t *tag = target.data + target.size - ENTRY_TAG_BYTES;
         fixed64_encode(tag, fixed64_decode(tag) - 1);
         size_t at = array_lower_bound(&f->model, buf_slice(&target));
-        assert_position(f, entry_tree_seek(&f->tree, buf_slice(&target)), at);
+        expect_model_entry(f, entry_tree_seek(&f->tree, buf_slice(&target)), at);
         buf_deinit(&target);
     }
 }
 
-TEST_LOOP(empty, 0, EXPECTATIONS)
+TEST_EACH(empty_tree_finds_nothing_and_passes_its_guess_on, guess, prefix_guesses)
 {
+    const uint8_t any_internal_key[1 + ENTRY_TAG_BYTES] = {0};
     struct fixture f;
-    set_up(&f, _i);
+
+    init_empty_tree(&f, guess->prefix);
+
     ck_assert_ptr_null(entry_tree_first(&f.tree));
     ck_assert_ptr_null(entry_tree_last(&f.tree));
-    uint8_t target[ENTRY_TAG_BYTES + 1] = {0};
-    ck_assert_ptr_null(entry_tree_seek(&f.tree, varve_slice_of(target, sizeof target)));
-    assert_same(entry_tree_expected(&f.tree), expectations[_i]);
-    tear_down(&f);
+    ck_assert_ptr_null(
+        entry_tree_seek(&f.tree, varve_slice_of(any_internal_key, sizeof any_internal_key)));
+    expect_same_bytes(entry_tree_expected(&f.tree), guess->prefix);
+    free_tree(&f);
 }
 
-/*
- * The tree pads the prefix of a short key with zeros, and must not confuse this padding with zero
- * bytes in a key.
- */
-TEST_LOOP(short_keys_and_zero_bytes, 0, EXPECTATIONS)
+/* A node compares eight bytes of each key, and pads a shorter key with zeros. It must not confuse
+ * that padding with zero bytes in a key. */
+TEST_EACH(keys_that_differ_only_in_trailing_zeros_or_length_keep_their_order, guess, prefix_guesses)
 {
-    static const char zeros[12] = "a";
+    static const char a_and_zeros[12] = "a", zeros[12] = "";
+    static const char *const around_eight_bytes[] = {
+        "a\x01",     "b",
+        "abcdefgh",  "abcdefg",
+        "abcdefghi", "abcdefgh\x01",
+        "\xff",      "\xff\xff\xff\xff\xff\xff\xff\xff"};
+    const struct varve_slice value = varve_slice_str("v");
     struct fixture f;
-    set_up(&f, _i);
+    init_empty_tree(&f, guess->prefix);
+
     uint64_t sequence = 1;
-    for (size_t size = sizeof zeros; size > 0; size--)
-        insert(&f, varve_slice_of(zeros, size), entry_tag(sequence++, ENTRY_PUT),
-               varve_slice_of("v", 1));
-    static const char nulls[12];
-    for (size_t size = 1; size <= sizeof nulls; size++)
-        insert(&f, varve_slice_of(nulls, size), entry_tag(sequence++, ENTRY_PUT),
-               varve_slice_of("v", 1));
-    static const char *const others[] = {"a\x01",     "b",
-                                         "abcdefgh",  "abcdefg",
-                                         "abcdefghi", "abcdefgh\x01",
-                                         "\xff",      "\xff\xff\xff\xff\xff\xff\xff\xff"};
-    for (size_t i = 0; i < sizeof others / sizeof *others; i++)
-        insert(&f, varve_slice_str(others[i]), entry_tag(sequence++, ENTRY_DELETE),
-               varve_slice_of(NULL, 0));
-    assert_equals_model(&f);
-    tear_down(&f);
+    for (size_t size = sizeof a_and_zeros; size > 0; size--)
+        insert(&f, varve_slice_of(a_and_zeros, size), entry_tag(sequence++, ENTRY_PUT), value);
+    for (size_t size = 1; size <= sizeof zeros; size++)
+        insert(&f, varve_slice_of(zeros, size), entry_tag(sequence++, ENTRY_PUT), value);
+    for (size_t i = 0; i < COUNT_OF(around_eight_bytes); i++)
+        insert(&f, varve_slice_str(around_eight_bytes[i]), entry_tag(sequence++, ENTRY_DELETE),
+               no_bytes);
+
+    expect_scans_and_seeks_match_model(&f);
+    free_tree(&f);
 }
 
-TEST_LOOP(versions_newest_first, 0, EXPECTATIONS)
+TEST_EACH(versions_of_one_key_sort_newest_first, guess, prefix_guesses)
 {
+    const uint64_t versions = 300; /* enough for many leaves, which have 32 slots */
     struct fixture f;
-    set_up(&f, _i);
-    for (uint64_t sequence = 1; sequence <= 300; sequence++)
+    init_empty_tree(&f, guess->prefix);
+
+    for (uint64_t sequence = 1; sequence <= versions; sequence++)
         insert(&f, varve_slice_str("the same key"), entry_tag(sequence, ENTRY_PUT),
                varve_slice_of(&sequence, sizeof sequence));
-    ck_assert_uint_eq(entry_key_tag(tree_entry_key(entry_tree_first(&f.tree))),
-                      entry_tag(300, ENTRY_PUT));
-    assert_equals_model(&f);
-    tear_down(&f);
+
+    const struct tree_entry *first = entry_tree_first(&f.tree);
+    ck_assert_uint_eq(entry_key_tag(tree_entry_key(first)), entry_tag(versions, ENTRY_PUT));
+    expect_scans_and_seeks_match_model(&f);
+    free_tree(&f);
 }
 
-/* Inserts ascending keys, which reuse the leaf of the previous insert, with occasional jumps. */
-TEST_LOOP(ascending_with_jumps, 0, EXPECTATIONS)
+/* An insert first tries the place of the previous one, and has to notice when that is wrong. */
+TEST_EACH(ascending_keys_with_occasional_jumps_keep_their_order, guess, prefix_guesses)
 {
+    const unsigned jump_percent = 2;
+    struct prng prng = prng_make(/* seed */ 7);
     struct fixture f;
-    set_up(&f, _i);
-    struct prng prng = prng_make(7);
+    init_empty_tree(&f, guess->prefix);
+
     uint64_t number = 0;
     for (uint64_t sequence = 1; sequence <= 4000; sequence++) {
-        number = prng_chance(&prng, 2) ? prng_next(&prng) >> 40 : number + 2;
-        uint8_t key[9] = "k";
-        uint64_t big_endian = __builtin_bswap64(number);
+        if (prng_chance(&prng, jump_percent))
+            number = prng_next(&prng) >> 40; /* to any number of 24 bits */
+        else
+            number += 2;
+        const uint64_t big_endian = __builtin_bswap64(number);
+        uint8_t key[1 + sizeof big_endian] = "k";
         memcpy(key + 1, &big_endian, sizeof big_endian);
-        insert(&f, varve_slice_of(key, sizeof key), entry_tag(sequence, ENTRY_PUT),
-               varve_slice_of(key, 3));
+        const struct varve_slice any_value = varve_slice_of(key, 3);
+        insert(&f, varve_slice_of(key, sizeof key), entry_tag(sequence, ENTRY_PUT), any_value);
     }
-    assert_equals_model(&f);
-    tear_down(&f);
+
+    expect_scans_and_seeks_match_model(&f);
+    free_tree(&f);
 }
 
-TEST_LOOP(random_keys, 0, EXPECTATIONS)
+/* With only three different bytes, many keys are equal or share a long prefix. */
+TEST_EACH(random_keys_of_few_different_bytes_keep_their_order, guess, prefix_guesses)
 {
+    static const uint8_t alphabet[] = {0x00, 0x7f, 0xfe};
     for (uint64_t seed = 1; seed <= 20; seed++) {
-        struct fixture f;
-        set_up(&f, _i);
         struct prng prng = prng_make(seed);
-        for (uint64_t sequence = 1; sequence <= 500; sequence++) {
-            uint8_t key[14], value[40];
-            size_t size = prng_between(&prng, 1, sizeof key);
-            for (size_t i = 0; i < size; i++)
-                key[i] = (uint8_t)(prng_below(&prng, 3) * 0x7f);
-            insert(&f, varve_slice_of(key, size), entry_tag(sequence, ENTRY_PUT),
-                   varve_slice_of(value, 0));
-        }
-        assert_equals_model(&f);
-        tear_down(&f);
-    }
-}
-
-/* Memory reserved for many entries suffices for all of them, in any order. */
-TEST_LOOP(reserved_memory_suffices, 0, EXPECTATIONS)
-{
-    static uint8_t value[1000];
-    struct prng prng = prng_make(3);
-    for (int round = 0; round < 50; round++) {
         struct fixture f;
-        set_up(&f, _i);
-        size_t entries = prng_between(&prng, 1, round % 10 == 0 ? 10000 : 300);
-        size_t value_bytes = prng_below(&prng, 1000);
-        size_t used = f.arena.used_bytes;
-        size_t bytes = entries * (5 + value_bytes), room = entry_tree_room(&f.tree, entries, bytes);
-        ck_assert_int_eq(entry_tree_reserve(&f.tree, entries, bytes), VARVE_OK);
-        size_t reserved = f.arena.reserved_bytes;
-        for (size_t i = 0; i < entries; i++) {
-            char key[6];
-            size_t number = round % 3 == 0 ? i : round % 3 == 1 ? entries - i : i * 7919 % 100000;
-            snprintf(key, sizeof key, "%05u", (unsigned)number);
-            entry_tree_insert(&f.tree, varve_slice_of(key, 5), entry_tag(1, ENTRY_PUT),
-                              varve_slice_of(NULL, 0), varve_slice_of(value, value_bytes));
+        init_empty_tree(&f, guess->prefix);
+
+        for (uint64_t sequence = 1; sequence <= 500; sequence++) {
+            uint8_t key[14]; /* shorter and longer than the eight bytes that a node compares */
+            const size_t size = prng_between(&prng, 1, sizeof key);
+            for (size_t i = 0; i < size; i++)
+                key[i] = alphabet[prng_below(&prng, COUNT_OF(alphabet))];
+            insert(&f, varve_slice_of(key, size), entry_tag(sequence, ENTRY_PUT), no_bytes);
         }
-        ck_assert_uint_eq(f.arena.reserved_bytes, reserved);
-        ck_assert_uint_le(f.arena.used_bytes - used, room);
-        tear_down(&f);
+
+        expect_scans_and_seeks_match_model(&f);
+        free_tree(&f);
     }
 }
 
-/* If a tree node cannot be allocated, the entry is not indexed but stays in the linked list.
- * Searches must find all entries, even after allocations succeed again. Tested with random keys,
- * and with ascending keys where allocations fail from the first leaf on. */
-TEST_LOOP(nodes_without_memory, 0, EXPECTATIONS)
+enum key_order { ASCENDING, DESCENDING, SCATTERED, KEY_ORDERS };
+#define NUMBER_KEY_BYTES 5u
+
+/* Inserts keys of five digits into the tree alone, from memory that is reserved already. */
+static void insert_numbers(struct fixture *f, enum key_order order, size_t count,
+                           struct varve_slice value)
 {
-    enum { ENTRIES = 3000 };
-    const bool is_ordered = _i % 2 != 0;
-    const uint64_t end = is_ordered ? 20 : 1000, again = 2000;
+    for (size_t i = 0; i < count; i++) {
+        const size_t numbers[KEY_ORDERS] = {
+            [ASCENDING] = i, [DESCENDING] = count - i, [SCATTERED] = i * 7919 % 100000};
+        char key[24];
+        snprintf(key, sizeof key, "%05zu", numbers[order]);
+        entry_tree_insert(&f->tree, varve_slice_of(key, NUMBER_KEY_BYTES), entry_tag(1, ENTRY_PUT),
+                          /* header */ no_bytes, value);
+    }
+}
+
+/* A commit reserves its memory before it writes to the WAL, because the inserts must not fail
+ * afterwards. The order of the keys decides how many nodes they need, so the rounds take turns. */
+TEST_EACH(one_reservation_suffices_for_all_its_inserts_in_any_order, guess, prefix_guesses)
+{
+    static const uint8_t value[1000];
+    struct prng prng = prng_make(/* seed */ 3);
+    for (unsigned round = 0; round < 50; round++) {
+        const enum key_order order = round % KEY_ORDERS;
+        const bool is_large_round = round % 10 == 0;
+        const size_t entries = prng_between(&prng, 1, is_large_round ? 10000 : 300);
+        const size_t value_bytes = prng_below(&prng, sizeof value);
+        const size_t bytes = entries * (NUMBER_KEY_BYTES + value_bytes);
+        struct fixture f;
+        init_empty_tree(&f, guess->prefix);
+        const size_t used_before = f.arena.used_bytes;
+        const size_t announced_bytes = entry_tree_room(&f.tree, entries, bytes);
+        ck_ok(entry_tree_reserve(&f.tree, entries, bytes));
+        const size_t allocated_before = f.arena.reserved_bytes;
+
+        insert_numbers(&f, order, entries, varve_slice_of(value, value_bytes));
+
+        ck_assert_uint_eq(f.arena.reserved_bytes, allocated_before); /* no further chunk */
+        ck_assert_uint_le(f.arena.used_bytes - used_before, announced_bytes);
+        free_tree(&f);
+    }
+}
+
+static const struct shortage {
+    const char *name;
+    bool is_ascending;
+    uint64_t first_sequence; /* of the inserts that get no node; 20 is within the first leaf */
+    struct varve_slice guessed_prefix;
+} shortages[] = {
+    {"random keys, no guess", .first_sequence = 1000, .guessed_prefix = {NULL, 0}},
+    {"random keys, guess a and zeros", .first_sequence = 1000,
+     .guessed_prefix = LITERAL("a\0\0\0")},
+    {"random keys, guess 'the same key'", .first_sequence = 1000,
+     .guessed_prefix = LITERAL("the same key")},
+    {"random keys, guess a zero byte", .first_sequence = 1000, .guessed_prefix = LITERAL("\0")},
+    {"ascending keys, guess a", .is_ascending = true, .first_sequence = 20,
+     .guessed_prefix = LITERAL("a")},
+    {"ascending keys, guess abcdefgh", .is_ascending = true, .first_sequence = 20,
+     .guessed_prefix = LITERAL("abcdefgh")},
+    {"ascending keys, guess 0xff", .is_ascending = true, .first_sequence = 20,
+     .guessed_prefix = LITERAL("\xff\xff")},
+    {"ascending keys, guess k0000000", .is_ascending = true, .first_sequence = 20,
+     .guessed_prefix = LITERAL("k0000000")},
+};
+
+/* Leaves memory for the list entries of `inserts` keys of 8 bytes, but none for tree nodes. */
+static void fail_allocations_of_nodes(struct fixture *f, size_t inserts)
+{
+    ck_ok(arena_reserve(&f->arena, entry_tree_room(&f->tree, inserts, inserts * sizeof(uint64_t))));
+    f->tree.reserved_bytes = 0;
+    f->arena.chunk_bytes = SIZE_MAX; /* no chunk of this size can be allocated */
+}
+
+/* The entries form a linked list, and the tree is only an index of it. If a node cannot be
+ * allocated, the tree has a gap, and searches must find the entry on the list. */
+TEST_EACH(entries_inserted_without_memory_for_nodes_are_still_found, shortage, shortages)
+{
+    const uint64_t memory_is_back = 2000, last_sequence = 3000;
+    struct prng prng = prng_make(/* seed */ 11);
     struct fixture f;
-    set_up(&f, _i);
-    struct prng prng = prng_make(11);
-    for (uint64_t sequence = 1; sequence <= ENTRIES; sequence++) {
-        uint64_t number = is_ordered ? __builtin_bswap64(sequence) : prng_next(&prng);
-        struct varve_slice key = varve_slice_of(&number, sizeof number);
-        if (sequence == end) {
-            const size_t room = entry_tree_room(&f.tree, again - end, (again - end) * key.size);
-            ck_assert_int_eq(arena_reserve(&f.arena, room), VARVE_OK);
-            f.tree.reserved_bytes = 0;
-            f.arena.chunk_bytes = SIZE_MAX; /* no chunk of this size can be allocated */
+    init_empty_tree(&f, shortage->guessed_prefix);
+
+    for (uint64_t sequence = 1; sequence <= last_sequence; sequence++) {
+        const uint64_t number =
+            shortage->is_ascending ? __builtin_bswap64(sequence) : prng_next(&prng);
+        const struct varve_slice key = varve_slice_of(&number, sizeof number);
+        if (sequence == shortage->first_sequence) {
+            ck_assert(!f.tree.has_gaps);
+            fail_allocations_of_nodes(&f, memory_is_back - sequence);
         }
-        if (sequence == again) {
+        if (sequence == memory_is_back) {
             ck_assert(f.tree.has_gaps);
             f.arena.chunk_bytes = CHUNK_BYTES;
         }
-        if (sequence < end || sequence >= again)
-            ck_assert_int_eq(entry_tree_reserve(&f.tree, 1, key.size), VARVE_OK);
-        entry_tree_insert(&f.tree, key, entry_tag(sequence, ENTRY_PUT), varve_slice_of(NULL, 0),
-                          varve_slice_of(NULL, 0));
-        array_add(&f.model, key, entry_tag(sequence, ENTRY_PUT), varve_slice_of(NULL, 0));
-        ck_assert(!f.tree.has_gaps || sequence >= end);
+        if (sequence >= shortage->first_sequence && sequence < memory_is_back)
+            insert_reserved(&f, key, entry_tag(sequence, ENTRY_PUT), no_bytes);
+        else
+            insert(&f, key, entry_tag(sequence, ENTRY_PUT), no_bytes);
     }
-    assert_equals_model(&f);
-    tear_down(&f);
+
+    expect_scans_and_seeks_match_model(&f);
+    free_tree(&f);
 }
 
-/*
- * The tree learns a longer common prefix only if keys are equal in the eight bytes that follow the
- * expected prefix.
- */
-TEST_LOOP(common_prefix_is_learned, 0, EXPECTATIONS)
+/* Nodes compare the eight bytes after the guessed prefix. A guess is useless if keys lack it, or if
+ * those bytes are the same in all keys. The tree then takes what its keys do share, but leaves out
+ * their last eight bytes: here, those are the last eight of the ten digits. */
+TEST_EACH(tree_replaces_a_useless_guess_by_the_common_prefix_of_its_keys, guess, prefix_guesses)
 {
+    const struct varve_slice useful_guess = varve_slice_str("the same key");
+    const struct varve_slice common_prefix = varve_slice_str("the same key, 00");
+    struct prng prng = prng_make(/* seed */ 5);
     struct fixture f;
-    set_up(&f, _i);
-    struct prng prng = prng_make(5);
+    init_empty_tree(&f, guess->prefix);
+
     for (uint64_t sequence = 1; sequence <= 400; sequence++) {
         char key[40];
         snprintf(key, sizeof key, "the same key, %010u", (unsigned)prng_below(&prng, 1000000));
-        insert(&f, varve_slice_str(key), entry_tag(sequence, ENTRY_PUT), varve_slice_of(NULL, 0));
+        insert(&f, varve_slice_str(key), entry_tag(sequence, ENTRY_PUT), no_bytes);
     }
-    const struct varve_slice useful = varve_slice_str("the same key"); /* the next 8 bytes vary */
-    const bool is_useful = varve_slice_compare(expectations[_i], useful) == 0;
-    assert_same(atomic_load(&f.tree.base)->expected,
-                is_useful ? useful : varve_slice_str("the same key, 00"));
-    assert_equals_model(&f);
-    tear_down(&f);
+
+    const bool was_useful = varve_slice_compare(guess->prefix, useful_guess) == 0;
+    const struct varve_slice prefix_in_use = atomic_load(&f.tree.base)->expected;
+    expect_same_bytes(prefix_in_use, was_useful ? useful_guess : common_prefix);
+    expect_scans_and_seeks_match_model(&f);
+    free_tree(&f);
 }
 
 static uint64_t random_number(uint64_t i)
@@ -311,30 +385,35 @@ static uint64_t falling_number(uint64_t i)
 }
 
 static const struct order {
+    const char *name;
     uint64_t (*number)(uint64_t i);
-    size_t levels, bytes_an_entry;
+    size_t node_bytes_per_entry_max;
 } orders[] = {
-    {random_number, 4, 28},
-    {rising_number, 4, 18},
-    {falling_number, 4, 36},
+    {"random keys fill nodes to about two thirds", random_number, 28},
+    {"rising keys fill nodes completely", rising_number, 18},
+    {"falling keys fill nodes by half", falling_number, 36},
 };
 
-/* Nodes are full enough to keep searches short and the tree small. */
-TEST_LOOP(nodes_are_well_filled, 0, COUNT_OF(orders))
+/* A node has 32 slots of 16 bytes. With inner nodes and headers, an entry thus costs up to 18 bytes
+ * if nodes are full, and twice that if they are half full. */
+TEST_EACH(nodes_are_full_enough_to_keep_the_tree_low_and_small, order, orders)
 {
-    enum { ENTRIES = 50000, LIST_BYTES = 32 }; /* per entry: link, sizes, key, tag */
+    const size_t entries = 50000, levels = 4; /* three levels hold at most 32^3 = 32,768 */
+    const size_t list_bytes_per_entry = 32;   /* its link, sizes, key and tag */
     struct fixture f;
-    set_up(&f, 0);
-    const size_t used = f.arena.used_bytes;
-    for (uint64_t i = 0; i < ENTRIES; i++) {
-        uint64_t key = __builtin_bswap64(orders[_i].number(i));
-        ck_assert_int_eq(entry_tree_reserve(&f.tree, 1, sizeof key), VARVE_OK);
+    init_empty_tree(&f, /* guessed_prefix */ no_bytes);
+    const size_t used_before = f.arena.used_bytes;
+
+    for (uint64_t i = 0; i < entries; i++) {
+        const uint64_t key = __builtin_bswap64(order->number(i));
+        ck_ok(entry_tree_reserve(&f.tree, /* entries */ 1, sizeof key));
         entry_tree_insert(&f.tree, varve_slice_of(&key, sizeof key), entry_tag(i + 1, ENTRY_PUT),
-                          varve_slice_of(NULL, 0), varve_slice_of(NULL, 0));
+                          no_bytes, no_bytes);
     }
-    ck_assert_uint_eq(f.tree.levels, orders[_i].levels);
-    ck_assert(!f.tree.has_gaps);
-    ck_assert_uint_le(f.arena.used_bytes - used,
-                      (size_t)ENTRIES * (LIST_BYTES + orders[_i].bytes_an_entry));
-    tear_down(&f);
+
+    ck_assert_uint_eq(f.tree.levels, levels);
+    ck_assert(!f.tree.has_gaps); /* every entry is in a node */
+    ck_assert_uint_le(f.arena.used_bytes - used_before,
+                      entries * (list_bytes_per_entry + order->node_bytes_per_entry_max));
+    free_tree(&f);
 }

@@ -12,13 +12,13 @@
 #include <stdatomic.h>
 
 static void before_load(void);
-static void note_store(volatile void *at, size_t size);
+static void record_store(volatile void *at, size_t size);
 
 /* Intercepts all loads and stores of the tree that other threads can observe. */
 #undef atomic_load_explicit
 #undef atomic_store_explicit
 #define atomic_load_explicit(at, order) (before_load(), *(at))
-#define atomic_store_explicit(at, value, order) (note_store(at, sizeof *(at)), *(at) = (value))
+#define atomic_store_explicit(at, value, order) (record_store(at, sizeof *(at)), *(at) = (value))
 #include "engine/memtable/entry_tree.c"
 
 enum {
@@ -35,8 +35,8 @@ static struct store {
     size_t size;
     uint8_t before[sizeof(uint64_t)], after[sizeof(uint64_t)];
 } stores[STORES_MAX];
-static size_t store_count, stores_made;
-static bool noting;
+static size_t store_count, stores_redone;
+static bool is_recording;
 
 /*
  * Controls when the recorded memory stores are redone during a search. The first `switch_to` stores
@@ -49,9 +49,9 @@ static struct schedule {
     struct prng prng;
 } schedule;
 
-static void note_store(volatile void *at, size_t size)
+static void record_store(volatile void *at, size_t size)
 {
-    if (!noting)
+    if (!is_recording)
         return;
     ck_assert_uint_lt(store_count, STORES_MAX);
     struct store *store = &stores[store_count++];
@@ -59,17 +59,17 @@ static void note_store(volatile void *at, size_t size)
     memcpy(store->before, store->at, size);
 }
 
-static void make_stores(size_t end)
+static void redo_stores(size_t end)
 {
-    for (; stores_made < end; stores_made++)
-        memcpy(stores[stores_made].at, stores[stores_made].after, stores[stores_made].size);
+    for (; stores_redone < end; stores_redone++)
+        memcpy(stores[stores_redone].at, stores[stores_redone].after, stores[stores_redone].size);
 }
 
 static void undo_stores(void)
 {
-    for (stores_made = store_count; stores_made > 0; stores_made--)
-        memcpy(stores[stores_made - 1].at, stores[stores_made - 1].before,
-               stores[stores_made - 1].size);
+    for (stores_redone = store_count; stores_redone > 0; stores_redone--)
+        memcpy(stores[stores_redone - 1].at, stores[stores_redone - 1].before,
+               stores[stores_redone - 1].size);
 }
 
 static void before_load(void)
@@ -77,9 +77,9 @@ static void before_load(void)
     if (!schedule.runs)
         return;
     if (schedule.is_mixed && prng_chance(&schedule.prng, 30))
-        make_stores(prng_between(&schedule.prng, stores_made, store_count));
+        redo_stores(prng_between(&schedule.prng, stores_redone, store_count));
     else if (!schedule.is_mixed && schedule.loads == schedule.switch_at)
-        make_stores(schedule.switch_to);
+        redo_stores(schedule.switch_to);
     schedule.loads++;
 }
 
@@ -143,35 +143,33 @@ static bool is_known(const struct fixture *f, uint64_t number)
     return (at < f->count && f->keys[at] == number) || is_inserted(f, number);
 }
 
-static uint64_t next_number(struct fixture *f, int order)
+enum key_order { RANDOM, RISING, FALLING, CLUSTERED };
+
+static uint64_t next_number(struct fixture *f, enum key_order order)
 {
-    switch (order % 4) {
-    case 0:
-        return prng_next(&f->prng) >> 1;
-    case 1:
+    if (order == RISING)
         return f->highest += 2;
-    case 2:
+    if (order == FALLING)
         return f->lowest -= 2;
-    default: /* a dense cluster amid random keys */
-        return f->count < 200 ? prng_next(&f->prng) >> 1
-                              : f->keys[100] + 1 + (prng_next(&f->prng) >> 30);
-    }
+    if (order == CLUSTERED && f->count >= 200) /* densely, in the middle of 200 random keys */
+        return f->keys[100] + 1 + (prng_next(&f->prng) >> 30);
+    return prng_next(&f->prng) >> 1;
 }
 
-static void insert_noted(struct fixture *f, uint64_t number)
+static void insert_recorded(struct fixture *f, uint64_t number)
 {
     uint8_t key[KEY_BYTES_MAX];
     key_of(f, number, key);
-    ck_assert_int_eq(entry_tree_reserve(&f->tree, 1, f->key_bytes), VARVE_OK);
-    noting = true;
+    ck_ok(entry_tree_reserve(&f->tree, 1, f->key_bytes));
+    is_recording = true;
     entry_tree_insert(&f->tree, varve_slice_of(key, f->key_bytes), entry_tag(1, ENTRY_PUT),
                       varve_slice_of(NULL, 0), varve_slice_of(NULL, 0));
-    noting = false;
+    is_recording = false;
     f->inserted[f->inserted_count++] = number;
 }
 
 /* Inserts one or more entries, recording each memory store, and then undoes these stores. */
-static void insert_some(struct fixture *f, int order)
+static void record_and_undo_inserts(struct fixture *f, enum key_order order)
 {
     store_count = 0;
     f->inserted_count = 0;
@@ -179,16 +177,16 @@ static void insert_some(struct fixture *f, int order)
     while (f->inserted_count < inserts) {
         uint64_t number = next_number(f, order);
         if (!is_known(f, number))
-            insert_noted(f, number);
+            insert_recorded(f, number);
     }
     for (size_t i = store_count; i-- > 0;) {
         memcpy(stores[i].after, stores[i].at, stores[i].size);
         memcpy(stores[i].at, stores[i].before, stores[i].size);
     }
-    stores_made = 0;
+    stores_redone = 0;
 }
 
-static void count_inserted(struct fixture *f)
+static void add_inserted_to_keys(struct fixture *f)
 {
     for (size_t i = 0; i < f->inserted_count; i++) {
         size_t at = lower_bound(f, f->inserted[i]);
@@ -198,8 +196,9 @@ static void count_inserted(struct fixture *f)
     }
 }
 
-/* Seeks a number, steps back one entry, and finds the last entry, while the inserts continue. */
-static void search(struct fixture *f, uint64_t sought)
+/* Seeks a number, steps back one entry, and finds the last entry, while the inserts are redone.
+ * Each result may be an old key or a new one, but must not skip an old one. */
+static void expect_searches_are_right(struct fixture *f, uint64_t sought)
 {
     uint8_t target[KEY_BYTES_MAX + ENTRY_TAG_BYTES];
     key_of(f, sought, target);
@@ -244,33 +243,60 @@ static uint64_t number_to_seek(struct fixture *f)
     return at < f->count ? f->keys[at] + prng_below(&f->prng, 2) : inserted;
 }
 
-TEST_LOOP(searches_during_inserts, 0, 8)
+/* Chooses at random which of the recorded stores the next search sees, and from when on. */
+static void choose_random_schedule(struct fixture *f)
 {
-    struct fixture *f = calloc(1, sizeof *f);
-    ck_assert_ptr_nonnull(f);
-    f->prng = prng_make((uint64_t)_i + 1);
-    f->lowest = UINT32_MAX;
-    f->key_bytes = _i < 4 ? sizeof(uint64_t) : KEY_BYTES_MAX;
+    const size_t latest_switch = 60; /* in loads of the search */
+    schedule.is_mixed = prng_chance(&f->prng, 50);
+    schedule.prng = prng_make(prng_next(&f->prng));
+    schedule.switch_at = prng_below(&f->prng, latest_switch);
+    schedule.switch_to = prng_between(&f->prng, 0, store_count);
+}
+
+static const struct insertion {
+    const char *name;
+    enum key_order order;
+    size_t key_bytes;
+    uint64_t seed;
+    bool learns_prefix; /* all keys begin with the same eight bytes, which are zeros */
+} insertions[] = {
+    {"random short keys", RANDOM, .key_bytes = 8, .seed = 1},
+    {"rising short keys", RISING, .key_bytes = 8, .seed = 2},
+    {"falling short keys", FALLING, .key_bytes = 8, .seed = 3},
+    {"clustered short keys", CLUSTERED, .key_bytes = 8, .seed = 4},
+    {"random long keys", RANDOM, .key_bytes = 16, .seed = 5},
+    {"rising long keys", RISING, .key_bytes = 16, .seed = 6, .learns_prefix = true},
+    {"falling long keys", FALLING, .key_bytes = 16, .seed = 7, .learns_prefix = true},
+    {"clustered long keys", CLUSTERED, .key_bytes = 16, .seed = 8},
+};
+
+/* Readers take no lock, so a search must be right between any two memory stores of an insert. The
+ * test has one thread: it records the stores, undoes them, and redoes them during each search. */
+TEST_EACH(search_misses_no_older_key_at_any_step_of_a_concurrent_insert, insertion, insertions)
+{
+    struct fixture *f = must_calloc(1, sizeof *f);
+    f->prng = prng_make(insertion->seed);
+    f->lowest = UINT32_MAX; /* where falling keys begin */
+    f->key_bytes = insertion->key_bytes;
     arena_init(&f->arena, CHUNK_BYTES);
-    ck_assert_int_eq(entry_tree_init(&f->tree, &f->arena, varve_slice_of(NULL, 0)), VARVE_OK);
+    ck_ok(entry_tree_init(&f->tree, &f->arena, /* guessed prefix */ varve_slice_of(NULL, 0)));
+
     while (f->count < ENTRIES) {
-        insert_some(f, _i);
+        record_and_undo_inserts(f, insertion->order);
         for (int i = 0; i < SEARCHES; i++) {
-            schedule.is_mixed = prng_chance(&f->prng, 50);
-            schedule.prng = prng_make(prng_next(&f->prng));
-            schedule.switch_at = prng_below(&f->prng, 60);
-            schedule.switch_to = prng_between(&f->prng, 0, store_count);
-            search(f, number_to_seek(f));
-            make_stores(store_count);
+            choose_random_schedule(f);
+            expect_searches_are_right(f, number_to_seek(f));
+            redo_stores(store_count);
             undo_stores();
         }
-        make_stores(store_count);
-        count_inserted(f);
+        redo_stores(store_count);
+        add_inserted_to_keys(f);
     }
+
+    /* The searches have met the hard steps: splits of inner nodes, and the change of the prefix. */
+    const bool has_learned_prefix = tree_base(&f->tree) == &f->tree.learned;
     ck_assert_uint_ge(f->tree.levels, 3);
-    const bool learns = f->key_bytes > sizeof(uint64_t) && f->keys[ENTRIES - 1] >> 56 == 0;
-    /* The tree must have learned a prefix if and only if all keys start with eight zeros. */
-    ck_assert_int_eq(tree_base(&f->tree) == &f->tree.learned, learns);
+    ck_assert_int_eq(has_learned_prefix, insertion->learns_prefix);
     arena_deinit(&f->arena, NULL, 0);
     free(f);
 }
@@ -288,27 +314,48 @@ static size_t ties_below(const struct tree_node *node)
     return ties;
 }
 
-/* Without their own prefixes, nodes would have to compare the whole keys of each family. */
-TEST(families_of_keys_get_distinct_prefixes)
+#define FAMILY_NAME_BYTES 16u
+#define FAMILY_KEY_BYTES (FAMILY_NAME_BYTES + sizeof(uint64_t))
+
+/* Makes an internal key that begins with one of four long names, and ends with a hash. */
+static void make_family_key(uint64_t number, uint8_t key[FAMILY_KEY_BYTES + ENTRY_TAG_BYTES])
 {
+    memcpy(key, "? is a long name", FAMILY_NAME_BYTES);
+    key[0] = (uint8_t)('a' + number % 4);
+    fixed64_encode(key + FAMILY_NAME_BYTES, hash_mix(number));
+    fixed64_encode(key + FAMILY_KEY_BYTES, entry_tag(1, ENTRY_PUT));
+}
+
+static void expect_family_key_is_found(const struct entry_tree *tree, uint64_t number)
+{
+    uint8_t key[FAMILY_KEY_BYTES + ENTRY_TAG_BYTES];
+    make_family_key(number, key);
+    const struct tree_entry *found = entry_tree_seek(tree, varve_slice_of(key, sizeof key));
+    ck_assert(found != NULL && memcmp(found->data, key, sizeof key) == 0);
+}
+
+/* A slot has eight bytes of its key. Within a family of keys with a long common name, those would
+ * all tie, and searches would compare whole keys. So each node skips what its own keys share. */
+TEST(slots_tell_keys_apart_even_in_several_families_with_long_common_names)
+{
+    const struct varve_slice none = {0};
     struct arena arena;
     struct entry_tree tree;
-    uint8_t key[24 + ENTRY_TAG_BYTES] = "? is a long name";
-    const struct varve_slice user_key = varve_slice_of(key, 24), none = {0};
     arena_init(&arena, CHUNK_BYTES);
-    ck_assert_int_eq(entry_tree_init(&tree, &arena, none), VARVE_OK);
-    for (uint64_t i = 0; i < 2 * ENTRIES; i++) {
-        key[0] = (uint8_t)('a' + i % 4);
-        fixed64_encode(key + 16, hash_mix(i % ENTRIES));
-        fixed64_encode(key + 24, entry_tag(1, ENTRY_PUT));
-        if (i < ENTRIES) {
-            ck_assert_int_eq(entry_tree_reserve(&tree, 1, user_key.size), VARVE_OK);
-            entry_tree_insert(&tree, user_key, entry_tag(1, ENTRY_PUT), varve_slice_of(NULL, 0),
-                              none);
-        }
-        const struct tree_entry *found = entry_tree_seek(&tree, varve_slice_of(key, sizeof key));
-        ck_assert(found != NULL && memcmp(found->data, key, sizeof key) == 0);
+    ck_ok(entry_tree_init(&tree, &arena, /* guessed prefix */ none));
+
+    for (uint64_t number = 0; number < ENTRIES; number++) {
+        uint8_t key[FAMILY_KEY_BYTES + ENTRY_TAG_BYTES];
+        make_family_key(number, key);
+        ck_ok(entry_tree_reserve(&tree, /* entries */ 1, FAMILY_KEY_BYTES));
+        entry_tree_insert(&tree, varve_slice_of(key, FAMILY_KEY_BYTES), entry_tag(1, ENTRY_PUT),
+                          none, none);
+        expect_family_key_is_found(&tree, number);
     }
+
+    for (uint64_t number = 0; number < ENTRIES; number++)
+        expect_family_key_is_found(&tree, number);
+    /* Few slots tie with their neighbor. Without the skipping, nearly all would. */
     ck_assert_uint_lt(ties_below(base_root(tree_base(&tree))), ENTRIES / 10);
     arena_deinit(&arena, NULL, 0);
 }
