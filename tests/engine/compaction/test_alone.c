@@ -9,10 +9,12 @@
 #include "engine/core/options.h"
 #include "engine/manifest/removal.h"
 #include "must.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 
-#define KEYS 6000u /* enough for a compaction to reach a cancellation check */
+#define KEYS 6000u            /* a merge checks for cancellation after every 4,096 entries */
+#define VISIBLE_SEQUENCE 100u /* above those of all entries */
 
 struct parts {
     struct crash_env *crash;
@@ -25,7 +27,7 @@ struct parts {
     struct table_cache *tables;
 };
 
-static void ignore(struct version_set *versions, struct compaction_debt debt)
+static void ignore_debt(struct version_set *versions, struct compaction_debt debt)
 {
     (void)versions;
     (void)debt;
@@ -38,24 +40,26 @@ static void parts_init(struct parts *p)
     struct read_state *read_state = NULL;
     rig_options(&options);
     *p = (struct parts){.crash = crash_env_new(1)};
-    must_ok(core_init(&p->core, RIG_STORE, &options, crash_env_env(p->crash), true, NULL));
+    must_ok(core_init(&p->core, RIG_STORE, &options, crash_env_env(p->crash), /* stepped */ true,
+                      NULL));
     memory_budget_init(&p->core.memory, limits_memory_bytes(&options));
     removal_init(&p->removal, &p->core, &p->versions);
-    version_set_init(&p->versions, &p->core, &p->removal.owner, ignore);
+    version_set_init(&p->versions, &p->core, &p->removal.owner, ignore_debt);
     compactions_init(&p->compactions, &p->core, &p->versions);
-    must_ok(block_cache_new(1 << 20, 1 << 20, &p->core.memory, &p->blocks));
-    must_ok(table_cache_new(p->core.env, p->core.dir, 16, p->blocks, &p->tables));
+    must_ok(block_cache_new(MIB(1), MIB(1), &p->core.memory, &p->blocks));
+    must_ok(table_cache_new(p->core.env, p->core.dir, /* open_max */ 16, p->blocks, &p->tables));
     p->removal.tables = p->compactions.tables = p->tables;
 
     struct manifest *manifest = &p->versions.manifest;
     must_ok(manifest_state_init(&manifest->mu.state));
     manifest->mu.broken = true; /* there is no manifest file yet; the first edit creates one */
-    must_ok(memtable_pool_new(1 << 16, 0, 1 << 10, &p->core.memory, &p->memtables));
+    must_ok(memtable_pool_new(/* chunk_bytes */ KIB(64), /* keep_bytes */ 0,
+                              /* filter_bytes */ KIB(1), &p->core.memory, &p->memtables));
     must_ok(memtable_new(p->memtables, 1, version_expected(manifest->mu.state.version), &memtable));
     must_ok(read_state_new(&read_state));
     read_state_follow(read_state, NULL, manifest->mu.state.version, memtable, NULL);
     memtable_unref(memtable);
-    version_set_begin(&p->versions, read_state, 100);
+    version_set_begin(&p->versions, read_state, VISIBLE_SEQUENCE);
 }
 
 static void parts_deinit(struct parts *p)
@@ -72,8 +76,8 @@ static void parts_deinit(struct parts *p)
     crash_env_free(p->crash);
 }
 
-static enum varve_status table_write(struct parts *p, const struct array *array,
-                                     struct manifest_edit *edit)
+static enum varve_status merge_into_new_table(struct parts *p, const struct array *array,
+                                              struct manifest_edit *edit)
 {
     const struct merge_job job = {
         .core = &p->core,
@@ -89,7 +93,7 @@ static enum varve_status table_write(struct parts *p, const struct array *array,
 }
 
 /* Adds a run to level 0. All its entries have sequence number `sequence`. */
-static void run_add(struct parts *p, uint64_t sequence)
+static void add_level0_run(struct parts *p, uint64_t sequence)
 {
     struct array array = {0};
     struct manifest_edit edit = {0};
@@ -97,79 +101,77 @@ static void run_add(struct parts *p, uint64_t sequence)
     for (unsigned i = 0; i < KEYS; i++) {
         snprintf(key, sizeof key, "key-%05u", i);
         array_add(&array, varve_slice_str(key), entry_tag(sequence, ENTRY_PUT),
-                  varve_slice_of("\0v", 2));
+                  varve_slice_of("\0v", 2)); /* a byte of flags, and the value */
     }
-    must_ok(table_write(p, &array, &edit));
+    must_ok(merge_into_new_table(p, &array, &edit));
     must_ok(version_set_install(&p->versions, &edit, NULL));
     manifest_edit_deinit(&edit);
     array_deinit(&array);
 }
 
-static enum varve_status name_count(void *context, const char *name)
-{
-    *(unsigned *)context += strstr(name, ".sst") != NULL;
-    return VARVE_OK;
-}
-
 static unsigned table_files(struct parts *p)
 {
-    unsigned count = 0;
-    must_ok(env_list(p->core.env, p->core.dir, name_count, &count));
-    return count;
+    return rig_count_files(p->core.env, p->core.dir, ".sst");
 }
 
-/* A cancelled compaction leaves no files, and can be executed again. */
-TEST(cancelled_compaction_can_be_repeated)
+TEST(cancelled_compaction_leaves_no_output_and_can_be_executed_again)
 {
     struct parts p;
-    const struct compaction_task task = {.mode = COMPACTION_ON_REQUEST, .manual_sequence = 100};
-    struct compaction *compaction = NULL;
-    bool alone = false;
     parts_init(&p);
-    run_add(&p, 1);
-    run_add(&p, 2);
-    must_ok(compaction_begin(&p.compactions, &task, &compaction, &alone));
+    add_level0_run(&p, /* sequence */ 1);
+    add_level0_run(&p, /* sequence */ 2);
+    const struct compaction_task task = {.mode = COMPACTION_ON_REQUEST,
+                                         .manual_sequence = VISIBLE_SEQUENCE};
+    struct compaction *compaction = NULL;
+    bool is_unblocked = false;
+    must_ok(compaction_begin(&p.compactions, &task, &compaction, &is_unblocked));
     ck_assert_ptr_nonnull(compaction);
-    atomic_store(&p.core.closing, true);
-    ck_assert_int_eq(compaction_execute(compaction), VARVE_CANCELLED);
-    ck_assert_uint_eq(table_files(&p), 2);
+
+    atomic_store(&p.core.closing, true); /* that cancels compactions */
+    ck_status(compaction_execute(compaction), VARVE_CANCELLED);
+    ck_assert_uint_eq(table_files(&p), 2); /* just the inputs */
+
     atomic_store(&p.core.closing, false);
-    must_ok(compaction_execute(compaction));
-    must_ok(compaction_finish(compaction, VARVE_OK));
-    ck_assert_uint_eq(table_files(&p), 1);
-    const struct version *version = p.versions.manifest.mu.state.version;
-    ck_assert_uint_eq(version->levels[0].run_count, 0);
+    ck_ok(compaction_execute(compaction));
+    ck_ok(compaction_finish(compaction, VARVE_OK));
+    ck_assert_uint_eq(table_files(&p), 1); /* just the output */
+    ck_assert_uint_eq(p.versions.manifest.mu.state.version->levels[0].run_count, 0);
     parts_deinit(&p);
 }
 
-static const struct {
-    const char *first, *second;
-    uint64_t first_tag, second_tag;
-    const char *value;
-} unsound[] = {
-    {"b", "a", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "\2modified"},
-    {"a", "a", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "\2modified"},
-    {"a", "a", 2 << 8 | ENTRY_PUT, 2 << 8 | ENTRY_PUT, "\2modified"},
-    {"a", "b", 2 << 8 | ENTRY_PUT, 3 << 8 | ENTRY_PUT, "\1short"},
+/* Stored puts. The first byte has the flags, and each flag announces a field before the value. */
+#define VALID_PUT "\2modified"  /* PUT_MODIFIED, which takes 6 bytes */
+#define TRUNCATED_PUT "\1short" /* PUT_EXPIRES, which takes 8 */
+
+/* The entry that follows the key "b" with sequence 2. */
+static const struct bad_entry {
+    const char *name;
+    const char *key;
+    uint64_t sequence;
+    const char *stored;
+} bad_entries[] = {
+    {"the keys descend", "a", .sequence = 3, .stored = VALID_PUT},
+    {"the newer version comes second", "b", .sequence = 3, .stored = VALID_PUT},
+    {"the entry is repeated", "b", .sequence = 2, .stored = VALID_PUT},
+    {"the put is too short for its flags", "c", .sequence = 3, .stored = TRUNCATED_PUT},
 };
 
-/*
- * A merge reports misordered, duplicate or malformed entries as damage. Checksums cannot catch
- * these: they only prove that a block was not changed since it was written.
+/* Checksums cannot catch these: they only prove that a block has not changed since it was written.
  */
-TEST_LOOP(invalid_entries_are_damage, 0, COUNT_OF(unsound))
+TEST_EACH(merge_reports_a_misordered_or_malformed_entry_and_leaves_no_table, bad, bad_entries)
 {
     struct parts p;
-    struct array array = {0};
+    struct array input = {0};
     struct manifest_edit edit = {0};
     parts_init(&p);
-    array_add(&array, varve_slice_str(unsound[_i].first), unsound[_i].first_tag,
-              varve_slice_str("\2modified"));
-    array_add(&array, varve_slice_str(unsound[_i].second), unsound[_i].second_tag,
-              varve_slice_str(unsound[_i].value));
-    ck_assert_int_eq(table_write(&p, &array, &edit), VARVE_CORRUPT);
+    array_add(&input, varve_slice_str("b"), entry_tag(2, ENTRY_PUT), varve_slice_str(VALID_PUT));
+    array_add(&input, varve_slice_str(bad->key), entry_tag(bad->sequence, ENTRY_PUT),
+              varve_slice_str(bad->stored));
+
+    ck_status(merge_into_new_table(&p, &input, &edit), VARVE_CORRUPT);
+
     ck_assert_uint_eq(table_files(&p), 0);
     manifest_edit_deinit(&edit);
-    array_deinit(&array);
+    array_deinit(&input);
     parts_deinit(&p);
 }

@@ -9,6 +9,7 @@
 #include "budget.h"
 #include "must.h"
 #include "simulation.h"
+#include "sizes.h"
 #include "suite.h"
 
 #define APPLICATIONS_MAX 4u
@@ -26,13 +27,14 @@ static struct workload workload_draw(struct prng *prng, enum workload_kind kind,
 {
     static const size_t sizes[] = {0, 30, 100, 100, 1000, 1000, 4000, WORKLOAD_VALUE_BYTES_MAX};
     const size_t value_bytes = sizes[prng_below(prng, COUNT_OF(sizes))];
-    const uint64_t bytes = live_bytes_max >> prng_below(prng, 7);
+    const uint64_t bytes = live_bytes_max >> prng_below(prng, 7); /* down to a 64th */
+    const size_t entry_bytes = value_bytes + 100; /* the rest keeps empty values from being free */
     return (struct workload){
         .kind = kind,
         .prefix = prefix,
         .value_bytes = value_bytes,
         .is_compressible = prng_chance(prng, 25),
-        .capacity = kind == WORKLOAD_QUEUE ? 20 : 1 + bytes / (value_bytes + 100),
+        .capacity = kind == WORKLOAD_QUEUE ? 20 : 1 + bytes / entry_bytes,
         .lifetime_ms = (LIFETIME_US_MAX / 1000) >> prng_below(prng, 10),
     };
 }
@@ -82,12 +84,14 @@ static const struct pace {
     uint64_t pause_us;    /* after each burst of three memtables */
 } paces[] = {
     {"a request a minute", .gap_us = MINUTE_US},
+    /* A store is idle after 5 seconds without a commit, and a trickle is below 16 KiB a second. */
     {"just idle", .gap_us = 5100000},
     {"just not idle", .gap_us = 4900000},
     {"a request a second", .gap_us = SECOND_US},
     {"just a trickle", .bytes_per_s = 15000},
     {"just above a trickle", .bytes_per_s = 18000},
     {"busy", .bytes_per_s = BUSY_BYTES_PER_S},
+    /* It is at rest after 15 quiet seconds. */
     {"bursts, too close for a rest", .bytes_per_s = 1000000, .pause_us = 14 * SECOND_US},
     {"bursts with rests", .bytes_per_s = 1000000, .pause_us = 26 * SECOND_US},
     {"saturation", .bytes_per_s = 100000000},
@@ -105,12 +109,15 @@ static uint64_t requests_of(const struct pace *pace)
  * store is restarted often, seldom or never. */
 static void phase_run(struct simulation *sim, struct applications *all, const struct pace *pace)
 {
+    /* One request in this many is followed by a restart. */
     static const uint64_t restart_odds[] = {5, 300, UINT64_MAX, UINT64_MAX};
+    const uint64_t restarts_max = 150, mean_request_bytes_max = 500; /* these limit the run time */
     struct prng *prng = &sim->f.prng;
-    const uint64_t requests = requests_of(pace), bytes = requests * 500;
+    const uint64_t requests = requests_of(pace), bytes = requests * mean_request_bytes_max;
     const uint64_t odds = restart_odds[prng_below(prng, COUNT_OF(restart_odds))];
     const uint64_t memtable_bytes = sim->f.options.memtable_bytes;
-    const uint64_t bytes_end = sim->client.bytes + bytes, restarts_end = sim->restarts + 150;
+    const uint64_t bytes_end = sim->client.bytes + bytes,
+                   restarts_end = sim->restarts + restarts_max;
     uint64_t checked_bytes = sim->client.bytes, paused_bytes = sim->client.bytes;
     sim->phase = pace->name;
 
@@ -149,7 +156,8 @@ static void phase_run(struct simulation *sim, struct applications *all, const st
 static void mixed_life(struct simulation *sim)
 {
     struct prng *prng = &sim->f.prng;
-    struct applications all = applications_begin(sim, 4 << 20, 1 << 20);
+    struct applications all =
+        applications_begin(sim, /* records */ MIB(4), /* each workload */ MIB(1));
     simulation_rest_and_check(sim);
 
     for (unsigned phase = 0; phase < 4; phase++) {
@@ -166,9 +174,10 @@ static void mixed_life(struct simulation *sim)
     simulation_empty_and_check(sim);
 }
 
+/* The bounds on space, writes and shape are under "Three bounds" in src/engine/DESIGN.md. */
 TEST(bounds_hold_for_mixed_applications_at_any_pace)
 {
-    simulations_run(mixed_life, budget_choose(4, 10, 200));
+    simulations_run(mixed_life, /* seeds */ budget_choose(4, 10, 200));
 }
 
 /*
@@ -177,8 +186,8 @@ TEST(bounds_hold_for_mixed_applications_at_any_pace)
 
 /* Several times as many as a sample of garbage has points, so that most tables get none. */
 #define LARGE_STORE_TABLES 2000u
-#define SMALL_TABLE_BYTES (16u << 10)
-#define LARGE_TABLE_BYTES (1u << 20)
+#define SMALL_TABLE_BYTES KIB(16)
+#define LARGE_TABLE_BYTES MIB(1)
 
 /* Adds `bytes` of keys and values at the pace of a busy client, and checks all bounds. */
 static void grow_by(struct simulation *sim, struct workload *archive, uint64_t bytes)
@@ -197,7 +206,7 @@ static void stay_busy_for_a_minute(struct simulation *sim)
     struct workload counters = {WORKLOAD_UPDATES, .prefix = 'z', .value_bytes = 4000,
                                 .capacity = 3};
     for (const uint64_t end_us = clock_us + MINUTE_US; clock_us < end_us;)
-        request_at_rate(sim, &counters, /* twice a trickle */ 32 << 10);
+        request_at_rate(sim, &counters, /* twice a trickle */ KIB(32));
 }
 
 /* The keys of the archive ascend, or are scattered. */
@@ -245,9 +254,10 @@ static void large_life(struct simulation *sim)
     simulation_empty_and_check(sim);
 }
 
+/* A sample of garbage looks into few of so many tables, and must still find all that matters. */
 TEST(bounds_hold_for_thousands_of_tables_of_mixed_sizes)
 {
-    simulations_run(large_life, budget_choose(2, 4, 200));
+    simulations_run(large_life, /* seeds */ budget_choose(2, 4, 200));
 }
 
 /*
@@ -329,13 +339,15 @@ static void steady_life(struct simulation *sim)
         };
 
     /* Read the gauges twice for each memtable, and keep the peaks of each third of the time. */
-    uint64_t peaks[3][GAUGE_COUNT] = {{0}}, requests = 0;
-    const uint64_t readings = TURNOVERS * 16;
+    enum { FIRST, MIDDLE, LAST, THIRDS };
+    uint64_t peaks[THIRDS][GAUGE_COUNT] = {{0}}, requests = 0;
+    const uint64_t readings_per_turnover = 16, readings = TURNOVERS * readings_per_turnover;
     sim->phase = "steady";
     for (uint64_t reading = 0; reading < readings; reading++) {
-        for (const uint64_t end = sim->client.bytes + live_bytes / 16; sim->client.bytes < end;)
+        for (const uint64_t end = sim->client.bytes + live_bytes / readings_per_turnover;
+             sim->client.bytes < end;)
             request_at_rate(sim, &all.workloads[requests++ % all.count], BUSY_BYTES_PER_S);
-        gauges_note_peaks(sim, peaks[3 * reading / readings]);
+        gauges_note_peaks(sim, peaks[THIRDS * reading / readings]);
         simulation_check_shape(sim);
         if (reading % (readings / 10) == 0)
             simulation_check_space(sim);
@@ -348,15 +360,16 @@ static void steady_life(struct simulation *sim)
                                          [GAUGE_TOMBSTONES] = live_bytes / value_bytes,
                                          [GAUGE_RANGE_TOMBSTONES] = 2 * all.count};
     for (size_t g = 0; g < GAUGE_COUNT; g++)
-        EXPECT(sim, peaks[2][g] <= peaks[0][g] * 3 / 2 + slack[g],
+        EXPECT(sim, peaks[LAST][g] <= peaks[FIRST][g] * 3 / 2 + slack[g],
                "shape: the peak of %s rises from %" PRIu64 " to %" PRIu64 " and %" PRIu64,
-               gauge_names[g], peaks[0][g], peaks[1][g], peaks[2][g]);
+               gauge_names[g], peaks[FIRST][g], peaks[MIDDLE][g], peaks[LAST][g]);
     simulation_rest_and_check(sim);
 }
 
-TEST(every_gauge_levels_off_under_a_steady_load)
+/* Whatever grew with the data that has passed through a store would one day fill its disk. */
+TEST(disk_usage_files_runs_and_tombstones_level_off_under_a_steady_load)
 {
-    simulations_run(steady_life, budget_choose(2, 10, 200));
+    simulations_run(steady_life, /* seeds */ budget_choose(2, 10, 200));
 }
 
 /*
@@ -367,7 +380,8 @@ TEST(every_gauge_levels_off_under_a_steady_load)
  * thus meets a compaction that has not ended. */
 static void short_lives(struct simulation *sim)
 {
-    struct applications all = applications_begin(sim, 1 << 20, 256 << 10);
+    struct applications all =
+        applications_begin(sim, /* records */ MIB(1), /* each workload */ KIB(256));
     const uint64_t runs = budget_choose(200, 600, 600);
     const uint64_t bytes_per_run =
         sim->f.options.memtable_bytes >> prng_between(&sim->f.prng, 1, 4);
@@ -390,7 +404,8 @@ static void short_lives(struct simulation *sim)
     }
 }
 
+/* If each close cancelled the running compaction, such a store would grow without end. */
 TEST(bounds_hold_for_a_program_that_writes_a_little_and_closes)
 {
-    simulations_run(short_lives, budget_choose(2, 10, 200));
+    simulations_run(short_lives, /* seeds */ budget_choose(2, 10, 200));
 }

@@ -1,6 +1,7 @@
 /*
  * Tables that are partly or completely unreadable. Writes are never refused, the rest of the store
- * is compacted, and each read returns the correct value or reports the damage.
+ * is compacted, and each read returns the correct value or reports the damage. A table that is
+ * known to be damaged is "in quarantine": reads still try it, but compactions leave it alone.
  */
 #include <inttypes.h>
 #include <pthread.h>
@@ -12,47 +13,48 @@
 #include "engine/plan/units.h"
 #include "fixture.h"
 #include "must.h"
+#include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"
 
 #define KEYS 1500u
 #define FLUSHES 40u
 
-struct world {
-    struct fixture store;
-    struct model then;
-    const struct varve_snapshot *snapshot; /* its expected content is `then` */
-    bool fresh[KEYS];                      /* keys written since the damage */
-    unsigned logged;                       /* number of log lines that report found damage */
-    unsigned unreadable; /* number of log lines that report a temporary read failure */
+struct checked_store {
+    struct fixture f;
+    struct model model_of_snapshot;
+    const struct varve_snapshot *snapshot;
+    bool is_written_since_damage[KEYS];
+    unsigned logged_damages;
+    unsigned logged_read_failures; /* those that may still be temporary */
 };
 
-static void log_count(void *context, enum varve_log_level level, const char *line)
+static void count_log_lines(void *context, enum varve_log_level level, const char *line)
 {
-    struct world *f = context;
+    struct checked_store *s = context;
     (void)level;
-    f->logged += strstr(line, "reads of the affected keys fail") != NULL;
-    f->unreadable += strstr(line, "fail until") != NULL;
+    s->logged_damages += strstr(line, "reads of the affected keys fail") != NULL;
+    s->logged_read_failures += strstr(line, "fail until") != NULL;
 }
 
-static void world_init(struct world *f, uint64_t seed, enum varve_compaction style)
+static void open_store(struct checked_store *s, uint64_t seed, enum varve_compaction style)
 {
-    *f = (struct world){0};
-    fixture_prepare_with_seed(&f->store, seed);
-    fixture_add_faults(&f->store);
-    f->store.options.compaction = style;
-    f->store.options.level0_stop = 6;
-    f->store.options.level_multiplier = 3;
-    f->store.options.log = log_count;
-    f->store.options.log_context = f;
-    fixture_open(&f->store);
+    *s = (struct checked_store){0};
+    fixture_prepare_with_seed(&s->f, seed);
+    fixture_add_faults(&s->f);
+    s->f.options.compaction = style;
+    s->f.options.level0_stop = 6;
+    s->f.options.level_multiplier = 3;
+    s->f.options.log = count_log_lines;
+    s->f.options.log_context = s;
+    fixture_open(&s->f);
 }
 
-static void world_deinit(struct world *f)
+static void free_store(struct checked_store *s)
 {
-    varve_snapshot_release(f->store.db, f->snapshot);
-    model_deinit(&f->then);
-    fixture_deinit(&f->store);
+    varve_snapshot_release(s->f.db, s->snapshot);
+    model_deinit(&s->model_of_snapshot);
+    fixture_deinit(&s->f);
 }
 
 static struct varve_slice key_of(unsigned number, char key[16])
@@ -62,37 +64,38 @@ static struct varve_slice key_of(unsigned number, char key[16])
 }
 
 /* Writes random keys and flushes. No write may be refused. */
-static void write_and_flush(struct world *f, unsigned writes)
+static void write_random_keys_and_flush(struct checked_store *s, unsigned writes)
 {
     uint8_t value[400];
     char text[16];
     uint64_t revision = 0;
     for (unsigned i = 0; i < writes; i++) {
-        unsigned number = (unsigned)prng_below(&f->store.prng, KEYS);
+        unsigned number = (unsigned)prng_below(&s->f.prng, KEYS);
         struct varve_slice key = key_of(number, text);
-        f->fresh[number] = true;
-        if (prng_chance(&f->store.prng, 25)) {
-            ck_assert_int_eq(varve_delete(f->store.db, key, VARVE_SYNC_OFF, &revision), VARVE_OK);
-            (void)model_delete(&f->store.model, key);
+        s->is_written_since_damage[number] = true;
+        if (prng_chance(&s->f.prng, 25)) {
+            ck_ok(varve_delete(s->f.db, key, VARVE_SYNC_OFF, &revision));
+            (void)model_delete(&s->f.model, key);
             continue;
         }
-        prng_bytes(&f->store.prng, value, sizeof value);
-        struct varve_slice bytes = varve_slice_of(value, prng_below(&f->store.prng, sizeof value));
-        ck_assert_int_eq(varve_put(f->store.db, key, bytes, VARVE_SYNC_OFF, &revision), VARVE_OK);
-        model_put(&f->store.model, key, bytes, revision);
+        prng_bytes(&s->f.prng, value, sizeof value);
+        struct varve_slice bytes = varve_slice_of(value, prng_below(&s->f.prng, sizeof value));
+        ck_ok(varve_put(s->f.db, key, bytes, VARVE_SYNC_OFF, &revision));
+        model_put(&s->f.model, key, bytes, revision);
     }
-    rig_flush(f->store.db);
+    rig_flush(s->f.db);
 }
 
-/* Checks the value of a key. Returns false if the key is damaged. */
-static bool key_is_read(struct world *f, unsigned number, const struct varve_snapshot *snapshot,
-                        const struct model *model)
+/* Returns false if a get reports damage. Any other result must agree with the model. */
+static bool key_is_readable_and_right(struct checked_store *s, unsigned number,
+                                      const struct varve_snapshot *snapshot,
+                                      const struct model *model)
 {
     char text[16];
     struct varve_value value = {0};
     struct varve_slice key = key_of(number, text);
     const struct model_entry *entry = model_get(model, key);
-    enum varve_status status = varve_get(f->store.db, key, snapshot, &value);
+    enum varve_status status = varve_get(s->f.db, key, snapshot, &value);
     if (status == VARVE_CORRUPT || status == VARVE_IO)
         return false;
     ck_assert_msg(status == (entry != NULL ? VARVE_OK : VARVE_NOT_FOUND), "%s gives %s", text,
@@ -106,19 +109,19 @@ static bool key_is_read(struct world *f, unsigned number, const struct varve_sna
 }
 
 /* A scan that skips damage must return exactly the keys that a get can read. */
-static void expect_salvage(struct world *f, bool backward)
+static void expect_salvage_scan(struct checked_store *s, bool backward)
 {
     const struct varve_iterator_options options = {.skip_damaged = true};
     struct varve_iterator *it = NULL;
     char text[16];
     unsigned lost = 0;
-    must_ok(varve_iterator_new(f->store.db, &options, &it));
+    must_ok(varve_iterator_new(s->f.db, &options, &it));
     enum varve_status status =
         backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
     for (unsigned k = 0; k < KEYS; k++) {
         struct varve_value value = {0};
         struct varve_slice key = key_of(backward ? KEYS - 1 - k : k, text);
-        enum varve_status got = varve_get(f->store.db, key, NULL, &value);
+        enum varve_status got = varve_get(s->f.db, key, NULL, &value);
         lost += got != VARVE_OK && got != VARVE_NOT_FOUND;
         if (got != VARVE_OK)
             continue;
@@ -137,499 +140,651 @@ static void expect_salvage(struct world *f, bool backward)
  * Checks gets and scans against the model, and returns the number of unreadable keys. Keys written
  * since the damage must be readable.
  */
-static unsigned expect_reads(struct world *f)
+static unsigned check_reads_and_count_unreadable_keys(struct checked_store *s)
 {
     unsigned failed = 0;
     for (unsigned k = 0; k < KEYS; k++) {
-        bool read = key_is_read(f, k, NULL, &f->store.model);
-        ck_assert_msg(read || !f->fresh[k], "key %u is unreadable", k);
+        bool read = key_is_readable_and_right(s, k, NULL, &s->f.model);
+        ck_assert_msg(read || !s->is_written_since_damage[k], "key %u is unreadable", k);
         failed += !read;
-        if (f->snapshot != NULL)
-            (void)key_is_read(f, k, f->snapshot, &f->then);
+        if (s->snapshot != NULL)
+            (void)key_is_readable_and_right(s, k, s->snapshot, &s->model_of_snapshot);
     }
     struct model scanned = {0};
-    enum varve_status status = rig_try_read(f->store.db, NULL, &scanned);
+    enum varve_status status = rig_try_read(s->f.db, NULL, &scanned);
     ck_assert(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_IO);
-    ck_assert(status != VARVE_OK || model_equal(&scanned, &f->store.model));
+    ck_assert(status != VARVE_OK || model_equal(&scanned, &s->f.model));
     for (size_t i = 0; i < scanned.count; i++)
-        ck_assert_int_eq(
-            varve_slice_compare(scanned.entries[i]->key, f->store.model.entries[i]->key), 0);
+        ck_assert_int_eq(varve_slice_compare(scanned.entries[i]->key, s->f.model.entries[i]->key),
+                         0);
     model_deinit(&scanned);
-    expect_salvage(f, false);
-    expect_salvage(f, true);
+    expect_salvage_scan(s, /* backward */ false);
+    expect_salvage_scan(s, /* backward */ true);
     return failed;
 }
 
-static size_t quarantined_count(struct world *f)
+static size_t quarantined_tables(struct checked_store *s)
 {
-    return f->store.db->versions.manifest.mu.state.version->quarantined_count;
+    return s->f.db->versions.manifest.mu.state.version->quarantined_count;
 }
 
-/* A random table of the current version, of any level or only of level 0. */
-static const struct table *pick_table(struct world *f, bool level0)
+enum levels { OF_ANY_LEVEL, OF_LEVEL_0 };
+
+static const struct table *random_table(struct checked_store *s, enum levels levels)
 {
-    const struct version *version = f->store.db->versions.manifest.mu.state.version;
+    const struct version *version = s->f.db->versions.manifest.mu.state.version;
     const struct table *picked = NULL;
     uint64_t seen = 0;
-    for (size_t l = 0; l < (level0 ? 1 : VARVE_LEVELS_MAX); l++)
+    for (size_t l = 0; l < (levels == OF_LEVEL_0 ? 1 : VARVE_LEVELS_MAX); l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++)
             for (size_t t = 0; t < version->levels[l].runs[r].table_count; t++)
-                if (prng_below(&f->store.prng, ++seen) == 0)
+                if (prng_below(&s->f.prng, ++seen) == 0)
                     picked = version->levels[l].runs[r].tables[t];
     ck_assert_ptr_nonnull(picked);
     return picked;
 }
 
-static void fill(struct world *f)
+/* Fills several levels. Level 0 ends with a small table that is newer than the snapshot. */
+static void fill_and_take_snapshot(struct checked_store *s)
 {
-    uint64_t rounds = prng_between(&f->store.prng, 8, 25);
+    uint64_t rounds = prng_between(&s->f.prng, 8, 25);
     for (uint64_t i = 0; i < rounds; i++)
-        write_and_flush(f, 150);
-    must_ok(varve_snapshot_acquire(f->store.db, &f->snapshot));
-    model_clone(&f->store.model, &f->then);
-    write_and_flush(f, 20);
-    memset(f->fresh, 0, sizeof f->fresh);
+        write_random_keys_and_flush(s, 150);
+    must_ok(varve_snapshot_acquire(s->f.db, &s->snapshot));
+    model_clone(&s->f.model, &s->model_of_snapshot);
+    write_random_keys_and_flush(s, 20);
+    memset(s->is_written_since_damage, 0, sizeof s->is_written_since_damage);
 }
 
 /* Flushes far more runs than level 0 can hold, and checks that compactions keep up. */
-static void flush_many_times(struct world *f)
+static void flush_often_and_expect_level0_to_keep_up(struct checked_store *s)
 {
     for (unsigned i = 0; i < FLUSHES; i++)
-        write_and_flush(f, 30);
-    rig_run_jobs(f->store.db);
-    ck_assert_uint_le(atomic_load(&f->store.db->core.figures.level0_runs),
-                      f->store.options.level0_trigger + quarantined_count(f));
+        write_random_keys_and_flush(s, 30);
+    rig_run_jobs(s->f.db);
+    ck_assert_uint_le(atomic_load(&s->f.db->core.figures.level0_runs),
+                      s->f.options.level0_trigger + quarantined_tables(s));
 }
 
 /*
  * Abandons the store and opens it again. Returns false if the open fails, as it may if the footer
  * of a table is damaged.
  */
-static bool try_reopen(struct world *f)
+static bool kill_and_try_to_reopen(struct checked_store *s)
 {
-    varve_snapshot_release(f->store.db, f->snapshot);
-    f->snapshot = NULL;
-    db_abandon(f->store.db);
-    f->store.db = NULL;
-    return rig_try_open(f->store.env, &f->store.options, &f->store.db, NULL) == VARVE_OK;
+    varve_snapshot_release(s->f.db, s->snapshot);
+    s->snapshot = NULL;
+    db_abandon(s->f.db);
+    s->f.db = NULL;
+    return rig_try_open(s->f.env, &s->f.options, &s->f.db, NULL) == VARVE_OK;
 }
 
-static void expect_manual_compaction(struct world *f)
+static void compact_and_expect_corrupt_only_with_quarantine(struct checked_store *s)
 {
-    enum varve_status status = varve_compact(f->store.db, true);
-    ck_assert_int_eq(status, quarantined_count(f) > 0 ? VARVE_CORRUPT : VARVE_OK);
+    enum varve_status status = varve_compact(s->f.db, true);
+    ck_assert_int_eq(status, quarantined_tables(s) > 0 ? VARVE_CORRUPT : VARVE_OK);
 }
 
-/* Changes a byte of a table or removes its file. */
-static void damage(struct world *f)
+static void damage_or_remove_a_random_table(struct checked_store *s)
 {
     char path[FILENAME_BYTES_MAX];
-    const struct table *table = pick_table(f, prng_chance(&f->store.prng, 50));
-    uint64_t offset = prng_below(&f->store.prng, table->meta.file_bytes);
+    const struct table *table =
+        random_table(s, prng_chance(&s->f.prng, 50) ? OF_LEVEL_0 : OF_ANY_LEVEL);
+    uint64_t offset = prng_below(&s->f.prng, table->meta.file_bytes);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    if (prng_chance(&f->store.prng, 10))
-        (void)!env_remove(crash_env_env(f->store.crash), path); /* may be removed already */
+    if (prng_chance(&s->f.prng, 10))
+        (void)!env_remove(crash_env_env(s->f.crash), path); /* may be removed already */
     else
-        (void)crash_env_flip_byte(f->store.crash, path, offset, 4);
+        (void)crash_env_flip_byte(s->f.crash, path, offset, /* mask */ 4);
+}
+
+static void table_path(char ret_path[FILENAME_BYTES_MAX], const struct table *table)
+{
+    must_ok(filename_path(ret_path, RIG_STORE, FILE_TABLE, table->meta.file_id));
+}
+
+static void flip_bit_in_table(struct checked_store *s, const struct table *table, uint64_t offset)
+{
+    char path[FILENAME_BYTES_MAX];
+    table_path(path, table);
+    ck_assert(crash_env_flip_byte(s->f.crash, path, offset, /* mask */ 1));
+}
+
+static void damage_first_block(struct checked_store *s, const struct table *table)
+{
+    flip_bit_in_table(s, table, SSTABLE_HEADER_BYTES + 10);
+}
+
+static void expect_all_keys_readable(struct checked_store *s)
+{
+    ck_assert_uint_eq(check_reads_and_count_unreadable_keys(s), 0);
+}
+
+/* Each read must be right, or report damage. */
+static void expect_no_wrong_read(struct checked_store *s)
+{
+    (void)check_reads_and_count_unreadable_keys(s);
+}
+
+static void open_filled_store(struct checked_store *s, enum varve_compaction style)
+{
+    open_store(s, /* seed */ 1, style);
+    fill_and_take_snapshot(s);
 }
 
 /*
- * Damages some tables, then continues to write, read, compact and reopen. Returns true if a table
- * was quarantined during the first series of flushes and reads.
+ * Living with damage.
  */
-static bool live_with_damage(uint64_t seed, enum varve_compaction style)
+
+SERIAL_TEST_EACH(store_with_random_damage_keeps_compacting_and_never_reads_a_wrong_value, style,
+                 compaction_styles)
 {
-    struct world f;
-    world_init(&f, seed, style);
-    fill(&f);
-    for (uint64_t count = prng_between(&f.store.prng, 1, 3); count > 0; count--)
-        damage(&f);
-    flush_many_times(&f);
-    (void)expect_reads(&f);
-    bool found = quarantined_count(&f) > 0;
-    ck_assert_uint_eq(f.logged, quarantined_count(&f));
-    if (prng_chance(&f.store.prng, 50))
-        expect_manual_compaction(&f);
-    if (try_reopen(&f)) {
-        ck_assert(!found || quarantined_count(&f) > 0);
-        flush_many_times(&f);
-        (void)expect_reads(&f);
-        expect_manual_compaction(&f);
-        (void)expect_reads(&f);
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 5);
+    const uint64_t stores = budget_choose(3, 12, 3000);
+    unsigned stores_with_quarantine = 0;
+    for (uint64_t seed = first_seed; seed < first_seed + stores; seed++) {
+        struct checked_store s;
+        open_store(&s, seed, style->compaction);
+        fill_and_take_snapshot(&s);
+
+        for (uint64_t count = prng_between(&s.f.prng, 1, 3); count > 0; count--)
+            damage_or_remove_a_random_table(&s);
+
+        flush_often_and_expect_level0_to_keep_up(&s);
+        expect_no_wrong_read(&s);
+        const bool had_quarantine = quarantined_tables(&s) > 0;
+        stores_with_quarantine += had_quarantine;
+        ck_assert_uint_eq(s.logged_damages, quarantined_tables(&s)); /* one line for each */
+        if (prng_chance(&s.f.prng, 50))
+            compact_and_expect_corrupt_only_with_quarantine(&s);
+
+        /* The same holds after a crash, unless the open refuses a table that it cannot identify. */
+        if (kill_and_try_to_reopen(&s)) {
+            ck_assert(!had_quarantine || quarantined_tables(&s) > 0);
+            flush_often_and_expect_level0_to_keep_up(&s);
+            expect_no_wrong_read(&s);
+            compact_and_expect_corrupt_only_with_quarantine(&s);
+            expect_no_wrong_read(&s);
+        }
+        free_store(&s);
     }
-    world_deinit(&f);
-    return found;
+
+    /* Some damage is harmless or is never met, but the test must reach a quarantine often. */
+    printf("%u of %" PRIu64 " stores had damage that a compaction found\n", stores_with_quarantine,
+           stores);
+    ck_assert_uint_gt(stores_with_quarantine, stores / 4);
 }
 
-SERIAL_TEST_EACH(test_any_damage, style, compaction_styles)
+SERIAL_TEST_EACH(one_damaged_block_costs_only_its_own_keys, style, compaction_styles)
 {
-    uint64_t seed = number_from_environment("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
-    unsigned found = 0;
-    for (uint64_t i = 0; i < count; i++)
-        found += live_with_damage(seed + i, style->compaction);
-    printf("%u of %" PRIu64 " stores had damage that a compaction found\n", found, count);
-    ck_assert_uint_gt(found, count / 4);
+    const unsigned keys_per_block_max = 20; /* blocks have 1 KiB, and values about 200 bytes */
+    struct checked_store s;
+    open_filled_store(&s, style->compaction);
+
+    damage_first_block(&s, random_table(&s, OF_LEVEL_0));
+    flush_often_and_expect_level0_to_keep_up(&s); /* a compaction finds the damage */
+
+    ck_assert_uint_eq(quarantined_tables(&s), 1);
+    ck_assert_uint_lt(check_reads_and_count_unreadable_keys(&s), keys_per_block_max);
+    free_store(&s);
 }
 
-/* One block is damaged: its keys cannot be read, all others can. */
-SERIAL_TEST_EACH(test_one_block, style, compaction_styles)
-{
-    struct world f;
-    char path[FILENAME_BYTES_MAX];
-    world_init(&f, 1, style->compaction);
-    fill(&f);
-    const struct table *table = pick_table(&f, true);
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
-    flush_many_times(&f);
-    ck_assert_uint_eq(quarantined_count(&f), 1);
-    ck_assert_uint_lt(expect_reads(&f), 20);
-    world_deinit(&f);
-}
-
-static void remove_tables(struct world *f)
+/* Reads all keys, which opens all tables. Then removes up to five of their files. */
+static void remove_files_of_open_tables(struct checked_store *s)
 {
     char path[FILENAME_BYTES_MAX];
-    (void)expect_reads(f); /* opens all tables */
+    expect_no_wrong_read(s);
     for (unsigned i = 0; i < 5; i++) {
-        must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(f, i == 0)->meta.file_id));
-        (void)!env_remove(crash_env_env(f->store.crash), path); /* may be removed already */
+        table_path(path, random_table(s, i == 0 ? OF_LEVEL_0 : OF_ANY_LEVEL));
+        (void)!env_remove(crash_env_env(s->f.crash), path); /* may be removed already */
     }
 }
 
-/*
- * Table files are deleted from under an open store. The store rewrites them from its open
- * descriptors, at the latest when it closes.
- */
-SERIAL_TEST_EACH(test_removed_tables, style, compaction_styles)
+/* A program that cleans up old files may remove tables. The store can still read those that it has
+ * open, and must save their content before it closes them. */
+SERIAL_TEST_EACH(removed_table_files_are_written_again_from_their_open_descriptors, style,
+                 compaction_styles)
 {
-    struct world f;
-    world_init(&f, 1, style->compaction);
-    fill(&f);
-    remove_tables(&f);
-    rig_run_idle_work(f.store.db);
-    ck_assert_uint_eq(quarantined_count(&f), 0);
-    ck_assert(try_reopen(&f));
-    write_and_flush(&f, 20);
-    remove_tables(&f);
-    ck_assert_int_eq(varve_close(f.store.db), VARVE_OK);
-    f.store.db = rig_open(f.store.env, &f.store.options);
-    ck_assert_uint_eq(expect_reads(&f), 0);
-    world_deinit(&f);
+    struct checked_store s;
+    open_filled_store(&s, style->compaction);
+
+    /* Housekeeping writes them again. An open would refuse a store with a missing table. */
+    remove_files_of_open_tables(&s);
+    rig_run_idle_work(s.f.db);
+    ck_assert_uint_eq(quarantined_tables(&s), 0);
+    ck_assert(kill_and_try_to_reopen(&s));
+
+    /* If the close comes first, it does so itself. */
+    write_random_keys_and_flush(&s, 20);
+    remove_files_of_open_tables(&s);
+    fixture_close(&s.f);
+    fixture_open(&s.f);
+    expect_all_keys_readable(&s);
+    free_store(&s);
 }
 
-/* Reads find damage that no compaction would read. The table is quarantined soon after. */
-static void find_by_reading(enum varve_compaction style, bool scans)
+static const struct reader {
+    const char *name;
+    enum varve_compaction style;
+    bool only_scans;
+} readers[] = {
+    {"tiered, gets", VARVE_COMPACTION_TIERED, .only_scans = false},
+    {"tiered, a scan", VARVE_COMPACTION_TIERED, .only_scans = true},
+    {"leveled, gets", VARVE_COMPACTION_LEVELED, .only_scans = false},
+    {"leveled, a scan", VARVE_COMPACTION_LEVELED, .only_scans = true},
+};
+
+/* The store is fully compacted, so no compaction would come across the damage. */
+SERIAL_TEST_EACH(read_that_finds_damage_gets_the_table_quarantined_and_logged_once, reader, readers)
 {
-    struct world f;
-    char path[FILENAME_BYTES_MAX];
+    struct checked_store s;
     struct model scanned = {0};
-    world_init(&f, 1, style);
-    fill(&f);
-    rig_compact_fully(f.store.db);
-    rig_run_jobs(f.store.db);
-    const struct table *table = pick_table(&f, false);
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
-    if (scans)
-        ck_assert_int_eq(rig_try_read(f.store.db, NULL, &scanned), VARVE_CORRUPT);
+    open_filled_store(&s, reader->style);
+    rig_compact_fully(s.f.db);
+    rig_run_jobs(s.f.db);
+    damage_first_block(&s, random_table(&s, OF_ANY_LEVEL));
+
+    if (reader->only_scans)
+        ck_status(rig_try_read(s.f.db, NULL, &scanned), VARVE_CORRUPT);
     else
-        ck_assert_uint_gt(expect_reads(&f), 0);
-    rig_run_jobs(f.store.db);
-    ck_assert_uint_eq(quarantined_count(&f), 1);
-    ck_assert_uint_eq(f.logged, 1);
-    (void)expect_reads(&f); /* known damage is not reported again */
-    rig_run_jobs(f.store.db);
-    ck_assert_uint_eq(f.logged, 1);
+        ck_assert_uint_gt(check_reads_and_count_unreadable_keys(&s), 0);
+    rig_run_jobs(s.f.db);
+
+    ck_assert_uint_eq(quarantined_tables(&s), 1);
+    ck_assert_uint_eq(s.logged_damages, 1);
+    expect_no_wrong_read(&s); /* these reads meet the same damage again */
+    rig_run_jobs(s.f.db);
+    ck_assert_uint_eq(s.logged_damages, 1);
     model_deinit(&scanned);
-    world_deinit(&f);
+    free_store(&s);
 }
 
-SERIAL_TEST_EACH(test_found_by_reads, style, compaction_styles)
+static void damage_filter(struct checked_store *s, const struct table *table)
 {
-    find_by_reading(style->compaction, false);
-    find_by_reading(style->compaction, true);
-}
-
-/* The filter is damaged: nothing is lost, and the next compaction makes a new one. */
-SERIAL_TEST_EACH(test_filter, style, compaction_styles)
-{
-    struct world f;
     char path[FILENAME_BYTES_MAX];
     struct sstable_footer footer = {0};
     struct env_file *file = NULL;
-    world_init(&f, 1, style->compaction);
-    fill(&f);
-    const struct table *table = pick_table(&f, true);
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    must_ok(env_open(crash_env_env(f.store.crash), path, ENV_OPEN_READ, &file));
+    table_path(path, table);
+    must_ok(env_open(crash_env_env(s->f.crash), path, ENV_OPEN_READ, &file));
     must_ok(sstable_footer_read(file, path, table->meta.file_id, table->meta.file_bytes, &footer,
                                 NULL));
     must_ok(env_file_close(file));
-    ck_assert(crash_env_flip_byte(f.store.crash, path, footer.filter.offset + 3, 1));
-    ck_assert_uint_eq(expect_reads(&f), 0);
-    rig_compact_fully(f.store.db);
-    ck_assert_uint_eq(quarantined_count(&f), 0);
-    ck_assert_uint_eq(expect_reads(&f), 0);
-    world_deinit(&f);
+    flip_bit_in_table(s, table, footer.filter.offset + 3);
 }
 
-/* Reads of a table fail for a while, and then succeed again. */
-SERIAL_TEST_EACH(test_reads_that_fail_for_a_while, style, compaction_styles)
+/* Reads work without a Bloom filter, and the next compaction writes a new one. */
+SERIAL_TEST_EACH(damaged_filter_costs_no_key_and_causes_no_quarantine, style, compaction_styles)
 {
-    struct world f;
-    char name[32];
-    world_init(&f, 1, style->compaction);
-    fill(&f);
-    struct table *table =
-        f.store.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
+    struct checked_store s;
+    open_filled_store(&s, style->compaction);
+
+    damage_filter(&s, random_table(&s, OF_LEVEL_0));
+
+    expect_all_keys_readable(&s);
+    rig_compact_fully(s.f.db);
+    ck_assert_uint_eq(quarantined_tables(&s), 0);
+    expect_all_keys_readable(&s);
+    free_store(&s);
+}
+
+/*
+ * Damage that goes away.
+ */
+
+/* Lets all reads of one table of level 0 fail with VARVE_IO, and returns that table. */
+static struct table *fail_reads_of_a_level0_table(struct checked_store *s)
+{
+    static char name[32]; /* the rule keeps a pointer to it */
+    struct table *table = s->f.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
     snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
     const struct fault_rule rule = {.operations = FAULT_READ,
                                     .pattern = name,
                                     .nth_call = 1,
                                     .is_permanent = true,
                                     .status = VARVE_IO};
-    fault_env_set_rule(f.store.fault, &rule);
-    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_IO);
-    ck_assert_uint_eq(f.unreadable, 1);
-    ck_assert_uint_eq(quarantined_count(&f), 0);
-    ck_assert_int_eq(core_state(&f.store.db->core), VARVE_STATE_OK);
-    fault_env_set_rule(f.store.fault, NULL);
-    rig_compact_fully(f.store.db);
-    ck_assert_uint_eq(expect_reads(&f), 0);
+    fault_env_set_rule(s->f.fault, &rule);
+    return table;
+}
 
-    /*
-     * Read failures that last more than ten seconds count as damage. The test backdates the first
-     * failure instead of waiting.
-     */
-    write_and_flush(&f, 30);
-    table = f.store.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
-    snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
-    fault_env_set_rule(f.store.fault, &rule);
+/* An I/O error counts as damage only once reads of the table have failed for ten seconds. */
+SERIAL_TEST_EACH(brief_read_failure_fails_a_compaction_but_causes_no_quarantine, style,
+                 compaction_styles)
+{
+    struct checked_store s;
+    open_filled_store(&s, style->compaction);
+    fail_reads_of_a_level0_table(&s);
+
+    ck_status(varve_compact(s.f.db, /* wait */ true), VARVE_IO);
+
+    ck_assert_uint_eq(s.logged_read_failures, 1);
+    ck_assert_uint_eq(quarantined_tables(&s), 0);
+    ck_assert_int_eq(core_state(&s.f.db->core), VARVE_STATE_OK);
+    fault_env_set_rule(s.f.fault, NULL);
+    rig_compact_fully(s.f.db);
+    expect_all_keys_readable(&s);
+    free_store(&s);
+}
+
+SERIAL_TEST_EACH(lasting_read_failure_quarantines_a_table_until_a_manual_compaction_reads_it, style,
+                 compaction_styles)
+{
+    struct checked_store s;
+    open_filled_store(&s, style->compaction);
+    rig_compact_fully(s.f.db);
+    write_random_keys_and_flush(&s, 30);
+
+    /* Ten seconds of failures count as damage. The test backdates the first instead of waiting. */
+    struct table *table = fail_reads_of_a_level0_table(&s);
     atomic_store(&table->unreadable_since_us, 1);
-    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_CORRUPT);
-    ck_assert_uint_eq(quarantined_count(&f), 1);
-    flush_many_times(&f);
-    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_CORRUPT);
-    fault_env_set_rule(f.store.fault, NULL);
-    ck_assert_uint_eq(expect_reads(&f), 0);
-    ck_assert_uint_eq(quarantined_count(&f), 1);
+    ck_status(varve_compact(s.f.db, /* wait */ true), VARVE_CORRUPT);
+    ck_assert_uint_eq(quarantined_tables(&s), 1);
+    flush_often_and_expect_level0_to_keep_up(&s);
+    ck_status(varve_compact(s.f.db, /* wait */ true), VARVE_CORRUPT);
 
-    /* Now the table is readable again, and a manual compaction detects that. */
-    rig_compact_fully(f.store.db);
-    ck_assert_uint_eq(quarantined_count(&f), 0);
-    ck_assert_uint_eq(expect_reads(&f), 0);
-    flush_many_times(&f);
-    ck_assert_uint_eq(expect_reads(&f), 0);
-    world_deinit(&f);
+    /* The failures end. Reads work again at once, but do not end the quarantine. */
+    fault_env_set_rule(s.f.fault, NULL);
+    expect_all_keys_readable(&s);
+    ck_assert_uint_eq(quarantined_tables(&s), 1);
+
+    /* A manual compaction verifies the table, and does end it. */
+    rig_compact_fully(s.f.db);
+    ck_assert_uint_eq(quarantined_tables(&s), 0);
+    expect_all_keys_readable(&s);
+    flush_often_and_expect_level0_to_keep_up(&s);
+    expect_all_keys_readable(&s);
+    free_store(&s);
 }
 
-/* A good file replaces the damaged one by a rename, before or after the quarantine. The cache still
- * has the damaged file open. */
-SERIAL_TEST_LOOP(test_file_put_back_by_rename, 0, 2)
+static const struct replacement {
+    const char *name;
+    bool is_quarantined;
+} replacements[] = {
+    {"before the table is quarantined", .is_quarantined = false},
+    {"after the table is quarantined", .is_quarantined = true},
+};
+
+/* An operator restores the file from a backup, by a rename. The store still has the damaged file
+ * open, and must switch to the new one. */
+SERIAL_TEST_EACH(intact_file_that_replaces_a_damaged_table_makes_all_keys_readable, when,
+                 replacements)
 {
-    const bool is_quarantined = _i == 1;
-    struct world f;
-    struct buf good = {0};
+    struct checked_store s;
+    struct buf intact = {0};
     char path[FILENAME_BYTES_MAX];
-    world_init(&f, 1, VARVE_COMPACTION_TIERED);
-    fill(&f);
-    rig_compact_fully(f.store.db);
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, false)->meta.file_id));
-    must_ok(env_read_file(crash_env_env(f.store.crash), path, 1 << 20, &good));
-    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
-    ck_assert_uint_gt(expect_reads(&f), 0);
-    if (is_quarantined)
-        rig_run_jobs(f.store.db);
-    ck_assert_uint_eq(quarantined_count(&f), is_quarantined);
+    open_filled_store(&s, VARVE_COMPACTION_TIERED);
+    rig_compact_fully(s.f.db);
+    const struct table *table = random_table(&s, OF_ANY_LEVEL);
+    table_path(path, table);
+    must_ok(env_read_file(crash_env_env(s.f.crash), path, /* limit */ MIB(1), &intact));
+    damage_first_block(&s, table);
+    ck_assert_uint_gt(check_reads_and_count_unreadable_keys(&s), 0);
+    if (when->is_quarantined)
+        rig_run_jobs(s.f.db); /* the reads have queued a job that verifies the table */
+    ck_assert_uint_eq(quarantined_tables(&s), when->is_quarantined ? 1 : 0);
 
-    must_ok(env_replace_file(crash_env_env(f.store.crash), RIG_STORE, path, buf_slice(&good)));
-    if (is_quarantined)
-        rig_compact_fully(f.store.db);
-    rig_run_jobs(f.store.db);
-    ck_assert_uint_eq(quarantined_count(&f), 0);
-    ck_assert_uint_eq(expect_reads(&f), 0);
-    flush_many_times(&f);
-    rig_compact_fully(f.store.db);
-    buf_deinit(&good);
-    world_deinit(&f);
+    must_ok(env_replace_file(crash_env_env(s.f.crash), RIG_STORE, path, buf_slice(&intact)));
+    if (when->is_quarantined)
+        rig_compact_fully(s.f.db); /* only that ends a quarantine */
+    rig_run_jobs(s.f.db);
+
+    ck_assert_uint_eq(quarantined_tables(&s), 0);
+    expect_all_keys_readable(&s);
+    flush_often_and_expect_level0_to_keep_up(&s);
+    rig_compact_fully(s.f.db);
+    buf_deinit(&intact);
+    free_store(&s);
 }
 
-static void loss_sum(void *context, const struct varve_loss *loss)
+/* Each open of an input or output table fails in turn, with each kind of shortage. */
+SERIAL_TEST_EACH(compaction_that_cannot_open_a_table_loses_nothing_and_can_be_repeated, style,
+                 compaction_styles)
 {
-    struct varve_loss *sum = context;
-    sum->table++;
-    sum->keys_deleted += loss->keys_deleted;
+    static const enum varve_status shortages[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};
+    struct checked_store s;
+    open_store(&s, /* seed */ 1, style->compaction);
+
+    for (size_t i = 0; i < COUNT_OF(shortages); i++) {
+        struct fault_rule rule = {
+            .operations = FAULT_OPEN, .pattern = "*.sst", .status = shortages[i]};
+        for (bool was_injected = true; was_injected;) {
+            write_random_keys_and_flush(&s, 30);
+            write_random_keys_and_flush(&s, 30);
+
+            rule.nth_call++;
+            fault_env_set_rule(s.f.fault, &rule);
+            const enum varve_status status = varve_compact(s.f.db, /* wait */ true);
+            was_injected = fault_env_selected_calls(s.f.fault) > 0;
+            fault_env_set_rule(s.f.fault, NULL);
+
+            ck_assert(status == VARVE_OK || was_injected);
+            rig_compact_fully(s.f.db);
+            expect_all_keys_readable(&s);
+        }
+        ck_assert_uint_gt(rule.nth_call, 2); /* at least the opens of the two new inputs failed */
+    }
+    free_store(&s);
 }
 
-enum harm { HARM_BLOCK, HARM_INDEX, HARM_FILE, HARMS };
+/*
+ * Discarding damage.
+ */
 
-/* Damages a table that overwrites or deletes all keys of an older one, and quarantines it. */
-static uint64_t newer_table_damage(struct world *f, enum harm harm)
+struct losses {
+    uint64_t parts, keys_deleted;
+};
+
+static void add_loss(void *context, const struct varve_loss *loss)
+{
+    struct losses *losses = context;
+    losses->parts++;
+    losses->keys_deleted += loss->keys_deleted;
+}
+
+#define REWRITTEN_KEYS 300u
+#define NEW_VALUE "new value"
+
+enum table_damage { BAD_BLOCK, BAD_FOOTER, FILE_REMOVED };
+
+/* Makes a table with old values, and a newer one that overwrites half of those keys and deletes the
+ * others. Damages the newer one, gets it quarantined, and returns its id. */
+static uint64_t quarantine_table_that_hides_old_values(struct checked_store *s,
+                                                       enum table_damage damage)
 {
     char path[FILENAME_BYTES_MAX], text[16];
-    for (unsigned k = 0; k < 300; k++)
-        rig_put(f->store.db, (const char *)key_of(k, text).data, "old", VARVE_SYNC_OFF);
-    rig_compact_fully(f->store.db);
-    for (unsigned k = 0; k < 300; k++) {
-        uint64_t revision = 0;
-        const struct varve_slice key = key_of(k, text), value = varve_slice_str("new value");
-        ck_ok(k % 2 == 0 ? varve_put(f->store.db, key, value, VARVE_SYNC_OFF, &revision)
-                         : varve_delete(f->store.db, key, VARVE_SYNC_OFF, NULL));
-        if (k % 2 == 0)
-            model_put(&f->store.model, key, value, revision);
+    for (unsigned k = 0; k < REWRITTEN_KEYS; k++)
+        rig_put(s->f.db, (const char *)key_of(k, text).data, "old", VARVE_SYNC_OFF);
+    rig_compact_fully(s->f.db);
+    for (unsigned k = 0; k < REWRITTEN_KEYS; k++) {
+        const struct varve_slice key = key_of(k, text), value = varve_slice_str(NEW_VALUE);
+        if (k % 2 == 0) {
+            ck_ok(varve_put(s->f.db, key, value, VARVE_SYNC_OFF, &s->f.revision));
+            model_put(&s->f.model, key, value, s->f.revision);
+        } else {
+            ck_ok(varve_delete(s->f.db, key, VARVE_SYNC_OFF, NULL));
+        }
     }
-    rig_flush(f->store.db);
-    const struct table *table = pick_table(f, true);
+    rig_flush(s->f.db);
+
+    const struct table *table = random_table(s, OF_LEVEL_0); /* there is only that one */
     const uint64_t id = table->meta.file_id;
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, id));
-    if (harm == HARM_FILE)
-        must_ok(env_remove(crash_env_env(f->store.crash), path));
+    const uint64_t in_second_block = 1500, in_footer = table->meta.file_bytes - 30;
+    table_path(path, table);
+    if (damage == FILE_REMOVED)
+        must_ok(env_remove(crash_env_env(s->f.crash), path));
     else
-        ck_assert(crash_env_flip_byte(f->store.crash, path,
-                                      harm == HARM_BLOCK ? 1500 : table->meta.file_bytes - 30, 1));
-    (void)expect_reads(f);
-    rig_run_jobs(f->store.db);
-    ck_assert_uint_eq(quarantined_count(f), 1);
+        flip_bit_in_table(s, table, damage == BAD_BLOCK ? in_second_block : in_footer);
+
+    expect_no_wrong_read(s);
+    rig_run_jobs(s->f.db);
+    ck_assert_uint_eq(quarantined_tables(s), 1);
     return id;
 }
 
-/* Exactly the keys that could not be read are absent, and the report lists them. */
-SERIAL_TEST_LOOP(test_discarding, 0, HARMS)
+static void report_path(char ret_path[FILENAME_BYTES_MAX], uint64_t table_id)
 {
-    struct world f;
-    struct varve_loss preview = {0}, lost = {0};
+    snprintf(ret_path, FILENAME_BYTES_MAX, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", table_id);
+}
+
+struct lost_keys {
+    bool is_lost[REWRITTEN_KEYS];
+    uint64_t count;
+};
+
+static struct lost_keys find_unreadable_keys(struct checked_store *s)
+{
+    struct lost_keys keys = {0};
+    for (unsigned k = 0; k < REWRITTEN_KEYS; k++) {
+        keys.is_lost[k] = !key_is_readable_and_right(s, k, NULL, &s->f.model);
+        keys.count += keys.is_lost[k];
+    }
+    return keys;
+}
+
+static void expect_report_lists_exactly(struct checked_store *s, uint64_t table_id,
+                                        const struct lost_keys *keys)
+{
     struct buf report = {0};
-    char path[FILENAME_BYTES_MAX], text[16];
-    world_init(&f, 1, VARVE_COMPACTION_TIERED);
-    const uint64_t id = newer_table_damage(&f, (enum harm)_i);
-    bool is_lost[300] = {false};
-    uint64_t lost_count = 0;
-    for (unsigned k = 0; k < 300 && _i != HARM_INDEX; k++) {
-        is_lost[k] = !key_is_read(&f, k, NULL, &f.store.model);
-        lost_count += is_lost[k];
-    }
-    ck_assert(_i != HARM_BLOCK || (lost_count > 0 && lost_count < 150));
-
-    const uint64_t operations = crash_env_operations(f.store.crash);
-    ck_ok(varve_discard_damaged(f.store.db, false, loss_sum, &preview));
-    ck_assert_uint_eq(crash_env_operations(f.store.crash), operations);
-    ck_ok(varve_discard_damaged(f.store.db, true, loss_sum, &lost));
-    ck_assert_uint_eq(lost.table, _i != HARM_INDEX);
-    ck_assert_uint_eq(lost.keys_deleted, lost_count);
-    ck_assert_uint_eq(preview.keys_deleted, lost_count);
-    ck_assert_uint_eq(quarantined_count(&f), 0);
-
-    snprintf(path, sizeof path, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", id);
-    if (lost_count > 0)
-        must_ok(env_read_file(crash_env_env(f.store.crash), path, 1 << 20, &report));
+    char path[FILENAME_BYTES_MAX], line[64], text[16];
+    report_path(path, table_id);
+    if (keys->count > 0)
+        must_ok(env_read_file(crash_env_env(s->f.crash), path, /* limit */ MIB(1), &report));
     must_ok(buf_append_byte(&report, 0));
-    for (unsigned k = 0; k < 300; k++) {
-        snprintf(path, sizeof path, "deleted: \"%s\"", (const char *)key_of(k, text).data);
-        ck_assert((strstr((const char *)report.data, path) != NULL) == is_lost[k]);
-        if (is_lost[k])
-            (void)model_delete(&f.store.model, key_of(k, text));
+    for (unsigned k = 0; k < REWRITTEN_KEYS; k++) {
+        snprintf(line, sizeof line, "deleted: \"%s\"", (const char *)key_of(k, text).data);
+        ck_assert((strstr((const char *)report.data, line) != NULL) == keys->is_lost[k]);
     }
-    rig_expect_model(f.store.db, &f.store.model);
-    ck_ok(varve_backup_create(f.store.db, "/backup", 0, NULL, NULL));
-    ck_assert(try_reopen(&f));
-    rig_compact_fully(f.store.db);
-    rig_expect_model(f.store.db, &f.store.model);
     buf_deinit(&report);
-    world_deinit(&f);
 }
 
-/* The newest entry of a key is in the damaged block, and an older one, which a snapshot has kept,
- * in the next block. */
-SERIAL_TEST(test_discarding_a_key_that_spans_blocks)
+static void delete_from_model(struct checked_store *s, const struct lost_keys *keys)
 {
-    struct world f;
-    char path[FILENAME_BYTES_MAX], value[2000] = "";
-    world_init(&f, 1, VARVE_COMPACTION_TIERED);
-    memset(value, 'v', sizeof value - 1);
-    rig_put(f.store.db, "key", value, VARVE_SYNC_OFF);
-    must_ok(varve_snapshot_acquire(f.store.db, &f.snapshot));
-    rig_put(f.store.db, "key", value + 1, VARVE_SYNC_OFF);
-    rig_put(f.store.db, "later", "value", VARVE_SYNC_OFF);
-    rig_flush(f.store.db);
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, true)->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
-    ck_status(varve_get(f.store.db, varve_slice_str("key"), NULL, &(struct varve_value){0}),
-              VARVE_CORRUPT);
-    rig_run_jobs(f.store.db);
-    ck_ok(varve_discard_damaged(f.store.db, true, NULL, NULL));
-    rig_expect_absent(f.store.db, "key");
-    rig_expect_value(f.store.db, "later", "value");
-    world_deinit(&f);
+    char text[16];
+    for (unsigned k = 0; k < REWRITTEN_KEYS; k++)
+        if (keys->is_lost[k])
+            (void)model_delete(&s->f.model, key_of(k, text));
 }
 
-/* After a power cut at any step, the table is still in quarantine, or gone with a report. */
-SERIAL_TEST(test_power_cut_while_discarding)
+static const struct discarded_table {
+    const char *name;
+    enum table_damage damage;
+} discarded_tables[] = {
+    {"a data block is damaged", BAD_BLOCK},
+    {"the footer is damaged", BAD_FOOTER},
+    {"the file is removed", FILE_REMOVED},
+};
+
+/* Just dropping the damaged part would uncover the old values below it, so those keys are deleted.
+ * A damaged footer loses nothing, because discarding finds the blocks without it. */
+SERIAL_TEST_EACH(discarding_deletes_and_reports_exactly_the_keys_that_are_lost, table,
+                 discarded_tables)
+{
+    struct checked_store s;
+    open_store(&s, /* seed */ 1, VARVE_COMPACTION_TIERED);
+    const uint64_t table_id = quarantine_table_that_hides_old_values(&s, table->damage);
+    const bool loses_data = table->damage != BAD_FOOTER;
+    const struct lost_keys lost = loses_data ? find_unreadable_keys(&s) : (struct lost_keys){0};
+    if (table->damage == BAD_BLOCK) /* one block has only a small part of the keys */
+        ck_assert(lost.count > 0 && lost.count < REWRITTEN_KEYS / 2);
+
+    /* A preview tells the loss, and changes nothing on the disk. */
+    struct losses previewed = {0}, accepted = {0};
+    const uint64_t disk_changes = crash_env_operations(s.f.crash);
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ false, add_loss, &previewed));
+    ck_assert_uint_eq(previewed.keys_deleted, lost.count);
+    ck_assert_uint_eq(crash_env_operations(s.f.crash), disk_changes);
+
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ true, add_loss, &accepted));
+    ck_assert_uint_eq(accepted.parts, loses_data ? 1 : 0);
+    ck_assert_uint_eq(accepted.keys_deleted, lost.count);
+    expect_report_lists_exactly(&s, table_id, &lost);
+
+    /* The store is healthy again, and lacks just those keys. */
+    ck_assert_uint_eq(quarantined_tables(&s), 0);
+    delete_from_model(&s, &lost);
+    rig_expect_model(s.f.db, &s.f.model);
+    ck_ok(varve_backup_create(s.f.db, "/backup", /* flags */ 0, NULL, NULL));
+    ck_assert(kill_and_try_to_reopen(&s));
+    rig_compact_fully(s.f.db);
+    rig_expect_model(s.f.db, &s.f.model);
+    free_store(&s);
+}
+
+/* The newest entry of the key is in the damaged block. An older one, which a snapshot has kept, is
+ * intact in the next block of the same table, and must not take its place. */
+SERIAL_TEST(discarding_the_newest_entry_of_a_key_does_not_uncover_one_in_the_next_block)
+{
+    char old_value[2000] = ""; /* each value fills a block of 1 KiB by itself */
+    memset(old_value, 'v', sizeof old_value - 1);
+    const char *new_value = old_value + 1;
+    struct checked_store s;
+    open_store(&s, /* seed */ 1, VARVE_COMPACTION_TIERED);
+    rig_put(s.f.db, "key", old_value, VARVE_SYNC_OFF);
+    must_ok(varve_snapshot_acquire(s.f.db, &s.snapshot));
+    rig_put(s.f.db, "key", new_value, VARVE_SYNC_OFF);
+    rig_put(s.f.db, "later", "value", VARVE_SYNC_OFF);
+    rig_flush(s.f.db);
+    damage_first_block(&s, random_table(&s, OF_LEVEL_0));
+    ck_status(varve_get(s.f.db, varve_slice_str("key"), NULL, &(struct varve_value){0}),
+              VARVE_CORRUPT);
+    rig_run_jobs(s.f.db); /* quarantines the table */
+
+    ck_ok(varve_discard_damaged(s.f.db, /* accept_data_loss */ true, NULL, NULL));
+
+    rig_expect_absent(s.f.db, "key");
+    rig_expect_value(s.f.db, "later", "value");
+    free_store(&s);
+}
+
+static void expect_only_new_values(struct varve_db *db)
+{
+    struct model found = {0};
+    ck_ok(rig_try_read(db, NULL, &found));
+    for (size_t i = 0; i < found.count; i++)
+        ck_slice_eq(found.entries[i]->value, varve_slice_str(NEW_VALUE));
+    model_deinit(&found);
+}
+
+/* No data may be lost in silence. The power is cut at each file operation in turn, until the call
+ * gets through. */
+SERIAL_TEST(power_cut_while_discarding_leaves_the_table_in_quarantine_or_a_report)
 {
     enum varve_status status = VARVE_IO;
-    for (uint64_t k = 0; status != VARVE_OK; k++) {
-        struct world f;
-        struct varve_loss lost = {0};
-        struct env_file_info info = {0};
-        char path[FILENAME_BYTES_MAX];
-        world_init(&f, k, VARVE_COMPACTION_TIERED);
-        const uint64_t id = newer_table_damage(&f, HARM_BLOCK);
-        crash_env_cut_power_after(f.store.crash, crash_env_operations(f.store.crash) + k);
-        status = varve_discard_damaged(f.store.db, true, loss_sum, &lost);
+    for (uint64_t cut = 0; status != VARVE_OK; cut++) {
+        struct checked_store s;
+        struct losses unused = {0};
+        char report[FILENAME_BYTES_MAX];
+        open_store(&s, /* seed */ cut, VARVE_COMPACTION_TIERED);
+        report_path(report, quarantine_table_that_hides_old_values(&s, BAD_BLOCK));
+
+        crash_env_cut_power_after(s.f.crash, crash_env_operations(s.f.crash) + cut);
+        status = varve_discard_damaged(s.f.db, /* accept_data_loss */ true, add_loss, &unused);
         struct crash_env *image =
-            crash_env_copy_after_power_cut(f.store.crash, k, CRASH_LOSE_SOME_UNSYNCED);
-        struct varve_db *db = rig_open(crash_env_env(image), &f.store.options);
-        snprintf(path, sizeof path, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", id);
-        ck_assert(rig_stats(db).tables_damaged == 0 || status != VARVE_OK);
-        if (rig_stats(db).tables_damaged == 0)
-            ck_ok(env_info(crash_env_env(image), path, &info));
-        ck_ok(varve_discard_damaged(db, true, loss_sum, &lost));
-        struct model found = {0};
-        ck_ok(rig_try_read(db, NULL, &found));
-        for (size_t i = 0; i < found.count; i++)
-            ck_assert_int_eq(found.entries[i]->value.data[0], 'n');
-        model_deinit(&found);
-        db_abandon(db);
+            crash_env_copy_after_power_cut(s.f.crash, /* seed */ cut, CRASH_LOSE_SOME_UNSYNCED);
+
+        struct varve_db *reopened = rig_open(crash_env_env(image), &s.f.options);
+        if (rig_stats(reopened).tables_damaged == 0)
+            ck_assert(rig_path_exists(crash_env_env(image), report));
+        else
+            ck_assert_int_ne(status, VARVE_OK); /* a success must be durable */
+        /* Either way, a second attempt succeeds, and no old value comes back. */
+        ck_ok(varve_discard_damaged(reopened, /* accept_data_loss */ true, add_loss, &unused));
+        expect_only_new_values(reopened);
+        db_abandon(reopened);
         crash_env_free(image);
-        world_deinit(&f);
+        free_store(&s);
     }
 }
 
 /*
- * Fails each open of an input or output table during a compaction, one at a time. The inputs are
- * kept, and the next compaction succeeds without duplicate entries.
+ * On the real disk.
  */
-SERIAL_TEST_EACH(test_opens_that_fail, style, compaction_styles)
-{
-    static const enum varve_status failures[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};
-    struct world f;
-    struct fault_rule rule = {.operations = FAULT_OPEN, .pattern = "*.sst", .nth_call = 1};
-    world_init(&f, 1, style->compaction);
-    for (size_t i = 0; i < sizeof failures / sizeof failures[0]; i++) {
-        rule.status = failures[i];
-        rule.nth_call = 1;
-        for (bool failed = true; failed; rule.nth_call++) {
-            write_and_flush(&f, 30);
-            write_and_flush(&f, 30);
-            fault_env_set_rule(f.store.fault, &rule);
-            enum varve_status status = varve_compact(f.store.db, true);
-            failed = fault_env_selected_calls(f.store.fault) > 0;
-            ck_assert(status == VARVE_OK || failed);
-            fault_env_set_rule(f.store.fault, NULL);
-            rig_compact_fully(f.store.db);
-            ck_assert_uint_eq(expect_reads(&f), 0);
-        }
-        ck_assert_uint_gt(rule.nth_call, 3);
-    }
-    world_deinit(&f);
-}
 
 /*
  * Makes a store with one table by putting "key" `commits` times and flushing. Writes the path of
  * the table to `ret_path`.
  */
-static void make_small_store(const struct tmpdir *dir, const char *name, const char *value,
-                             unsigned commits, char ret_path[FILENAME_BYTES_MAX])
+static void make_store_with_one_table(const struct tmpdir *dir, const char *name, const char *value,
+                                      unsigned commits, char ret_path[FILENAME_BYTES_MAX])
 {
     struct varve_db *db = NULL;
     uint64_t sequence = 0;
@@ -644,28 +799,27 @@ static void make_small_store(const struct tmpdir *dir, const char *name, const c
     must_ok(varve_close(db));
 }
 
-/*
- * A table file is replaced by one from another store, with the same file number and size. Both
- * varve_verify and a get must report damage.
- */
-SERIAL_TEST(test_table_of_another_store)
+/* The other store's file has the same name and size, and all its checksums are right. Only a
+ * comparison of its properties with the manifest can tell that it does not belong here. */
+SERIAL_TEST(table_file_from_another_store_is_reported_as_damage_by_verify_and_get)
 {
     struct tmpdir dir;
-    char ours[FILENAME_BYTES_MAX], theirs[FILENAME_BYTES_MAX];
-    struct varve_db *db = NULL;
-    struct varve_value value = {0};
+    char our_table[FILENAME_BYTES_MAX], their_table[FILENAME_BYTES_MAX];
+    tmpdir_make(&dir);
+    make_store_with_one_table(&dir, "ours", "this", /* commits */ 1, our_table);
+    make_store_with_one_table(&dir, "theirs", "that", /* commits */ 2, their_table);
+    ck_assert_str_eq(strrchr(our_table, '/'), strrchr(their_table, '/'));
+
+    must(rename(their_table, our_table) == 0);
+
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
-    tmpdir_make(&dir);
-    make_small_store(&dir, "ours", "this", 1, ours);
-    make_small_store(&dir, "theirs", "that", 2, theirs);
-    ck_assert_str_eq(strrchr(ours, '/'), strrchr(theirs, '/'));
-    ck_assert_int_eq(rename(theirs, ours), 0);
-    ck_assert_int_eq(varve_verify(tmpdir_path(&dir, "ours"), NULL, NULL, &report, &error),
-                     VARVE_CORRUPT);
+    ck_status(varve_verify(tmpdir_path(&dir, "ours"), NULL, NULL, &report, &error), VARVE_CORRUPT);
     ck_assert_ptr_nonnull(strstr(error.text, "another store"));
+    struct varve_db *db = NULL;
+    struct varve_value value = {0};
     must_ok(varve_open(tmpdir_path(&dir, "ours"), NULL, &db, NULL));
-    ck_assert_int_eq(varve_get(db, varve_slice_str("key"), NULL, &value), VARVE_CORRUPT);
+    ck_status(varve_get(db, varve_slice_str("key"), NULL, &value), VARVE_CORRUPT);
     (void)varve_close(db);
     tmpdir_remove(&dir);
 }
@@ -702,15 +856,14 @@ static void *writer_run(void *context)
     return NULL;
 }
 
-/*
- * Overwrites a random byte of a table in level 0 or 6. Does nothing if the chosen level is empty.
- */
-static void damage_file(struct varve_db *db, struct prng *prng)
+/* Overwrites a random byte of a table in the first or last level, unless that level is empty. */
+static void damage_a_table_on_disk(struct varve_db *db, struct prng *prng)
 {
     char path[FILENAME_BYTES_MAX];
     uint64_t sequence = 0;
     struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
-    const struct level *level = &read_state->version->levels[prng_chance(prng, 50) ? 0 : 6];
+    const struct level *level =
+        &read_state->version->levels[prng_chance(prng, 50) ? 0 : VARVE_LEVELS_MAX - 1];
     if (level->run_count > 0) {
         const struct manifest_table *meta = &level->runs[0].tables[0]->meta;
         must_ok(filename_path(path, db->core.dir, FILE_TABLE, meta->file_id));
@@ -723,7 +876,9 @@ static void damage_file(struct varve_db *db, struct prng *prng)
     read_state_unref(read_state);
 }
 
-static void expect_writer(const struct writer *writer, bool may_be_lost)
+/* Each key must have its last revision, or be reported as damaged, or else be absent if that is
+ * allowed. An older value is never right. */
+static void expect_no_outdated_value(const struct writer *writer, bool may_be_lost)
 {
     char text[32];
     for (unsigned key = 0; key < WRITER_KEYS; key++) {
@@ -739,39 +894,59 @@ static void expect_writer(const struct writer *writer, bool may_be_lost)
     }
 }
 
-TEST_LOOP(test_damage_under_load, 0, 4)
+/* Returns the store's revision, once that is at least `revision`. */
+static uint64_t wait_for_revision(struct varve_db *db, uint64_t revision)
 {
-    if (!budget_includes(_i))
+    while (atomic_load(&db->versions.read_state.visible) < revision)
+        sleep_us(100);
+    return atomic_load(&db->versions.read_state.visible);
+}
+
+static const struct damage_under_load {
+    const char *name;
+    enum varve_compaction style;
+    bool accepts_loss; /* otherwise discarding is only previewed */
+} damages_under_load[] = {
+    {"tiered, damage stays", VARVE_COMPACTION_TIERED, .accepts_loss = false},
+    {"leveled, damage stays", VARVE_COMPACTION_LEVELED, .accepts_loss = false},
+    {"tiered, damage is discarded", VARVE_COMPACTION_TIERED, .accepts_loss = true},
+    {"leveled, damage is discarded", VARVE_COMPACTION_LEVELED, .accepts_loss = true},
+};
+
+/* A writer thread aborts the test if one of its puts fails. */
+TEST_EACH(damage_beside_concurrent_writers_refuses_no_write_and_uncovers_no_old_value, row,
+          damages_under_load)
+{
+    if (!budget_includes_row(row, damages_under_load))
         return;
-    const bool discard_damaged = _i >= 2;
     struct tmpdir dir;
     struct varve_options options;
-    struct writer writers[WRITERS] = {0};
-    struct prng prng = prng_make(3);
     struct varve_db *db = NULL;
     tmpdir_make(&dir);
     rig_options(&options);
-    options.compaction = compaction_styles[_i % 2].compaction;
-    options.level0_stop = 8;
+    options.compaction = row->style;
+    options.level0_stop = 8; /* so writes soon stall if compactions get stuck */
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
+    struct writer writers[WRITERS];
     for (unsigned i = 0; i < WRITERS; i++) {
-        writers[i].db = db;
-        writers[i].number = i;
+        writers[i] = (struct writer){.db = db, .number = i};
         must(pthread_create(&writers[i].thread, NULL, writer_run, &writers[i]) == 0);
     }
-    for (uint64_t done = 0; done < WRITERS * WRITER_WRITES * 3 / 4;) {
-        uint64_t before = done;
-        for (; done < before + WRITER_WRITES / 4;
-             done = atomic_load(&db->versions.read_state.visible))
-            sleep_us(100);
-        const enum varve_status status = varve_discard_damaged(db, discard_damaged, NULL, NULL);
-        ck_assert(status == VARVE_OK || status == VARVE_CORRUPT);
-        damage_file(db, &prng);
+
+    /* During the first three quarters of the writes, a table is damaged after each twelfth. */
+    const uint64_t all_writes = WRITERS * WRITER_WRITES;
+    struct prng prng = prng_make(/* seed */ 3);
+    for (uint64_t revision = 0; revision < all_writes * 3 / 4;) {
+        revision = wait_for_revision(db, revision + all_writes / 12);
+        const enum varve_status status = varve_discard_damaged(db, row->accepts_loss, NULL, NULL);
+        ck_assert(status == VARVE_OK || status == VARVE_CORRUPT); /* it may find new damage */
+        damage_a_table_on_disk(db, &prng);
     }
     for (unsigned i = 0; i < WRITERS; i++)
         must(pthread_join(writers[i].thread, NULL) == 0);
+
     for (unsigned i = 0; i < WRITERS; i++)
-        expect_writer(&writers[i], discard_damaged);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
+        expect_no_outdated_value(&writers[i], /* may_be_lost */ row->accepts_loss);
+    ck_ok(varve_close(db));
     tmpdir_remove(&dir);
 }

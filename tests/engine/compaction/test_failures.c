@@ -11,38 +11,37 @@
 #include "suite.h"
 
 #define LETTERS 26
-#define STEPS_MAX 50 /* far more than the number of jobs */
+#define JOBS_MAX 50          /* far more than any test needs */
+#define RETRY_POLLS_MAX 1000 /* 20 seconds; a retry is due after half a second */
 
-static char log_text[1024]; /* concatenated error lines of the log */
+static char logged_errors[1024]; /* concatenated error lines of the log */
 
 static void keep_errors(void *context, enum varve_log_level level, const char *text)
 {
-    size_t used = strlen(log_text);
+    size_t used = strlen(logged_errors);
     if (level == VARVE_LOG_ERROR)
-        snprintf(log_text + used, sizeof log_text - used, "%s\n", text);
+        snprintf(logged_errors + used, sizeof logged_errors - used, "%s\n", text);
 }
 
-static void set_up(struct fixture *f, enum varve_compaction style, size_t level0_trigger)
+static void open_without_automatic_compactions(struct fixture *f, enum varve_compaction style)
 {
-    log_text[0] = '\0';
+    logged_errors[0] = '\0';
     fixture_prepare(f);
     fixture_add_faults(f);
     f->options.compaction = style;
-    f->options.level0_trigger = level0_trigger;
+    f->options.level0_trigger = 60;
     f->options.level0_stop = 64;
     f->options.log = keep_errors;
     fixture_open(f);
 }
 
-/* Puts the keys "a" to "z" and flushes. */
-static void letters_put(struct varve_db *db, unsigned round)
+/* Puts the keys "a" to "z" with the round as their value, and flushes them as one run. */
+static void flush_all_letters(struct varve_db *db, unsigned round)
 {
-    char value[600];
-    memset(value, 'v', sizeof value - 1);
-    value[sizeof value - 1] = 0;
+    char value[16];
+    snprintf(value, sizeof value, "%u", round);
     for (char letter = 'a'; letter < 'a' + LETTERS; letter++) {
         char key[2] = {letter, 0};
-        snprintf(value, 16, "%u", round);
         rig_put(db, key, value, VARVE_SYNC_OFF);
     }
     rig_flush(db);
@@ -50,143 +49,155 @@ static void letters_put(struct varve_db *db, unsigned round)
 
 static size_t level0_runs(struct varve_db *db)
 {
-    struct varve_stats stats = rig_stats(db);
-    return stats.levels[0].runs;
+    return rig_stats(db).levels[0].runs;
 }
 
-static void expect_rest(struct varve_db *db)
+static bool has_manual_compaction(struct varve_db *db)
 {
-    unsigned steps = 0;
-    while (steps < STEPS_MAX && db_step(db))
-        steps++;
-    ck_assert_uint_lt(steps, STEPS_MAX);
+    return db->background.mu.manual != NULL;
 }
 
-/* Creates three runs in level 0, then reopens the store with a compaction trigger of two. */
-static void set_up_with_work(struct fixture *f, struct model *ret_model)
+/* A job that failed and queued itself again at once would never end. */
+static void run_jobs_and_expect_them_to_end(struct varve_db *db)
 {
-    set_up(f, VARVE_COMPACTION_TIERED, 60);
-    letters_put(f->db, 0);
+    unsigned jobs = 0;
+    while (jobs < JOBS_MAX && db_step(db))
+        jobs++;
+    ck_assert_uint_lt(jobs, JOBS_MAX);
+}
+
+/* Lets a little real time pass, and runs the retries that are due. */
+static void poll_for_retries(struct varve_db *db)
+{
+    sleep_us(20000);
+    db_idle(db);
+    run_jobs_and_expect_them_to_end(db);
+}
+
+/* Opens a store with three runs in level 0 and a trigger of two, and fills the fixture's model. The
+ * newest run overwrites all of the oldest. */
+static void open_with_three_runs_due_for_compaction(struct fixture *f)
+{
+    open_without_automatic_compactions(f, VARVE_COMPACTION_TIERED);
+    flush_all_letters(f->db, /* round */ 0);
     rig_put(f->db, "never overwritten", "v", VARVE_SYNC_OFF);
-    letters_put(f->db, 1);
-    letters_put(f->db, 2);
-    ck_assert_int_eq(rig_try_read(f->db, NULL, ret_model), VARVE_OK);
-    ck_assert_int_eq(varve_close(f->db), VARVE_OK);
+    flush_all_letters(f->db, /* round */ 1);
+    flush_all_letters(f->db, /* round */ 2);
+    ck_ok(rig_try_read(f->db, NULL, &f->model));
+    fixture_close(f);
     f->options.level0_trigger = 2;
     fixture_open(f);
 }
 
-static const struct {
+static const struct failure {
+    const char *name;
     unsigned operations;
     enum varve_status status;
-    bool is_retried; /* the compaction is retried after only a short delay */
 } failures[] = {
-    {FAULT_WRITE, VARVE_NO_SPACE, true},
-    {FAULT_OPEN, VARVE_NO_FILES, true},
-    {FAULT_READ, VARVE_CORRUPT, false},
+    {"no space for the output", FAULT_WRITE, VARVE_NO_SPACE},
+    {"no file descriptor", FAULT_OPEN, VARVE_NO_FILES},
+    {"the inputs seem damaged", FAULT_READ, VARVE_CORRUPT},
 };
 
-/* A failed compaction would fail again at once, so it is retried after a delay. */
-TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
+/* It would only fail again at once, and keep a processor busy. */
+TEST_EACH(failed_compaction_loses_nothing_and_is_not_repeated_at_once, failure, failures)
 {
     struct fixture f;
-    struct model model = {0};
-    set_up_with_work(&f, &model);
-    const struct fault_rule rule = {.operations = failures[_i].operations,
+    open_with_three_runs_due_for_compaction(&f);
+    const struct fault_rule rule = {.operations = failure->operations,
                                     .pattern = "*.sst",
                                     .nth_call = 1,
                                     .is_permanent = true,
-                                    .status = failures[_i].status};
+                                    .status = failure->status};
     fault_env_set_rule(f.fault, &rule);
-    expect_rest(f.db);
+
+    run_jobs_and_expect_them_to_end(f.db);
     ck_assert_uint_gt(fault_env_selected_calls(f.fault), 0);
-    /* Even on a full disk the fully overwritten run is removed: that needs no new table. */
-    ck_assert_uint_eq(level0_runs(f.db), failures[_i].status == VARVE_NO_SPACE ? 2 : 3);
+    /* All runs stay. Only on a full disk does a sweep remove the one that is all overwritten. */
+    ck_assert_uint_eq(level0_runs(f.db), failure->status == VARVE_NO_SPACE ? 2 : 3);
     db_idle(f.db);
-    expect_rest(f.db);
-    if (failures[_i].status == VARVE_CORRUPT)
-        ck_assert_ptr_nonnull(strstr(log_text, ".sst"));
-    fault_env_set_rule(f.fault, NULL);
+    run_jobs_and_expect_them_to_end(f.db);
 
-    for (unsigned tries = 0; failures[_i].is_retried && level0_runs(f.db) > 1; tries++) {
-        ck_assert_uint_lt(tries, 1000);
-        sleep_us(20000);
-        db_idle(f.db);
-        expect_rest(f.db);
+    /* The log names a damaged table. After other failures, a retry soon compacts level 0. */
+    fault_env_set_rule(f.fault, NULL);
+    if (failure->status == VARVE_CORRUPT) {
+        ck_assert_ptr_nonnull(strstr(logged_errors, ".sst"));
+    } else {
+        for (unsigned polls = 0; level0_runs(f.db) >= f.options.level0_trigger; polls++) {
+            ck_assert_uint_lt(polls, RETRY_POLLS_MAX);
+            poll_for_retries(f.db);
+        }
     }
-    rig_expect_model(f.db, &model);
+    rig_expect_model(f.db, &f.model);
     fixture_close_and_deinit(&f);
-    model_deinit(&model);
 }
 
-/* A manual compaction ends, even if flushes keep adding runs to level 0 between its steps. */
-TEST_LOOP(manual_compaction_ends_beside_writers, 0, 2)
+/* It covers what was written before the request. If it also took newer runs, it might never end. */
+TEST_EACH(manual_compaction_ends_although_flushes_keep_adding_runs, style, compaction_styles)
 {
     struct fixture f;
-    set_up(&f, _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED, 60);
-    letters_put(f.db, 0);
-    letters_put(f.db, 1);
-    ck_assert_int_eq(varve_compact(f.db, false), VARVE_OK);
     unsigned round = 0;
-    while (round < STEPS_MAX && f.db->background.mu.manual != NULL) {
-        letters_put(f.db, 2 + round++);
-        (void)db_step(f.db); /* the flush checks for more work and finds none */
-        (void)db_step(f.db); /* checks whether a compaction is due */
+    open_without_automatic_compactions(&f, style->compaction);
+    flush_all_letters(f.db, round++);
+    flush_all_letters(f.db, round++);
+    ck_ok(varve_compact(f.db, /* wait */ false));
+
+    for (unsigned turns = 1; has_manual_compaction(f.db); turns++) {
+        ck_assert_uint_lt(turns, JOBS_MAX);
+        flush_all_letters(f.db, round++);
+        (void)db_step(f.db); /* the flush job looks for another memtable, and finds none */
+        (void)db_step(f.db); /* one compaction job */
     }
-    ck_assert_uint_lt(round, STEPS_MAX);
-    ck_assert_uint_gt(level0_runs(f.db), 0);
+
+    ck_assert_uint_gt(level0_runs(f.db), 0); /* it has left the newest runs alone */
     fixture_close_and_deinit(&f);
 }
 
-/* A manual compaction that nobody waits for includes the memtable, even if its flush fails at
- * first. */
-TEST(manual_compaction_includes_the_memtable)
+/* Nobody waits for this compaction, so nobody could be told that it has left the memtable out. */
+TEST(queued_manual_compaction_waits_until_the_failed_flush_of_its_memtable_succeeds)
 {
-    const struct fault_rule rule = {.operations = FAULT_WRITE,
-                                    .pattern = "*.sst",
-                                    .nth_call = 1,
-                                    .is_permanent = true,
-                                    .status = VARVE_NO_SPACE};
+    const struct fault_rule no_space_for_tables = {.operations = FAULT_WRITE,
+                                                   .pattern = "*.sst",
+                                                   .nth_call = 1,
+                                                   .is_permanent = true,
+                                                   .status = VARVE_NO_SPACE};
     struct fixture f;
-    set_up(&f, VARVE_COMPACTION_TIERED, 60);
+    open_without_automatic_compactions(&f, VARVE_COMPACTION_TIERED);
     rig_put(f.db, "m", "new", VARVE_SYNC_OFF);
-    fault_env_set_rule(f.fault, &rule);
-    ck_assert_int_eq(varve_compact(f.db, false), VARVE_OK);
-    expect_rest(f.db);
-    ck_assert_ptr_nonnull(f.db->background.mu.manual);
+    fault_env_set_rule(f.fault, &no_space_for_tables);
+    ck_ok(varve_compact(f.db, /* wait */ false));
+    run_jobs_and_expect_them_to_end(f.db);
+    ck_assert(has_manual_compaction(f.db));
+
     fault_env_set_rule(f.fault, NULL);
-    for (unsigned tries = 0; f.db->background.mu.manual != NULL; tries++) {
-        ck_assert_uint_lt(tries, 1000);
-        sleep_us(20000);
-        db_idle(f.db);
-        expect_rest(f.db);
+    for (unsigned polls = 0; has_manual_compaction(f.db); polls++) {
+        ck_assert_uint_lt(polls, RETRY_POLLS_MAX);
+        poll_for_retries(f.db);
     }
-    ck_assert_uint_eq(level0_runs(f.db), 0);
+
+    ck_assert_uint_eq(level0_runs(f.db), 0); /* the flushed run was compacted too */
     rig_expect_value(f.db, "m", "new");
     fixture_close_and_deinit(&f);
 }
 
-/* A store that is reopened with a smaller max_levels still compacts into its deepest level. */
-TEST(existing_levels_stay_in_use)
+/* Otherwise the data in the deepest level would never meet its newer versions again. */
+TEST(store_reopened_with_a_lower_max_levels_still_compacts_into_its_deepest_level)
 {
+    const size_t deepest = VARVE_LEVELS_MAX - 1;
     struct fixture f;
-    set_up(&f, VARVE_COMPACTION_TIERED, 60);
-    letters_put(f.db, 0);
+    open_without_automatic_compactions(&f, VARVE_COMPACTION_TIERED);
+    flush_all_letters(f.db, /* round */ 0);
     rig_compact_fully(f.db);
-    struct varve_stats before = {0}, after = {0};
-    varve_stats_read(f.db, &before);
-    size_t deepest = VARVE_LEVELS_MAX - 1;
-    while (before.levels[deepest].tables == 0)
-        deepest--;
-    ck_assert_uint_gt(deepest, 0);
-    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
+    ck_assert_uint_gt(rig_stats(f.db).levels[deepest].tables, 0);
+    fixture_close(&f);
 
-    f.options.max_levels = deepest > 2 ? deepest - 1 : 2;
+    f.options.max_levels = deepest - 1;
     fixture_open(&f);
-    letters_put(f.db, 1);
+    flush_all_letters(f.db, /* round */ 1);
     rig_compact_fully(f.db);
-    varve_stats_read(f.db, &after);
-    ck_assert_uint_eq(after.levels[deepest].entries, LETTERS);
-    ck_assert_uint_eq(after.tables, after.levels[deepest].tables);
+
+    const struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_eq(stats.levels[deepest].entries, LETTERS); /* one version of each key */
+    ck_assert_uint_eq(stats.tables, stats.levels[deepest].tables);
     fixture_close_and_deinit(&f);
 }
