@@ -18,7 +18,10 @@
 #define CHILDREN_MAX 4u
 #define NOW_MS 1000000u
 #define KEY_BYTES_MAX 4u
+#define RANDOM_ENTRIES_MAX 200u
 #define NOT_ON_KEY SIZE_MAX
+#define NEVER_FAILS UINT64_MAX
+#define ANY_SEED 1
 
 /* A visible key with its value. */
 struct shown {
@@ -43,18 +46,20 @@ struct source {
 struct fixture {
     struct prng prng;
     struct source source;
-    size_t count;
+    size_t count; /* of the children that the iterator merges; each has one of the `parts` */
     struct array parts[CHILDREN_MAX];
     struct array all;
-    uint64_t moves, fail_after;
-    bool is_disturbed; /* call disturb after each move */
-    bool unsteady;     /* the first child is a memtable that changes between moves */
+    uint64_t child_moves, child_moves_until_failure;
+    bool is_paused_between_moves; /* call disturb after each move */
+    bool is_written_to;           /* the first child is a memtable that changes between moves */
     struct memtable_pool *pool;
     struct buf start, end;
-    uint64_t sequence, horizon;
-    uint64_t max_hidden;
+    uint64_t snapshot;   /* the newest sequence that the iterator sees */
+    uint64_t horizon;    /* the newest sequence that every snapshot sees */
+    uint64_t max_hidden; /* a move pauses after this many hidden entries; 0: never */
     uint64_t pauses;
-    struct shown *shown; /* visible keys within the bounds, in order */
+    bool has_stepped_without_key; /* the last random move was a next or prev that is invalid */
+    struct shown *shown;          /* visible keys within the bounds, in order */
     size_t shown_count;
     struct varve_iterator *it;
 };
@@ -85,7 +90,8 @@ static void add_entry(struct fixture *f, struct varve_slice key, uint64_t sequen
     buf_deinit(&stored);
 }
 
-static void add(struct fixture *f, struct varve_slice key, uint64_t sequence, enum entry_kind kind)
+static void add_to_random_child(struct fixture *f, struct varve_slice key, uint64_t sequence,
+                                enum entry_kind kind)
 {
     add_entry(f, key, sequence, kind, false);
 }
@@ -114,7 +120,7 @@ static void build_model(struct fixture *f)
         const struct array_entry *entry = &f->all.entries[i];
         struct varve_slice key = entry_user_key(buf_slice(&entry->key));
         uint64_t tag = entry_key_tag(buf_slice(&entry->key));
-        if (entry_tag_sequence(tag) > f->sequence)
+        if (entry_tag_sequence(tag) > f->snapshot)
             continue;
         if (seen != NULL && varve_slice_compare(key, entry_user_key(buf_slice(&seen->key))) == 0)
             continue;
@@ -127,16 +133,16 @@ static void build_model(struct fixture *f)
     }
 }
 
-static struct entry_iterator *merge_parts(struct fixture *f, bool may_fail)
+static struct entry_iterator *merge_parts(struct fixture *f)
 {
     struct entry_iterator *children[CHILDREN_MAX], *merged = NULL;
     for (size_t i = 0; i < f->count; i++) {
         array_sort(&f->parts[i]);
-        if (f->unsteady && i == 0)
-            children[i] = inserting_iterator_new(f->pool, &f->parts[i], &f->prng, f->sequence);
+        if (f->is_written_to && i == 0)
+            children[i] = inserting_iterator_new(f->pool, &f->parts[i], &f->prng, f->snapshot);
         else
             children[i] =
-                array_iterator_new(&f->parts[i], &f->moves, may_fail ? &f->fail_after : NULL);
+                array_iterator_new(&f->parts[i], &f->child_moves, &f->child_moves_until_failure);
     }
     ck_assert_int_eq(merge_iterator_new(children, f->count, &merged), VARVE_OK);
     return merged;
@@ -161,7 +167,7 @@ static void collect_garbage(struct fixture *f)
             drops = prng_chance(&f->prng, 50);
             is_covered = false;
         }
-        if (entry_tag_sequence(tag) <= f->sequence) {
+        if (entry_tag_sequence(tag) <= f->snapshot) {
             bool is_garbage = is_covered || is_dead(entry);
             is_covered = true;
             if (drops && is_garbage)
@@ -178,7 +184,7 @@ static enum varve_status source_renew(struct entry_source *base)
         return VARVE_NO_MEMORY;
     entry_iterator_free(base->merged);
     collect_garbage(source->fixture);
-    base->merged = merge_parts(source->fixture, false);
+    base->merged = merge_parts(source->fixture);
     atomic_store(&source->outdated, false);
     source->renewed++;
     return VARVE_OK;
@@ -232,31 +238,32 @@ static const struct entry_source_ops source_ops = {
     .found_garbage = source_found_garbage,
 };
 
-static void make_iterator(struct fixture *f, bool may_fail)
+/* Creates `it`, and lists what it must show in `shown`. */
+static void make_iterator_and_model(struct fixture *f)
 {
     f->source.base = (struct entry_source){
-        .merged = merge_parts(f, may_fail), .outdated = &f->source.outdated, .ops = &source_ops};
+        .merged = merge_parts(f), .outdated = &f->source.outdated, .ops = &source_ops};
     f->source.fixture = f;
     struct db_iterator_source source = {.entries = &f->source.base,
-                                        .view = {f->sequence, NOW_MS},
+                                        .view = {f->snapshot, NOW_MS},
                                         .start = buf_slice(&f->start),
                                         .end = buf_slice(&f->end),
                                         .max_hidden = f->max_hidden};
     ck_assert_int_eq(db_iterator_new(&source, &f->it), VARVE_OK);
-    ck_assert_uint_eq(varve_iterator_view_revision(f->it), f->sequence);
+    ck_assert_uint_eq(varve_iterator_view_revision(f->it), f->snapshot);
     build_model(f);
 }
 
-static void set_up(struct fixture *f, uint64_t seed)
+static void prepare_without_entries(struct fixture *f, uint64_t seed)
 {
-    *f = (struct fixture){.prng = prng_make(seed), .fail_after = UINT64_MAX};
+    *f = (struct fixture){.prng = prng_make(seed), .child_moves_until_failure = NEVER_FAILS};
     f->count = prng_between(&f->prng, 1, CHILDREN_MAX);
 }
 
 /* Creates random entries, a random snapshot and random bounds. */
-static void fill_random(struct fixture *f)
+static void add_random_entries_and_bounds(struct fixture *f)
 {
-    size_t entries = prng_below(&f->prng, 200);
+    size_t entries = prng_below(&f->prng, RANDOM_ENTRIES_MAX);
     bool many_of_one = prng_chance(&f->prng, 30);
     uint8_t bytes[KEY_BYTES_MAX];
     struct varve_slice key = {0};
@@ -266,18 +273,11 @@ static void fill_random(struct fixture *f)
         const uint64_t roll = prng_below(&f->prng, 3);
         add_entry(f, key, sequence, roll == 0 ? ENTRY_DELETE : ENTRY_PUT, roll == 2);
     }
-    f->sequence = prng_chance(&f->prng, 50) ? entries : prng_below(&f->prng, entries + 1);
+    f->snapshot = prng_chance(&f->prng, 50) ? entries : prng_below(&f->prng, entries + 1);
     if (prng_chance(&f->prng, 40))
         ck_assert_int_eq(buf_assign(&f->start, random_key(&f->prng, bytes)), VARVE_OK);
     if (prng_chance(&f->prng, 40))
         ck_assert_int_eq(buf_assign(&f->end, random_key(&f->prng, bytes)), VARVE_OK);
-}
-
-static void set_up_random(struct fixture *f, uint64_t seed, bool may_fail)
-{
-    set_up(f, seed);
-    fill_random(f);
-    make_iterator(f, may_fail);
 }
 
 static void tear_down(struct fixture *f)
@@ -294,11 +294,6 @@ static void tear_down(struct fixture *f)
     free(f->shown);
 }
 
-static void assert_slices(struct varve_slice a, struct varve_slice b)
-{
-    ck_assert_int_eq(varve_slice_compare(a, b), 0);
-}
-
 /* Counts the visible keys that are < `key`, or <= `key` if `or_equal` is set. */
 static size_t rank(const struct fixture *f, struct varve_slice key, bool or_equal)
 {
@@ -312,27 +307,37 @@ static size_t rank(const struct fixture *f, struct varve_slice key, bool or_equa
     return count;
 }
 
+static enum varve_status seek_first_with_model(struct fixture *f, size_t *at)
+{
+    *at = 0;
+    f->has_stepped_without_key = false;
+    return varve_iterator_seek_first(f->it);
+}
+
+/* A move is drawn as a number: a third are seeks, a third go backward, and a third go forward. */
+enum { MOVE_SEEK_OWN_KEY = 6, MOVE_SEEK_EMPTY_KEY, MOVE_PREV, MOVE_NEXT = 16, MOVE_DRAWS = 24 };
+
 /* Makes one random move and updates `*at` to the expected position, an index into `shown`. An index
  * out of range means that the iterator is at the end. */
-static enum varve_status move(struct fixture *f, size_t *at)
+static enum varve_status make_random_move(struct fixture *f, size_t *at)
 {
-    uint64_t which = prng_below(&f->prng, 24);
-    if (which >= 8) {
-        bool forward = which >= 16;
+    uint64_t which = prng_below(&f->prng, MOVE_DRAWS);
+    f->has_stepped_without_key = which >= MOVE_PREV && *at >= f->shown_count;
+    if (which >= MOVE_PREV) {
+        bool forward = which >= MOVE_NEXT;
         if (*at < f->shown_count)
             *at = forward ? *at + 1 : *at - 1;
         return forward ? varve_iterator_next(f->it) : varve_iterator_prev(f->it);
     }
     uint8_t bytes[KEY_BYTES_MAX];
     struct varve_slice target = random_key(&f->prng, bytes);
-    if (which == 7)
+    if (which == MOVE_SEEK_EMPTY_KEY)
         target.size = 0;
-    else if (which == 6 && *at < f->shown_count)
+    else if (which == MOVE_SEEK_OWN_KEY && *at < f->shown_count)
         target = varve_iterator_key(f->it); /* borrowed from the iterator itself */
     switch (which % 4) {
     case 0:
-        *at = 0;
-        return varve_iterator_seek_first(f->it);
+        return seek_first_with_model(f, at);
     case 1:
         *at = f->shown_count - 1;
         return varve_iterator_seek_last(f->it);
@@ -345,24 +350,32 @@ static enum varve_status move(struct fixture *f, size_t *at)
     }
 }
 
-static void assert_position(const struct fixture *f, enum varve_status status, size_t at,
-                            bool was_on)
+/* Checks the result of a move that must have led to `shown[at]`, or to the end. */
+static void expect_model_position(const struct fixture *f, enum varve_status status, size_t at)
 {
     if (at >= f->shown_count) {
-        ck_assert_int_eq(status, was_on ? VARVE_END : VARVE_INVALID);
+        ck_status(status, f->has_stepped_without_key ? VARVE_INVALID : VARVE_END);
         return;
     }
-    ck_assert_int_eq(status, VARVE_OK);
-    assert_slices(varve_iterator_key(f->it), f->shown[at].key);
-    assert_slices(varve_iterator_value(f->it), f->shown[at].value);
+    ck_ok(status);
+    ck_slice_eq(varve_iterator_key(f->it), f->shown[at].key);
+    ck_slice_eq(varve_iterator_value(f->it), f->shown[at].value);
     ck_assert_uint_eq(varve_iterator_revision(f->it), f->shown[at].revision);
+}
+
+/* Checks that a move has led to this key, with the value and the revision of the model. */
+static void expect_at_key(const struct fixture *f, enum varve_status status, const char *key)
+{
+    ck_ok(status);
+    ck_slice_eq(varve_iterator_key(f->it), varve_slice_str(key));
+    expect_model_position(f, status, rank(f, varve_slice_str(key), false));
 }
 
 /*
  * Resumes a paused move until it is done, and checks that next and prev return VARVE_INVALID during
  * each pause. Uses a single assertion, because the Check library's assertions are slow.
  */
-static enum varve_status resume(struct fixture *f, enum varve_status status)
+static enum varve_status resume_until_done(struct fixture *f, enum varve_status status)
 {
     bool astray = false;
     if (f->max_hidden == 0)
@@ -395,250 +408,318 @@ static void disturb(struct fixture *f, size_t at)
         varve_iterator_pause(f->it);
         f->source.lacks_memory = false;
     }
-    assert_position(f, varve_iterator_resume(f->it), at, true);
+    expect_model_position(f, varve_iterator_resume(f->it), at);
 }
 
-static void move_randomly(struct fixture *f, int moves)
+static void move_randomly_and_compare_with_model(struct fixture *f, int moves)
 {
     size_t at = NOT_ON_KEY;
     for (int i = 0; i < moves; i++) {
-        size_t before = at;
-        struct prng peek = f->prng;
-        bool seeks = prng_below(&peek, 24) < 8;
-        enum varve_status status = resume(f, move(f, &at));
-        assert_position(f, status, at, seeks || before < f->shown_count);
-        if (f->is_disturbed)
+        enum varve_status status = resume_until_done(f, make_random_move(f, &at));
+        expect_model_position(f, status, at);
+        if (f->is_paused_between_moves)
             disturb(f, at);
     }
 }
 
-TEST(random_moves)
+/* The model is a sorted list with the newest entry of each key in the snapshot and the bounds,
+ * unless that entry is deleted or has expired. */
+TEST(random_seeks_and_steps_show_the_same_as_the_model)
 {
+    enum { SEEDS = 2000, MOVES = 80 };
     const uint64_t stride = budget_choose(20, 6, 1);
-    for (uint64_t seed = 1 + budget_offset(stride); seed <= 2000; seed += stride) {
+    for (uint64_t seed = 1 + budget_offset(stride); seed <= SEEDS; seed += stride) {
         struct fixture f;
-        set_up_random(&f, seed, false);
-        move_randomly(&f, 80);
+        prepare_without_entries(&f, seed);
+        add_random_entries_and_bounds(&f);
+        make_iterator_and_model(&f);
+
+        move_randomly_and_compare_with_model(&f, MOVES);
         tear_down(&f);
     }
 }
 
-/* Pausing does not change the result of a move, even if another thread frees the entries
- * meanwhile. */
-TEST(random_moves_with_pauses)
+/* During a pause, a flush may free the iterator's entries. The iterator then gets new ones (it is
+ * "renewed"), and has to find its position again. */
+TEST(pauses_do_not_change_the_result_of_a_move)
 {
-    uint64_t pauses = 0, renewed = 0;
-    for (uint64_t seed = 1; seed <= 600; seed++) {
+    enum { SEEDS = 600, MOVES = 80 };
+    uint64_t pauses = 0, renewals = 0;
+    for (uint64_t seed = 1; seed <= SEEDS; seed++) {
         struct fixture f;
-        set_up(&f, seed);
-        fill_random(&f);
-        f.max_hidden = prng_between(&f.prng, 1, 12);
-        f.is_disturbed = seed % 2 == 0;
-        make_iterator(&f, false);
-        move_randomly(&f, 80);
+        prepare_without_entries(&f, seed);
+        add_random_entries_and_bounds(&f);
+        f.max_hidden = prng_between(&f.prng, 1, 12); /* so few that moves pause often */
+        f.is_paused_between_moves = seed % 2 == 0;
+        make_iterator_and_model(&f);
+
+        move_randomly_and_compare_with_model(&f, MOVES);
         pauses += f.pauses;
-        renewed += (uint64_t)f.source.renewed;
+        renewals += (uint64_t)f.source.renewed;
         tear_down(&f);
     }
+
+    /* These loose bounds only show that the seeds have produced both events often enough. */
     ck_assert_uint_gt(pauses, 1500);
-    ck_assert_uint_gt(renewed, 5000);
+    ck_assert_uint_gt(renewals, 5000);
 }
 
-/* The result stays the same if entries are written between any two steps of a move. */
-TEST(random_moves_while_written_to)
+/* One child of the iterator is a real memtable, which gets a new entry before each of its steps. */
+TEST(writes_in_the_middle_of_a_move_do_not_change_its_result)
 {
+    enum { SEEDS = 500, MOVES = 60 };
+    const size_t chunk_bytes = 64u << 10, keep_bytes = 1u << 20, filter_bytes = 4096;
     struct memtable_pool *pool = NULL;
     struct memory_budget memory;
     memory_budget_init(&memory, SIZE_MAX);
-    ck_assert_int_eq(memtable_pool_new(64u << 10, 1u << 20, 4096, &memory, &pool), VARVE_OK);
+    ck_ok(memtable_pool_new(chunk_bytes, keep_bytes, filter_bytes, &memory, &pool));
+
     const uint64_t stride = budget_choose(5, 1, 1);
-    for (uint64_t seed = 1 + budget_offset(stride); seed <= 500; seed += stride) {
+    for (uint64_t seed = 1 + budget_offset(stride); seed <= SEEDS; seed += stride) {
         struct fixture f;
-        set_up(&f, seed);
-        fill_random(&f);
-        f.sequence = 200; /* the iterator sees all entries so far, but no later ones */
-        f.unsteady = true;
+        prepare_without_entries(&f, seed);
+        add_random_entries_and_bounds(&f);
+        f.snapshot = RANDOM_ENTRIES_MAX; /* sees all entries so far, but no later ones */
+        f.is_written_to = true;
         f.pool = pool;
-        f.max_hidden = seed % 3;
-        make_iterator(&f, false);
-        move_randomly(&f, 60);
+        f.max_hidden = seed % 3; /* moves never pause, or after one or two hidden entries */
+        make_iterator_and_model(&f);
+
+        move_randomly_and_compare_with_model(&f, MOVES);
         tear_down(&f);
     }
     memtable_pool_free(pool);
     memory_budget_deinit(&memory);
 }
 
-/* The move that fails and all later ones return the failure, until a seek. */
-TEST(failure_persists_until_a_seek)
+/* A child of the iterator fails once, at a random time. If a later step succeeded, the caller might
+ * not notice that keys were left out. */
+TEST(steps_repeat_a_read_failure_until_the_next_seek)
 {
+    enum { SEEDS = 1000, MOVES = 60 };
     size_t failures = 0;
     const uint64_t stride = budget_choose(5, 1, 1);
-    for (uint64_t seed = 1 + budget_offset(stride); seed <= 1000; seed += stride) {
+    for (uint64_t seed = 1 + budget_offset(stride); seed <= SEEDS; seed += stride) {
         struct fixture f;
-        set_up_random(&f, seed, true);
-        f.fail_after = prng_below(&f.prng, 60);
-        size_t at = NOT_ON_KEY;
-        for (int i = 0; i < 60; i++) {
-            size_t before = at;
-            struct prng peek = f.prng;
-            bool seeks = prng_below(&peek, 24) < 8;
-            enum varve_status status = move(&f, &at);
+        prepare_without_entries(&f, seed);
+        add_random_entries_and_bounds(&f);
+        make_iterator_and_model(&f);
+        f.child_moves_until_failure = prng_below(&f.prng, MOVES);
+
+        size_t expected_index = NOT_ON_KEY;
+        for (int i = 0; i < MOVES; i++) {
+            enum varve_status status = make_random_move(&f, &expected_index);
             if (status == VARVE_IO) {
                 failures++;
-                f.fail_after = UINT64_MAX;
-                ck_assert_int_eq(varve_iterator_next(f.it), VARVE_IO);
-                ck_assert_int_eq(varve_iterator_prev(f.it), VARVE_IO);
-                status = varve_iterator_seek_first(f.it);
-                at = 0;
-                seeks = true;
+                f.child_moves_until_failure = NEVER_FAILS;
+                ck_status(varve_iterator_next(f.it), VARVE_IO);
+                ck_status(varve_iterator_prev(f.it), VARVE_IO);
+                status = seek_first_with_model(&f, &expected_index);
             }
-            assert_position(&f, status, at, seeks || before < f.shown_count);
+            expect_model_position(&f, status, expected_index);
         }
         tear_down(&f);
     }
-    ck_assert_uint_gt(failures, 500 / stride);
+
+    ck_assert_uint_gt(failures, SEEDS / 2 / stride); /* most seeds have reached the failure */
 }
 
-TEST(initially_invalid)
+TEST(steps_are_invalid_before_the_first_seek_and_after_the_end)
 {
     struct fixture f;
-    set_up(&f, 1);
-    add(&f, varve_slice_str("k"), 1, ENTRY_PUT);
-    f.sequence = 1;
-    make_iterator(&f, false);
-    ck_assert_int_eq(varve_iterator_next(f.it), VARVE_INVALID);
-    ck_assert_int_eq(varve_iterator_prev(f.it), VARVE_INVALID);
-    ck_assert_int_eq(varve_iterator_seek_first(f.it), VARVE_OK);
-    ck_assert_int_eq(varve_iterator_next(f.it), VARVE_END);
-    ck_assert_int_eq(varve_iterator_next(f.it), VARVE_INVALID);
-    ck_assert_int_eq(varve_iterator_prev(f.it), VARVE_INVALID);
+    prepare_without_entries(&f, ANY_SEED);
+    f.snapshot = 1;
+    add_to_random_child(&f, varve_slice_str("k"), f.snapshot, ENTRY_PUT);
+    make_iterator_and_model(&f);
+
+    ck_status(varve_iterator_next(f.it), VARVE_INVALID);
+    ck_status(varve_iterator_prev(f.it), VARVE_INVALID);
+
+    ck_ok(varve_iterator_seek_first(f.it));
+    ck_status(varve_iterator_next(f.it), VARVE_END);
+    ck_status(varve_iterator_next(f.it), VARVE_INVALID);
+    ck_status(varve_iterator_prev(f.it), VARVE_INVALID);
     tear_down(&f);
 }
 
-/* An expiring value that is too short to hold its expiry time is damage, not an absent key. */
-TEST(short_expiring_value)
+TEST(put_that_is_too_short_for_its_expiry_is_damage_and_not_an_absent_key)
 {
+    const uint8_t stored[PUT_FLAGS_BYTES + PUT_EXPIRY_BYTES - 1] = {PUT_EXPIRES, 'x'};
     struct fixture f;
-    set_up(&f, 1);
-    uint64_t tag = entry_tag(1, ENTRY_PUT);
-    array_add(&f.parts[0], varve_slice_str("k"), tag, varve_slice_of("\1seven b", 8));
-    f.sequence = 1;
-    make_iterator(&f, false);
-    ck_assert_int_eq(varve_iterator_seek_first(f.it), VARVE_CORRUPT);
-    ck_assert_int_eq(varve_iterator_next(f.it), VARVE_CORRUPT);
-    ck_assert_int_eq(varve_iterator_seek_last(f.it), VARVE_CORRUPT);
+    prepare_without_entries(&f, ANY_SEED);
+    f.snapshot = 1;
+    array_add(&f.parts[0], varve_slice_str("k"), entry_tag(f.snapshot, ENTRY_PUT),
+              varve_slice_of(stored, sizeof stored));
+    make_iterator_and_model(&f);
+
+    ck_status(varve_iterator_seek_first(f.it), VARVE_CORRUPT);
+    ck_status(varve_iterator_next(f.it), VARVE_CORRUPT);
+    ck_status(varve_iterator_seek_last(f.it), VARVE_CORRUPT);
     tear_down(&f);
 }
 
-enum { VERSIONS = 20000 };
+enum { VERSIONS = 20000, FIRST_VERSION = 3 };
 
-/* Adds "a", many versions of "m", and "z", and creates an iterator at `sequence`. */
-static void set_up_versions(struct fixture *f, uint64_t sequence)
+static const struct version_view {
+    const char *name;
+    uint64_t snapshot;
+} version_views[] = {
+    {"sees no version", FIRST_VERSION - 1},
+    {"sees the oldest version", FIRST_VERSION},
+    {"sees an early version", 100},
+    {"sees a version in the middle", VERSIONS / 2},
+    {"sees a late version", VERSIONS},
+    {"sees the newest version", FIRST_VERSION + VERSIONS - 1},
+};
+
+/* The key "m" has 20,000 versions. Stepping through them would make a scan slow, whichever of them
+ * its snapshot sees. */
+TEST_EACH(scan_seeks_past_the_many_versions_of_a_key, view, version_views)
 {
-    set_up(f, 5);
-    add(f, varve_slice_str("a"), 1, ENTRY_PUT);
-    add(f, varve_slice_str("z"), 2, ENTRY_PUT);
+    const uint64_t seed = 5;
+    struct fixture f;
+    prepare_without_entries(&f, seed);
+    add_to_random_child(&f, varve_slice_str("a"), FIRST_VERSION - 2, ENTRY_PUT);
+    add_to_random_child(&f, varve_slice_str("z"), FIRST_VERSION - 1, ENTRY_PUT);
     for (uint64_t i = 0; i < VERSIONS; i++)
-        add(f, varve_slice_str("m"), 3 + i, ENTRY_PUT);
-    f->sequence = sequence;
-    make_iterator(f, false);
-    f->moves = 0;
+        add_to_random_child(&f, varve_slice_str("m"), FIRST_VERSION + i, ENTRY_PUT);
+    f.snapshot = view->snapshot;
+    make_iterator_and_model(&f);
+    f.child_moves = 0;
+
+    /* Scans forward, scans backward, and then changes the direction after a seek. */
+    ck_ok(varve_iterator_seek_first(f.it));
+    for (size_t k = 1; k < f.shown_count; k++)
+        expect_model_position(&f, varve_iterator_next(f.it), k);
+    ck_status(varve_iterator_next(f.it), VARVE_END);
+    ck_ok(varve_iterator_seek_last(f.it));
+    for (size_t k = f.shown_count - 1; k-- > 0;)
+        expect_model_position(&f, varve_iterator_prev(f.it), k);
+    ck_status(varve_iterator_prev(f.it), VARVE_END);
+    ck_ok(varve_iterator_seek(f.it, varve_slice_str("b")));
+    expect_at_key(&f, varve_iterator_prev(f.it), "a");
+
+    ck_assert_uint_lt(f.child_moves, VERSIONS / 20); /* far fewer than one for each version */
+    tear_down(&f);
 }
 
-TEST(many_versions_are_skipped_by_seeks)
-{
-    static const uint64_t sequences[] = {2, 3, 100, VERSIONS / 2, VERSIONS, VERSIONS + 2};
-    const uint64_t moves_max = 1000; /* moves of the children; far below VERSIONS */
-    for (size_t i = 0; i < sizeof sequences / sizeof *sequences; i++) {
-        struct fixture f;
-        set_up_versions(&f, sequences[i]);
-        ck_assert_int_eq(varve_iterator_seek_first(f.it), VARVE_OK);
-        for (size_t k = 1; k < f.shown_count; k++)
-            assert_position(&f, varve_iterator_next(f.it), k, true);
-        ck_assert_int_eq(varve_iterator_next(f.it), VARVE_END);
-        ck_assert_int_eq(varve_iterator_seek_last(f.it), VARVE_OK);
-        for (size_t k = f.shown_count - 1; k-- > 0;)
-            assert_position(&f, varve_iterator_prev(f.it), k, true);
-        ck_assert_int_eq(varve_iterator_prev(f.it), VARVE_END);
-        ck_assert_int_eq(varve_iterator_seek(f.it, varve_slice_str("b")), VARVE_OK);
-        assert_position(&f, varve_iterator_prev(f.it), 0, true);
-        ck_assert_uint_lt(f.moves, moves_max);
-        tear_down(&f);
-    }
-}
+/* The sequences of the entries in the tests below. */
+enum { OLDER = 1, AT_SNAPSHOT, AFTER_SNAPSHOT };
 
-/* A scan passes each deleted key only once. It stops at the upper bound even while it is skipping
- * keys that are newer than the snapshot. */
-TEST(hidden_keys_are_skipped_once)
+/* Adds tombstones for the keys from number `first` to before `end`. Key 10 is "k00010". */
+static void add_tombstones(struct fixture *f, unsigned first, unsigned end, uint64_t sequence)
 {
-    enum { KEYS = 3000 };
-    for (int newer = 0; newer < 2; newer++) {
-        struct fixture f;
-        set_up(&f, 9);
-        uint64_t sequence = newer ? 1 : 2;
-        for (unsigned i = 0; i < KEYS; i++) {
-            char key[8];
-            snprintf(key, sizeof key, "k%05u", i);
-            add(&f, varve_slice_of(key, 6), 2, ENTRY_DELETE);
-        }
-        add(&f, varve_slice_str("z"), 1, ENTRY_PUT);
-        f.sequence = sequence;
-        ck_assert_int_eq(buf_assign(&f.end, varve_slice_str(newer ? "k00010" : "zz")), VARVE_OK);
-        make_iterator(&f, false);
-        f.moves = 0;
-        ck_assert_int_eq(varve_iterator_seek_first(f.it), newer ? VARVE_END : VARVE_OK);
-        if (newer)
-            ck_assert_uint_lt(f.moves, 100);
-        else
-            ck_assert_uint_lt(f.moves, 2 * KEYS);
-        tear_down(&f);
-    }
-}
-
-/*
- * Many hidden keys (deleted, or newer than the snapshot) lie between two visible keys. A move in
- * either direction pauses each time it has skipped a limited number of them. A seek cancels a
- * paused move.
- */
-TEST(hidden_keys_are_skipped_in_steps)
-{
-    enum { KEYS = 2000, HIDDEN_MAX = 50, MOVES_MAX = 4 * HIDDEN_MAX };
-    struct fixture f;
-    set_up(&f, 9);
-    for (unsigned i = 0; i < KEYS; i++) {
-        char key[8];
+    for (unsigned i = first; i < end; i++) {
+        char key[16];
         snprintf(key, sizeof key, "k%05u", i);
-        add(&f, varve_slice_of(key, 6), i < KEYS / 2 ? 2 : 3, ENTRY_DELETE);
+        add_to_random_child(f, varve_slice_str(key), sequence, ENTRY_DELETE);
     }
-    add(&f, varve_slice_str("a"), 1, ENTRY_PUT);
-    add(&f, varve_slice_str("z"), 1, ENTRY_PUT);
-    f.sequence = f.horizon = 2;
-    f.max_hidden = HIDDEN_MAX;
-    make_iterator(&f, false);
-    for (int forward = 0; forward < 2; forward++) {
+}
+
+TEST(seek_passes_each_deleted_key_only_once)
+{
+    enum { SEED = 9, DELETED_KEYS = 3000 };
+    struct fixture f;
+    prepare_without_entries(&f, SEED);
+    add_tombstones(&f, 0, DELETED_KEYS, AT_SNAPSHOT); /* k00000, k00001 and so on */
+    add_to_random_child(&f, varve_slice_str("z"), OLDER, ENTRY_PUT);
+    f.snapshot = AT_SNAPSHOT;
+    ck_ok(buf_assign(&f.end, varve_slice_str("zz")));
+    make_iterator_and_model(&f);
+    f.child_moves = 0;
+
+    expect_at_key(&f, varve_iterator_seek_first(f.it), "z");
+
+    ck_assert_uint_lt(f.child_moves, 2 * DELETED_KEYS);
+    tear_down(&f);
+}
+
+TEST(seek_stops_at_the_upper_bound_while_it_skips_keys_newer_than_the_snapshot)
+{
+    enum { SEED = 9, NEWER_KEYS = 3000, KEYS_IN_BOUNDS = 10 };
+    struct fixture f;
+    prepare_without_entries(&f, SEED);
+    add_tombstones(&f, 0, NEWER_KEYS, AFTER_SNAPSHOT); /* k00000, k00001 and so on */
+    add_to_random_child(&f, varve_slice_str("z"), AT_SNAPSHOT, ENTRY_PUT);
+    f.snapshot = AT_SNAPSHOT;
+    ck_ok(buf_assign(&f.end, varve_slice_str("k00010")));
+    make_iterator_and_model(&f);
+    f.child_moves = 0;
+
+    ck_status(varve_iterator_seek_first(f.it), VARVE_END);
+
+    ck_assert_uint_lt(f.child_moves, 10 * KEYS_IN_BOUNDS); /* far fewer than NEWER_KEYS */
+    tear_down(&f);
+}
+
+enum { HIDDEN_KEYS = 2000, MAX_HIDDEN = 50 };
+
+/* Half of the hidden keys are deleted for every snapshot: k00000 to k00999. The others are newer
+ * than the iterator's snapshot. */
+static void make_iterator_over_hidden_keys_between_a_and_z(struct fixture *f, uint64_t max_hidden)
+{
+    const uint64_t seed = 9;
+    prepare_without_entries(f, seed);
+    add_tombstones(f, 0, HIDDEN_KEYS / 2, AT_SNAPSHOT);
+    add_tombstones(f, HIDDEN_KEYS / 2, HIDDEN_KEYS, AFTER_SNAPSHOT);
+    add_to_random_child(f, varve_slice_str("a"), OLDER, ENTRY_PUT);
+    add_to_random_child(f, varve_slice_str("z"), OLDER, ENTRY_PUT);
+    f->snapshot = f->horizon = AT_SNAPSHOT;
+    f->max_hidden = max_hidden;
+    make_iterator_and_model(f);
+}
+
+static const struct crossing {
+    const char *name;
+    enum varve_status (*seek_to_start)(struct varve_iterator *it);
+    enum varve_status (*step)(struct varve_iterator *it);
+    const char *from, *to;
+} crossings[] = {
+    {"backward", varve_iterator_seek_last, varve_iterator_prev, "z", "a"},
+    {"forward", varve_iterator_seek_first, varve_iterator_next, "a", "z"},
+};
+
+/* An event loop must not be blocked by one step that passes thousands of hidden keys. Of those,
+ * k00000 to k00999 are deleted, and the other half is newer than the snapshot. */
+TEST(step_over_many_hidden_keys_pauses_regularly_and_reports_the_garbage)
+{
+    struct fixture f;
+    make_iterator_over_hidden_keys_between_a_and_z(&f, MAX_HIDDEN);
+
+    for (const struct crossing *way = crossings; way < crossings + COUNT_OF(crossings); way++) {
+        expect_at_key(&f, way->seek_to_start(f.it), way->from);
+        f.child_moves = f.source.garbage_count = 0;
+
         unsigned pauses = 0;
-        assert_position(&f,
-                        forward ? varve_iterator_seek_first(f.it) : varve_iterator_seek_last(f.it),
-                        forward ? 0 : 1, true);
-        f.moves = 0;
-        enum varve_status status = forward ? varve_iterator_next(f.it) : varve_iterator_prev(f.it);
+        enum varve_status status = way->step(f.it);
         for (; status == VARVE_BUSY; pauses++) {
-            ck_assert_uint_le(f.moves, MOVES_MAX);
-            f.moves = 0;
+            ck_assert_uint_le(f.child_moves, 4 * MAX_HIDDEN); /* a few for each hidden key */
+            f.child_moves = 0;
             status = varve_iterator_resume(f.it);
         }
-        assert_position(&f, status, forward ? 1 : 0, true);
-        /* Only keys that are deleted for every snapshot count as garbage. */
-        ck_assert_uint_eq(f.source.garbage_count, (forward + 1) * KEYS / 2);
-        struct varve_slice first = buf_slice(&f.source.garbage_first);
-        struct varve_slice last = buf_slice(&f.source.garbage_last);
+
+        expect_at_key(&f, status, way->to);
+        ck_assert_msg(pauses >= HIDDEN_KEYS / MAX_HIDDEN - 1 &&
+                          pauses <= HIDDEN_KEYS / MAX_HIDDEN + 1,
+                      "%s: %u pauses", way->name, pauses);
+        /* Only the deleted half is garbage, and the reported range covers it. */
+        const struct varve_slice first = buf_slice(&f.source.garbage_first);
+        const struct varve_slice last = buf_slice(&f.source.garbage_last);
+        ck_assert_uint_eq(f.source.garbage_count, HIDDEN_KEYS / 2);
         ck_assert_int_le(varve_slice_compare(first, varve_slice_str("k00000")), 0);
         ck_assert_int_ge(varve_slice_compare(last, varve_slice_str("k00999")), 0);
-        ck_assert_uint_ge(pauses, KEYS / HIDDEN_MAX - 1);
-        ck_assert_uint_le(pauses, KEYS / HIDDEN_MAX + 1);
     }
-    ck_assert_int_eq(varve_iterator_seek(f.it, varve_slice_str("b")), VARVE_BUSY);
-    assert_position(&f, varve_iterator_seek(f.it, varve_slice_str("a")), 0, true);
-    ck_assert_int_eq(varve_iterator_resume(f.it), VARVE_INVALID);
+    tear_down(&f);
+}
+
+TEST(seek_cancels_a_paused_move)
+{
+    struct fixture f;
+    make_iterator_over_hidden_keys_between_a_and_z(&f, MAX_HIDDEN);
+    ck_status(varve_iterator_seek(f.it, varve_slice_str("b")), VARVE_BUSY); /* paused */
+
+    expect_at_key(&f, varve_iterator_seek(f.it, varve_slice_str("a")), "a");
+
+    ck_status(varve_iterator_resume(f.it), VARVE_INVALID);
     tear_down(&f);
 }

@@ -2,190 +2,240 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "crash_env.h"
+#include "fixture.h"
 #include "must.h"
 #include "os/pages.h"
-#include "store_rig.h"
+#include "sizes.h"
 #include "suite.h"
 
-enum { OBJECTS = 8, LARGE_BYTES = 256 << 10, KEY_BYTES = 32 };
+enum { OBJECTS = 8, LARGE_BYTES = 256 << 10, SMALL_BYTES = 100, KEY_BYTES = 32 };
 
-static struct crash_env *crash;
-static struct varve_db *db;
+static const struct table_format {
+    const char *name;
+    enum varve_compression compression;
+} formats[] = {
+    {"uncompressed", VARVE_COMPRESSION_NONE},
+    {"compressed", VARVE_COMPRESSION_ZSTD},
+};
 
 static struct varve_slice key_of(char key[KEY_BYTES], int object, const char *part)
 {
     return varve_slice_of(key, (size_t)snprintf(key, KEY_BYTES, "object/%d/%s", object, part));
 }
 
-/* Each object has a large "body" between two small values. The cache is too small for a body. */
-static void store_fill(bool compresses)
+/* Each object has a large "body" between two small values, "about" and "checked". The cache is too
+ * small for a body. The values are zeros if they are compressed, and otherwise random. */
+static void open_with_objects_in_a_table(struct fixture *f, enum varve_compression compression)
 {
-    static uint8_t body[LARGE_BYTES];
-    struct prng prng = prng_make(1);
-    struct varve_options options;
+    static uint8_t bytes[LARGE_BYTES];
+    const struct varve_slice small = varve_slice_of(bytes, SMALL_BYTES);
+    const struct varve_slice large = varve_slice_of(bytes, LARGE_BYTES);
     char key[KEY_BYTES];
-    rig_options(&options);
-    options.memtable_bytes = options.table_bytes = 8 << 20;
-    options.block_cache_bytes = 1 << 20;
-    options.compression = compresses ? VARVE_COMPRESSION_ZSTD : VARVE_COMPRESSION_NONE;
-    crash = crash_env_new(1);
-    db = rig_open(crash_env_env(crash), &options);
-    for (size_t i = 0; !compresses && i < sizeof body; i++)
-        body[i] = (uint8_t)prng_below(&prng, 256);
-    for (int i = 0; i < 3 * OBJECTS; i++) {
-        const char *const parts[] = {"about", "body", "checked"};
-        const struct varve_slice value = varve_slice_of(body, i % 3 == 1 ? sizeof body : 100);
-        must_ok(varve_put(db, key_of(key, i / 3, parts[i % 3]), value, VARVE_SYNC_OFF, NULL));
+    fixture_prepare(f);
+    f->options.memtable_bytes = f->options.table_bytes = MIB(8);
+    f->options.block_cache_bytes = MIB(1);
+    f->options.compression = compression;
+    fixture_open(f);
+
+    memset(bytes, 0, sizeof bytes);
+    if (compression == VARVE_COMPRESSION_NONE)
+        prng_bytes(&f->prng, bytes, sizeof bytes);
+    for (int i = 0; i < OBJECTS; i++) {
+        must_ok(varve_put(f->db, key_of(key, i, "about"), small, VARVE_SYNC_OFF, NULL));
+        must_ok(varve_put(f->db, key_of(key, i, "body"), large, VARVE_SYNC_OFF, NULL));
+        must_ok(varve_put(f->db, key_of(key, i, "checked"), small, VARVE_SYNC_OFF, NULL));
     }
-    rig_flush(db);
+    rig_flush(f->db);
 }
 
-static void store_close(void)
+/* All reads since the open together are smaller than one large value. */
+static void expect_no_large_value_was_read(struct fixture *f)
 {
-    ck_assert_uint_lt(rig_stats(db).block_read_bytes, LARGE_BYTES);
-    must_ok(varve_close(db));
-    crash_env_free(crash);
+    ck_assert_uint_lt(rig_stats(f->db).block_read_bytes, LARGE_BYTES);
 }
 
-TEST_LOOP(gets_beside_large_values, 0, 2)
+/* Each object has three keys: a large "body" between the small "about" and "checked". */
+TEST_EACH(get_does_not_read_the_large_value_beside_its_key, format, formats)
 {
+    struct fixture f;
     char key[KEY_BYTES];
-    store_fill(_i);
+    open_with_objects_in_a_table(&f, format->compression);
+
     for (int i = 0; i < OBJECTS; i++) {
         struct varve_value about = {0}, checked = {0};
-        must_ok(varve_get(db, key_of(key, i, "about"), NULL, &about));
-        must_ok(varve_get(db, key_of(key, i, "checked"), NULL, &checked));
+        must_ok(varve_get(f.db, key_of(key, i, "about"), NULL, &about));
+        must_ok(varve_get(f.db, key_of(key, i, "checked"), NULL, &checked));
         varve_value_release(&about);
         varve_value_release(&checked);
     }
-    store_close();
+
+    expect_no_large_value_was_read(&f);
+    fixture_close_and_deinit(&f);
 }
 
-static void range_expect(int object, const char *from, const char *to, size_t expected)
+/* Counts an object's keys from the part `from` to before `to`. Both directions must agree. */
+static size_t count_by_scans(struct fixture *f, int object, const char *from, const char *to)
 {
     char start[KEY_BYTES], end[KEY_BYTES];
     const struct varve_iterator_options options = {.start = key_of(start, object, from),
                                                    .end = key_of(end, object, to)};
     struct varve_iterator *it = NULL;
-    must_ok(varve_iterator_new(db, &options, &it));
-    for (int backward = 0; backward < 2; backward++) {
-        size_t count = 0;
-        enum varve_status status =
-            backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
-        for (; status == VARVE_OK; count++)
-            status = backward ? varve_iterator_prev(it) : varve_iterator_next(it);
-        ck_assert_int_eq(status, VARVE_END);
-        ck_assert_uint_eq(count, expected);
-    }
+    size_t forward = 0, backward = 0;
+    must_ok(varve_iterator_new(f->db, &options, &it));
+
+    enum varve_status status = varve_iterator_seek_first(it);
+    for (; status == VARVE_OK; forward++)
+        status = varve_iterator_next(it);
+    ck_status(status, VARVE_END);
+
+    for (status = varve_iterator_seek_last(it); status == VARVE_OK; backward++)
+        status = varve_iterator_prev(it);
+    ck_status(status, VARVE_END);
+    ck_assert_uint_eq(backward, forward);
     varve_iterator_free(it);
+    return forward;
 }
 
-/* The bounds come as near to the large value as they can. */
-TEST_LOOP(ranges_beside_large_values, 0, 2)
+/* Each object has three keys: a large "body" between the small "about" and "checked". The bounds
+ * come as near to "body" as they can without including it. */
+TEST_EACH(scan_does_not_read_the_large_value_just_outside_its_bounds, format, formats)
 {
-    store_fill(_i);
+    struct fixture f;
+    open_with_objects_in_a_table(&f, format->compression);
+
     for (int i = 0; i < OBJECTS; i++) {
-        range_expect(i, "", "body", 1);
-        range_expect(i, "b", "bod", 0);
-        range_expect(i, "body\x01", "c", 0);
-        range_expect(i, "body\x01", "z", 1);
+        ck_assert_uint_eq(count_by_scans(&f, i, "", "body"), 1); /* "about" */
+        ck_assert_uint_eq(count_by_scans(&f, i, "b", "bod"), 0);
+        ck_assert_uint_eq(count_by_scans(&f, i, "body\x01", "c"), 0);
+        ck_assert_uint_eq(count_by_scans(&f, i, "body\x01", "z"), 1); /* "checked" */
     }
-    store_close();
+
+    expect_no_large_value_was_read(&f);
+    fixture_close_and_deinit(&f);
 }
 
-TEST_LOOP(a_scan_of_keys_reads_no_large_value, 0, 4)
+static const struct key_scan {
+    const char *name;
+    enum varve_compression compression;
+    bool is_backward;
+} key_scans[] = {
+    {"forward, uncompressed", VARVE_COMPRESSION_NONE, .is_backward = false},
+    {"forward, compressed", VARVE_COMPRESSION_ZSTD, .is_backward = false},
+    {"backward, uncompressed", VARVE_COMPRESSION_NONE, .is_backward = true},
+    {"backward, compressed", VARVE_COMPRESSION_ZSTD, .is_backward = true},
+};
+
+/* Each object has one large value and two small ones. */
+TEST_EACH(scan_of_keys_reports_the_sizes_of_values_without_reading_them, scan, key_scans)
 {
-    const bool backward = _i / 2;
     const struct varve_iterator_options options = {.keys_only = true};
+    struct fixture f;
     struct varve_iterator *it = NULL;
     size_t value_bytes = 0;
-    store_fill(_i % 2);
-    must_ok(varve_iterator_new(db, &options, &it));
+    open_with_objects_in_a_table(&f, scan->compression);
+    must_ok(varve_iterator_new(f.db, &options, &it));
 
     enum varve_status status =
-        backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+        scan->is_backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
     while (status == VARVE_OK) {
         ck_assert_uint_eq(varve_iterator_value(it).size, 0);
         value_bytes += varve_iterator_value_bytes(it);
-        status = backward ? varve_iterator_prev(it) : varve_iterator_next(it);
+        status = scan->is_backward ? varve_iterator_prev(it) : varve_iterator_next(it);
     }
-    ck_assert_int_eq(status, VARVE_END);
-    ck_assert_uint_eq(value_bytes, OBJECTS * (LARGE_BYTES + 200));
+
+    ck_status(status, VARVE_END);
+    ck_assert_uint_eq(value_bytes, OBJECTS * (LARGE_BYTES + 2 * SMALL_BYTES));
     varve_iterator_free(it);
-    store_close();
+    expect_no_large_value_was_read(&f);
+    fixture_close_and_deinit(&f);
 }
 
-TEST_LOOP(metadata_and_conditions_read_no_large_value, 0, 2)
+/* The key "body" of each object has a large value. */
+TEST_EACH(gets_of_metadata_and_conditions_read_no_large_value, format, formats)
 {
+    struct fixture f;
     char key[KEY_BYTES];
     struct varve_batch *batch = NULL;
-    store_fill(_i);
+    open_with_objects_in_a_table(&f, format->compression);
     must_ok(varve_batch_new(&batch));
 
     for (int i = 0; i < OBJECTS; i++) {
         struct varve_value body = {0};
-        must_ok(varve_get_with(db, key_of(key, i, "body"), NULL, VARVE_GET_NO_VALUE, &body));
+        must_ok(varve_get_with(f.db, key_of(key, i, "body"), NULL, VARVE_GET_NO_VALUE, &body));
         ck_assert_uint_eq(body.value_bytes, LARGE_BYTES);
-        ck_assert_uint_eq(body.data.size + varve_value_pinned_bytes(&body), 0);
-
-        const struct varve_check check = {.key = key_of(key, i, "body"),
-                                          .kind = VARVE_CHECK_IS,
-                                          .revisions = &body.revision,
-                                          .revision_count = 1};
-        must_ok(varve_batch_check(batch, &check));
+        ck_assert_uint_eq(body.data.size, 0);
+        ck_assert_uint_eq(varve_value_pinned_bytes(&body), 0);
+        const struct varve_check is_unchanged = {.key = key_of(key, i, "body"),
+                                                 .kind = VARVE_CHECK_IS,
+                                                 .revisions = &body.revision,
+                                                 .revision_count = 1};
+        must_ok(varve_batch_check(batch, &is_unchanged));
     }
-    must_ok(varve_write(db, batch, VARVE_SYNC_OFF, NULL));
+    must_ok(varve_write(f.db, batch, VARVE_SYNC_OFF, NULL));
+
+    expect_no_large_value_was_read(&f);
     varve_batch_free(batch);
-    store_close();
+    fixture_close_and_deinit(&f);
 }
 
-TEST(overwritten_values_are_not_read)
+/* Each object has three keys, of which "body" has a large value. */
+TEST(scans_and_compactions_do_not_read_a_large_value_that_was_overwritten)
 {
+    struct fixture f;
     char key[KEY_BYTES];
-    store_fill(false);
+    open_with_objects_in_a_table(&f, VARVE_COMPRESSION_NONE);
     for (int i = 0; i < OBJECTS; i++)
-        must_ok(
-            varve_put(db, key_of(key, i, "body"), varve_slice_str("small"), VARVE_SYNC_OFF, NULL));
+        must_ok(varve_put(f.db, key_of(key, i, "body"), varve_slice_str("small"), VARVE_SYNC_OFF,
+                          NULL));
 
     for (int i = 0; i < OBJECTS; i++)
-        range_expect(i, "", "z", 3);
-    rig_compact_fully(db);
-    store_close();
+        ck_assert_uint_eq(count_by_scans(&f, i, "", "z"), 3);
+    rig_compact_fully(f.db);
+
+    expect_no_large_value_was_read(&f);
+    fixture_close_and_deinit(&f);
 }
 
-/* A new mapping is zeroed, so a mark shows that a buffer was reused. */
-static bool is_reused(size_t bytes)
+/* Allocates `count` buffers at once, marks them, and frees them. Returns how many had a mark
+ * already. A new mapping is zeroed, so those were reused. */
+static size_t allocate_and_count_reused(size_t count, size_t bytes)
 {
-    uint8_t *buffer = buffer_alloc(bytes);
-    ck_assert_ptr_nonnull(buffer);
-    const bool marked = buffer[0] == 'x';
-    buffer[0] = buffer[bytes - 1] = 'x';
-    buffer_free(buffer);
-    return marked;
+    uint8_t **buffers = must_calloc(count, sizeof *buffers);
+    size_t reused = 0;
+    for (size_t i = 0; i < count; i++) {
+        buffers[i] = buffer_alloc(bytes);
+        ck_assert_ptr_nonnull(buffers[i]);
+        reused += buffers[i][0] == 'x';
+        buffers[i][0] = buffers[i][bytes - 1] = 'x';
+    }
+    for (size_t i = 0; i < count; i++)
+        buffer_free(buffers[i]);
+    free(buffers);
+    return reused;
 }
 
-TEST(buffers_are_reused_within_a_limit)
+/* The page faults of a new mapping can take longer than reading a block into it. */
+TEST(freed_large_buffer_is_reused_for_the_same_size)
 {
-    uint8_t *buffers[4];
-    const size_t bytes = 3 << 20;
-    for (size_t size = PAGES_BYTES_MIN; size <= bytes; size += size / 3) {
+    const size_t count = 1, header_bytes_max = 32;
+    for (size_t bytes = PAGES_BYTES_MIN; bytes <= MIB(3); bytes += bytes / 3) {
         buffer_spares_free();
-        ck_assert(!is_reused(size));
-        ck_assert(is_reused(size));
-        ck_assert_uint_le(buffer_bytes(size), size + size / 4 + 32);
+
+        ck_assert_uint_eq(allocate_and_count_reused(count, bytes), 0);
+        ck_assert_uint_eq(allocate_and_count_reused(count, bytes), count);
+
+        /* Sizes are rounded up to one of four steps for each power of two. */
+        ck_assert_uint_le(buffer_bytes(bytes), bytes + bytes / 4 + header_bytes_max);
     }
+}
+
+TEST(only_as_many_freed_buffers_are_kept_as_fit_into_the_limit)
+{
+    const size_t count = 4, bytes = MIB(3); /* together more than BUFFER_SPARE_BYTES */
     buffer_spares_free();
-    for (int round = 0; round < 2; round++) {
-        size_t reused = 0;
-        for (size_t i = 0; i < ARRAY_COUNT(buffers); i++) {
-            buffers[i] = buffer_alloc(bytes);
-            ck_assert_ptr_nonnull(buffers[i]);
-            reused += buffers[i][1] == 'y';
-            buffers[i][1] = 'y';
-        }
-        ck_assert_uint_eq(reused, round * (BUFFER_SPARE_BYTES / buffer_bytes(bytes)));
-        for (size_t i = 0; i < ARRAY_COUNT(buffers); i++)
-            buffer_free(buffers[i]);
-    }
+    ck_assert_uint_eq(allocate_and_count_reused(count, bytes), 0);
+
+    const size_t reused = allocate_and_count_reused(count, bytes);
+
+    ck_assert_uint_eq(reused, BUFFER_SPARE_BYTES / buffer_bytes(bytes));
 }

@@ -32,7 +32,8 @@ static void store_close(void)
     crash_env_free(crash);
 }
 
-static enum varve_status cached(const char *key)
+/* If the get succeeds, the value must be "v". */
+static enum varve_status non_blocking_get(const char *key)
 {
     struct varve_value value = {0};
     enum varve_status status =
@@ -43,84 +44,110 @@ static enum varve_status cached(const char *key)
     return status;
 }
 
-/* Puts "k" and a neighbour into one table. */
-static void put_and_flush(void)
+static void put_k_and_m_into_a_table(void)
 {
     rig_put(db, "k", "v", VARVE_SYNC_OFF);
     rig_put(db, "m", "v", VARVE_SYNC_OFF);
     rig_flush(db);
 }
 
-/* Simulates a page cache that contains nothing if `cold` is true, and everything otherwise. */
-static void page_cache_set(bool cold)
+/* Opens the table by a blocking get of a key that its filter excludes, which reads no data block.
+ */
+static void open_table_without_reading_a_block(void)
+{
+    rig_expect_absent(db, "l");
+}
+
+/* Until this is called, the simulated page cache contains everything. From then on, nothing. */
+static void empty_the_page_cache(void)
 {
     static const struct fault_rule rule = {.operations = FAULT_READ_CACHED,
                                            .nth_call = 1,
                                            .is_permanent = true,
                                            .status = VARVE_WOULD_BLOCK};
-    fault_env_set_rule(fault, cold ? &rule : NULL);
+    fault_env_set_rule(fault, &rule);
 }
 
-/* A non-blocking get refuses a large block, even a block of zeros, which is small on disk but slow
- * to decompress. The get of a missing key opens the table without reading a data block. */
-TEST_LOOP(large_blocks_would_block, 0, 3)
+#define LARGE_BYTES (4 * SSTABLE_INLINE_BLOCK_BYTES)
+
+static const struct sized_value {
+    const char *name;
+    size_t bytes;
+    bool is_random;
+} sized_values[] = {
+    {"one byte", .bytes = 1},
+    {"large, zeros", .bytes = LARGE_BYTES},
+    {"large, random", .bytes = LARGE_BYTES, .is_random = true},
+};
+
+/* Even from the page cache, a large block takes too long for an event loop. That includes a block
+ * of zeros, which may be small on disk but is slow to decompress. */
+TEST_EACH(non_blocking_get_refuses_a_large_block_that_a_blocking_get_reads, row, sized_values)
 {
-    static uint8_t value[4 * SSTABLE_INLINE_BLOCK_BYTES];
-    const size_t sizes[] = {1, sizeof value, sizeof value};
+    static uint8_t value[LARGE_BYTES];
+    const struct varve_slice key = varve_slice_str("large");
     struct varve_value found = {0};
     memset(value, 0, sizeof value);
-    for (size_t i = 0; _i == 2 && i < sizeof value; i++)
+    for (size_t i = 0; row->is_random && i < sizeof value; i++)
         value[i] = (uint8_t)(hash_mix(i) >> 32);
     value[0] = 'v';
-    ck_assert_int_eq(varve_put(db, varve_slice_str("large"), varve_slice_of(value, sizes[_i]),
-                               VARVE_SYNC_OFF, NULL),
-                     VARVE_OK);
-    put_and_flush();
-    ck_assert_int_eq(varve_get(db, varve_slice_str("lost"), NULL, &found), VARVE_NOT_FOUND);
-    ck_assert_int_eq(cached("large"), _i == 0 ? VARVE_OK : VARVE_WOULD_BLOCK);
-    ck_assert_int_eq(varve_get(db, varve_slice_str("large"), NULL, &found), VARVE_OK);
-    ck_assert_uint_eq(found.data.size, sizes[_i]);
+    ck_ok(varve_put(db, key, varve_slice_of(value, row->bytes), VARVE_SYNC_OFF, NULL));
+    put_k_and_m_into_a_table();
+    open_table_without_reading_a_block();
+
+    const enum varve_status status = non_blocking_get("large");
+
+    ck_status(status, row->bytes > SSTABLE_INLINE_BLOCK_BYTES ? VARVE_WOULD_BLOCK : VARVE_OK);
+    ck_ok(varve_get(db, key, NULL, &found));
+    ck_assert_uint_eq(found.data.size, row->bytes);
     varve_value_release(&found);
 }
 
-TEST(memtable_reads_never_block)
+TEST(gets_from_the_memtable_never_block)
 {
-    page_cache_set(true);
+    empty_the_page_cache();
     rig_put(db, "k", "v", VARVE_SYNC_OFF);
-    ck_assert_int_eq(cached("k"), VARVE_OK);
-    ck_assert_int_eq(cached("absent"), VARVE_NOT_FOUND);
-    ck_assert_int_eq(varve_delete(db, varve_slice_str("k"), VARVE_SYNC_OFF, NULL), VARVE_OK);
-    ck_assert_int_eq(cached("k"), VARVE_NOT_FOUND);
+
+    ck_ok(non_blocking_get("k"));
+    ck_status(non_blocking_get("absent"), VARVE_NOT_FOUND);
+
+    ck_ok(varve_delete(db, varve_slice_str("k"), VARVE_SYNC_OFF, NULL));
+    ck_status(non_blocking_get("k"), VARVE_NOT_FOUND);
 }
 
-TEST(cold_blocks_would_block)
+TEST(non_blocking_get_refuses_to_read_the_disk_until_a_blocking_get_caches_the_block)
 {
-    put_and_flush();
-    page_cache_set(true);
-    ck_assert_int_eq(cached("k"), VARVE_WOULD_BLOCK); /* the table is not even open */
-    rig_expect_absent(db, "l");                       /* opens it; the filter excludes the key */
-    uint64_t reads = fault_env_calls(fault, FAULT_READ);
-    ck_assert_int_eq(cached("k"), VARVE_WOULD_BLOCK);
+    put_k_and_m_into_a_table();
+    empty_the_page_cache();
+
+    ck_status(non_blocking_get("k"), VARVE_WOULD_BLOCK); /* the table is not even open */
+    open_table_without_reading_a_block();
+    const uint64_t reads = fault_env_calls(fault, FAULT_READ);
+    ck_status(non_blocking_get("k"), VARVE_WOULD_BLOCK);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_READ), reads);
-    rig_expect_value(db, "k", "v"); /* a blocking get, which caches the block */
-    ck_assert_int_eq(cached("k"), VARVE_OK);
+
+    rig_expect_value(db, "k", "v"); /* a blocking get */
+    ck_ok(non_blocking_get("k"));
 }
 
-TEST(blocks_in_the_page_cache_are_read)
+/* The simulated page cache contains every block, unless a test empties it. */
+TEST(non_blocking_get_reads_a_block_from_the_page_cache)
 {
-    put_and_flush();
-    rig_expect_absent(db, "l");
-    page_cache_set(false);
-    ck_assert_int_eq(cached("k"), VARVE_OK);
+    put_k_and_m_into_a_table();
+    open_table_without_reading_a_block();
+
+    ck_ok(non_blocking_get("k"));
 }
 
+/* The caller repeats such a get on another thread, so it would be counted twice. */
 TEST(gets_that_would_block_are_not_counted)
 {
-    put_and_flush();
-    page_cache_set(true);
-    ck_assert_int_eq(cached("k"), VARVE_WOULD_BLOCK);
-    struct varve_stats stats = rig_stats(db);
-    ck_assert_uint_eq(stats.gets, 0);
+    put_k_and_m_into_a_table();
+    empty_the_page_cache();
+
+    ck_status(non_blocking_get("k"), VARVE_WOULD_BLOCK);
+
+    ck_assert_uint_eq(rig_stats(db).gets, 0);
 }
 
 static struct varve_write_request *delivered;
@@ -131,26 +158,30 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
 }
 
 /* varve_write_async_list must not block on the disk, whereas varve_write_async may. */
-TEST(conditions_that_would_block_write_nothing)
+TEST(write_whose_condition_needs_the_disk_is_handed_back_and_can_be_repeated)
 {
-    static const uint64_t first = 1;
-    struct varve_check check = {varve_slice_str("k"), VARVE_CHECK_IS, &first, 1};
-    struct varve_write_receiver receiver = {.deliver = deliver};
+    const uint64_t revision_of_k = 1; /* k is the store's first write */
+    const struct varve_check is_unchanged = {.key = varve_slice_str("k"),
+                                             .kind = VARVE_CHECK_IS,
+                                             .revisions = &revision_of_k,
+                                             .revision_count = 1};
+    struct varve_write_receiver receiver = {.deliver = deliver}; /* sets `delivered` */
     struct varve_write_request request = {.receiver = &receiver};
+    put_k_and_m_into_a_table();
+    empty_the_page_cache();
+    ck_ok(varve_batch_new(&request.batch));
+    ck_ok(varve_batch_check(request.batch, &is_unchanged));
+    ck_ok(varve_batch_delete(request.batch, is_unchanged.key));
 
-    put_and_flush();
-    page_cache_set(true);
-    ck_assert_int_eq(varve_batch_new(&request.batch), VARVE_OK);
-    ck_assert_int_eq(varve_batch_check(request.batch, &check), VARVE_OK);
-    ck_assert_int_eq(varve_batch_delete(request.batch, check.key), VARVE_OK);
     varve_write_async_list(db, &request);
     ck_assert_ptr_eq(delivered, &request);
-    ck_assert_int_eq(request.status, VARVE_WOULD_BLOCK);
+    ck_status(request.status, VARVE_WOULD_BLOCK);
 
+    /* The condition still holds, so the first attempt has deleted nothing. */
     delivered = NULL;
-    ck_assert_int_eq(varve_write_async(db, &request), VARVE_OK);
+    ck_ok(varve_write_async(db, &request));
     ck_assert_ptr_eq(delivered, &request);
-    ck_assert_int_eq(request.status, VARVE_OK);
+    ck_ok(request.status);
     rig_expect_absent(db, "k");
     varve_batch_free(request.batch);
 }
