@@ -32,14 +32,15 @@
 #include "store_rig.h"
 #include "suite.h"
 
-#define STORE "/store"
 #define COUNTER_KEY "counter"
+#define KEY_NAMES 100000u /* key-00000 to key-99999 */
+#define PRIME 7919u       /* scatters the KEYS keys over these names */
 #define KEYS 120
 #define OPS_MAX 6
 #define NOW_MS UINT64_C(1700000000000) /* the clock stands still */
 #define SMALL_VALUE_BYTES_MAX 700
 #define VALUE_BYTES_MAX (4096 + SMALL_VALUE_BYTES_MAX) /* from 4,096 on, in a value block */
-#define CHANGES                                                                                    \
+#define MODIFYING_OPERATIONS                                                                       \
     (FAULT_OPEN | FAULT_WRITE | FAULT_SYNC | FAULT_TRUNCATE | FAULT_MAKE_DIR | FAULT_SYNC_DIR |    \
      FAULT_RENAME | FAULT_REMOVE | FAULT_LINK)
 
@@ -65,25 +66,26 @@ struct script {
     struct varve_db *db;
     struct commit_record *commits; /* commit number i is commits[i - 1] */
     size_t commit_max;
-    size_t issued, acknowledged, durable;
-    unsigned random_images;
+    size_t issued, acknowledged, durable; /* numbers of commits */
+    unsigned random_images;     /* at each operation: images that lose a random part of the data */
     unsigned second_cut_stride; /* every Nth image gets power cuts during its recovery too */
     uint64_t image_stride;      /* make images at every Nth file operation */
-    uint64_t images, second_images, moments;
+    uint64_t images, second_images, operations_seen;
     struct model base; /* state after base_commits commits, all of them durable */
     size_t base_commits;
     struct replica replica;
-    uint64_t resumed, refused;
+    uint64_t resumed, refused; /* images that the replica could follow, and could not */
 };
 
 static void key_make(char key[32], uint32_t number)
 {
-    snprintf(key, 32, "key-%05u", number * 7919u % 100000u);
+    snprintf(key, 32, "key-%05u", number * PRIME % KEY_NAMES);
 }
 
 static void end_make(char end[32], const struct op *op)
 {
-    snprintf(end, 32, "key-%05u", (unsigned)min_u64(op->key * 7919u % 100000u + op->range, 99999));
+    snprintf(end, 32, "key-%05u",
+             (unsigned)min_u64(op->key * PRIME % KEY_NAMES + op->range, KEY_NAMES - 1));
 }
 
 static void value_make(uint8_t *value, const struct op *op)
@@ -155,7 +157,7 @@ static void store_read(struct varve_db *db, struct model *model)
     varve_iterator_free(it);
 }
 
-static size_t model_prefix(const struct model *model)
+static size_t commits_in(const struct model *model)
 {
     const struct model_entry *entry = model_get(model, varve_slice_str(COUNTER_KEY));
     uint64_t number = 0;
@@ -177,7 +179,7 @@ static struct varve_db *image_open(struct script *script, struct env *env)
     if (script->seed % 4 < 2) /* so that tables can be moved to the last level */
         options.compression_bottom = options.compression;
     options.changes_keep_bytes = 400 << 10;
-    enum varve_status status = db_open(STORE, &options, env, true, &db, &error);
+    enum varve_status status = rig_try_open(env, &options, &db, &error);
     if (status != VARVE_OK)
         ck_abort_msg("seed %" PRIu64 ", image %" PRIu64 ": %s: %s (%s at %" PRIu64 ")",
                      script->seed, script->images, varve_status_name(status), error.text,
@@ -189,11 +191,12 @@ static struct varve_db *image_open(struct script *script, struct env *env)
  * Checks that the open store has the state after the first n commits, for some n >= `least`.
  * Returns n.
  */
-static size_t image_verify(struct script *script, struct varve_db *db, size_t least)
+static size_t expect_state_after_some_commit(struct script *script, struct varve_db *db,
+                                             size_t least)
 {
     struct model found = {0}, expected = {0};
     store_read(db, &found);
-    size_t prefix = model_prefix(&found);
+    size_t prefix = commits_in(&found);
     ck_assert_msg(prefix >= least && prefix <= script->issued,
                   "seed %" PRIu64 ", image %" PRIu64 ": holds %zu commits, at least %zu of %zu "
                   "must be there",
@@ -209,13 +212,15 @@ static size_t image_verify(struct script *script, struct varve_db *db, size_t le
     return prefix;
 }
 
-static void image_follow(struct script *script, struct varve_db *db, size_t prefix)
+/* A copy of the replica follows the image, which has `prefix` commits. If the replica has seen
+ * more, it must be told that the history has changed. */
+static void expect_replica_continues(struct script *script, struct varve_db *db, size_t prefix)
 {
     struct replica replica;
     if (script->replica.history == 0)
         return;
     replica_clone(&script->replica, &replica);
-    const bool is_ahead = model_prefix(&replica.model) > prefix;
+    const bool is_ahead = commits_in(&replica.model) > prefix;
     ck_assert_int_eq(replica_attach(&replica, db), is_ahead ? VARVE_HISTORY_CHANGED : VARVE_OK);
     replica_catch_up_and_expect_equal(&replica);
     ck_assert_uint_eq(replica.resets, is_ahead);
@@ -224,8 +229,8 @@ static void image_follow(struct script *script, struct varve_db *db, size_t pref
 }
 
 /* Writes to the store, closes it, and opens it again. */
-static void image_use(struct script *script, struct crash_env *image, struct varve_db *db,
-                      size_t prefix)
+static void expect_store_is_usable(struct script *script, struct crash_env *image,
+                                   struct varve_db *db, size_t prefix)
 {
     struct varve_value value = {0};
     uint64_t before = 0, revision = 0;
@@ -251,7 +256,7 @@ struct second_cut {
     size_t least;
 };
 
-static void second_cut_hook(void *context)
+static void cut_power_during_recovery(void *context)
 {
     struct second_cut *second = context;
     struct script *script = second->script;
@@ -261,23 +266,25 @@ static void second_cut_hook(void *context)
     struct crash_env *image =
         crash_env_copy_after_power_cut(second->image, prng_next(&script->image_prng), mode);
     struct varve_db *db = image_open(script, crash_env_env(image));
-    image_follow(script, db, image_verify(script, db, second->least));
+    expect_replica_continues(script, db, expect_state_after_some_commit(script, db, second->least));
     db_abandon(db);
     crash_env_free(image);
     script->second_images++;
 }
 
-static void image_check(struct script *script, enum crash_loss mode, size_t least)
+/* The image must have at least `least` commits. To save time, only some images get the further
+ * checks. */
+static void cut_power_and_check_image(struct script *script, enum crash_loss mode, size_t least)
 {
     struct crash_env *image =
         crash_env_copy_after_power_cut(script->crash, prng_next(&script->image_prng), mode);
     struct fault_env *fault = fault_env_new(crash_env_env(image));
     struct second_cut second = {.script = script, .image = image, .least = least};
-    const struct fault_rule rule = {.operations = CHANGES,
+    const struct fault_rule rule = {.operations = MODIFYING_OPERATIONS,
                                     .nth_call = 1,
                                     .is_permanent = true,
                                     .status = VARVE_OK,
-                                    .hook = second_cut_hook,
+                                    .hook = cut_power_during_recovery,
                                     .context = &second};
 
     script->images++;
@@ -286,11 +293,11 @@ static void image_check(struct script *script, enum crash_loss mode, size_t leas
         fault_env_set_rule(fault, &rule);
     struct varve_db *db = image_open(script, fault_env_env(fault));
     fault_env_set_rule(fault, NULL);
-    size_t prefix = image_verify(script, db, least);
+    size_t prefix = expect_state_after_some_commit(script, db, least);
     if (script->images % 3 == 0)
-        image_follow(script, db, prefix);
+        expect_replica_continues(script, db, prefix);
     if (script->images % 16 == 0) {
-        image_use(script, image, db, prefix);
+        expect_store_is_usable(script, image, db, prefix);
     } else {
         db_abandon(db);
     }
@@ -300,17 +307,17 @@ static void image_check(struct script *script, enum crash_loss mode, size_t leas
 }
 
 /* Runs before each modifying operation of the script. */
-static void image_hook(void *context)
+static void cut_power_before_operation(void *context)
 {
     struct script *script = context;
-    script->moments++;
-    if (script->moments % script->image_stride != budget_offset(script->image_stride))
+    script->operations_seen++;
+    if (script->operations_seen % script->image_stride != budget_offset(script->image_stride))
         return;
-    image_check(script, CRASH_LOSE_UNSYNCED, script->durable);
-    if (script->moments / script->image_stride % 4 == 0)
-        image_check(script, CRASH_KEEP_UNSYNCED, script->acknowledged);
+    cut_power_and_check_image(script, CRASH_LOSE_UNSYNCED, script->durable);
+    if (script->operations_seen / script->image_stride % 4 == 0)
+        cut_power_and_check_image(script, CRASH_KEEP_UNSYNCED, script->acknowledged);
     for (unsigned i = 0; i < script->random_images; i++)
-        image_check(script, CRASH_LOSE_SOME_UNSYNCED, script->durable);
+        cut_power_and_check_image(script, CRASH_LOSE_SOME_UNSYNCED, script->durable);
 }
 
 static enum varve_status op_add(struct varve_batch *batch, const struct op *op)
@@ -345,7 +352,7 @@ static void script_commit(struct script *script, struct varve_batch *batch)
             op->value_bytes = VALUE_BYTES_MAX - op->value_bytes;
         op->value_seed = prng_next(&script->prng);
         if (prng_chance(&script->prng, 2))
-            op->range = prng_chance(&script->prng, 50) ? 4000 : 70000;
+            op->range = prng_chance(&script->prng, 50) ? KEY_NAMES / 25 : KEY_NAMES / 10 * 7;
         if (prng_chance(&script->prng, 20)) /* has just expired, or lives a millisecond longer */
             op->attributes.expires_at_ms = NOW_MS + prng_below(&script->prng, 2);
         if (prng_chance(&script->prng, 20))
@@ -378,14 +385,15 @@ static void script_reopen(struct script *script)
         ck_assert_int_eq(replica_attach(&script->replica, script->db), VARVE_OK);
 }
 
-static void script_run(struct script *script, struct varve_stats *ret_stats)
+static void run_script_and_check_each_power_cut(struct script *script,
+                                                struct varve_stats *ret_stats)
 {
     struct varve_batch *batch = NULL;
-    const struct fault_rule rule = {.operations = CHANGES,
+    const struct fault_rule rule = {.operations = MODIFYING_OPERATIONS,
                                     .nth_call = 1,
                                     .is_permanent = true,
                                     .status = VARVE_OK,
-                                    .hook = image_hook,
+                                    .hook = cut_power_before_operation,
                                     .context = script};
 
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
@@ -416,54 +424,71 @@ static void script_run(struct script *script, struct varve_stats *ret_stats)
     rig_compact_fully(script->db);
     script->durable = script->acknowledged;
     fault_env_set_rule(script->fault, NULL);
-    image_verify(script, script->db, script->issued);
+    expect_state_after_some_commit(script, script->db, script->issued);
     replica_deinit(&script->replica);
     ck_assert_int_eq(varve_close(script->db), VARVE_OK);
     varve_batch_free(batch);
 }
 
-static void script_whole(uint64_t seed, size_t commits, unsigned random_images,
-                         unsigned second_cut_stride)
+static void script_deinit(struct script *script)
+{
+    ck_assert_uint_eq(crash_env_open_handles(script->crash), 0);
+    fault_env_free(script->fault);
+    crash_env_free(script->crash);
+    model_deinit(&script->base);
+    free(script->commits);
+}
+
+static struct script script_make(uint64_t seed)
 {
     struct script script = {
         .seed = seed,
         .prng = prng_make(seed),
         .image_prng = prng_make(seed ^ 0x5eed),
         .crash = crash_env_new(seed),
-        .commit_max = commits,
-        .random_images = random_images,
-        .second_cut_stride = second_cut_stride,
+        .commit_max = budget_choose(500, 1400, 1600),
+        .random_images = (unsigned)budget_choose(1, 1, 4),
+        .second_cut_stride = (unsigned)budget_choose(400, 400, 100),
         .image_stride = budget_choose(2, 1, 1),
     };
-    struct varve_stats stats = {0};
-    script.commits = must_calloc(commits, sizeof *script.commits);
+    script.commits = must_calloc(script.commit_max, sizeof *script.commits);
     script.fault = fault_env_new(crash_env_env(script.crash));
     crash_env_set_wall_ms(script.crash, NOW_MS);
-    script_run(&script, &stats);
-    uint64_t operations = crash_env_operations(script.crash);
+    return script;
+}
+
+/* Prints what the script has done. The loose bounds only show that it has reached each kind of work
+ * often enough. */
+static void expect_script_was_thorough(const struct script *script, const struct varve_stats *stats)
+{
+    const uint64_t operations = crash_env_operations(script->crash);
     printf("seed %" PRIu64 ": %" PRIu64 " operations, %" PRIu64 " images, %" PRIu64
            " of interrupted recoveries; in the middle third: %" PRIu64 " flushes, %" PRIu64
            " recycled segments, %" PRIu64 " compactions\n",
-           seed, operations, script.images, script.second_images, stats.flushes,
-           stats.wal_segments_recycled, stats.compactions);
+           script->seed, operations, script->images, script->second_images, stats->flushes,
+           stats->wal_segments_recycled, stats->compactions);
     ck_assert_uint_ge(operations, budget_choose(400, 2000, 2000));
-    ck_assert_uint_ge(stats.flushes, budget_choose(1, 3, 3));
-    ck_assert_uint_ge(stats.wal_segments_recycled, 1);
-    ck_assert_uint_ge(stats.compactions, 1);
-    ck_assert(script.resumed > 0 && script.refused > 0);
-    ck_assert_uint_ge(script.second_images, budget_choose(20, 200, 200));
-    ck_assert_uint_eq(crash_env_open_handles(script.crash), 0);
-    fault_env_free(script.fault);
-    crash_env_free(script.crash);
-    model_deinit(&script.base);
-    free(script.commits);
+    ck_assert_uint_ge(stats->flushes, budget_choose(1, 3, 3));
+    ck_assert_uint_ge(stats->wal_segments_recycled, 1);
+    ck_assert_uint_ge(stats->compactions, 1);
+    ck_assert(script->resumed > 0 && script->refused > 0);
+    ck_assert_uint_ge(script->second_images, budget_choose(20, 200, 200));
 }
 
-TEST(power_cut_at_every_operation)
+/* A random script writes, flushes, compacts and reopens a store. Before each file operation, copies
+ * of the disk suffer a power cut. Each copy must open, and have the state after some commit that is
+ * not older than the last durable one. */
+TEST(power_cut_at_any_file_operation_loses_no_durable_commit)
 {
-    uint64_t seed = number_from_environment("VARVE_SEED", 20240229);
-    uint64_t scripts = budget_choose(1, 1, 4);
-    for (uint64_t i = 0; i < scripts; i++)
-        script_whole(seed + i, budget_choose(500, 1400, 1600), (unsigned)budget_choose(1, 1, 4),
-                     (unsigned)budget_choose(400, 400, 100));
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 20240229);
+    const uint64_t scripts = budget_choose(1, 1, 4);
+    for (uint64_t i = 0; i < scripts; i++) {
+        struct script script = script_make(first_seed + i);
+        struct varve_stats stats = {0};
+
+        run_script_and_check_each_power_cut(&script, &stats);
+
+        expect_script_was_thorough(&script, &stats);
+        script_deinit(&script);
+    }
 }

@@ -97,6 +97,14 @@ void fixture_write_file(struct fixture *f, const char *path, const void *data, s
     must_ok(env_file_close(file));
 }
 
+void fixture_open_with_spare_segments(struct fixture *f)
+{
+    fixture_open_new_store(f);
+    f->options.wal_segments_spare = 4;
+    fixture_close(f);
+    fixture_open(f);
+}
+
 uint64_t fixture_open_with_three_segments(struct fixture *f)
 {
     fixture_open_new_store(f);

@@ -23,6 +23,11 @@ void expect_open_fails(struct fixture *f, enum varve_status status, const char *
  * id of the first. */
 uint64_t fixture_open_with_three_segments(struct fixture *f);
 
+/* Like fixture_open_new_store, but flushed segments stay on disk as spares, until they are
+ * recycled.
+ */
+void fixture_open_with_spare_segments(struct fixture *f);
+
 /* The id of the WAL segment that the store appends to. */
 uint64_t active_wal_segment(struct fixture *f);
 /* Returns the path in a static buffer, which the fourth call after this one overwrites. */
