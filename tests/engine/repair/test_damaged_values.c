@@ -9,33 +9,35 @@
 #include "format/sstable.h"
 #include "must.h"
 #include "recovery_rig.h"
+#include "sizes.h"
 #include "suite.h"
 
 #define LARGE_BYTES 10000u
-#define QUOTED_KEY "\"b\""
+#define INSIDE_THE_VALUE 100 /* an offset */
 
 /* Lines of the store's log, or of a report. */
 static struct buf lines;
 
-static void log_keep(void *context, enum varve_log_level level, const char *line)
+static void keep_warning(void *context, enum varve_log_level level, const char *line)
 {
     if (level <= VARVE_LOG_WARNING)
         must_ok(buf_append_format(&lines, "%s\n", line));
 }
 
-static void finding_keep(void *context, const struct finding *finding, const char *line)
+static void keep_finding(void *context, const struct finding *finding, const char *line)
 {
     if (finding->is_loss)
         must_ok(buf_append_format(&lines, "%s\n", line));
 }
 
-static void loss_keep(void *context, const struct varve_loss *loss)
+static void keep_loss(void *context, const struct varve_loss *loss)
 {
     must_ok(buf_append_format(&lines, "from \"%.*s\" up to \"%.*s\"\n", (int)loss->first_key.size,
                               loss->first_key.data, (int)loss->last_key.size, loss->last_key.data));
 }
 
-static void lines_expect(const char *part)
+/* Checks that a warning in the store's log, or a loss in a report, contains this text. */
+static void expect_reported(const char *part)
 {
     must_ok(buf_append_byte(&lines, '\0'));
     ck_assert_msg(strstr((const char *)lines.data, part) != NULL, "%s", (const char *)lines.data);
@@ -50,28 +52,14 @@ static const char *large_value(char letter)
     return value;
 }
 
-/* Flips the byte `offset` bytes from the start of b's value, in the only table that has it. */
-static void value_damage(struct fixture *f, uint64_t table_id, int offset)
-{
-    char path[FILENAME_BYTES_MAX];
-    struct buf table = {0};
-    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table_id));
-    must_ok(env_read_file(f->env, path, 1 << 20, &table));
-
-    size_t at = 0;
-    while (memcmp(table.data + at, large_value('b'), LARGE_BYTES) != 0)
-        must(++at + LARGE_BYTES <= table.size);
-    must(crash_env_flip_byte(f->crash, path, at + (size_t)offset, 1));
-    buf_deinit(&table);
-}
-
-/* Leaves a closed store. An older table has b, and a newer one has large values for a, b and c. */
-static void store_make(struct fixture *f, int damaged_offset)
+/* Leaves a closed store. An older table has b="older", and a newer one has large values for a, b
+ * and c. Returns the id of the newer table. */
+static uint64_t create_store_with_large_a_b_c(struct fixture *f)
 {
     fixture_open_new_store(f);
     fixture_close(f);
     f->options.compression = VARVE_COMPRESSION_NONE;
-    f->options.log = log_keep;
+    f->options.log = keep_warning;
     fixture_open(f);
 
     rig_put(f->db, "b", "older", VARVE_SYNC_ON);
@@ -84,136 +72,192 @@ static void store_make(struct fixture *f, int damaged_offset)
     const struct version *version = f->db->versions.manifest.mu.state.version;
     const uint64_t table_id = version->levels[0].runs[0].tables[0]->meta.file_id;
     fixture_close(f);
-    value_damage(f, table_id, damaged_offset);
+    return table_id;
 }
 
-static void neighbors_expect(struct varve_db *db)
+/* Flips the byte that is `offset` bytes from the start of b's large value. */
+static void damage_value_of_b(struct fixture *f, uint64_t table_id, int offset)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct buf table = {0};
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table_id));
+    must_ok(env_read_file(f->env, path, MIB(1), &table));
+
+    size_t at = 0;
+    while (memcmp(table.data + at, large_value('b'), LARGE_BYTES) != 0)
+        must(++at + LARGE_BYTES <= table.size);
+    must(crash_env_flip_byte(f->crash, path, at + (size_t)offset, 1));
+    buf_deinit(&table);
+}
+
+static void expect_a_and_c_are_intact(struct varve_db *db)
 {
     rig_expect_value(db, "a", large_value('a'));
     rig_expect_value(db, "c", large_value('c'));
 }
 
-/* Checks the keys that a scan shows, as one string, and how it ends. */
-static void scan_expect(struct varve_db *db, struct varve_iterator_options options, bool backward,
-                        const char *keys, enum varve_status end)
+static const struct direction {
+    const char *name;
+    bool is_backward;
+} directions[] = {{"forward", .is_backward = false}, {"backward", .is_backward = true}};
+
+struct scan {
+    struct varve_iterator_options options;
+    const char *shows; /* the keys, as one string */
+    enum varve_status ends_with;
+    uint64_t skips;
+};
+
+static void expect_scan(struct varve_db *db, const struct direction *direction, struct scan scan)
 {
     struct varve_iterator *it = NULL;
-    must_ok(varve_iterator_new(db, &options, &it));
+    const char *keys = scan.shows;
+    must_ok(varve_iterator_new(db, &scan.options, &it));
     enum varve_status status =
-        backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+        direction->is_backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
     for (; status == VARVE_OK; keys++) {
         ck_assert_int_eq(varve_iterator_key(it).data[0], *keys);
-        ck_assert(options.keys_only || varve_iterator_value(it).data[LARGE_BYTES - 1] == *keys);
-        status = backward ? varve_iterator_prev(it) : varve_iterator_next(it);
+        ck_assert(scan.options.keys_only ||
+                  varve_iterator_value(it).data[LARGE_BYTES - 1] == *keys);
+        status = direction->is_backward ? varve_iterator_prev(it) : varve_iterator_next(it);
     }
 
-    ck_assert_int_eq(status, end);
+    ck_status(status, scan.ends_with);
     ck_assert_str_eq(keys, "");
-    ck_assert_uint_eq(varve_iterator_skipped(it), options.skip_damaged);
+    ck_assert_uint_eq(varve_iterator_skipped(it), scan.skips);
     varve_iterator_free(it);
 }
 
-TEST_LOOP(only_reads_of_that_value_fail, 0, 2)
+/* A large value has a block of its own, apart from its key and its metadata. */
+TEST_EACH(only_reads_that_need_the_damaged_value_fail, direction, directions)
 {
-    const bool backward = _i;
     struct fixture f;
     struct varve_value value = {0};
-    store_make(&f, 100);
+    const uint64_t table = create_store_with_large_a_b_c(&f);
+    damage_value_of_b(&f, table, INSIDE_THE_VALUE);
     fixture_open(&f);
 
     ck_status(varve_get(f.db, varve_slice_str("b"), NULL, &value), VARVE_CORRUPT);
     ck_ok(varve_get_with(f.db, varve_slice_str("b"), NULL, VARVE_GET_NO_VALUE, &value));
     ck_assert_uint_eq(value.value_bytes, LARGE_BYTES);
-    neighbors_expect(f.db);
-    scan_expect(f.db, (struct varve_iterator_options){0}, backward, backward ? "c" : "a",
-                VARVE_CORRUPT);
-    scan_expect(f.db, (struct varve_iterator_options){.keys_only = true}, backward,
-                backward ? "cba" : "abc", VARVE_END);
+    expect_a_and_c_are_intact(f.db);
+    expect_scan(
+        f.db, direction,
+        (struct scan){.shows = direction->is_backward ? "c" : "a", .ends_with = VARVE_CORRUPT});
+    expect_scan(f.db, direction,
+                (struct scan){.options.keys_only = true,
+                              .shows = direction->is_backward ? "cba" : "abc",
+                              .ends_with = VARVE_END});
 
-    /* The failed reads have the table checked. */
+    /* The failed reads have scheduled a check of the table, which logs the key. */
     rig_run_jobs(f.db);
     ck_assert_uint_eq(rig_stats(f.db).tables_damaged, 1);
-    lines_expect("the value of the key " QUOTED_KEY);
-    neighbors_expect(f.db);
+    expect_reported("the value of the key \"b\"");
+    expect_a_and_c_are_intact(f.db);
     fixture_deinit(&f);
     buf_deinit(&lines);
 }
 
-TEST_LOOP(a_salvage_scan_names_the_key, 0, 2)
+TEST_EACH(salvage_scan_skips_the_damaged_value_and_logs_its_key, direction, directions)
 {
     struct fixture f;
-    store_make(&f, 100);
+    const uint64_t table = create_store_with_large_a_b_c(&f);
+    damage_value_of_b(&f, table, INSIDE_THE_VALUE);
     fixture_open(&f);
-    scan_expect(f.db, (struct varve_iterator_options){.skip_damaged = true}, _i, _i ? "ca" : "ac",
-                VARVE_END);
+
+    expect_scan(f.db, direction,
+                (struct scan){.options.skip_damaged = true,
+                              .shows = direction->is_backward ? "ca" : "ac",
+                              .ends_with = VARVE_END,
+                              .skips = 1});
+
     fixture_deinit(&f);
-    lines_expect("skips the key " QUOTED_KEY);
+    expect_reported("skips the key \"b\"");
 }
 
-TEST(a_verification_and_a_backup_name_the_key)
+TEST(verification_and_backup_fail_and_name_the_key_of_the_damaged_value)
 {
+    const unsigned no_flags = 0;
     struct fixture f;
     struct varve_verify_report report = {0};
-    struct varve_error error = {0};
-    store_make(&f, 100);
-    ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, &report, &error), VARVE_CORRUPT);
-    ck_assert_ptr_nonnull(strstr(error.text, QUOTED_KEY));
+    struct varve_error verify_error = {0}, backup_error = {0};
+    const uint64_t table = create_store_with_large_a_b_c(&f);
+    damage_value_of_b(&f, table, INSIDE_THE_VALUE);
 
+    ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, &report, &verify_error), VARVE_CORRUPT);
     fixture_open(&f);
-    error = (struct varve_error){0};
-    ck_status(varve_backup_create(f.db, "/backup", 0, NULL, &error), VARVE_CORRUPT);
-    ck_assert_ptr_nonnull(strstr(error.text, QUOTED_KEY));
+    ck_status(varve_backup_create(f.db, "/backup", no_flags, NULL, &backup_error), VARVE_CORRUPT);
+
+    ck_assert_ptr_nonnull(strstr(verify_error.text, "\"b\""));
+    ck_assert_ptr_nonnull(strstr(backup_error.text, "\"b\""));
     fixture_deinit(&f);
     buf_deinit(&lines);
 }
 
-static void discard(struct fixture *f)
+/* Returns the number of losses that the repair reports. */
+static uint64_t repair_and_open(struct fixture *f)
 {
-    fixture_open(f);
-    ck_status(varve_compact(f->db, true), VARVE_CORRUPT);
-    buf_clear(&lines);
-    ck_ok(varve_discard_damaged(f->db, true, loss_keep, NULL));
-}
-
-static uint64_t repair(struct fixture *f)
-{
-    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_keep};
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = keep_finding};
     struct repair_result result;
     ck_ok(store_repair(f->env, RIG_STORE, &options, &result, NULL));
     fixture_open(f);
     return result.losses;
 }
 
-TEST_LOOP(giving_the_value_up_deletes_its_key, 0, 2)
+static void give_up_by_repair(struct fixture *f)
+{
+    ck_assert_uint_eq(repair_and_open(f), 1);
+}
+
+static void give_up_by_discarding(struct fixture *f)
+{
+    const bool accept_data_loss = true;
+    fixture_open(f);
+    ck_status(varve_compact(f->db, true), VARVE_CORRUPT); /* lets the store find the damage */
+    buf_clear(&lines);
+    ck_ok(varve_discard_damaged(f->db, accept_data_loss, keep_loss, NULL));
+}
+
+static const struct remedy {
+    const char *name;
+    void (*open_and_give_up_damage)(struct fixture *f);
+} remedies[] = {{"discard", give_up_by_discarding}, {"repair", give_up_by_repair}};
+
+/* An older table has another value of b, which must not come back. */
+TEST_EACH(giving_up_a_damaged_value_deletes_and_reports_only_its_key, remedy, remedies)
 {
     struct fixture f;
-    store_make(&f, 100);
-    if (_i == 0)
-        discard(&f);
-    else
-        ck_assert_uint_eq(repair(&f), 1);
-    lines_expect("from " QUOTED_KEY " up to " QUOTED_KEY);
+    const uint64_t table = create_store_with_large_a_b_c(&f);
+    damage_value_of_b(&f, table, INSIDE_THE_VALUE);
 
-    for (int compacted = 0; compacted < 2; compacted++) {
+    remedy->open_and_give_up_damage(&f); /* by varve_discard_damaged, or by a repair */
+
+    expect_reported("from \"b\" up to \"b\"");
+    for (int compactions = 0; compactions < 2; compactions++) {
         rig_expect_absent(f.db, "b");
-        neighbors_expect(f.db);
+        expect_a_and_c_are_intact(f.db);
         rig_compact_fully(f.db);
     }
     fixture_deinit(&f);
     buf_deinit(&lines);
 }
 
-/* Each byte of the prefix in turn. The data block shows that no entry was in the damaged bytes. */
-TEST_LOOP(a_damaged_prefix_is_no_loss, 0, VALUE_PREFIX_STORED_BYTES)
+/* A small prefix stands before each value block, and only says how long that is. The entry has the
+ * same information, so a repair can show that no data was in the damaged bytes. */
+TEST_LOOP(damage_to_any_byte_of_the_prefix_of_a_value_is_no_loss, 1, VALUE_PREFIX_STORED_BYTES + 1)
 {
+    const int bytes_before_the_value = _i;
     struct fixture f;
     struct varve_verify_report report = {0};
-    store_make(&f, -1 - _i);
+    const uint64_t table = create_store_with_large_a_b_c(&f);
+    damage_value_of_b(&f, table, -bytes_before_the_value);
     ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, &report, NULL), VARVE_CORRUPT);
 
-    ck_assert_uint_eq(repair(&f), 0);
+    const uint64_t losses = repair_and_open(&f);
+
+    ck_assert_uint_eq(losses, 0);
     rig_expect_value(f.db, "b", large_value('b'));
-    neighbors_expect(f.db);
+    expect_a_and_c_are_intact(f.db);
     fixture_deinit(&f);
     buf_deinit(&lines);
 }

@@ -17,14 +17,22 @@ struct deletion {
     uint64_t offset; /* of a byte in the batch's frame */
 };
 
-/* Fills the disk, with tables or with the logs of memtables, and deletes most keys in one batch. */
-static struct deletion deletion_write(struct fixture *f, bool in_tables)
+static const struct filling {
+    const char *name;
+    bool is_in_tables;
+} fillings[] = {
+    {"disk full of WAL", .is_in_tables = false},
+    {"disk full of tables", .is_in_tables = true},
+};
+
+static struct deletion fill_disk_and_delete_most_keys_in_one_batch(struct fixture *f,
+                                                                   const struct filling *filling)
 {
     struct model model = {0};
     struct varve_batch *batch = NULL;
     fixture_open_on_small_disk(f, VARVE_COMPACTION_TIERED);
     fixture_kill(f);
-    if (!in_tables)
+    if (!filling->is_in_tables)
         f->options.memtable_bytes = DISK_BYTES / 3;
     fixture_open(f);
     (void)put_until_disk_is_full(f, 0, VARVE_SYNC_ON, &model);
@@ -36,24 +44,25 @@ static struct deletion deletion_write(struct fixture *f, bool in_tables)
     deletion.keys_after = model.count - varve_batch_count(batch);
     ck_ok(varve_write(f->db, batch, VARVE_SYNC_ON, NULL));
     strcpy(deletion.segment, wal_segment_path(active_wal_segment(f)));
-    deletion.offset = f->db->wal.writer.offset - 20;
+    deletion.offset = f->db->wal.writer.offset - 20; /* shortly before the frame's end */
     varve_batch_free(batch);
     model_deinit(&model);
     return deletion;
 }
 
-static void note_find(void *context, const struct finding *finding, const char *line)
+static void note_warning_of_partial_batch(void *context, const struct finding *finding,
+                                          const char *line)
 {
     if (finding->is_loss && strstr(line, "partly visible") != NULL)
         *(bool *)context = true;
 }
 
-static void repair_check(struct fixture *image)
+static void expect_other_repair_warns(struct fixture *image)
 {
     bool is_told = false;
     struct repair_result result = {0};
     const struct repair_options options = {
-        .mode = REPAIR_LOSSLESS, .found = note_find, .context = &is_told};
+        .mode = REPAIR_LOSSLESS, .found = note_warning_of_partial_batch, .context = &is_told};
     ck_status(store_repair(image->env, RIG_STORE, &options, &result, NULL), VARVE_CORRUPT);
     ck_assert(is_told);
 }
@@ -64,8 +73,9 @@ struct watch {
     unsigned refused;
 };
 
-/* Damages the batch in a copy of the files as they are now, and repairs that. */
-static void images_check(void *context)
+/* Damages the batch in a copy of the files as they are now, and repairs that with --stop-at-damage.
+ * The repair must show all of the batch or none of it, or else refuse. */
+static void damage_batch_in_a_copy_and_repair(void *context)
 {
     const struct repair_options stop = {.mode = REPAIR_ACCEPT_LOSS, .stop_at_damage = true};
     struct watch *watch = context;
@@ -74,7 +84,7 @@ static void images_check(void *context)
     struct model found = {0};
 
     (void)crash_env_flip_byte(image.crash, watch->deletion.segment, watch->deletion.offset, 1);
-    crash_env_set_capacity(image.crash, 4 * DISK_BYTES);
+    crash_env_set_capacity(image.crash, 4 * DISK_BYTES); /* room for the repair */
     if (store_repair(image.env, RIG_STORE, &stop, &(struct repair_result){0}, &error) == VARVE_OK) {
         fixture_open(&image);
         ck_ok(rig_try_read(image.db, NULL, &found));
@@ -85,33 +95,36 @@ static void images_check(void *context)
     } else {
         ck_assert_msg(strstr(error.text, "a part of lost batches") != NULL, "%s", error.text);
         expect_open_fails(&image, VARVE_CORRUPT, "varve-tool repair", ANY_OFFSET);
-        repair_check(&image);
+        expect_other_repair_warns(&image);
         watch->refused++;
     }
     model_deinit(&found);
     fixture_deinit(&image);
 }
 
-/* Looks at the files after each edit of the manifest. */
-TEST_LOOP(a_damaged_batch_never_shows_in_part, 0, 2)
+/* On a full disk, flushes and sweeps drop keys whose deletion is only in the WAL. If that batch is
+ * damaged then, the tables show half of it. At each edit of the manifest, the hook checks that a
+ * repair with --stop-at-damage shows all of the batch or none of it, or else refuses. */
+TEST_EACH(repair_that_stops_at_the_damage_never_shows_half_a_batch, filling, fillings)
 {
     struct fixture f;
-    struct watch watch = {.f = &f, .deletion = deletion_write(&f, _i == 1)};
+    struct watch watch = {.f = &f,
+                          .deletion = fill_disk_and_delete_most_keys_in_one_batch(&f, filling)};
+    const struct fault_rule at_each_manifest_edit = {.operations = FAULT_SYNC,
+                                                     .pattern = "manifest-*",
+                                                     .nth_call = 1,
+                                                     .is_permanent = true,
+                                                     .hook = damage_batch_in_a_copy_and_repair,
+                                                     .context = &watch};
     struct fault_env *fault = fault_env_new(f.env);
-    const struct fault_rule rule = {.operations = FAULT_SYNC,
-                                    .pattern = "manifest-*",
-                                    .nth_call = 1,
-                                    .is_permanent = true,
-                                    .hook = images_check,
-                                    .context = &watch};
     fixture_kill(&f);
-    fault_env_set_rule(fault, &rule);
-    f.db = rig_open(fault_env_env(fault), &f.options);
-    idle_for_four_seconds(&f);
-    ck_assert_uint_gt(watch.refused, 0);
 
-    /* Once the batch is flushed, the tables need no log. */
-    rig_flush(f.db);
+    fault_env_set_rule(fault, &at_each_manifest_edit);
+    f.db = rig_open(fault_env_env(fault), &f.options);
+    idle_for_four_seconds(&f); /* the store frees space */
+
+    ck_assert_uint_gt(watch.refused, 0); /* so the tables did depend on the batch at some time */
+    rig_flush(f.db);                     /* ends that dependence */
     ck_assert_uint_eq(f.db->versions.manifest.mu.state.needed_sequence, 0);
     fixture_kill(&f);
     fault_env_free(fault);

@@ -16,7 +16,8 @@
 
 #define KEYS 1000u
 
-static void round_write(struct varve_db *db, struct prng *prng, struct model *model)
+/* The keys have an expiry, but the clock stands still, so they never reach it. */
+static void put_keys_and_delete_ranges(struct varve_db *db, struct prng *prng, struct model *model)
 {
     char key[16], end[16];
     struct varve_batch *batch = NULL;
@@ -40,7 +41,7 @@ static void round_write(struct varve_db *db, struct prng *prng, struct model *mo
     }
 }
 
-/* True if the table file that `harm` would choose has point tombstones. */
+/* True if the first table file, which damage_first_file would choose, has point tombstones. */
 static bool first_table_has_points(struct fixture *f, const struct version *version)
 {
     struct found_files file = {0};
@@ -58,9 +59,10 @@ static bool first_table_has_points(struct fixture *f, const struct version *vers
     return has_points;
 }
 
-/* Returns the number of range tombstones that the store has in the end. */
-static uint64_t store_write(struct fixture *f, struct prng *prng, struct model *model,
-                            bool *ret_has_points)
+/* Every second removal of a file fails, so obsolete tables with deleted keys stay on the disk.
+ * Returns the number of range tombstones that the store has in the end. */
+static uint64_t write_random_history_and_kill(struct fixture *f, struct prng *prng,
+                                              struct model *model, bool *ret_has_points)
 {
     struct fault_env *fault = fault_env_new(f->env);
     const struct fault_rule obsolete_files_stay = {
@@ -68,7 +70,7 @@ static uint64_t store_write(struct fixture *f, struct prng *prng, struct model *
     fault_env_set_rule(fault, &obsolete_files_stay);
     struct varve_db *db = rig_open(fault_env_env(fault), &f->options);
     for (uint64_t rounds = prng_between(prng, 2, 8); rounds > 0; rounds--) {
-        round_write(db, prng, model);
+        put_keys_and_delete_ranges(db, prng, model);
         if (prng_chance(prng, 15)) {
             db_abandon(db);
             db = rig_open(fault_env_env(fault), &f->options);
@@ -85,73 +87,106 @@ static uint64_t store_write(struct fixture *f, struct prng *prng, struct model *
     return count;
 }
 
-/* Harms the first file of a kind. Returns false if there is none. */
-static bool harm(struct fixture *f, const char *part, bool removes, struct prng *prng)
+/* Flips a byte in the first half of the first file whose name has this part. So it never hits the
+ * last record of a manifest, which would be a torn tail. Returns false if there is no such file. */
+static bool damage_first_file(struct fixture *f, const char *part, struct prng *prng)
 {
     struct found_files file = {0};
     if (find_files(f, RIG_STORE, part, &file) == 0)
         return false;
-    if (removes)
-        must_ok(env_remove(f->env, file.path));
-    else /* never the last record of a manifest, which would be a torn tail */
-        must(crash_env_flip_byte(f->crash, file.path, prng_below(prng, file.content.size / 2), 1));
+    must(crash_env_flip_byte(f->crash, file.path, prng_below(prng, file.content.size / 2), 1));
     buf_deinit(&file.content);
     return true;
 }
 
-enum { MANIFEST_LOST, MANIFEST_DAMAGED, TABLE_DAMAGED, HARMS };
+static bool remove_manifest(struct fixture *f, struct prng *prng)
+{
+    struct found_files file = {0};
+    ck_assert_uint_gt(find_files(f, RIG_STORE, "manifest", &file), 0);
+    must_ok(env_remove(f->env, file.path));
+    buf_deinit(&file.content);
+    return true;
+}
 
-TEST_LOOP(deleted_ranges_stay_deleted, 0, HARMS)
+static bool damage_manifest(struct fixture *f, struct prng *prng)
+{
+    return damage_first_file(f, "manifest", prng);
+}
+
+static bool damage_first_table(struct fixture *f, struct prng *prng)
+{
+    return damage_first_file(f, ".sst", prng);
+}
+
+static const struct accident {
+    const char *name;
+    bool (*damage)(struct fixture *f, struct prng *prng); /* false: there is no such file */
+    bool hits_table;
+} accidents[] = {
+    {"manifest lost", remove_manifest, .hits_table = false},
+    {"manifest damaged", damage_manifest, .hits_table = false},
+    {"table damaged", damage_first_table, .hits_table = true},
+};
+
+/* Range tombstones are in the manifest, not in tables, and obsolete tables with the deleted keys
+ * are still on the disk. A repair may lose keys with a damaged table, but it may revive none. */
+TEST_EACH(repair_revives_no_key_that_a_range_deletion_has_deleted, accident, accidents)
 {
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS};
-    uint64_t tombstones = 0;
+    uint64_t range_tombstones = 0;
     for (uint64_t seed = 0; seed < budget_choose(20, 60, 2000); seed++) {
         struct prng prng = prng_make(seed);
         struct fixture f;
-        struct model model = {0}, found = {0};
+        struct model living = {0}, found = {0};
         struct repair_result result;
+        bool has_point_tombstones = false; /* in the first table */
         fixture_open_new_store(&f);
         fixture_kill(&f);
-        bool has_points = false;
-        tombstones += store_write(&f, &prng, &model, &has_points);
+        range_tombstones +=
+            write_random_history_and_kill(&f, &prng, &living, &has_point_tombstones);
 
         /* Small ranges have become point tombstones, which are lost with their block like any
-         * delete. A repair reports that, but cannot prevent it. */
-        const bool is_spared = _i == TABLE_DAMAGED && has_points;
-        if (!is_spared &&
-            harm(&f, _i == TABLE_DAMAGED ? ".sst" : "manifest", _i == MANIFEST_LOST, &prng))
+         * delete. A repair reports that, but cannot prevent it. So such a table is left alone. */
+        const bool is_spared = accident->hits_table && has_point_tombstones;
+        if (!is_spared && accident->damage(&f, &prng))
             ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
+
         fixture_open(&f);
         ck_ok(rig_try_read(f.db, NULL, &found));
         for (size_t i = 0; i < found.count; i++)
-            ck_assert_msg(model_get(&model, found.entries[i]->key) != NULL, "seed %" PRIu64, seed);
-        ck_assert_msg(_i == TABLE_DAMAGED || model_equal(&found, &model), "seed %" PRIu64, seed);
-        rig_put(f.db, "0500", "new", VARVE_SYNC_OFF); /* no tombstone is newer than a new write */
+            ck_assert_msg(model_get(&living, found.entries[i]->key) != NULL, "seed %" PRIu64, seed);
+        ck_assert_msg(accident->hits_table || model_equal(&found, &living), "seed %" PRIu64, seed);
+        /* No tombstone hides a new write, here to the key in the middle. */
+        rig_put(f.db, "0500", "new", VARVE_SYNC_OFF);
         rig_expect_value(f.db, "0500", "new");
-        model_deinit(&model);
+        model_deinit(&living);
         model_deinit(&found);
         fixture_deinit(&f);
     }
-    ck_assert_uint_gt(tombstones, 10);
+    ck_assert_uint_gt(range_tombstones, 10); /* a loose bound, to show that the stores had some */
 }
 
-/* It is no damage, so neither recovery nor a repair may drop it. */
-TEST(an_operation_of_a_newer_version_is_unsupported)
+/* An unknown kind of operation is no damage, so neither recovery nor a repair may drop it. */
+TEST(wal_with_an_operation_of_a_newer_version_is_unsupported)
 {
-    static const uint8_t batch[] = {1, 0, 0, 0, ENTRY_DELETE_RANGE + 1, 1, 'k', 0};
+    enum { UNKNOWN_KIND = ENTRY_DELETE_RANGE + 1, FIRST_FRAME_OFFSET = WAL_HEADER_BLOCK_BYTES };
+    /* The count of operations (fixed32), then the kind, the key "k" and an empty value. */
+    static const uint8_t batch[] = {1, 0, 0, 0, UNKNOWN_KIND, 1, 'k', 0};
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS};
+    const uint64_t sequence = 1;
     struct repair_result result;
-    struct prng prng = prng_make(1);
     struct fixture f;
     fixture_open_new_store(&f);
+
     struct wal_writer *writer = &f.db->wal.writer;
-    ck_ok(wal_writer_begin(writer, 1, (struct commit_time){0, 1}));
+    ck_ok(wal_writer_begin(writer, sequence, (struct commit_time){.wall_ms = 1}));
     ck_ok(wal_writer_add(writer, varve_slice_of(batch, sizeof batch)));
     ck_ok(wal_writer_commit(writer));
     fixture_kill(&f);
-    expect_open_fails(&f, VARVE_UNSUPPORTED, "newer version", WAL_HEADER_BLOCK_BYTES);
+
+    expect_open_fails(&f, VARVE_UNSUPPORTED, "newer version", FIRST_FRAME_OFFSET);
     ck_status(store_verify(f.env, RIG_STORE, NULL, NULL, NULL, NULL), VARVE_UNSUPPORTED);
-    ck_assert(harm(&f, "manifest", false, &prng));
+    ck_assert(damage_manifest(&f, &f.prng)); /* gives the repair something to do */
     ck_status(store_repair(f.env, RIG_STORE, &options, &result, NULL), VARVE_UNSUPPORTED);
     fixture_deinit(&f);
 }

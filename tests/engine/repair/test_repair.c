@@ -19,7 +19,9 @@
 
 #define LOSSES_MAX 64u
 #define FILES_MAX 256u
-#define TRIALS_PER_SCENE 16u
+#define TRIALS_PER_STORE 16u
+/* The seed of a recorded store that has tables and several live WAL segments. */
+#define STORE_WITH_TABLES_AND_WAL 2u
 
 #define expect(t, condition)                                                                       \
     ck_assert_msg(condition, "%s: not %s\n%s", (t)->name, #condition, (t)->report)
@@ -30,13 +32,15 @@ struct loss {
     int first_key, last_key;
 };
 
+/* One damaged copy of a recorded store, with what the model knows and what a repair has reported.
+ */
 struct trial {
     const struct recorded_store *recorded;
     struct crash_env *disk;
     struct env *env;
     char name[200], report[8000];
-    struct recorded_file harmed[3];
-    size_t harmed_count;
+    struct recorded_file damaged_files[3];
+    size_t damaged_count;
     bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain, stops_at_damage;
     bool is_lost[RECORDED_WRITES];     /* indexed like recorded->entries */
     bool lacks_value[RECORDED_WRITES]; /* only the entry's value block is lost */
@@ -62,9 +66,10 @@ static bool same_file(struct recorded_file a, struct recorded_file b)
     return a.kind == b.kind && a.id == b.id;
 }
 
-static void trial_note(struct trial *t, struct recorded_file file)
+/* Finds the entries that the damage of this file has destroyed. */
+static void note_damage_in_model(struct trial *t, struct recorded_file file)
 {
-    t->harmed[t->harmed_count++] = file;
+    t->damaged_files[t->damaged_count++] = file;
     t->lacks_manifest = t->lacks_manifest || file.kind == FILE_MANIFEST;
     for (size_t i = 0; i < t->recorded->entry_count; i++) {
         const struct recorded_entry *e = &t->recorded->entries[i];
@@ -80,19 +85,19 @@ static void trial_note(struct trial *t, struct recorded_file file)
     }
 }
 
-static void trial_harm(struct trial *t, enum file_kind kind, enum file_damage harm,
-                       struct prng *prng)
+static void damage_random_file(struct trial *t, enum file_kind kind, enum file_damage damage,
+                               struct prng *prng)
 {
-    struct recorded_file file = recorded_store_damage_file(t->recorded, t->env, kind, harm, prng);
+    struct recorded_file file = recorded_store_damage_file(t->recorded, t->env, kind, damage, prng);
     size_t at = strlen(t->name);
-    snprintf(t->name + at, sizeof t->name - at, ", harm %d to %s", harm, recorded_path(file));
-    trial_note(t, file);
+    snprintf(t->name + at, sizeof t->name - at, ", damage %d to %s", damage, recorded_path(file));
+    note_damage_in_model(t, file);
 }
 
-static bool is_harmed(const struct trial *t, struct recorded_file file)
+static bool is_damaged(const struct trial *t, struct recorded_file file)
 {
-    for (size_t i = 0; i < t->harmed_count; i++)
-        if (same_file(t->harmed[i], file))
+    for (size_t i = 0; i < t->damaged_count; i++)
+        if (same_file(t->damaged_files[i], file))
             return true;
     return false;
 }
@@ -185,9 +190,10 @@ static bool is_unnoticeable(const struct trial *t, size_t at)
 
 /*
  * Checks that the report names each lost entry that was the newest of its key, unless another file
- * has a copy. With `is_exact` the report must name no intact entry.
+ * has a copy. It must name no intact entry, except as the bound of a loss.
  */
-static void expect_report(struct trial *t, const bool is_current[RECORDED_KEYS], bool is_exact)
+static void expect_report_names_exactly_the_losses(struct trial *t,
+                                                   const bool is_current[RECORDED_KEYS])
 {
     for (size_t i = 0; i < t->recorded->entry_count; i++) {
         const struct recorded_entry *e = &t->recorded->entries[i];
@@ -195,7 +201,7 @@ static void expect_report(struct trial *t, const bool is_current[RECORDED_KEYS],
         for (const struct loss *loss = t->losses; loss < t->losses + t->loss_count; loss++) {
             bool is_bound = (int)e->key == loss->first_key || (int)e->key == loss->last_key;
             is_named = is_named || loss_covers(loss, e);
-            expect(t, !is_exact || t->is_lost[i] || is_bound || !loss_covers(loss, e));
+            expect(t, t->is_lost[i] || is_bound || !loss_covers(loss, e));
         }
         for (size_t j = 0; is_newest && j < t->recorded->entry_count; j++)
             is_newest = t->recorded->entries[j].key != e->key ||
@@ -219,7 +225,8 @@ static bool is_input_of_lost_table(const struct trial *t, struct recorded_file i
     struct env_file_info info = {0};
     if (!t->lacks_manifest || input.kind != FILE_TABLE || version_find(version, input.id) != NULL)
         return false;
-    for (const struct recorded_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
+    for (const struct recorded_file *file = t->damaged_files;
+         file < t->damaged_files + t->damaged_count; file++)
         if (file->kind == FILE_TABLE && file->id > input.id &&
             env_info(t->env, recorded_path(*file), &info) == VARVE_NOT_FOUND &&
             !recorded_table_is_referenced(t->recorded, t->env, file->id))
@@ -245,7 +252,7 @@ static void expect_no_false_loss(struct trial *t)
                              loss->file.id == t->recorded->files.scan.id_max &&
                              version_find(t->recorded->state.version, loss->file.id) == NULL;
         expect(t, has_entry || is_unfinished || is_input_of_lost_table(t, loss->file) ||
-                      (is_harmed(t, loss->file) &&
+                      (is_damaged(t, loss->file) &&
                        (loss->last_revision == UINT64_MAX || t->lacks_manifest)));
     }
 }
@@ -260,7 +267,8 @@ static bool lacks_input(const struct trial *t)
     bool lacks = false;
     if (env_read_file(t->env, RIG_STORE "/LIVE", LIVE_LIST_BYTES_MAX, &bytes) == VARVE_OK)
         must_ok(live_list_decode(buf_slice(&bytes), &live));
-    for (const struct recorded_file *file = t->harmed; file < t->harmed + t->harmed_count; file++)
+    for (const struct recorded_file *file = t->damaged_files;
+         file < t->damaged_files + t->damaged_count; file++)
         lacks = lacks || (file->kind == FILE_TABLE && file->id < t->recorded->files.scan.id_max &&
                           version_find(t->recorded->state.version, file->id) == NULL &&
                           !live_list_excludes(&live, file->id));
@@ -304,13 +312,14 @@ static bool expect_key(struct trial *t, unsigned key, const struct varve_value *
     return is_last;
 }
 
-static bool is_in_harmed_table(const struct trial *t, unsigned key)
+static bool is_in_damaged_table(const struct trial *t, unsigned key)
 {
-    for (size_t i = 0; i < t->harmed_count; i++) {
-        const struct table *table = version_find(t->recorded->state.version, t->harmed[i].id);
-        if (t->harmed[i].kind == FILE_TABLE && table == NULL && t->lacks_manifest)
+    for (size_t i = 0; i < t->damaged_count; i++) {
+        const struct table *table =
+            version_find(t->recorded->state.version, t->damaged_files[i].id);
+        if (t->damaged_files[i].kind == FILE_TABLE && table == NULL && t->lacks_manifest)
             return true; /* a truncated manifest still names replaced tables */
-        if (t->harmed[i].kind == FILE_TABLE && table != NULL &&
+        if (t->damaged_files[i].kind == FILE_TABLE && table != NULL &&
             (int)key >= key_number(table_smallest(table), 0) &&
             (int)key <= key_number(table_largest(table), 0))
             return true;
@@ -318,16 +327,19 @@ static bool is_in_harmed_table(const struct trial *t, unsigned key)
     return false;
 }
 
+enum repair_state { REPAIRED, NOT_REPAIRED };
+
 /* Checks all keys against the model, and that a new write gets a higher revision than all earlier
  * ones. Then abandons `db`. If it was not repaired, reads of damaged tables may fail. */
-static void expect_content(struct trial *t, struct varve_db *db, bool keeps_damage,
+static void expect_content(struct trial *t, struct varve_db *db, enum repair_state state,
                            bool ret_is_current[RECORDED_KEYS])
 {
     uint64_t revision = 0;
     for (unsigned key = 0; key < RECORDED_KEYS; key++) {
         struct varve_value value = {0};
         enum varve_status status = varve_get(db, recorded_key(key), NULL, &value);
-        bool refused = keeps_damage && status == VARVE_CORRUPT && is_in_harmed_table(t, key);
+        bool refused =
+            state == NOT_REPAIRED && status == VARVE_CORRUPT && is_in_damaged_table(t, key);
         expect(t, refused || status == VARVE_OK || status == VARVE_NOT_FOUND);
         ret_is_current[key] = refused || expect_key(t, key, status == VARVE_OK ? &value : NULL);
         varve_value_release(&value);
@@ -352,8 +364,8 @@ static void sum_add(void *context, const char *path, struct varve_slice content)
 
 /* Repairs the store on `disk`, checks its files and keys after a power cut, and frees `disk`. The
  * repair must preserve the content of each original file somewhere on the disk. */
-static void expect_repaired(struct trial *t, struct crash_env *disk, struct env *env,
-                            bool ret_is_current[RECORDED_KEYS])
+static void repair_and_expect_intact_entries(struct trial *t, struct crash_env *disk,
+                                             struct env *env, bool ret_is_current[RECORDED_KEYS])
 {
     struct sums before = {0}, after = {0};
     expect(t, repair(t, env, REPAIR_ACCEPT_LOSS) == VARVE_OK);
@@ -364,16 +376,16 @@ static void expect_repaired(struct trial *t, struct crash_env *disk, struct env 
     for (size_t i = 0; i < before.count; i++)
         expect(t, memmem(after.of, sizeof after.of, &before.of[i], sizeof before.of[i]) != NULL);
     expect(t, store_verify(crash_env_env(durable), RIG_STORE, NULL, NULL, NULL, NULL) == VARVE_OK);
-    expect_content(t, rig_open(crash_env_env(durable), NULL), false, ret_is_current);
+    expect_content(t, rig_open(crash_env_env(durable), NULL), REPAIRED, ret_is_current);
     crash_env_free(durable);
     crash_env_free(disk);
 }
 
 /* True if a file of this kind is damaged. */
-static bool has_harmed(const struct trial *t, enum file_kind kind)
+static bool has_damaged(const struct trial *t, enum file_kind kind)
 {
-    for (size_t i = 0; i < t->harmed_count; i++)
-        if (t->harmed[i].kind == kind)
+    for (size_t i = 0; i < t->damaged_count; i++)
+        if (t->damaged_files[i].kind == kind)
             return true;
     return false;
 }
@@ -392,20 +404,21 @@ static void expect_opened_without_tables(struct trial *t, struct env *env)
     snprintf(t->report, sizeof t->report, "missing-tables:\n");
     if (rig_try_open(env, &options, &db, &error) != VARVE_OK) {
         line_add(t, VARVE_LOG_ERROR, error.text);
-        expect(t, t->lacks_manifest || has_harmed(t, FILE_CURRENT) || has_harmed(t, FILE_WAL));
+        expect(t, t->lacks_manifest || has_damaged(t, FILE_CURRENT) || has_damaged(t, FILE_WAL));
         expect(t, strstr(error.text, "varve-tool repair") != NULL);
         return;
     }
 
     totals.opened++;
-    expect_content(t, db, true, is_current);
+    expect_content(t, db, NOT_REPAIRED, is_current);
     t->loss_count = t->doubt_count = 0;
-    expect_report(t, is_current, false);
+    expect_report_names_exactly_the_losses(t, is_current); /* an open may lose nothing noticeable */
 }
 
 /* Returns the latest revision at which the recorded store had exactly the content of `db`, or -1.
  */
-static int64_t state_find(const struct recorded_store *recorded, struct varve_db *db)
+static int64_t find_revision_with_this_content(const struct recorded_store *recorded,
+                                               struct varve_db *db)
 {
     uint64_t found[RECORDED_KEYS] = {0}, then[RECORDED_KEYS] = {0}; /* revisions; 0: absent */
     for (unsigned key = 0; key < RECORDED_KEYS; key++) {
@@ -429,19 +442,19 @@ static int64_t state_find(const struct recorded_store *recorded, struct varve_db
 
 /* A repair that stops at the damage gives an earlier state, with all writes before the first lost
  * one. It may refuse only if more than the log is damaged. */
-static void expect_stopped(struct trial *t, struct env *env)
+static void repair_to_earlier_state_and_check(struct trial *t, struct env *env)
 {
     t->stops_at_damage = true;
     const enum varve_status status = repair(t, env, REPAIR_ACCEPT_LOSS);
     t->stops_at_damage = false;
     if (status == VARVE_INVALID) {
-        expect(t, t->lacks_manifest || has_harmed(t, FILE_CURRENT) || has_harmed(t, FILE_TABLE));
+        expect(t, t->lacks_manifest || has_damaged(t, FILE_CURRENT) || has_damaged(t, FILE_TABLE));
         return;
     }
     expect(t, status == VARVE_OK);
 
     struct varve_db *db = rig_open(env, NULL);
-    const int64_t revision = state_find(t->recorded, db);
+    const int64_t revision = find_revision_with_this_content(t->recorded, db);
     db_abandon(db);
     expect(t, revision >= 0);
 
@@ -483,8 +496,8 @@ static bool is_beyond_repair(const struct trial *t)
     const struct recorded_store *recorded = t->recorded;
 
     /* A segment's salt is lost together with its first frame. */
-    const struct recorded_file file = t->harmed[0];
-    return t->harmed_count == 2 && file.kind == FILE_WAL && same_file(file, t->harmed[1]) &&
+    const struct recorded_file file = t->damaged_files[0];
+    return t->damaged_count == 2 && file.kind == FILE_WAL && same_file(file, t->damaged_files[1]) &&
            !recorded_range_is_intact(recorded, t->env, file, WAL_HEADER_SALT,
                                      WAL_HEADER_SALT + 8) &&
            !recorded_range_is_intact(recorded, t->env, file, WAL_HEADER_BLOCK_BYTES,
@@ -496,25 +509,28 @@ static bool is_beyond_repair(const struct trial *t)
  * damage. Files replaced after that record look lost (see "Repair" in engine/repair/README.md), but
  * all data must be there.
  */
-static void old_manifest_run(struct trial *t)
+static void repair_old_manifest_and_expect_all_data(struct trial *t)
 {
     bool is_current[RECORDED_KEYS];
     struct crash_env *copy = crash_env_clone(t->recorded->disk);
-    for (size_t i = 0; i < t->harmed_count; i++) {
+    for (size_t i = 0; i < t->damaged_count; i++) {
         struct env_file_info info = {0};
-        const char *path = recorded_path(t->harmed[i]);
-        if (t->harmed[i].kind == FILE_MANIFEST && env_info(t->env, path, &info) == VARVE_OK)
+        const char *path = recorded_path(t->damaged_files[i]);
+        if (t->damaged_files[i].kind == FILE_MANIFEST && env_info(t->env, path, &info) == VARVE_OK)
             crash_env_truncate_file(copy, path, info.size_bytes);
     }
     crash_env_free(t->disk);
     t->disk = crash_env_clone(copy);
     memset(t->is_lost, 0, sizeof t->is_lost);
     memset(t->lacks_value, 0, sizeof t->lacks_value);
-    expect_repaired(t, copy, crash_env_env(copy), is_current);
+    repair_and_expect_intact_entries(t, copy, crash_env_env(copy), is_current);
     totals.old_manifests++;
 }
 
-static void trial_run(struct trial *t)
+/* A dry run must change nothing, and foretell the report. The repair must keep each intact entry
+ * and report each lost one. Then other copies are opened without a repair, and repaired with
+ * --stop-at-damage. */
+static void repair_and_compare_with_model(struct trial *t)
 {
     bool is_current[RECORDED_KEYS];
     struct sums before = {0}, after = {0};
@@ -524,9 +540,9 @@ static void trial_run(struct trial *t)
     expect(t, memcmp(&before, &after, sizeof before) == 0);
     char *foretold = must_strdup(t->report);
     struct crash_env *copy = crash_env_clone(t->disk);
-    expect_repaired(t, copy, crash_env_env(copy), is_current);
+    repair_and_expect_intact_entries(t, copy, crash_env_env(copy), is_current);
     ck_assert_str_eq(t->report, foretold);
-    expect_report(t, is_current, true);
+    expect_report_names_exactly_the_losses(t, is_current);
     expect_no_false_loss(t);
     totals.unnoticeable[t->lacks_manifest] += t->has_unnamed_loss;
     totals.doubted += t->has_doubted_loss && !t->has_unnamed_loss;
@@ -543,41 +559,41 @@ static void trial_run(struct trial *t)
     crash_env_free(copy);
 
     copy = crash_env_clone(t->disk);
-    expect_stopped(t, crash_env_env(copy));
+    repair_to_earlier_state_and_check(t, crash_env_env(copy));
     crash_env_free(copy);
 }
 
-static void scene_run(uint64_t seed)
+/* Builds the store of this seed. Half of its copies get one damaged file, and the others two. */
+static void damage_copies_and_compare_repairs_with_model(uint64_t seed)
 {
     static const enum file_kind kinds[] = {FILE_TABLE, FILE_WAL,      FILE_MANIFEST, FILE_TABLE,
                                            FILE_WAL,   FILE_MANIFEST, FILE_CURRENT,  FILE_LIVE};
+    const size_t kinds_before_manifest = 2, kinds_before_live = COUNT_OF(kinds) - 1;
     struct recorded_store *recorded = recorded_store_new(seed);
     struct prng prng = prng_make(~seed);
-    for (unsigned i = 0; i < TRIALS_PER_SCENE; i++) {
+    for (unsigned i = 0; i < TRIALS_PER_STORE; i++) {
         struct trial t;
         trial_init(&t, recorded, seed);
-        enum file_kind kind = kinds[i % 8];
-        trial_harm(&t, kind, (enum file_damage)prng_below(&prng, DAMAGE_KINDS), &prng);
+        enum file_kind kind = kinds[i % COUNT_OF(kinds)];
+        damage_random_file(&t, kind, (enum file_damage)prng_below(&prng, DAMAGE_KINDS), &prng);
         /* LIVE and the manifest are never both damaged: only they say which files are obsolete. */
-        if (i >= 8)
-            trial_harm(&t, kinds[prng_below(&prng, kind == FILE_LIVE ? 2 : 7)],
-                       (enum file_damage)prng_below(&prng, DAMAGE_KINDS), &prng);
+        const size_t second_kinds = kind == FILE_LIVE ? kinds_before_manifest : kinds_before_live;
+        if (i >= TRIALS_PER_STORE / 2)
+            damage_random_file(&t, kinds[prng_below(&prng, second_kinds)],
+                               (enum file_damage)prng_below(&prng, DAMAGE_KINDS), &prng);
         if (is_beyond_repair(&t))
             totals.beyond++;
         else if (has_old_manifest(&t))
-            old_manifest_run(&t);
+            repair_old_manifest_and_expect_all_data(&t);
         else
-            trial_run(&t);
+            repair_and_compare_with_model(&t);
         crash_env_free(t.disk);
     }
     recorded_store_free(recorded);
 }
 
-TEST(damaged_stores_match_the_model)
+static void print_totals(void)
 {
-    uint64_t stores = number_from_environment("VARVE_STORES", budget_choose(30, 120, 20000));
-    for (uint64_t seed = number_from_environment("VARVE_SEED", 1); totals.damaged < stores; seed++)
-        scene_run(seed);
     printf("stores: %u repaired, %u of them with loss; %u more needed no repair; %u opened "
            "without a repair; %u returned to an earlier state\n"
            "entries: %u whole, %u lost\n"
@@ -591,225 +607,323 @@ TEST(damaged_stores_match_the_model)
     printf("%u were left out, since a repair cannot know what they have lost\n", totals.beyond);
 }
 
-/* In each of these recorded stores, one store meets a limit of what a repair can know. */
-TEST(the_model_knows_the_limits_of_a_repair)
+/* Each seed builds a random store, and damages one or two files in each of its copies. The model
+ * knows which entries still have an intact block or frame. */
+TEST(repair_keeps_every_intact_entry_and_reports_every_lost_one)
 {
-    scene_run(138030); /* zeros at the end of the log, and damage in the middle of the manifest */
-    scene_run(202016); /* a lost salt and first frame */
+    const uint64_t stores = number_from_environment("VARVE_STORES", budget_choose(30, 120, 20000));
+
+    for (uint64_t seed = number_from_environment("VARVE_SEED", 1); totals.damaged < stores; seed++)
+        damage_copies_and_compare_repairs_with_model(seed);
+
+    print_totals();
 }
 
-TEST(an_outdated_manifest_whose_files_all_exist_is_noticed)
+struct known_seed {
+    const char *name;
+    uint64_t seed;
+};
+
+static const struct known_seed limits[] = {
+    {"zeros at the end of the WAL, and damage in the middle of the manifest", 138030},
+    {"salt and first frame of a segment lost", 202016},
+};
+
+/* With each of these seeds, one copy meets a case of "What a repair cannot know" in
+ * engine/repair/README.md. */
+TEST_EACH(the_model_knows_the_limits_of_a_repair, limit, limits)
 {
-    scene_run(206086); /* a manifest that is cut after a record, back to a spare segment */
-    scene_run(218082); /* a torn manifest that leads back to a truncated spare segment */
+    damage_copies_and_compare_repairs_with_model(limit->seed);
 }
 
-/*
- * The header of the damaged last frame is intact, so its sequence is known. The reported loss must
- * include that frame, not end before it.
- */
-TEST(a_damaged_last_frame_is_named)
+static const struct known_seed outdated_manifests[] = {
+    {"cut after a record, back to a spare segment", 206086},
+    {"torn, back to a truncated spare segment", 218082},
+};
+
+/* With each of these seeds, one copy gets such a manifest. */
+TEST_EACH(an_outdated_manifest_whose_files_all_exist_is_noticed, manifest, outdated_manifests)
 {
-    struct recorded_store *recorded = recorded_store_new(2);
-    const struct recorded_entry *last = &recorded->entries[recorded->entry_count - 1];
-    struct trial t;
-    while (last->file.id == recorded->state.last_segment && last->file.kind == FILE_WAL)
+    damage_copies_and_compare_repairs_with_model(manifest->seed);
+}
+
+static const struct recorded_entry *
+last_entry_of_sealed_segments(const struct recorded_store *store)
+{
+    const struct recorded_entry *last = &store->entries[store->entry_count - 1];
+    while (last->file.id == store->state.last_segment && last->file.kind == FILE_WAL)
         last--;
     must(last->file.kind == FILE_WAL);
-    trial_init(&t, recorded, 2);
-    must(crash_env_flip_byte(t.disk, recorded_path(last->file), last->end_offset - 1, 1));
-    must(crash_env_flip_byte(t.disk, recorded_path(last->file),
-                             last->end_offset + WAL_FRAME_SEGMENT,
-                             1)); /* damages the sync marker after the frame */
-    trial_note(&t, last->file);
-    trial_run(&t);
+    return last;
+}
+
+/* The header of the damaged frame is intact, so its sequence is known. The reported loss must
+ * include that frame, not end before it. */
+TEST(damaged_last_frame_of_a_segment_is_reported_as_lost)
+{
+    struct recorded_store *recorded = recorded_store_new(STORE_WITH_TABLES_AND_WAL);
+    const struct recorded_entry *last = last_entry_of_sealed_segments(recorded);
+    const uint64_t in_its_payload = last->end_offset - 1;
+    const uint64_t in_next_sync_marker = last->end_offset + WAL_FRAME_SEGMENT;
+    struct trial t;
+    trial_init(&t, recorded, STORE_WITH_TABLES_AND_WAL);
+
+    must(crash_env_flip_byte(t.disk, recorded_path(last->file), in_its_payload, 1));
+    must(crash_env_flip_byte(t.disk, recorded_path(last->file), in_next_sync_marker, 1));
+    note_damage_in_model(&t, last->file);
+
+    repair_and_compare_with_model(&t);
     must_ok(repair(&t, t.env, REPAIR_DRY_RUN));
     expect(&t, t.loss_count == 1 && loss_covers(t.losses, last));
     crash_env_free(t.disk);
     recorded_store_free(recorded);
 }
 
-/*
- * Nothing of a sealed segment is left, not even its header, and a record of the manifest is
- * damaged. The other records still show that the segment was in use, so its loss must be named.
- */
-TEST(a_blank_segment_is_named_without_a_manifest)
+/* Nothing of a sealed segment is left, not even its header. The intact records of the manifest
+ * still show that the segment was in use. The model demands that each lost entry is reported. */
+TEST(zeroed_segment_is_reported_as_lost_even_if_the_manifest_is_damaged)
 {
+    enum { LAST_RECORDS_BYTES = 400, STEP_BYTES = 40 };
     static const uint8_t zeros[WAL_BYTES_MIN];
-    struct recorded_store *recorded = recorded_store_new(2);
+    struct recorded_store *recorded = recorded_store_new(STORE_WITH_TABLES_AND_WAL);
     const struct recorded_file segment = {FILE_WAL, recorded->state.first_live_segment};
-    struct recorded_file manifest = {FILE_MANIFEST, 0};
+    struct recorded_file manifest = {.kind = FILE_MANIFEST};
     struct env_file_info info = {0};
-    must(segment.id < recorded->state.last_segment);
+    must(segment.id < recorded->state.last_segment); /* so it is sealed */
     must_ok(store_check_current(&recorded->files, &manifest.id, NULL));
     must_ok(env_info(recorded->files.env, recorded_path(manifest), &info));
 
     /* What the repair knows of the segment depends on which of the last records is lost. */
-    for (uint64_t from_end = 1; from_end < 400; from_end += 40) {
+    for (uint64_t from_end = 1; from_end < LAST_RECORDS_BYTES; from_end += STEP_BYTES) {
         struct trial t;
         trial_init(&t, recorded, from_end);
         must_ok(env_replace_file(t.env, RIG_STORE, recorded_path(segment),
                                  varve_slice_of(zeros, sizeof zeros)));
-        trial_note(&t, segment);
+        note_damage_in_model(&t, segment);
         must(crash_env_flip_byte(t.disk, recorded_path(manifest), info.size_bytes - from_end, 1));
-        trial_note(&t, manifest);
-        trial_run(&t);
+        note_damage_in_model(&t, manifest);
+
+        repair_and_compare_with_model(&t);
         crash_env_free(t.disk);
     }
     recorded_store_free(recorded);
 }
 
-/*
- * Interrupts a repair at each step with a power cut or a full disk. If `_i` is 1, the manifest is
- * missing too.
- */
-TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
+/* Returns true if the first repair has finished before the power cut. */
+static bool expect_second_repair_works_after_power_cut(struct trial *t, uint64_t operations)
 {
-    struct recorded_store *recorded = recorded_store_new(2);
-    struct prng prng = prng_make(1);
+    const uint64_t operations_min = 20; /* a loose bound, to show that the repair has had work */
     bool is_current[RECORDED_KEYS];
-    uint64_t stride = budget_choose(5, 1, 1);
-    struct trial t;
-    trial_init(&t, recorded, 2);
-    must(crash_env_flip_byte(t.disk, recorded_path(recorded->entries[0].file),
-                             SSTABLE_HEADER_BYTES + 9, 1));
-    trial_note(&t, recorded->entries[0].file);
-    if (_i == 1)
-        trial_harm(&t, FILE_MANIFEST, DAMAGE_REMOVE, &prng);
-    for (uint64_t k = budget_offset(stride), done = 0; !done; k += stride) {
-        struct crash_env *disk = crash_env_clone(t.disk);
-        crash_env_cut_power_after(disk, crash_env_operations(disk) + k);
-        done = repair(&t, crash_env_env(disk), REPAIR_ACCEPT_LOSS) == VARVE_OK;
-        expect(&t, done ? k > 20 : crash_env_has_lost_power(disk));
-        for (int cut = CRASH_KEEP_UNSYNCED; cut <= CRASH_LOSE_SOME_UNSYNCED; cut++) {
-            struct crash_env *image = crash_env_copy_after_power_cut(disk, k, (enum crash_loss)cut);
-            expect_repaired(&t, image, crash_env_env(image), is_current);
-        }
-        crash_env_free(disk);
+    struct crash_env *disk = crash_env_clone(t->disk);
+    crash_env_cut_power_after(disk, crash_env_operations(disk) + operations);
+    const bool has_finished = repair(t, crash_env_env(disk), REPAIR_ACCEPT_LOSS) == VARVE_OK;
+    expect(t, has_finished ? operations > operations_min : crash_env_has_lost_power(disk));
 
-        disk = crash_env_clone(t.disk);
-        struct fault_env *fault = fault_env_new(crash_env_env(disk));
-        const struct fault_rule full = {.operations = FAULT_WRITE | FAULT_SYNC | FAULT_MAKE_DIR |
-                                                      FAULT_RENAME,
-                                        .nth_call = k + 1,
-                                        .is_permanent = true,
-                                        .status = VARVE_NO_SPACE,
-                                        .short_write = true};
-        fault_env_set_rule(fault, &full);
-        enum varve_status status = repair(&t, fault_env_env(fault), REPAIR_ACCEPT_LOSS);
-        expect(&t, status == (fault_env_selected_calls(fault) > 0 ? VARVE_NO_SPACE : VARVE_OK));
-        fault_env_free(fault);
-        expect_repaired(&t, disk, crash_env_env(disk), is_current);
+    for (enum crash_loss loss = CRASH_KEEP_UNSYNCED; loss <= CRASH_LOSE_SOME_UNSYNCED; loss++) {
+        struct crash_env *image = crash_env_copy_after_power_cut(disk, operations, loss);
+        repair_and_expect_intact_entries(t, image, crash_env_env(image), is_current);
+    }
+    crash_env_free(disk);
+    return has_finished;
+}
+
+static void expect_second_repair_works_after_full_disk(struct trial *t, uint64_t operations)
+{
+    const struct fault_rule full = {.operations =
+                                        FAULT_WRITE | FAULT_SYNC | FAULT_MAKE_DIR | FAULT_RENAME,
+                                    .nth_call = operations + 1,
+                                    .is_permanent = true,
+                                    .status = VARVE_NO_SPACE,
+                                    .short_write = true};
+    bool is_current[RECORDED_KEYS];
+    struct crash_env *disk = crash_env_clone(t->disk);
+    struct fault_env *fault = fault_env_new(crash_env_env(disk));
+    fault_env_set_rule(fault, &full);
+    enum varve_status status = repair(t, fault_env_env(fault), REPAIR_ACCEPT_LOSS);
+    expect(t, status == (fault_env_selected_calls(fault) > 0 ? VARVE_NO_SPACE : VARVE_OK));
+    fault_env_free(fault);
+
+    repair_and_expect_intact_entries(t, disk, crash_env_env(disk), is_current);
+}
+
+static const struct manifest_fate {
+    const char *name;
+    bool is_missing;
+} manifest_fates[] = {{"with manifest", .is_missing = false}, {"without", .is_missing = true}};
+
+/* A first repair is interrupted after each number of file operations in turn. A second one must
+ * then recover every intact entry, and keep every original file somewhere on the disk. */
+TEST_EACH(repair_can_be_repeated_after_a_power_cut_or_a_full_disk, manifest, manifest_fates)
+{
+    const uint64_t stride = budget_choose(5, 1, 1), in_first_block = SSTABLE_HEADER_BYTES + 9;
+    struct recorded_store *recorded = recorded_store_new(STORE_WITH_TABLES_AND_WAL);
+    const struct recorded_file table = recorded->entries[0].file;
+    struct prng prng = prng_make(1);
+    struct trial t;
+    trial_init(&t, recorded, STORE_WITH_TABLES_AND_WAL);
+    must(crash_env_flip_byte(t.disk, recorded_path(table), in_first_block, 1));
+    note_damage_in_model(&t, table);
+    if (manifest->is_missing)
+        damage_random_file(&t, FILE_MANIFEST, DAMAGE_REMOVE, &prng);
+
+    bool has_finished = false;
+    for (uint64_t operations = budget_offset(stride); !has_finished; operations += stride) {
+        has_finished = expect_second_repair_works_after_power_cut(&t, operations);
+        expect_second_repair_works_after_full_disk(&t, operations);
     }
     crash_env_free(t.disk);
     recorded_store_free(recorded);
 }
 
-/*
- * A compaction drops a put and its tombstone, but the obsolete table with the put stays on disk, as
- * if a reader pinned it. If LIVE is missing (`_i` is 1), the repair brings the key back, and its
- * report must warn of that.
- */
-TEST_LOOP(a_compaction_without_output_keeps_keys_deleted, 0, 2)
+/* A compaction drops a put and its tombstone, but the table with the put stays on the disk, as if a
+ * reader had pinned it. Then the manifest is lost. Returns the disk. */
+static struct crash_env *store_with_deleted_key_in_obsolete_table_and_no_manifest(void)
 {
+    const char *first_table = RIG_STORE "/000002.sst";
     struct crash_env *disk = crash_env_new(1);
-    struct varve_db *db = rig_open(crash_env_env(disk), NULL);
-    struct trial t = {.env = crash_env_env(disk)};
+    struct env *env = crash_env_env(disk);
+    struct varve_db *db = rig_open(env, NULL);
     rig_put(db, "key", "value", VARVE_SYNC_ON);
     rig_flush(db);
-    must_ok(env_link(t.env, RIG_STORE "/000002.sst", "/kept"));
+    must_ok(env_link(env, first_table, "/kept"));
     must_ok(varve_delete(db, varve_slice_str("key"), VARVE_SYNC_ON, NULL));
     rig_compact_fully(db);
     db_abandon(db);
-    must_ok(env_link(t.env, "/kept", RIG_STORE "/000002.sst"));
-    must_ok(env_remove(t.env, RIG_STORE "/manifest-000001"));
-    if (_i == 1)
-        must_ok(env_remove(t.env, RIG_STORE "/LIVE"));
-    ck_assert_int_eq(repair(&t, t.env, REPAIR_LOSSLESS), VARVE_OK);
-    db = rig_open(t.env, NULL);
-    rig_expect_value(db, "key", _i == 0 ? NULL : "value");
-    expect(&t, _i == 0 || strstr(t.report, "deleted keys") != NULL);
+    must_ok(env_link(env, "/kept", first_table));
+    must_ok(env_remove(env, RIG_STORE "/manifest-000001"));
+    return disk;
+}
+
+/* A compaction has dropped the tombstone. Only the file LIVE says that the table is obsolete. */
+TEST(repair_without_a_manifest_keeps_a_key_deleted_that_an_obsolete_table_has)
+{
+    struct crash_env *disk = store_with_deleted_key_in_obsolete_table_and_no_manifest();
+    struct trial t = {.env = crash_env_env(disk)};
+
+    ck_ok(repair(&t, t.env, REPAIR_LOSSLESS));
+
+    struct varve_db *db = rig_open(t.env, NULL);
+    rig_expect_absent(db, "key");
     must_ok(varve_close(db));
     crash_env_free(disk);
 }
 
-/*
- * Store time is recorded in the manifest, in WAL frames and in table properties. If none of these
- * is left, the repair uses the wall clock.
- */
-TEST(keys_expire_if_no_file_tells_the_time)
+/* A compaction has dropped the tombstone. Only the file LIVE says that the table is obsolete. */
+TEST(repair_without_manifest_and_live_file_warns_that_deleted_keys_may_be_back)
+{
+    struct crash_env *disk = store_with_deleted_key_in_obsolete_table_and_no_manifest();
+    struct trial t = {.env = crash_env_env(disk)};
+    must_ok(env_remove(t.env, RIG_STORE "/LIVE"));
+
+    ck_ok(repair(&t, t.env, REPAIR_LOSSLESS));
+
+    struct varve_db *db = rig_open(t.env, NULL);
+    rig_expect_value(db, "key", "value");
+    expect(&t, strstr(t.report, "deleted keys") != NULL);
+    must_ok(varve_close(db));
+    crash_env_free(disk);
+}
+
+/* Store time, by which keys expire, is recorded in the manifest, in WAL frames and in tables. An
+ * empty store without its manifest has none of these. */
+TEST(repair_takes_store_time_from_the_wall_clock_if_no_file_has_it)
 {
     struct crash_env *disk = crash_env_new(1);
     struct trial t = {.env = crash_env_env(disk)};
     must_ok(varve_close(rig_open(t.env, NULL)));
     must_ok(env_remove(t.env, RIG_STORE "/manifest-000001"));
+
     must_ok(repair(&t, t.env, REPAIR_LOSSLESS));
+
     struct varve_db *db = rig_open(t.env, NULL);
     ck_assert_uint_ge(db->versions.manifest.mu.state.store_time_ms, env_wall_ms(t.env));
     must_ok(varve_close(db));
     crash_env_free(disk);
 }
 
-/*
- * When a compaction writes LIVE, a flush may have allocated a table id that is not in the manifest
- * yet. LIVE must not mark that table as obsolete.
- */
-TEST(a_table_that_is_being_written_is_live)
+/* A repair ignores the tables that the file LIVE excludes. When a compaction writes LIVE, a flush
+ * may have allocated a table id that is not in the manifest yet. */
+TEST(live_file_does_not_exclude_a_table_that_is_still_being_written)
 {
     struct crash_env *disk = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(disk), NULL);
     struct live_list list = {0};
     struct buf bytes = {0};
-    uint64_t id = 0;
-    must_ok(live_files_new_table(&db->versions.live, &db->versions.manifest, &id));
+    uint64_t unfinished = 0;
+    must_ok(live_files_new_table(&db->versions.live, &db->versions.manifest, &unfinished));
+
+    /* The flush of this tombstone takes the next id. The compaction drops it, and writes LIVE. */
+    const uint64_t obsolete = unfinished + 1;
     must_ok(varve_delete(db, varve_slice_str("key"), VARVE_SYNC_ON, NULL));
     rig_compact_fully(db);
     must_ok(varve_close(db));
+
     must_ok(env_read_file(crash_env_env(disk), RIG_STORE "/LIVE", LIVE_LIST_BYTES_MAX, &bytes));
     must_ok(live_list_decode(buf_slice(&bytes), &list));
-    ck_assert(!live_list_excludes(&list, id) && live_list_excludes(&list, id + 1));
+    ck_assert(!live_list_excludes(&list, unfinished));
+    ck_assert(live_list_excludes(&list, obsolete));
     buf_deinit(&bytes);
     crash_env_free(disk);
 }
 
-/* Makes each sector unreadable in turn: of a table if `_i` is 0, otherwise of a WAL segment. */
-TEST_LOOP(unreadable_sectors_are_damage, 0, 2)
+static struct fault_env *with_fault(struct crash_env *disk, const struct fault_rule *rule)
 {
-    struct recorded_store *recorded = recorded_store_new(2);
-    struct recorded_file file = recorded->entries[_i == 0 ? 0 : recorded->entry_count - 1].file;
+    struct fault_env *fault = fault_env_new(crash_env_env(disk));
+    fault_env_set_rule(fault, rule);
+    return fault;
+}
+
+static const struct unreadable {
+    const char *name;
+    enum file_kind kind;
+} unreadables[] = {{"table", FILE_TABLE}, {"WAL segment", FILE_WAL}};
+
+/* Reads of each sector of one file fail in turn. That must not end the repair: it has to recover
+ * the entries of all other sectors, and to name the file in its report. */
+TEST_EACH(repair_treats_an_unreadable_sector_as_damage, unreadable, unreadables)
+{
+    enum { SECTOR_BYTES = 4096 };
+    struct recorded_store *recorded = recorded_store_new(STORE_WITH_TABLES_AND_WAL);
+    /* The list of entries begins with the tables, and ends with the WAL. */
+    const size_t entry = unreadable->kind == FILE_TABLE ? 0 : recorded->entry_count - 1;
+    const struct recorded_file file = recorded->entries[entry].file;
     char *name = must_strdup(strrchr(recorded_path(file), '/') + 1);
     struct env_file_info info = {0};
     bool is_current[RECORDED_KEYS];
-    must(file.kind == (_i == 0 ? FILE_TABLE : FILE_WAL));
+    must(file.kind == unreadable->kind);
     must_ok(env_info(recorded->files.env, recorded_path(file), &info));
-    for (uint64_t at = 0; at < info.size_bytes; at += 4096) {
-        const struct fault_rule bad = {.operations = FAULT_READ,
-                                       .pattern = name,
-                                       .nth_call = 1,
-                                       .is_permanent = true,
-                                       .status = VARVE_IO,
-                                       .offset = at,
-                                       .end_offset = at + 4096};
+
+    for (uint64_t sector = 0; sector < info.size_bytes; sector += SECTOR_BYTES) {
+        const struct fault_rule bad_sector = {.operations = FAULT_READ,
+                                              .pattern = name,
+                                              .nth_call = 1,
+                                              .is_permanent = true,
+                                              .status = VARVE_IO,
+                                              .offset = sector,
+                                              .end_offset = sector + SECTOR_BYTES};
         struct trial t;
-        trial_init(&t, recorded, at);
-        struct crash_env *disks[] = {t.disk, crash_env_clone(t.disk), crash_env_clone(t.disk)};
-        struct fault_env *faults[3];
-        for (size_t i = 0; i < 3; i++) {
-            faults[i] = fault_env_new(crash_env_env(disks[i]));
-            fault_env_set_rule(faults[i], &bad);
+        trial_init(&t, recorded, sector);
+        struct fault_env *for_model = with_fault(t.disk, &bad_sector);
+        t.env = fault_env_env(for_model);
+        note_damage_in_model(&t, file);
+
+        struct crash_env *copy = crash_env_clone(t.disk);
+        struct fault_env *for_repair = with_fault(copy, &bad_sector);
+        repair_and_expect_intact_entries(&t, copy, fault_env_env(for_repair), is_current);
+        expect_report_names_exactly_the_losses(&t, is_current);
+        expect(&t, strstr(t.report, name) != NULL);
+        fault_env_free(for_repair);
+
+        if (file.kind == FILE_WAL) { /* the same with --stop-at-damage */
+            copy = crash_env_clone(t.disk);
+            for_repair = with_fault(copy, &bad_sector);
+            repair_to_earlier_state_and_check(&t, fault_env_env(for_repair));
+            expect(&t, strstr(t.report, name) != NULL);
+            fault_env_free(for_repair);
+            crash_env_free(copy);
         }
-        t.env = fault_env_env(faults[0]);
-        trial_note(&t, file);
-        expect_repaired(&t, disks[1], fault_env_env(faults[1]), is_current);
-        expect_report(&t, is_current, true);
-        expect(&t, strstr(t.report, name) != NULL);
-        if (file.kind == FILE_WAL)
-            expect_stopped(&t, fault_env_env(faults[2]));
-        expect(&t, strstr(t.report, name) != NULL);
-        for (size_t i = 0; i < 3; i++)
-            fault_env_free(faults[i]);
-        crash_env_free(disks[0]);
-        crash_env_free(disks[2]);
+        fault_env_free(for_model);
+        crash_env_free(t.disk);
     }
     free(name);
     recorded_store_free(recorded);
