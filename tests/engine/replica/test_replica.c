@@ -5,9 +5,11 @@
 #include "engine/repair/repair.h"
 #include "format/replica.h"
 #include "full_disk_rig.h"
+#include "replica_steps.h"
 #include "suite.h"
 
-#define WALL_MS ((uint64_t)1800000000000)
+#define START_MS ((uint64_t)1800000000000) /* the wall clock and the log time as a test begins */
+#define HOUR_MS INT64_C(3600000)
 
 static struct fixture f;
 static struct varve_batch *batch, *decoded;
@@ -17,11 +19,9 @@ static void setup(void)
     fixture_open_new_store(&f);
     fixture_close(&f);
     install_ticking_clock(f.env);
-    crash_env_set_wall_ms(f.crash, WALL_MS);
-    f.options.replica = true;
+    crash_env_set_wall_ms(f.crash, START_MS);
     f.options.compression_bottom = VARVE_COMPRESSION_NONE; /* so that tables can be moved there */
-    fixture_open(&f);
-    ck_ok(varve_replica_begin(f.db));
+    fixture_open_as_replica(&f);
     ck_ok(varve_batch_new(&batch));
     ck_ok(varve_batch_new(&decoded));
 }
@@ -33,302 +33,412 @@ static void teardown(void)
     fixture_deinit(&f);
 }
 
-static struct varve_position position(void)
+/* Applies an entry that brings only a time, and perhaps a clock offset. */
+static void apply_empty_entry(struct varve_position entry)
 {
-    struct varve_position applied = {0};
-    ck_assert(varve_replica_position(f.db, &applied, NULL));
-    return applied;
+    entry.version = applied_position(f.db).version + 1;
+    ck_ok(varve_apply(f.db, &entry, NULL, 0));
 }
 
-/* Applies an entry with the last batch that was proposed, or with none. */
-static enum varve_status entry_apply(uint64_t time_ms, int64_t clock_offset_ms, size_t count)
+static void advance_log_time_to(uint64_t time_ms)
 {
-    struct varve_position next = {position().version + 1, .time_ms = time_ms,
-                                  .clock_offset_ms = clock_offset_ms};
-    struct varve_applied applied = {decoded};
-    enum varve_status status = varve_apply(f.db, &next, &applied, count);
-    return status == VARVE_OK && count > 0 ? applied.status : status;
+    apply_empty_entry((struct varve_position){.time_ms = time_ms});
 }
 
-static enum varve_status propose(void)
+/* Applies an entry with the batch that was encoded last. */
+static enum varve_status apply_last_encoded_batch(void)
 {
-    struct varve_proposal proposal = {0};
-    enum varve_status status = varve_batch_encode(f.db, batch, &proposal);
-    if (status == VARVE_OK)
-        ck_ok(varve_batch_decode(decoded, proposal.bytes));
-    varve_batch_clear(batch);
-    return status == VARVE_OK ? entry_apply(0, 0, 1) : status;
+    struct varve_position next = {.version = applied_position(f.db).version + 1};
+    struct varve_applied applied = {.batch = decoded};
+    enum varve_status status = varve_apply(f.db, &next, &applied, 1);
+    return status == VARVE_OK ? applied.status : status;
 }
 
-static void put(const char *key, uint64_t ttl_ms)
+static enum varve_status encode_and_apply_batch(void)
 {
-    ck_ok(ttl_ms == 0
-              ? varve_batch_put(batch, varve_slice_str(key), varve_slice_str("v"))
-              : varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str("v"),
-                                     &(struct varve_attributes){
-                                         .expires_at_ms = varve_expiry_after_ms(f.db, ttl_ms)}));
-    ck_ok(propose());
+    const enum varve_status status = send_through_log(f.db, batch, decoded);
+    return status == VARVE_OK ? apply_last_encoded_batch() : status;
 }
 
-static void second_pass(void)
+static void apply_put_with(const char *key, const char *value, struct varve_attributes attributes)
 {
-    int64_t clock_offset_ms = 0;
-    clock_us += 1000000;
+    ck_ok(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(value), &attributes));
+    ck_ok(encode_and_apply_batch());
+}
+
+static void apply_put(const char *key, const char *value)
+{
+    apply_put_with(key, value, (struct varve_attributes){0});
+}
+
+static void apply_expiring_put(const char *key, const char *value, uint64_t ttl_ms)
+{
+    apply_put_with(key, value,
+                   (struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(f.db, ttl_ms)});
+}
+
+/* Lets a second pass as in an idle cluster: an entry brings the time, and the position is synced.
+ */
+static void pass_idle_second(void)
+{
+    struct varve_position entry = {0};
+    clock_us += SECOND_US;
     crash_env_pass_ms(f.crash, 1000);
-    const uint64_t now_ms = varve_replica_clock_ms(f.db, &clock_offset_ms);
-    ck_ok(entry_apply(now_ms, clock_offset_ms, 0));
+    entry.time_ms = varve_replica_clock_ms(f.db, &entry.clock_offset_ms);
+    apply_empty_entry(entry);
     ck_ok(varve_replica_sync(f.db));
     rig_run_idle_work(f.db);
 }
 
-static void plain_expect(const char *path, struct varve_stats before)
+/* The store must have a="v", accept a direct write, and have a new history. Its revisions must be
+ * far above those that the log may still give to the replica. */
+static void expect_plain_store_with_new_history(const char *path, struct varve_stats of_replica)
 {
-    struct varve_db *db = NULL;
-    ck_ok(db_open(path, &f.options, f.env, true, &db, NULL));
+    const uint64_t far = (uint64_t)1 << 40;
+    struct varve_db *db = open_store_at(&f, path);
     ck_assert(!varve_replica_position(db, NULL, NULL));
-    ck_assert_uint_ne(rig_stats(db).history, before.history);
-    ck_assert_uint_gt(rig_stats(db).revision, before.revision + ((uint64_t)1 << 40));
+    ck_assert_uint_ne(rig_stats(db).history, of_replica.history);
+    ck_assert_uint_gt(rig_stats(db).revision, of_replica.revision + far);
     rig_expect_value(db, "a", "v");
     rig_put(db, "b", "v", VARVE_SYNC_ON);
     ck_ok(varve_close(db));
 }
 
-TEST(only_the_log_changes_a_replica)
+TEST(replica_refuses_direct_writes_and_entries_out_of_order)
 {
+    struct varve_position second_entry = {.version = 2}; /* the replica has applied none */
+
     ck_status(varve_put(f.db, varve_slice_str("a"), varve_slice_str("v"), VARVE_SYNC_ON, NULL),
               VARVE_READ_ONLY);
-    ck_status(varve_apply(f.db, &(struct varve_position){2}, NULL, 0), VARVE_INVALID);
+    ck_status(varve_apply(f.db, &second_entry, NULL, 0), VARVE_INVALID);
+}
+
+/* Either would let the replica differ from its peers. The error says what to do instead. */
+TEST(replica_opens_neither_with_missing_tables_nor_as_a_plain_store)
+{
     fixture_close(&f);
+
     f.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
     expect_open_fails(&f, VARVE_INVALID, "recovery_mode tail or strict", ANY_OFFSET);
+
     f.options.recovery_mode = VARVE_RECOVERY_TAIL;
     f.options.replica = false;
     expect_open_fails(&f, VARVE_INVALID, "varve-tool cluster leave", ANY_OFFSET);
 }
 
-TEST(a_batch_travels_compressed)
+TEST(large_batch_is_compressed_for_the_log)
 {
-    static char value[5000];
+    static char value[5000]; /* above COMPRESS_BYTES_MIN in replica.c */
     struct varve_proposal proposal = {0};
     memset(value, 'v', sizeof value - 1);
     ck_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str(value)));
+
     ck_ok(varve_batch_encode(f.db, batch, &proposal));
-    ck_assert(proposal.bytes.size < 100 && proposal.unpacked_bytes > sizeof value);
-    ck_ok(propose());
+
+    ck_assert_uint_gt(proposal.unpacked_bytes, sizeof value);
+    ck_assert_uint_lt(proposal.bytes.size, sizeof value / 50); /* one repeated letter packs well */
+    ck_ok(encode_and_apply_batch());
     rig_expect_value(f.db, "a", value);
 }
 
-TEST(copies_are_plain_stores)
+TEST(checkpoints_and_restored_backups_of_a_replica_are_plain_stores)
 {
-    put("a", 0);
+    apply_put("a", "v");
+
     ck_ok(varve_checkpoint(f.db, "/checkpoint", NULL));
     ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
     ck_ok(backup_restore("/backup", "/restored", f.env, NULL, NULL));
-    plain_expect("/checkpoint", rig_stats(f.db));
-    plain_expect("/restored", rig_stats(f.db));
+
+    expect_plain_store_with_new_history("/checkpoint", rig_stats(f.db));
+    expect_plain_store_with_new_history("/restored", rig_stats(f.db));
 }
 
-TEST_LOOP(leaving_and_repairing_give_a_plain_store, 0, 2)
+static const struct way_out {
+    const char *name;
+    bool repairs;
+} ways_out[] = {{"leave", .repairs = false}, {"repair", .repairs = true}};
+
+/* A repair may lose data, so its result must not continue to follow the log. */
+TEST_EACH(leaving_the_cluster_or_a_repair_durably_gives_a_plain_store, way, ways_out)
 {
+    const struct repair_options lossless = {.mode = REPAIR_LOSSLESS};
     struct repair_result result;
-    put("a", 0);
-    const struct varve_stats before = rig_stats(f.db);
+    apply_put("a", "v");
+    const struct varve_stats of_replica = rig_stats(f.db);
     fixture_kill(&f);
-    if (_i == 0) {
-        ck_ok(db_replica_leave(RIG_STORE, f.env, NULL));
+
+    if (way->repairs) {
+        ck_ok(env_remove(f.env, RIG_STORE "/CURRENT")); /* gives the repair something to do */
+        ck_ok(store_repair(f.env, RIG_STORE, &lossless, &result, NULL));
     } else {
-        ck_ok(env_remove(f.env, RIG_STORE "/CURRENT"));
-        ck_ok(store_repair(f.env, RIG_STORE, &(struct repair_options){REPAIR_LOSSLESS}, &result,
-                           NULL));
+        ck_ok(db_replica_leave(RIG_STORE, f.env, NULL));
     }
     fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
-    plain_expect(RIG_STORE, before);
-    ck_status(db_replica_leave(RIG_STORE, f.env, NULL), VARVE_INVALID);
+
+    expect_plain_store_with_new_history(RIG_STORE, of_replica);
+    ck_status(db_replica_leave(RIG_STORE, f.env, NULL), VARVE_INVALID); /* it is no replica */
 }
 
-TEST(a_replay_finds_what_expired_after_the_synced_position)
+/* After a power cut, entries are applied again at their old times, and must find what they found
+ * before. So a compaction may only drop what had expired at the synced position. */
+TEST(key_that_expired_after_the_synced_position_is_back_after_a_power_cut)
 {
-    put("a", 1000);
-    rig_flush(f.db);
-    ck_ok(entry_apply(WALL_MS + 5000, 0, 0));
+    const uint64_t ttl_ms = 1000;
+    apply_expiring_put("a", "v", ttl_ms);
+    rig_flush(f.db);                            /* syncs the position of the put */
+    advance_log_time_to(START_MS + 5 * ttl_ms); /* this entry is not synced */
     rig_expect_absent(f.db, "a");
+
     rig_compact_fully(f.db);
     fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
-    crash_env_pass_ms(f.crash, 100000);
+    crash_env_pass_ms(f.crash, 100 * ttl_ms); /* only log time counts, not the machine's clock */
     fixture_open(&f);
-    ck_assert_uint_eq(position().version, 1);
+
+    ck_assert_uint_eq(applied_position(f.db).version, 1); /* the entry of the put */
     rig_expect_value(f.db, "a", "v");
 }
 
-TEST(an_idle_replica_collects_expired_keys_and_keeps_its_log_short)
+/* Each second, an idle replica appends a sync marker of about 100 bytes to its WAL. That must
+ * neither count as load, nor pile up: the segment is rotated after 2,048 markers. */
+TEST(idle_replica_drops_expired_keys_and_keeps_its_wal_short)
 {
+    enum { KEYS = 3000, TTL_MS = 2000, IDLE_SECONDS = 5000, MARKER_BYTES = 100 };
     char key[32];
-    f.options.changes_keep_ms = 60000;
+    f.options.changes_keep_ms = 60000; /* old segments stay this long for subscribers */
     fixture_close(&f);
     fixture_open(&f);
-    for (unsigned i = 0; i < 3000; i++) {
+    for (unsigned i = 0; i < KEYS; i++) {
         numbered_key_make(key, i);
-        put(key, 2000);
+        apply_expiring_put(key, "v", TTL_MS);
     }
     rig_flush(f.db);
-    for (unsigned i = 0; i < 5000; i++)
-        second_pass();
+
+    for (unsigned i = 0; i < IDLE_SECONDS; i++)
+        pass_idle_second();
+
     ck_assert(core_is_idle(&f.db->core));
     ck_assert_uint_eq(count_files(&f, RIG_STORE, ".sst"), 0);
-    ck_assert_uint_le(count_files(&f, RIG_STORE, ".wal"), 3);
-    ck_assert_uint_lt(f.db->wal.writer.offset, 200 * 1000);
+    ck_assert_uint_le(count_files(&f, RIG_STORE, ".wal"), 3);        /* a loose bound: only a few */
+    ck_assert_uint_lt(f.db->wal.writer.offset, 2000 * MARKER_BYTES); /* less than a full segment */
 }
 
-static enum varve_status put_numbered(unsigned number)
+/* The value has VALUE_BYTES. */
+static enum varve_status apply_numbered_put(unsigned number)
 {
     char key[32], value[VALUE_BYTES + 1];
     numbered_key_make(key, number);
     numbered_value_make(value, number);
     ck_ok(varve_batch_put(batch, varve_slice_str(key), varve_slice_str(value)));
-    return propose();
+    return encode_and_apply_batch();
 }
 
-TEST(deletes_pass_on_a_full_disk)
+TEST(replica_applies_a_delete_on_a_disk_that_is_too_full_for_puts)
 {
-    char key[32];
+    char first_key[32];
     enum varve_status status = VARVE_OK;
     crash_env_set_capacity(f.crash, DISK_BYTES);
     for (unsigned i = 0; status == VARVE_OK; i++)
-        status = put_numbered(i);
+        status = apply_numbered_put(i);
     ck_status(status, VARVE_NO_SPACE);
-    numbered_key_make(key, 0);
-    ck_ok(varve_batch_delete(batch, varve_slice_str(key)));
-    ck_ok(propose());
+
+    numbered_key_make(first_key, 0);
+    ck_ok(varve_batch_delete(batch, varve_slice_str(first_key)));
+    ck_ok(encode_and_apply_batch());
+
     ck_ok(varve_replica_sync(f.db));
-    rig_expect_absent(f.db, key);
+    rig_expect_absent(f.db, first_key);
 }
 
-TEST(puts_within_the_room_fit_and_reclaiming_brings_it_back)
+/* A cluster admits puts by the headroom that its replicas report, so those puts must fit. */
+TEST(puts_within_the_headroom_fit_and_reclaiming_after_a_delete_brings_it_back)
 {
-    unsigned count = 0;
+    const uint64_t almost_nothing = DISK_BYTES / 20;
+    const unsigned plenty_of_rounds = 20;
+    unsigned puts = 0;
     crash_env_set_capacity(f.crash, DISK_BYTES);
-    while (varve_replica_headroom_bytes(f.db) > DISK_BYTES / 20)
-        ck_ok(put_numbered(count++));
-    ck_assert_uint_gt((uint64_t)count * VALUE_BYTES, DISK_BYTES / 4);
 
-    ck_ok(varve_batch_delete_range(batch, varve_slice_str(""), varve_slice_str("")));
-    ck_ok(propose());
-    for (unsigned i = 0; i < 20; i++) {
+    while (varve_replica_headroom_bytes(f.db) > almost_nothing)
+        ck_ok(apply_numbered_put(puts++));
+    /* The headroom was not needlessly small: a fair share of the disk holds values. */
+    ck_assert_uint_gt((uint64_t)puts * VALUE_BYTES, DISK_BYTES / 4);
+
+    ck_ok(varve_batch_delete_range(batch, varve_slice_str(""), varve_slice_str(""))); /* all keys */
+    ck_ok(encode_and_apply_batch());
+    for (unsigned i = 0; i < plenty_of_rounds; i++) {
         ck_ok(varve_replica_reclaim(f.db));
         rig_run_jobs(f.db);
     }
-    ck_assert_uint_gt(varve_replica_headroom_bytes(f.db), DISK_BYTES / 2);
+    ck_assert_uint_gt(varve_replica_headroom_bytes(f.db), DISK_BYTES / 2); /* most of the disk */
 }
 
-TEST(an_admitted_put_may_use_the_reserve)
+/* A plain store would refuse the put that finds the disk full. A replica must apply it, because no
+ * later delete could pass it in the log. It then reports that it has no room for more. */
+TEST(put_that_finds_the_disk_full_uses_the_reserve)
 {
-    unsigned count = 0;
+    unsigned puts = 0;
     crash_env_set_capacity(f.crash, DISK_BYTES);
+
     while (rig_stats(f.db).state == VARVE_STATE_OK)
-        ck_ok(put_numbered(count++));
+        ck_ok(apply_numbered_put(puts++));
+
     ck_assert_uint_eq(varve_replica_headroom_bytes(f.db), 0);
 }
 
-TEST(the_limit_on_range_tombstones_applies_before_proposing)
+/* Replicas hold different numbers of range tombstones. If the limit applied to entries, one would
+ * refuse what the others apply. */
+TEST(limit_on_range_tombstones_refuses_new_batches_but_no_entry_of_the_log)
 {
+    enum { KEYS = 300, ATTEMPTS_MAX = 2000 /* well above RANGE_TOMBSTONES_MAX */ };
     const struct varve_snapshot *snapshot = NULL;
     char start[32], end[32];
     enum varve_status status = VARVE_OK;
-    for (unsigned i = 0; i < 300; i++) {
+    for (unsigned i = 0; i < KEYS; i++) {
         snprintf(start, sizeof start, "m%u", i);
-        put(start, 0);
+        apply_put(start, "v");
     }
-    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
-    for (unsigned i = 0; status == VARVE_OK && i < 2000; i++) {
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot)); /* keeps the keys, and so the tombstones */
+
+    for (unsigned i = 0; status == VARVE_OK && i < ATTEMPTS_MAX; i++) {
         snprintf(start, sizeof start, "a%u", i);
         snprintf(end, sizeof end, "z%u", i);
         ck_ok(varve_batch_delete_range(batch, varve_slice_str(start), varve_slice_str(end)));
-        status = propose();
+        status = encode_and_apply_batch();
     }
     ck_status(status, VARVE_BUSY);
-    ck_ok(entry_apply(0, 0, 1)); /* as if a peer had proposed it */
+
+    ck_ok(apply_last_encoded_batch()); /* one more, as if a peer had proposed it */
     ck_assert_uint_gt(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MAX);
     varve_snapshot_release(f.db, snapshot);
     fixture_cut_power(&f, CRASH_KEEP_UNSYNCED);
-    fixture_open(&f);
+    fixture_open(&f); /* recovery accepts so many too */
     rig_expect_absent(f.db, "m0");
 }
 
-TEST(setting_the_wall_clock_expires_nothing_and_clock_offsets_converge)
+/* The clock offset is log time minus the wall clock. */
+TEST(setting_the_wall_clock_ahead_expires_nothing_and_changes_only_the_clock_offset)
 {
-    put("a", 10000);
-    crash_env_set_wall_ms(f.crash, WALL_MS + 3600000);
-    second_pass();
-    rig_expect_value(f.db, "a", "v");
-    ck_assert_int_eq(position().clock_offset_ms, -3600000);
-    ck_ok(entry_apply(position().time_ms, -3599990, 0)); /* a peer with the same wall clock */
-    ck_ok(entry_apply(position().time_ms, -3600020, 0));
-    ck_ok(entry_apply(position().time_ms, 0, 0)); /* one with another */
-    second_pass();
-    ck_assert_int_eq(position().clock_offset_ms, -3599990);
+    const uint64_t ttl_ms = 10000;
+    apply_expiring_put("a", "v", ttl_ms);
 
-    int64_t clock_offset_ms = 0;
-    const uint64_t stored_ms = position().time_ms;
-    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
-    crash_env_pass_ms(f.crash, 5000);
-    fixture_open(&f);
-    ck_assert_uint_eq(position().time_ms, stored_ms);
-    const struct varve_time_estimates estimates = varve_replica_estimate_time(f.db);
-    ck_assert_uint_eq(estimates.by_uptime_ms, stored_ms);
-    ck_assert_uint_eq(estimates.by_wall_clock_ms, stored_ms + 5010);
-    ck_ok(entry_apply(estimates.by_wall_clock_ms, 0, 0));
-    ck_assert_uint_eq(varve_replica_clock_ms(f.db, &clock_offset_ms), stored_ms + 5010);
-    ck_assert_int_eq(clock_offset_ms, -3599990);
+    crash_env_set_wall_ms(f.crash, START_MS + HOUR_MS);
+    pass_idle_second();
+
+    rig_expect_value(f.db, "a", "v");
+    ck_assert_int_eq(applied_position(f.db).clock_offset_ms, -HOUR_MS);
 }
 
-static void expect_expiry_at(const char *key, uint64_t time_ms)
+static void apply_clock_offset_of_a_peer(int64_t clock_offset_ms)
 {
-    ck_ok(entry_apply(time_ms - 1, 0, 0));
+    apply_empty_entry((struct varve_position){.time_ms = applied_position(f.db).time_ms,
+                                              .clock_offset_ms = clock_offset_ms});
+}
+
+/* The clock offset is log time minus the wall clock. Each replica measures a slightly different
+ * one. They converge, because each adopts the one nearest to 0 that fits its wall clock within 500
+ * ms. */
+TEST(replica_adopts_the_smallest_clock_offset_that_fits_its_wall_clock)
+{
+    const int64_t own = -HOUR_MS, nearer_to_0 = own + 10, further_from_0 = own - 20;
+    const int64_t of_another_wall_clock = 0;
+    crash_env_set_wall_ms(f.crash, START_MS + HOUR_MS);
+    pass_idle_second(); /* measures `own` */
+
+    apply_clock_offset_of_a_peer(nearer_to_0);
+    apply_clock_offset_of_a_peer(further_from_0);
+    apply_clock_offset_of_a_peer(of_another_wall_clock);
+    pass_idle_second();
+
+    ck_assert_int_eq(applied_position(f.db).clock_offset_ms, nearer_to_0);
+}
+
+/* The estimate is the wall clock plus the stored clock offset. This replica has adopted a peer's
+ * offset, which is 10 ms ahead of the one that it has measured itself. */
+TEST(restarted_replica_keeps_its_log_time_and_estimates_the_downtime_by_the_wall_clock)
+{
+    const int64_t peer_is_ahead_ms = 10, adopted_offset_ms = -HOUR_MS + peer_is_ahead_ms;
+    const uint64_t downtime_ms = 5000;
+    crash_env_set_wall_ms(f.crash, START_MS + HOUR_MS);
+    pass_idle_second();
+    apply_clock_offset_of_a_peer(adopted_offset_ms);
+    pass_idle_second();
+    const uint64_t stored_ms = applied_position(f.db).time_ms;
+
+    fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
+    crash_env_pass_ms(f.crash, downtime_ms);
+    fixture_open(&f);
+
+    const uint64_t now_ms = stored_ms + downtime_ms + (uint64_t)peer_is_ahead_ms;
+    const struct varve_time_estimates estimates = varve_replica_estimate_time(f.db);
+    ck_assert_uint_eq(applied_position(f.db).time_ms, stored_ms);
+    ck_assert_uint_eq(estimates.by_uptime_ms, stored_ms);
+    ck_assert_uint_eq(estimates.by_wall_clock_ms, now_ms);
+
+    /* When the log continues at that time, the clock offset still fits. */
+    int64_t clock_offset_ms = 0;
+    advance_log_time_to(now_ms);
+    ck_assert_uint_eq(varve_replica_clock_ms(f.db, &clock_offset_ms), now_ms);
+    ck_assert_int_eq(clock_offset_ms, adopted_offset_ms);
+}
+
+/* The key must have the value "v" until one millisecond before. */
+static void advance_log_time_and_expect_expiry_at(const char *key, uint64_t time_ms)
+{
+    advance_log_time_to(time_ms - 1);
     rig_expect_value(f.db, key, "v");
-    ck_ok(entry_apply(time_ms, 0, 0));
+    advance_log_time_to(time_ms);
     rig_expect_absent(f.db, key);
 }
 
-TEST(a_time_to_live_counts_from_its_entry)
+/* The machine that makes the batch may lag behind the log. If its clock counted, this lock would
+ * have expired before it was taken. */
+TEST(time_to_live_counts_from_the_log_time_of_its_entry)
 {
-    const struct varve_attributes lock = {.expires_at_ms = varve_expiry_after_ms(f.db, 10000)};
-    ck_ok(entry_apply(WALL_MS + 60000, 0, 0)); /* this machine's clock has stood still */
-    ck_ok(varve_batch_put_with(batch, varve_slice_str("lock"), varve_slice_str("v"), &lock));
-    ck_ok(propose());
-    expect_expiry_at("lock", WALL_MS + 70000);
+    const uint64_t ttl_ms = 10000, entry_time_ms = START_MS + 60000;
+    const struct varve_attributes lease = {.expires_at_ms = varve_expiry_after_ms(f.db, ttl_ms)};
+
+    advance_log_time_to(entry_time_ms);
+    apply_put_with("lock", "v", lease);
+
+    advance_log_time_and_expect_expiry_at("lock", entry_time_ms + ttl_ms);
 }
 
-TEST(an_expiry_is_kept_while_the_wall_clock_is_set)
+TEST(put_that_keeps_the_expiry_is_not_affected_by_setting_the_wall_clock)
 {
+    const uint64_t ttl_ms = 10000;
     struct varve_value old = {0};
-    put("a", 10000);
+    apply_expiring_put("a", "v", ttl_ms);
     ck_ok(varve_get_with(f.db, varve_slice_str("a"), NULL, VARVE_GET_NO_VALUE, &old));
-    crash_env_set_wall_ms(f.crash, WALL_MS + 3600000);
-    ck_ok(varve_batch_put_with(batch, varve_slice_str("a"), varve_slice_str("v"),
-                               &(struct varve_attributes){.expires_at_ms = old.same_expiry}));
-    ck_ok(propose());
-    expect_expiry_at("a", WALL_MS + 10000);
+
+    crash_env_set_wall_ms(f.crash, START_MS + HOUR_MS);
+    apply_put_with("a", "v", (struct varve_attributes){.expires_at_ms = old.same_expiry});
+
+    advance_log_time_and_expect_expiry_at("a", START_MS + ttl_ms);
 }
 
-TEST(a_subscriber_resumes_after_a_power_cut)
+/* A plain store skips revisions after a crash. A replica does not, because the log gives the lost
+ * ones to the same writes again. */
+TEST(subscribers_resume_from_any_revision_after_a_power_cut)
 {
-    struct varve_changes *changes = NULL;
-    struct varve_change change = {0};
-    put("a", 0);
+    static const char *const keys[] = {"a", "b", "c"}; /* with the revisions 1, 2 and 3 */
+    apply_put("a", "v");
     rig_flush(f.db);
-    second_pass();
-    put("b", 0);
+    pass_idle_second();
+    apply_put("b", "v"); /* not synced */
+
     fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
     fixture_open(&f);
-    put("b", 0);
-    second_pass();
-    put("c", 0);
-    for (uint64_t since = 0; since < 3; since++) {
-        ck_ok(varve_changes_open(
-            f.db, &(struct varve_changes_options){.has_since = true, .since = since}, &changes));
+    apply_put("b", "v"); /* the log replays the lost entry */
+    pass_idle_second();
+    apply_put("c", "v");
+
+    for (uint64_t since = 0; since < COUNT_OF(keys); since++) {
+        const struct varve_changes_options options = {.has_since = true, .since = since};
+        struct varve_changes *changes = NULL;
+        struct varve_change change = {0};
+        ck_ok(varve_changes_open(f.db, &options, &changes));
         ck_ok(varve_changes_next(changes, &change));
         ck_assert_uint_eq(change.revision, since + 1);
-        ck_assert_int_eq(change.key.data[0], 'a' + (int)since);
+        ck_slice_eq(change.key, varve_slice_str(keys[since]));
         varve_changes_close(changes);
     }
 }

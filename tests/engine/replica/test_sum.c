@@ -1,6 +1,8 @@
-/* The sums that a replica makes when it applies an entry. */
+/* Sums: batches that add an amount to the decimal value of a key when a replica applies them. All
+ * tests use one counter, the key "n", which is absent at first. */
 #include "format/replica.h"
 #include "full_disk_rig.h"
+#include "replica_steps.h"
 #include "suite.h"
 
 #define BATCHES_MAX 8u
@@ -10,149 +12,184 @@ static struct varve_batch *batch;
 static struct varve_applied batches[BATCHES_MAX];
 static size_t count; /* of the batches that the next entry has so far */
 
-static struct varve_position position(void)
+/* The queue_ functions add a batch to the next entry. They return where its result will be. */
+static const struct varve_applied *queue_batch(void)
 {
-    struct varve_position applied = {0};
-    ck_assert(varve_replica_position(f.db, &applied, NULL));
-    return applied;
+    ck_ok(send_through_log(f.db, batch, batches[count].batch));
+    return &batches[count++];
 }
 
-static void propose(void)
+static void queue_put(const char *value)
 {
-    struct varve_proposal proposal = {0};
-    ck_ok(varve_batch_encode(f.db, batch, &proposal));
-    ck_ok(varve_batch_decode(batches[count++].batch, proposal.bytes));
-    varve_batch_clear(batch);
+    ck_ok(varve_batch_put(batch, varve_slice_str("n"), varve_slice_str(value)));
+    queue_batch();
 }
 
-static void propose_put(struct varve_slice value)
+static void queue_delete(void)
 {
-    ck_ok(varve_batch_put(batch, varve_slice_str("n"), value));
-    propose();
+    ck_ok(varve_batch_delete(batch, varve_slice_str("n")));
+    queue_batch();
 }
 
-static void propose_sum(int64_t amount, uint64_t ttl_ms)
+static const struct varve_applied *queue_add_with(int64_t amount,
+                                                  struct varve_attributes attributes)
 {
-    const struct varve_attributes attributes = {
-        .expires_at_ms = ttl_ms != 0 ? varve_expiry_after_ms(f.db, ttl_ms) : 0};
     ck_ok(varve_batch_put_with(batch, varve_slice_str("n"), varve_slice_str(""), &attributes));
     varve_batch_make_sum(batch, amount);
-    propose();
+    return queue_batch();
 }
 
-static enum varve_status try_apply(uint64_t later_ms)
+static const struct varve_applied *queue_add(int64_t amount)
 {
-    struct varve_position next = {position().version + 1, .time_ms = position().time_ms + later_ms};
-    return varve_apply(f.db, &next, batches, count);
+    return queue_add_with(amount, (struct varve_attributes){0});
 }
 
-static void apply(uint64_t later_ms)
+static struct varve_attributes expiring_after_ms(uint64_t ttl_ms)
 {
-    ck_ok(try_apply(later_ms));
+    return (struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(f.db, ttl_ms)};
+}
+
+static void apply_entry_and_keep_it_queued(uint64_t time_ms)
+{
+    struct varve_position next = {applied_position(f.db).version + 1, .time_ms = time_ms};
+    ck_ok(varve_apply(f.db, &next, batches, count));
+}
+
+static void apply_entry_at(uint64_t time_ms)
+{
+    apply_entry_and_keep_it_queued(time_ms);
     count = 0;
 }
 
-static void expect_sum(size_t index, int64_t number)
+static void apply_entry(void)
 {
-    ck_ok(batches[index].status);
-    ck_assert_int_eq(varve_batch_sum(batches[index].batch).number, number);
+    apply_entry_at(applied_position(f.db).time_ms);
 }
 
-static void expect_refusal(size_t index, enum varve_sum_outcome outcome)
+static void expect_sum(const struct varve_applied *applied, int64_t number)
 {
-    ck_status(batches[index].status, VARVE_CONFLICT);
-    ck_assert_int_eq(varve_batch_sum(batches[index].batch).outcome, outcome);
+    ck_ok(applied->status);
+    ck_assert_int_eq(varve_batch_sum(applied->batch).number, number);
 }
 
-TEST(a_sum_sees_the_earlier_batches_of_its_entry)
+static void expect_refusal(const struct varve_applied *applied, enum varve_sum_outcome outcome)
 {
-    propose_sum(5, 0);
-    propose_sum(-7, 0);
-    propose_put(varve_slice_str("40"));
-    propose_sum(2, 0);
-    ck_ok(varve_batch_delete(batch, varve_slice_str("n")));
-    propose();
-    propose_sum(1, 0);
-    apply(0);
-    expect_sum(0, 5);
-    expect_sum(1, -2);
-    expect_sum(3, 42);
-    expect_sum(5, 1);
+    ck_status(applied->status, VARVE_CONFLICT);
+    ck_assert_int_eq(varve_batch_sum(applied->batch).outcome, outcome);
+}
+
+/* All batches change the counter "n". An absent counter counts as 0. */
+TEST(sum_sees_the_earlier_batches_of_its_entry_and_values_in_tables)
+{
+    const struct varve_applied *first = queue_add(5);
+    const struct varve_applied *after_sum = queue_add(-7);
+    queue_put("40");
+    const struct varve_applied *after_put = queue_add(2);
+    queue_delete();
+    const struct varve_applied *after_delete = queue_add(1);
+
+    apply_entry();
+
+    expect_sum(first, 5);
+    expect_sum(after_sum, 5 - 7);
+    expect_sum(after_put, 40 + 2);
+    expect_sum(after_delete, 1);
 
     rig_flush(f.db);
-    propose_sum(1, 0);
-    apply(0);
+    queue_add(1);
+    apply_entry();
     rig_expect_value(f.db, "n", "2");
 }
 
-TEST(a_refused_sum_leaves_its_neighbours_alone)
+/* All batches change the same counter. */
+TEST(refused_sum_changes_nothing_for_the_other_batches_of_its_entry)
 {
-    propose_put(varve_slice_str("1.5"));
-    propose_sum(1, 0);
-    propose_put(varve_slice_str("1"));
-    propose_sum(INT64_MAX, 0);
-    propose_sum(1, 0);
-    apply(0);
-    expect_refusal(1, VARVE_SUM_NOT_A_NUMBER);
-    expect_refusal(3, VARVE_SUM_OVERFLOWS);
-    expect_sum(4, 2);
+    queue_put("1.5");
+    const struct varve_applied *to_fraction = queue_add(1);
+    queue_put("1");
+    const struct varve_applied *too_much = queue_add(INT64_MAX);
+    const struct varve_applied *last = queue_add(1);
+
+    apply_entry();
+
+    expect_refusal(to_fraction, VARVE_SUM_NOT_A_NUMBER);
+    expect_refusal(too_much, VARVE_SUM_OVERFLOWS);
+    expect_sum(last, 1 + 1);
 }
 
-TEST(a_sum_keeps_the_expiry_and_begins_anew_after_it)
+/* A rate limit counts this way. The expiry of a sum applies only if it creates the counter "n". */
+TEST(sum_keeps_the_expiry_of_its_counter_and_begins_anew_after_it)
 {
-    propose_sum(1, 1000);
-    apply(0);
-    propose_sum(1, 0);
-    apply(500);
-    propose_sum(1, 5000);
-    apply(499);
-    expect_sum(0, 3);
-    propose_sum(1, 0);
-    apply(1);
-    expect_sum(0, 1);
-    apply(100000);
+    const uint64_t ttl_ms = 1000, start_ms = applied_position(f.db).time_ms;
+    queue_add_with(1, expiring_after_ms(ttl_ms));
+    apply_entry_at(start_ms);
+
+    /* Neither a sum without an expiry, nor one with a later expiry, prolongs the counter's life. */
+    queue_add(1);
+    apply_entry_at(start_ms + ttl_ms / 2);
+    const struct varve_applied *just_before = queue_add_with(1, expiring_after_ms(5 * ttl_ms));
+    apply_entry_at(start_ms + ttl_ms - 1);
+    expect_sum(just_before, 1 + 1 + 1);
+
+    /* This sum creates a new counter, which does not expire. */
+    const struct varve_applied *at_expiry = queue_add(1);
+    apply_entry_at(start_ms + ttl_ms);
+    expect_sum(at_expiry, 1);
+    apply_entry_at(start_ms + 101 * ttl_ms);
     rig_expect_value(f.db, "n", "1");
 }
 
-TEST(a_long_value_is_not_read)
+/* The entry's data block has the size of the value, which is enough to refuse the sum. */
+TEST(sum_does_not_read_a_value_that_is_too_long_to_be_a_number)
 {
-    static uint8_t value[200000];
-    memset(value, '1', sizeof value);
-    propose_put(varve_slice_of(value, sizeof value));
-    apply(0);
+    static char digits[200000 + 1];
+    memset(digits, '1', sizeof digits - 1);
+    queue_put(digits);
+    apply_entry();
     rig_flush(f.db);
+    const uint64_t reads_before = rig_stats(f.db).block_reads;
 
-    const uint64_t before = rig_stats(f.db).block_reads;
-    propose_sum(1, 0);
-    apply(0);
-    expect_refusal(0, VARVE_SUM_NOT_A_NUMBER);
-    ck_assert_uint_le(rig_stats(f.db).block_reads, before + 1);
+    const struct varve_applied *sum = queue_add(1);
+    apply_entry();
+
+    expect_refusal(sum, VARVE_SUM_NOT_A_NUMBER);
+    ck_assert_uint_le(rig_stats(f.db).block_reads, reads_before + 1); /* not the value's block */
 }
 
-TEST(an_entry_that_is_applied_again_adds_once)
+/* Applying a sum turns its batch into a put of the result. That must not affect a second attempt.
+ */
+TEST(entry_that_is_applied_again_after_a_power_cut_adds_only_once)
 {
-    propose_sum(1, 0);
-    propose_sum(1, 0);
-    ck_ok(try_apply(0));
+    queue_add(1);
+    queue_add(1);
+    apply_entry_and_keep_it_queued(applied_position(f.db).time_ms);
+
     fixture_cut_power(&f, CRASH_LOSE_UNSYNCED);
     fixture_open(&f);
-    ck_assert_uint_eq(position().version, 0);
-    apply(0);
+    ck_assert_uint_eq(applied_position(f.db).version, 0); /* the entry is lost */
+    apply_entry();
+
     rig_expect_value(f.db, "n", "2");
 }
 
-TEST(only_a_replica_takes_a_sum_and_only_of_one_put)
+TEST(sum_of_a_batch_without_a_put_is_invalid)
 {
+    const int64_t amount = 1;
     struct varve_proposal proposal = {0};
     ck_ok(varve_batch_delete(batch, varve_slice_str("n")));
-    varve_batch_make_sum(batch, 1);
-    ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_INVALID);
+    varve_batch_make_sum(batch, amount);
 
-    struct varve_db *plain = NULL;
-    varve_batch_clear(batch);
+    ck_status(varve_batch_encode(f.db, batch, &proposal), VARVE_INVALID);
+}
+
+/* Only a replica computes sums. A plain store would write the put's empty value instead. */
+TEST(plain_store_refuses_a_sum)
+{
+    const int64_t amount = 1;
+    struct varve_db *plain = open_store_at(&f, "/plain");
     ck_ok(varve_batch_put(batch, varve_slice_str("n"), varve_slice_str("")));
-    varve_batch_make_sum(batch, 1);
-    ck_ok(db_open("/plain", &f.options, f.env, true, &plain, NULL));
+    varve_batch_make_sum(batch, amount);
+
     ck_status(varve_write(plain, batch, VARVE_SYNC_OFF, NULL), VARVE_INVALID);
     ck_ok(varve_close(plain));
 }
@@ -162,9 +199,7 @@ static void setup(void)
     fixture_open_new_store(&f);
     fixture_close(&f);
     install_ticking_clock(f.env);
-    f.options.replica = true;
-    fixture_open(&f);
-    ck_ok(varve_replica_begin(f.db));
+    fixture_open_as_replica(&f);
     ck_ok(varve_batch_new(&batch));
     for (size_t i = 0; i < BATCHES_MAX; i++)
         ck_ok(varve_batch_new(&batches[i].batch));
