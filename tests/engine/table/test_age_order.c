@@ -48,8 +48,8 @@ static const struct change {
 };
 
 /* Makes `edit` replace all tables of `base` by those of `text`, and returns the result. */
-static struct version *replace_all(const struct version *base, const char *text,
-                                   struct manifest_edit *edit)
+static struct version *replace_all_tables(const struct version *base, const char *text,
+                                          struct manifest_edit *edit)
 {
     struct version *parsed = plan_text_version(text), *next = NULL;
     for (size_t i = 0; i < base->by_id.count; i++) {
@@ -67,16 +67,18 @@ static struct version *replace_all(const struct version *base, const char *text,
     return next;
 }
 
-TEST_LOOP(changes_of_versions, 0, ARRAY_COUNT(changes))
+/* A read stops at the first entry that it finds, so it would return an old value otherwise. Each
+ * row has the tables before and after a flush, a move or a merge. */
+TEST_EACH(edit_is_refused_if_it_may_put_an_older_entry_above_a_newer_one, change, changes)
 {
-    const struct change *change = &changes[_i];
     struct manifest_edit first = {0}, edit = {0};
     struct version *empty = plan_text_version("");
-    struct version *base = replace_all(empty, change->base, &first);
-    struct version *next = replace_all(base, change->next, &edit);
-    ck_assert_msg(age_order_check(base, &edit, next, NULL) ==
-                      (change->is_allowed ? VARVE_OK : VARVE_CORRUPT),
-                  "%s", change->name);
+    struct version *base = replace_all_tables(empty, change->base, &first);
+    struct version *next = replace_all_tables(base, change->next, &edit);
+
+    const enum varve_status status = age_order_check(base, &edit, next, NULL);
+
+    ck_status(status, change->is_allowed ? VARVE_OK : VARVE_CORRUPT);
     version_unref(next);
     version_unref(base);
     version_unref(empty);
@@ -84,12 +86,13 @@ TEST_LOOP(changes_of_versions, 0, ARRAY_COUNT(changes))
     manifest_edit_deinit(&edit);
 }
 
-/* The store keeps its version, says why, and tries nothing again. */
-TEST(a_refused_edit_stops_the_store)
+/* Such an edit is a defect of the planner, which would only make it again. So the store keeps its
+ * tables as they are, says why, and writes nothing more. */
+TEST(edit_that_moves_a_newer_table_below_an_older_one_makes_the_store_read_only)
 {
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(crash), NULL);
-    struct manifest_edit edit = {0};
+    struct manifest_edit move_down = {0};
     rig_put(db, "key", "old", VARVE_SYNC_OFF);
     rig_put(db, "other", "keeps the older table from being garbage", VARVE_SYNC_OFF);
     rig_flush(db);
@@ -97,25 +100,27 @@ TEST(a_refused_edit_stops_the_store)
     rig_flush(db);
     struct manifest_table newer =
         db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0]->meta;
-    must_ok(manifest_edit_remove_table(&edit, 0, newer.file_id));
-    newer.level = 1;
-    must_ok(manifest_edit_add_table(&edit, &newer));
+    must_ok(manifest_edit_remove_table(&move_down, newer.level, newer.file_id));
+    newer.level = 1; /* the older table stays in level 0 */
+    must_ok(manifest_edit_add_table(&move_down, &newer));
     rig_run_jobs(db);
+    const uint64_t writes_before = crash_env_operations(crash);
 
-    const uint64_t operations = crash_env_operations(crash);
-    ck_status(version_set_install(&db->versions, &edit, NULL), VARVE_CORRUPT);
+    ck_status(version_set_install(&db->versions, &move_down, NULL), VARVE_CORRUPT);
+
     ck_assert_int_eq(rig_stats(db).state, VARVE_STATE_READ_ONLY);
     ck_assert_ptr_nonnull(strstr(rig_stats(db).state_reason, "must lie above older ones"));
     ck_status(varve_compact(db, true), VARVE_READ_ONLY);
     background_request_idle_compactions(&db->background);
     rig_run_jobs(db);
-    ck_assert_uint_eq(crash_env_operations(crash), operations);
+    ck_assert_uint_eq(crash_env_operations(crash), writes_before);
     rig_expect_value(db, "key", "new");
 
+    /* The edit has not reached the manifest either. */
     db_abandon(db);
     db = rig_open(crash_env_env(crash), NULL);
     rig_expect_value(db, "key", "new");
     must_ok(varve_close(db));
-    manifest_edit_deinit(&edit);
+    manifest_edit_deinit(&move_down);
     crash_env_free(crash);
 }

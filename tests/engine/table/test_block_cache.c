@@ -13,10 +13,17 @@
 
 #define SHARDS 16u
 #define ADMISSION_PERIOD 8 /* a full shard admits only every Nth block */
-#define TABLES 2u
 #define ENTRIES 2000u
+#define VALUE_BYTES 100u
+#define FIRST_FILE_ID 10u
 #define BLOCK_BYTES_MAX (2 * TABLE_FILES_BLOCK_BYTES) /* includes the cache's overhead */
 #define ROOMY_BYTES (64u << 20)
+/* The size of a cache that has room for at least `n` blocks in each shard. */
+#define BYTES_FOR_BLOCKS_PER_SHARD(n) (SHARDS * (n)*BLOCK_BYTES_MAX)
+
+enum { TABLE_A, TABLE_B, TABLES };
+/* Whether a fetch adds its block to the cache. */
+enum fill { NO_FILL, FILL };
 
 struct fixture {
     struct tmpdir dir;
@@ -30,13 +37,14 @@ struct fixture {
     struct block_fetcher *fetcher;
 };
 
-static void set_up_together(struct fixture *f, size_t budget_bytes, size_t together_bytes)
+/* Writes two tables of over 300 blocks. `together_bytes` limits blocks and open tables in sum. */
+static void set_up_with_limits(struct fixture *f, size_t budget_bytes, size_t together_bytes)
 {
     *f = (struct fixture){0};
     tmpdir_make(&f->dir);
-    table_files_fill(&f->array, ENTRIES, 100);
+    table_files_fill(&f->array, ENTRIES, VALUE_BYTES);
     for (size_t i = 0; i < TABLES; i++) {
-        uint64_t file_id = 10 + i;
+        uint64_t file_id = FIRST_FILE_ID + i;
         char path[FILENAME_BYTES_MAX];
         f->tables[i] = table_files_write(&f->dir, file_id, &f->array, 0, ENTRIES);
         ck_assert_int_eq(filename_path(path, f->dir.path, FILE_TABLE, file_id), VARVE_OK);
@@ -52,9 +60,9 @@ static void set_up_together(struct fixture *f, size_t budget_bytes, size_t toget
     f->fetcher = block_cache_fetcher(f->cache);
 }
 
-static void set_up(struct fixture *f, size_t budget_bytes)
+static void set_up_cache_of_size(struct fixture *f, size_t budget_bytes)
 {
-    set_up_together(f, budget_bytes, budget_bytes);
+    set_up_with_limits(f, budget_bytes, budget_bytes);
 }
 
 static void tear_down(struct fixture *f)
@@ -70,20 +78,22 @@ static void tear_down(struct fixture *f)
     tmpdir_remove(&f->dir);
 }
 
-static struct block_ref fetch(struct fixture *f, size_t table, size_t block, bool fill)
+static struct block_ref fetch(struct fixture *f, size_t table, size_t block, enum fill fill)
 {
     struct block_ref ref = {0};
-    ck_assert_int_eq(
-        f->fetcher->fetch(f->fetcher, f->readers[table], f->blocks[table][block], fill, &ref),
-        VARVE_OK);
+    ck_assert_int_eq(f->fetcher->fetch(f->fetcher, f->readers[table], f->blocks[table][block],
+                                       fill == FILL, &ref),
+                     VARVE_OK);
     return ref;
 }
 
-static enum varve_status fetch_at(struct fixture *f, size_t table, size_t block, bool fill,
-                                  struct block_ref *ret)
+/* Fetches as a get does: through the table's index, which may have a hint to the cached block. */
+static enum varve_status fetch_by_index(struct fixture *f, size_t table, size_t block,
+                                        enum fill fill, struct block_ref *ret)
 {
     struct sstable_reader *reader = f->readers[table];
-    return block_fetch_at(f->fetcher, reader, sstable_reader_index(reader), block, fill, ret);
+    return block_fetch_at(f->fetcher, reader, sstable_reader_index(reader), block, fill == FILL,
+                          ret);
 }
 
 static void release(struct fixture *f, struct block_ref *ref)
@@ -93,7 +103,8 @@ static void release(struct fixture *f, struct block_ref *ref)
     f->fetcher->release(f->fetcher, ref); /* releasing a zeroed reference is allowed */
 }
 
-static bool holds_block(struct fixture *f, size_t table, size_t block, struct varve_slice data)
+static bool has_content_of_block(struct fixture *f, size_t table, size_t block,
+                                 struct varve_slice data)
 {
     uint8_t *expected = NULL;
     size_t size = 0;
@@ -112,64 +123,85 @@ static struct block_cache_stats stats_of(struct fixture *f)
     return stats;
 }
 
-TEST(second_fetch_hits)
+static void fetch_and_release(struct fixture *f, size_t table, size_t block)
 {
+    struct block_ref ref = fetch(f, table, block, FILL);
+    release(f, &ref);
+}
+
+static void fetch_all_blocks(struct fixture *f, size_t table)
+{
+    for (size_t i = 0; i < f->block_count; i++)
+        fetch_and_release(f, table, i);
+}
+
+TEST(cache_with_enough_room_reads_each_block_only_once)
+{
+    enum { ROUNDS = 2 };
     struct fixture f;
-    set_up(&f, ROOMY_BYTES);
-    for (int round = 0; round < 2; round++)
+    set_up_cache_of_size(&f, ROOMY_BYTES);
+    const size_t blocks = TABLES * f.block_count;
+
+    for (int round = 0; round < ROUNDS; round++)
         for (size_t i = 0; i < f.block_count; i++)
             for (size_t t = 0; t < TABLES; t++) {
-                struct block_ref ref = fetch(&f, t, i, true), again = fetch(&f, t, i, false);
-                ck_assert(holds_block(&f, t, i, ref.data));
+                struct block_ref ref = fetch(&f, t, i, FILL), again = fetch(&f, t, i, NO_FILL);
+                ck_assert(has_content_of_block(&f, t, i, ref.data));
                 ck_assert_ptr_eq(ref.pin, again.pin);
                 release(&f, &ref);
                 release(&f, &again);
             }
-    struct block_cache_stats stats = stats_of(&f);
-    /* Lookups that do not fill the cache are not counted. */
-    ck_assert_uint_eq(stats.lookups, 2 * TABLES * f.block_count);
-    ck_assert_uint_eq(stats.hits, TABLES * f.block_count);
-    ck_assert_uint_eq(stats.block_reads, TABLES * f.block_count);
-    ck_assert_uint_gt(stats.block_read_bytes, stats.block_reads * 100);
+
+    /* The statistics count only fetches with FILL. Those of the second round are hits. */
+    const struct block_cache_stats stats = stats_of(&f);
+    ck_assert_uint_eq(stats.lookups, ROUNDS * blocks);
+    ck_assert_uint_eq(stats.hits, blocks);
+    ck_assert_uint_eq(stats.block_reads, blocks);
+    ck_assert_uint_gt(stats.block_read_bytes, blocks * VALUE_BYTES); /* each has a value at least */
     ck_assert_uint_ge(stats.bytes, stats.block_read_bytes);
     ck_assert_uint_eq(stats.bytes_max, ROOMY_BYTES);
     ck_assert_uint_eq(stats.evictions, 0);
     tear_down(&f);
 }
 
-TEST(blocks_not_admitted)
+TEST(fetch_without_fill_leaves_nothing_in_the_cache)
 {
+    const size_t fetches = 3, block = 5;
     struct fixture f;
-    set_up(&f, ROOMY_BYTES);
-    for (int round = 0; round < 3; round++) {
-        struct block_ref ref = fetch(&f, 0, 5, false);
-        ck_assert(holds_block(&f, 0, 5, ref.data));
+    set_up_cache_of_size(&f, ROOMY_BYTES);
+
+    for (size_t i = 0; i < fetches; i++) {
+        struct block_ref ref = fetch(&f, TABLE_A, block, NO_FILL);
+        ck_assert(has_content_of_block(&f, TABLE_A, block, ref.data));
         release(&f, &ref);
     }
-    ck_assert_uint_eq(stats_of(&f).block_reads, 3);
+
+    ck_assert_uint_eq(stats_of(&f).block_reads, fetches);
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
     tear_down(&f);
 }
 
-TEST(budget_is_kept)
+/* A full cache admits only one of ADMISSION_PERIOD blocks, so the test makes that many passes. */
+TEST(full_cache_keeps_its_budget_by_evicting_only_blocks_that_are_not_pinned)
 {
+    const size_t budget = BYTES_FOR_BLOCKS_PER_SHARD(4); /* a fraction of one table */
     struct fixture f;
-    const size_t budget = SHARDS * 4 * BLOCK_BYTES_MAX;
-    set_up(&f, budget);
     struct block_ref pinned[3];
-    for (size_t i = 0; i < 3; i++)
-        pinned[i] = fetch(&f, 0, i, true);
+    set_up_cache_of_size(&f, budget);
+    for (size_t i = 0; i < COUNT_OF(pinned); i++)
+        pinned[i] = fetch(&f, TABLE_A, i, FILL);
+
     for (size_t i = 0; i < ADMISSION_PERIOD * f.block_count; i++) {
-        struct block_ref ref = fetch(&f, 1, i % f.block_count, true);
-        release(&f, &ref);
+        fetch_and_release(&f, TABLE_B, i % f.block_count);
         ck_assert_uint_le(stats_of(&f).bytes, budget);
     }
-    struct block_cache_stats stats = stats_of(&f);
-    ck_assert_uint_gt(stats.evictions, f.block_count / 2);
-    ck_assert_uint_gt(stats.bytes, budget / 4);
-    for (size_t i = 0; i < 3; i++) {
-        ck_assert(holds_block(&f, 0, i, pinned[i].data));
-        struct block_ref ref = fetch(&f, 0, i, true);
+
+    /* These loose bounds show that the cache has evicted much, but has not emptied itself. */
+    ck_assert_uint_gt(stats_of(&f).evictions, f.block_count / 2);
+    ck_assert_uint_gt(stats_of(&f).bytes, budget / 4);
+    for (size_t i = 0; i < COUNT_OF(pinned); i++) {
+        ck_assert(has_content_of_block(&f, TABLE_A, i, pinned[i].data));
+        struct block_ref ref = fetch(&f, TABLE_A, i, FILL);
         ck_assert_ptr_eq(ref.pin, pinned[i].pin); /* it was never evicted */
         release(&f, &ref);
         release(&f, &pinned[i]);
@@ -177,217 +209,268 @@ TEST(budget_is_kept)
     tear_down(&f);
 }
 
-/* A frequently used block survives a scan of others. */
-TEST(second_chance)
+/* A full cache admits only one of ADMISSION_PERIOD blocks, so the scan makes that many passes. */
+TEST(frequently_used_block_survives_a_scan_of_others)
 {
+    const size_t hot_block = 7;
     struct fixture f;
-    set_up(&f, SHARDS * 8 * BLOCK_BYTES_MAX);
-    size_t misses = 0;
+    size_t misses_of_hot_block = 0;
+    set_up_cache_of_size(&f, BYTES_FOR_BLOCKS_PER_SHARD(8)); /* too small for one table */
+
     for (size_t i = 0; i < ADMISSION_PERIOD * f.block_count; i++) {
-        uint64_t reads = stats_of(&f).block_reads;
+        const uint64_t reads = stats_of(&f).block_reads;
         struct block_ref hot = {0};
-        ck_assert_int_eq(fetch_at(&f, 0, 7, true, &hot), VARVE_OK);
+        ck_ok(fetch_by_index(&f, TABLE_A, hot_block, FILL, &hot));
         release(&f, &hot);
-        misses += stats_of(&f).block_reads != reads;
-        struct block_ref ref = fetch(&f, 1, i % f.block_count, true);
-        release(&f, &ref);
+        misses_of_hot_block += stats_of(&f).block_reads != reads;
+        fetch_and_release(&f, TABLE_B, i % f.block_count);
     }
-    ck_assert_uint_gt(stats_of(&f).evictions, 100);
-    ck_assert_uint_eq(misses, 1);
+
+    ck_assert_uint_eq(misses_of_hot_block, 1);      /* its first fetch */
+    ck_assert_uint_gt(stats_of(&f).evictions, 100); /* a loose bound: many others had to go */
     tear_down(&f);
 }
 
-/* A repeated scan over more blocks than the cache holds still gets many hits. Plain LRU would evict
- * each block before its next use. */
-TEST(loop_over_more_than_fits)
+/* Plain LRU would evict each block before its next use, and have no hit at all. */
+TEST(repeated_scan_of_more_blocks_than_fit_still_gets_hits)
 {
+    const size_t scans = 10;
     struct fixture f;
-    set_up(&f, SHARDS * 8 * BLOCK_BYTES_MAX);
-    const size_t rounds = 10;
-    for (size_t i = 0; i < rounds * f.block_count; i++) {
-        struct block_ref ref = fetch(&f, 1, i % f.block_count, true);
-        ck_assert(holds_block(&f, 1, i % f.block_count, ref.data));
+    set_up_cache_of_size(&f, BYTES_FOR_BLOCKS_PER_SHARD(8)); /* too small for one table */
+
+    for (size_t i = 0; i < scans * f.block_count; i++) {
+        struct block_ref ref = fetch(&f, TABLE_B, i % f.block_count, FILL);
+        ck_assert(has_content_of_block(&f, TABLE_B, i % f.block_count, ref.data));
         release(&f, &ref);
     }
-    struct block_cache_stats stats = stats_of(&f);
-    ck_assert_uint_gt(stats.evictions, f.block_count / 2);
-    ck_assert_uint_gt(stats.hits, f.block_count);
+
+    ck_assert_uint_gt(stats_of(&f).hits, stats_of(&f).lookups / scans); /* more than a tenth */
+    ck_assert_uint_gt(stats_of(&f).evictions, f.block_count / 2); /* loosely: the cache was full */
     tear_down(&f);
 }
 
-/* Fetches succeed even if all cached blocks are pinned or the budget is too small for one block. */
-TEST(memory_exhausted)
-{
-    static const size_t budgets[] = {0, SHARDS * 100, SHARDS * 2 * BLOCK_BYTES_MAX};
-    for (size_t b = 0; b < sizeof budgets / sizeof *budgets; b++) {
-        struct fixture f;
-        set_up(&f, budgets[b]);
-        struct block_ref *refs = calloc(f.block_count, sizeof *refs);
-        ck_assert_ptr_nonnull(refs);
-        for (size_t i = 0; i < f.block_count; i++)
-            refs[i] = fetch(&f, 0, i, true);
-        ck_assert_uint_le(stats_of(&f).bytes, budgets[b]);
-        for (size_t i = 0; i < f.block_count; i++) {
-            ck_assert(holds_block(&f, 0, i, refs[i].data));
-            release(&f, &refs[i]);
-        }
-        free(refs);
-        tear_down(&f);
-    }
-}
+static const struct tiny_cache {
+    const char *name;
+    size_t bytes;
+} tiny_caches[] = {
+    {"no room at all", 0},
+    {"shards smaller than a block", SHARDS * 100},
+    {"two blocks in each shard", BYTES_FOR_BLOCKS_PER_SHARD(2)},
+};
 
-TEST(charges_reduce_the_capacity)
+/* A block that does not fit is still returned, and is freed when it is released. */
+TEST_EACH(fetches_succeed_even_if_more_blocks_are_pinned_than_fit, cache, tiny_caches)
 {
     struct fixture f;
-    const int64_t budget = SHARDS * 16 * BLOCK_BYTES_MAX;
-    set_up(&f, (size_t)budget);
+    set_up_cache_of_size(&f, cache->bytes);
+    struct block_ref *pinned = must_calloc(f.block_count, sizeof *pinned);
+
+    for (size_t i = 0; i < f.block_count; i++)
+        pinned[i] = fetch(&f, TABLE_A, i, FILL);
+
+    ck_assert_uint_le(stats_of(&f).bytes, cache->bytes);
     for (size_t i = 0; i < f.block_count; i++) {
-        struct block_ref ref = fetch(&f, 0, i, true);
-        release(&f, &ref);
+        ck_assert(has_content_of_block(&f, TABLE_A, i, pinned[i].data));
+        release(&f, &pinned[i]);
     }
+    free(pinned);
+    tear_down(&f);
+}
+
+/* Open tables charge their indexes and filters to the same budget as the blocks. */
+TEST(memory_that_open_tables_charge_is_taken_from_the_blocks_until_it_is_returned)
+{
+    const int64_t budget = BYTES_FOR_BLOCKS_PER_SHARD(16), three_quarters = budget * 3 / 4;
+    const size_t block = 1;
+    struct fixture f;
+    set_up_cache_of_size(&f, (size_t)budget);
+    fetch_all_blocks(&f, TABLE_A);
     ck_assert_uint_gt(stats_of(&f).bytes, (uint64_t)budget / 2);
-    block_cache_charge(f.cache, budget * 3 / 4);
-    ck_assert_uint_eq(stats_of(&f).charged_bytes, (uint64_t)budget * 3 / 4);
-    ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)budget / 4);
+
+    block_cache_charge(f.cache, three_quarters);
+    ck_assert_uint_eq(stats_of(&f).charged_bytes, (uint64_t)three_quarters);
+    ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)(budget - three_quarters));
+
+    /* Beyond the budget, no block stays and none is admitted. */
     block_cache_charge(f.cache, budget);
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
-    struct block_ref ref = fetch(&f, 0, 1, true);
-    release(&f, &ref);
+    fetch_and_release(&f, TABLE_A, block);
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
+
     block_cache_charge(f.cache, -budget);
-    block_cache_charge(f.cache, -budget * 3 / 4);
+    block_cache_charge(f.cache, -three_quarters);
     ck_assert_uint_eq(stats_of(&f).charged_bytes, 0);
-    ref = fetch(&f, 0, 1, true);
-    release(&f, &ref);
+    fetch_and_release(&f, TABLE_A, block);
     ck_assert_uint_gt(stats_of(&f).bytes, 0);
     tear_down(&f);
 }
 
-static void fetch_all(struct fixture *f)
+/* Open tables may charge more than the cache's budget, up to a limit for tables and blocks
+ * together. Blocks then keep an eighth of the budget (BLOCKS_FRACTION in block_cache.c). */
+TEST(blocks_keep_an_eighth_of_the_budget_when_open_tables_exceed_it)
 {
-    for (size_t t = 0; t < TABLES; t++)
-        for (size_t i = 0; i < f->block_count; i++) {
-            struct block_ref ref = fetch(f, t, i, true);
-            release(f, &ref);
-        }
-}
-
-/* If indexes and filters exceed the cache's budget, an eighth of the cache remains for blocks, as
- * long as the total memory budget allows it. */
-TEST(charges_beyond_the_budget)
-{
+    const int64_t budget = BYTES_FOR_BLOCKS_PER_SHARD(64), together = 2 * budget;
     struct fixture f;
-    const int64_t budget = SHARDS * 64 * BLOCK_BYTES_MAX;
-    set_up_together(&f, (size_t)budget, (size_t)budget * 2);
-    block_cache_charge(f.cache, budget * 5 / 4); /* leaves room for budget / 8 of blocks */
-    fetch_all(&f);
+    set_up_with_limits(&f, (size_t)budget, (size_t)together);
+
+    block_cache_charge(f.cache, budget + budget / 4);
+    fetch_all_blocks(&f, TABLE_A);
+    fetch_all_blocks(&f, TABLE_B);
+
     ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)budget / 8);
-    ck_assert_uint_gt(stats_of(&f).bytes, (uint64_t)budget / 32);
-    ck_assert_uint_eq(stats_of(&f).bytes_max, (uint64_t)budget * 2);
-    block_cache_charge(f.cache, budget / 2);
-    ck_assert(!block_cache_tables_are_over(f.cache, 0));
-    f.memory.limit_bytes = (size_t)budget * 3;
-    ck_assert(!block_cache_tables_are_over(f.cache, 0));
-    ck_assert(block_cache_tables_are_over(f.cache, (size_t)budget));
-    f.memory.limit_bytes = (size_t)budget / 4 * 7; /* the charges exceed 90 % of this limit */
-    block_cache_trim(f.cache, 0);
-    ck_assert(block_cache_tables_are_over(f.cache, 0));
-    ck_assert_uint_eq(stats_of(&f).bytes, 0);
-    f.memory.limit_bytes = SIZE_MAX;
-    block_cache_charge(f.cache, budget * 9 / 64);
-    ck_assert(block_cache_tables_are_over(f.cache, 0));
-    fetch_all(&f);
-    ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)budget * 7 / 64);
-    ck_assert_uint_gt(stats_of(&f).bytes, 0);
-    block_cache_charge(f.cache, budget * 7 / 64);
-    ck_assert_uint_eq(stats_of(&f).bytes, 0);
-    block_cache_charge(f.cache, -2 * budget);
-    ck_assert(!block_cache_tables_are_over(f.cache, 0));
+    ck_assert_uint_gt(stats_of(&f).bytes, (uint64_t)budget / 8 / 4); /* a good part of it is used */
+    ck_assert_uint_eq(stats_of(&f).bytes_max, (uint64_t)together);
+    block_cache_charge(f.cache, -(budget + budget / 4));
     tear_down(&f);
 }
 
-TEST(failed_read_is_not_cached)
+/* Open tables and blocks together get 90 % of what the rest of the store leaves of its memory. */
+TEST(open_tables_are_over_their_limit_when_the_store_runs_short_of_memory)
 {
+    const size_t budget = BYTES_FOR_BLOCKS_PER_SHARD(64), together = 2 * budget;
+    const size_t of_tables = budget / 4 * 7, nothing_else = 0;
     struct fixture f;
-    set_up(&f, ROOMY_BYTES);
-    struct block_handle bad = f.blocks[0][2];
-    bad.offset++; /* the checksum includes the block's offset */
-    for (int i = 0; i < 2; i++) {
+    set_up_with_limits(&f, budget, together);
+    block_cache_charge(f.cache, (int64_t)of_tables);
+    fetch_all_blocks(&f, TABLE_A);
+    ck_assert(!block_cache_tables_are_over(f.cache, nothing_else)); /* memory is unlimited */
+
+    /* Of three budgets, 2.7 are available. If others need one, that leaves less than 1.75. */
+    f.memory.limit_bytes = 3 * budget;
+    ck_assert(!block_cache_tables_are_over(f.cache, nothing_else));
+    ck_assert(block_cache_tables_are_over(f.cache, budget));
+
+    /* If the tables alone take all memory, the blocks lose their share too. */
+    f.memory.limit_bytes = of_tables;
+    block_cache_trim(f.cache, nothing_else);
+    ck_assert(block_cache_tables_are_over(f.cache, nothing_else));
+    ck_assert_uint_eq(stats_of(&f).bytes, 0);
+    block_cache_charge(f.cache, -(int64_t)of_tables);
+    tear_down(&f);
+}
+
+/* Of the limit for both together, open tables should leave an eighth of the budget to blocks. */
+TEST(open_tables_that_take_the_share_of_the_blocks_are_over_their_limit)
+{
+    const int64_t budget = BYTES_FOR_BLOCKS_PER_SHARD(64), together = 2 * budget;
+    const int64_t left = budget / 8 - budget / 64; /* a little less than that share */
+    const size_t nothing_else = 0;
+    struct fixture f;
+    set_up_with_limits(&f, (size_t)budget, (size_t)together);
+
+    block_cache_charge(f.cache, together - left);
+    fetch_all_blocks(&f, TABLE_A);
+    fetch_all_blocks(&f, TABLE_B);
+    ck_assert(block_cache_tables_are_over(f.cache, nothing_else));
+    ck_assert_uint_le(stats_of(&f).bytes, (uint64_t)left);
+    ck_assert_uint_gt(stats_of(&f).bytes, 0);
+
+    block_cache_charge(f.cache, left);
+    ck_assert_uint_eq(stats_of(&f).bytes, 0);
+
+    block_cache_charge(f.cache, -together);
+    ck_assert(!block_cache_tables_are_over(f.cache, nothing_else));
+    tear_down(&f);
+}
+
+TEST(block_that_fails_its_checksum_is_not_cached)
+{
+    const size_t block = 2;
+    struct fixture f;
+    set_up_cache_of_size(&f, ROOMY_BYTES);
+    struct block_handle misplaced = f.blocks[TABLE_A][block];
+    misplaced.offset++; /* so that the checksum is wrong */
+
+    for (int attempt = 0; attempt < 2; attempt++) {
         struct block_ref ref = {0};
-        ck_assert_int_eq(f.fetcher->fetch(f.fetcher, f.readers[0], bad, true, &ref), VARVE_CORRUPT);
+        ck_status(f.fetcher->fetch(f.fetcher, f.readers[TABLE_A], misplaced, FILL, &ref),
+                  VARVE_CORRUPT);
         ck_assert_ptr_null(ref.pin);
     }
+
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
     tear_down(&f);
 }
 
-/* The first fetch reads the block and the second offers it. */
-static struct block_ref fetch_by_hint(struct fixture *f, size_t table, size_t block)
+/* The first fetch reads the block, the second sets the hint to it, and the third uses that. */
+#define FETCHES_UNTIL_HINT 3
+
+static struct block_ref pin_through_hint_and_check(struct fixture *f, size_t table, size_t block)
 {
     struct block_ref ref = {0};
-    for (int i = 0; i < 3; i++) {
+    for (int i = 0; i < FETCHES_UNTIL_HINT; i++) {
         release(f, &ref);
-        ck_assert_int_eq(fetch_at(f, table, block, true, &ref), VARVE_OK);
+        ck_ok(fetch_by_index(f, table, block, FILL, &ref));
     }
-    ck_assert(holds_block(f, table, block, ref.data));
+    ck_assert(has_content_of_block(f, table, block, ref.data));
     return ref;
 }
 
-static void evict_all(struct fixture *f)
+static void evict_all_unpinned(struct fixture *f)
 {
     block_cache_charge(f->cache, ROOMY_BYTES);
     block_cache_charge(f->cache, -(int64_t)ROOMY_BYTES);
 }
 
-/* There are more pins than slots, so the last ones are references. */
-TEST(pins_through_hints_prevent_eviction)
+/* A hint lets a reader pin a block by a hazard slot, without the cache's lock; see "Pins" in
+ * engine/table/README.md. There are more pins than slots here, so some fall back to references. */
+TEST(blocks_that_are_pinned_through_hints_are_neither_evicted_nor_dropped)
 {
+    enum { PINS = PROCESSOR_STRIPES * HAZARD_SLOTS + 1 };
     struct fixture f;
-    struct block_ref refs[PROCESSOR_STRIPES * HAZARD_SLOTS + 1];
-    set_up(&f, ROOMY_BYTES);
-    for (size_t i = 0; i < ARRAY_COUNT(refs); i++)
-        refs[i] = fetch_by_hint(&f, 0, i);
-    ck_assert_ptr_nonnull(pin_slot(refs[0].pin));
-    const struct block_cache_stats stats = stats_of(&f);
-    ck_assert_uint_eq(stats.hits, 2 * ARRAY_COUNT(refs));
-    ck_assert_uint_eq(stats.lookups, 3 * ARRAY_COUNT(refs));
-    evict_all(&f);
-    block_cache_drop(f.cache, 10, f.blocks[0][0].offset);
-    ck_assert_uint_eq(stats_of(&f).bytes, stats.bytes);
-    for (size_t i = 0; i < ARRAY_COUNT(refs); i++) {
-        ck_assert(holds_block(&f, 0, i, refs[i].data));
-        release(&f, &refs[i]);
+    struct block_ref pins[PINS];
+    set_up_cache_of_size(&f, ROOMY_BYTES);
+    for (size_t i = 0; i < PINS; i++)
+        pins[i] = pin_through_hint_and_check(&f, TABLE_A, i);
+    ck_assert_ptr_nonnull(pin_slot(pins[0].pin));
+    const struct block_cache_stats before = stats_of(&f);
+    ck_assert_uint_eq(before.lookups, FETCHES_UNTIL_HINT * PINS);
+    ck_assert_uint_eq(before.hits, before.lookups - PINS); /* all but each block's first fetch */
+
+    evict_all_unpinned(&f);
+    block_cache_drop(f.cache, FIRST_FILE_ID, f.blocks[TABLE_A][0].offset);
+
+    ck_assert_uint_eq(stats_of(&f).bytes, before.bytes);
+    for (size_t i = 0; i < PINS; i++) {
+        ck_assert(has_content_of_block(&f, TABLE_A, i, pins[i].data));
+        release(&f, &pins[i]);
     }
-    evict_all(&f);
+    evict_all_unpinned(&f);
     ck_assert_uint_eq(stats_of(&f).bytes, 0);
     tear_down(&f);
 }
 
-/* The headers that the hints of one table point to are reused for the other. */
-TEST(stale_hints_lead_to_no_other_block)
+/* A table's index keeps hints that point to the headers of its cached blocks, also after they are
+ * evicted. The two tables take turns, so the cache reuses those headers for the other's blocks. */
+TEST(stale_hint_never_leads_to_another_block)
 {
+    enum { ROUNDS = 4 };
     struct fixture f;
-    set_up(&f, ROOMY_BYTES);
-    for (size_t round = 0; round < 4; round++) {
-        evict_all(&f);
+    set_up_cache_of_size(&f, ROOMY_BYTES);
+
+    for (size_t round = 0; round < ROUNDS; round++) {
+        evict_all_unpinned(&f);
         for (size_t i = 0; i < f.block_count; i++) {
-            struct block_ref ref = fetch_by_hint(&f, round % TABLES, i);
+            struct block_ref ref = pin_through_hint_and_check(&f, round % TABLES, i);
             release(&f, &ref);
         }
     }
-    ck_assert_uint_eq(stats_of(&f).block_reads, 4 * f.block_count);
+
+    ck_assert_uint_eq(stats_of(&f).block_reads, ROUNDS * f.block_count); /* each was read anew */
     tear_down(&f);
 }
 
-enum { THREADS = 4, FETCHES = 4000, HELD = 6 };
+enum { THREADS = 4, FETCHES = 4000, HELD = 6, HOT_BLOCKS = 10, FILL_PERCENT = 80 };
 
 struct worker {
     struct fixture *f;
     uint64_t seed;
-    uint64_t errors;
+    uint64_t failed_or_wrong;
 };
 
-static void *work(void *context)
+/* Keeps a few blocks pinned, checks the content of some, and now and then charges memory as an open
+ * table would. */
+static void *fetch_random_blocks(void *context)
 {
     struct worker *worker = context;
     struct fixture *f = worker->f;
@@ -397,14 +480,14 @@ static void *work(void *context)
         struct block_ref *ref = &held[prng_below(&prng, HELD)];
         f->fetcher->release(f->fetcher, ref);
         size_t table = prng_below(&prng, TABLES);
-        size_t block = prng_below(&prng, prng_chance(&prng, 50) ? 10 : f->block_count);
-        bool fill = prng_chance(&prng, 80);
+        size_t block = prng_below(&prng, prng_chance(&prng, 50) ? HOT_BLOCKS : f->block_count);
+        enum fill fill = prng_chance(&prng, FILL_PERCENT) ? FILL : NO_FILL;
         if ((i % 4 == 0 ? f->fetcher->fetch(f->fetcher, f->readers[table], f->blocks[table][block],
                                             fill, ref)
-                        : fetch_at(f, table, block, fill, ref)) != VARVE_OK)
-            worker->errors++;
+                        : fetch_by_index(f, table, block, fill, ref)) != VARVE_OK)
+            worker->failed_or_wrong++;
         else if (i % 15 == 0)
-            worker->errors += !holds_block(f, table, block, ref->data);
+            worker->failed_or_wrong += !has_content_of_block(f, table, block, ref->data);
         if (i % 100 == 50)
             block_cache_charge(f->cache, 8 * BLOCK_BYTES_MAX);
         if (i % 100 == 99)
@@ -415,21 +498,25 @@ static void *work(void *context)
     return NULL;
 }
 
-TEST(threads)
+/* Each thread makes FETCHES fetches, and also charges memory to the cache and returns it. */
+TEST(threads_get_the_right_blocks_while_the_cache_evicts)
 {
     struct fixture f;
-    set_up(&f, SHARDS * 6 * BLOCK_BYTES_MAX);
     pthread_t ids[THREADS];
     struct worker workers[THREADS];
+    set_up_cache_of_size(&f, BYTES_FOR_BLOCKS_PER_SHARD(6)); /* too small for one table */
+
     for (size_t i = 0; i < THREADS; i++) {
         workers[i] = (struct worker){.f = &f, .seed = i};
-        ck_assert_int_eq(pthread_create(&ids[i], NULL, work, &workers[i]), 0);
+        ck_assert_int_eq(pthread_create(&ids[i], NULL, fetch_random_blocks, &workers[i]), 0);
     }
     for (size_t i = 0; i < THREADS; i++) {
         pthread_join(ids[i], NULL);
-        ck_assert_uint_eq(workers[i].errors, 0);
+        ck_assert_uint_eq(workers[i].failed_or_wrong, 0);
     }
-    struct block_cache_stats stats = stats_of(&f);
+
+    /* Only fetches with FILL count as lookups, which are most of them, but not all. */
+    const struct block_cache_stats stats = stats_of(&f);
     ck_assert_uint_gt(stats.lookups, THREADS * FETCHES / 2);
     ck_assert_uint_lt(stats.lookups, THREADS * FETCHES);
     ck_assert_uint_le(stats.lookups, stats.hits + stats.block_reads);

@@ -20,6 +20,11 @@
 
 /* A get reads at most one filter partition, one index partition and one data block. */
 #define GET_BYTES_MAX (2048 + 4400 + 1100)
+#define SMALL_CACHE_BYTES MIB(1) /* the indexes have about 7.5 MB */
+#define MEMORY_BUDGET_BYTES MIB(64)
+#define ALL_TABLES 100u /* more than the store has */
+#define KEYS_PER_TABLE 750u
+#define OLDEST_KEY 0u
 
 /* All tests read the same store. */
 static struct crash_env *crash;
@@ -36,9 +41,13 @@ static struct varve_slice key_of(uint64_t number, uint8_t key[KEY_BYTES])
     return varve_slice_of(key, KEY_BYTES);
 }
 
+struct limits {
+    size_t cache_bytes, max_open_tables;
+};
+
 /* Opens the store with memtable limits that exceed the memory budget, so that indexes and filters
  * get no memory beyond the block cache. */
-static void store_open(size_t cache_bytes, size_t max_open_tables)
+static void open_store(struct limits limits)
 {
     struct varve_options options;
     rig_options(&options);
@@ -47,10 +56,15 @@ static void store_open(size_t cache_bytes, size_t max_open_tables)
     options.level0_trigger = 64;
     options.level0_stop = 65;
     options.compression = VARVE_COMPRESSION_LZ4;
-    options.memory_budget_bytes = MIB(64);
-    options.block_cache_bytes = cache_bytes;
-    options.max_open_tables = max_open_tables;
+    options.memory_budget_bytes = MEMORY_BUDGET_BYTES;
+    options.block_cache_bytes = limits.cache_bytes;
+    options.max_open_tables = limits.max_open_tables;
     db = rig_open(fault_env_env(fault), &options);
+}
+
+static void open_with_cache_far_smaller_than_the_indexes(void)
+{
+    open_store((struct limits){SMALL_CACHE_BYTES, ALL_TABLES});
 }
 
 static void store_make(void)
@@ -58,12 +72,12 @@ static void store_make(void)
     uint8_t key[KEY_BYTES], value[VALUE_BYTES] = {0};
     crash = crash_env_new(1);
     fault = fault_env_new(crash_env_env(crash));
-    store_open(MIB(1), 100);
+    open_with_cache_far_smaller_than_the_indexes();
     for (uint64_t i = 0; i < KEYS; i++) {
         fixed64_encode(value, 2 * i);
         must_ok(varve_put(db, key_of(2 * i, key), varve_slice_of(value, sizeof value),
                           VARVE_SYNC_OFF, NULL));
-        if (i % 750 == 749)
+        if ((i + 1) % KEYS_PER_TABLE == 0)
             rig_flush(db);
     }
     must_ok(varve_close(db));
@@ -78,71 +92,104 @@ static void store_free(void)
     crash_env_free(crash);
 }
 
-static enum varve_status get(uint64_t number, bool may_wait)
+static enum varve_status get_with(uint64_t number, unsigned flags)
 {
     uint8_t key[KEY_BYTES];
     struct varve_value value = {0};
-    enum varve_status status =
-        varve_get_with(db, key_of(number, key), NULL, may_wait ? 0 : VARVE_GET_CACHED, &value);
+    enum varve_status status = varve_get_with(db, key_of(number, key), NULL, flags, &value);
     must(status != VARVE_OK || fixed64_decode(value.data.data) == number);
     varve_value_release(&value);
     return status;
 }
 
-/* Looks up `count` random keys, and returns the average number of bytes read from disk per get. */
-static uint64_t get_random(uint64_t seed, unsigned count, bool missing)
+static enum varve_status get(uint64_t number)
 {
-    struct prng prng = prng_make(seed);
-    const uint64_t before = fault_env_read_bytes(fault);
-    for (unsigned i = 0; i < count; i++)
-        must(get(2 * prng_below(&prng, KEYS) + missing, true) ==
-             (missing ? VARVE_NOT_FOUND : VARVE_OK));
-    return (fault_env_read_bytes(fault) - before) / count;
+    return get_with(number, 0);
 }
 
-SERIAL_TEST(bytes_per_get)
+struct gets {
+    uint64_t seed; /* chooses the keys */
+    unsigned count;
+    bool of_missing_keys;
+};
+
+/* Looks up random keys, and returns the average number of bytes read from disk per get. */
+static uint64_t bytes_read_per_get(struct gets gets)
 {
-    store_open(MIB(1), 100);
-    (void)get_random(1, GETS, false);
+    struct prng prng = prng_make(gets.seed);
+    const uint64_t before = fault_env_read_bytes(fault);
+    for (unsigned i = 0; i < gets.count; i++)
+        must(get(2 * prng_below(&prng, KEYS) + gets.of_missing_keys) ==
+             (gets.of_missing_keys ? VARVE_NOT_FOUND : VARVE_OK));
+    return (fault_env_read_bytes(fault) - before) / gets.count;
+}
+
+static void get_random_keys(struct gets gets)
+{
+    (void)bytes_read_per_get(gets);
+}
+
+/* If whole indexes do not fit, tables stay open and fetch small parts of their index and filter.
+ * GET_BYTES_MAX is one such partition of each, and one data block. */
+SERIAL_TEST(get_reads_only_partitions_of_indexes_that_do_not_fit_into_the_cache)
+{
+    const uint64_t half_a_block = 500; /* a missing key rarely gets past the filter */
+    open_with_cache_far_smaller_than_the_indexes();
+    get_random_keys((struct gets){.seed = 1, .count = GETS}); /* opens all tables */
     const uint64_t opens = fault_env_calls(fault, FAULT_OPEN);
-    ck_assert_uint_le(get_random(2, GETS, false), GET_BYTES_MAX);
-    ck_assert_uint_le(get_random(3, GETS, true), 500);
+
+    const uint64_t per_hit = bytes_read_per_get((struct gets){.seed = 2, .count = GETS});
+    const uint64_t per_miss =
+        bytes_read_per_get((struct gets){.seed = 3, .count = GETS, .of_missing_keys = true});
+
+    ck_assert_uint_le(per_hit, GET_BYTES_MAX);
+    ck_assert_uint_le(per_miss, half_a_block);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_OPEN), opens);
-    ck_assert_uint_le(rig_stats(db).cache_bytes, MIB(1));
+    ck_assert_uint_le(rig_stats(db).cache_bytes, SMALL_CACHE_BYTES);
 
     /* Partitions that are used again and again stay in the cache. */
+    const struct gets hot_keys = {.seed = 4, .count = 10};
     for (int round = 0; round < 100; round++)
-        (void)get_random(4, 10, false);
-    ck_assert_uint_eq(get_random(4, 10, false), 0);
+        get_random_keys(hot_keys);
+    ck_assert_uint_eq(bytes_read_per_get(hot_keys), 0);
     must_ok(varve_close(db));
 }
 
-/* Opening a table reads only its partition map, even if the index would fit. With these keys the
- * map is a sixteenth of the index. */
-SERIAL_TEST(more_tables_than_may_be_open)
+/* Most gets have to open their table again. The cache has room for all indexes, but reading a whole
+ * one of about 190 KB for each get would be slow. */
+SERIAL_TEST(at_the_limit_of_open_tables_an_open_reads_only_the_partition_map)
 {
-    store_open(MIB(16), 16);
-    ck_assert_uint_ge(rig_stats(db).tables, 32);
-    (void)get_random(1, GETS, false);
-    ck_assert_uint_le(get_random(2, GETS, false), GET_BYTES_MAX + 14000);
+    const size_t max_open_tables = 16;
+    const uint64_t open_bytes_max =
+        14000; /* with these keys, the map is a sixteenth of the index */
+    open_store((struct limits){.cache_bytes = MIB(16), .max_open_tables = max_open_tables});
+    ck_assert_uint_ge(rig_stats(db).tables, 2 * max_open_tables);
+    get_random_keys((struct gets){.seed = 1, .count = GETS}); /* reaches the limit */
+
+    const uint64_t per_get = bytes_read_per_get((struct gets){.seed = 2, .count = GETS});
+
+    ck_assert_uint_le(per_get, GET_BYTES_MAX + open_bytes_max);
     must_ok(varve_close(db));
 }
 
-TEST(scans_read_ahead)
+/* Each key fills a block, so a scan without readahead would make one read for each key. */
+TEST(scan_of_partitioned_tables_reads_several_blocks_at_a_time)
 {
     struct varve_iterator *it = NULL;
     uint64_t seen = 0;
-    store_open(MIB(1), 100);
-    const uint64_t reads = fault_env_calls(fault, FAULT_READ);
+    open_with_cache_far_smaller_than_the_indexes();
+    const uint64_t reads_before = fault_env_calls(fault, FAULT_READ);
+
     must_ok(varve_iterator_new(db, NULL, &it));
     enum varve_status status = varve_iterator_seek_first(it);
     for (; status == VARVE_OK; status = varve_iterator_next(it))
-        must(fixed64_decode(varve_iterator_value(it).data) == 2 * seen++);
-    ck_assert_int_eq(status, VARVE_END);
+        must(fixed64_decode(varve_iterator_value(it).data) == 2 * seen++); /* the even numbers */
+
+    ck_status(status, VARVE_END);
     ck_assert_uint_eq(seen, KEYS);
-    ck_assert_uint_lt(fault_env_calls(fault, FAULT_READ) - reads, KEYS / 4);
+    ck_assert_uint_lt(fault_env_calls(fault, FAULT_READ) - reads_before, KEYS / 4);
     varve_iterator_free(it);
-    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0);
+    ck_assert_uint_eq(rig_stats(db).memory_read_bytes, 0); /* the readahead buffers are freed */
     must_ok(varve_close(db));
 }
 
@@ -151,109 +198,136 @@ TEST(scans_read_ahead)
  * newest tables have their whole index and filter in memory, because the scan opens them first and
  * pins them.
  */
-static void open_by_a_scan(void)
+static void open_all_tables_by_a_scan_with_a_small_cache(void)
 {
     const struct varve_iterator_options options = {.fill_cache = false};
     struct varve_iterator *it = NULL;
-    store_open(MIB(1), 100);
+    open_with_cache_far_smaller_than_the_indexes();
     must_ok(varve_iterator_new(db, &options, &it));
     must_ok(varve_iterator_seek_first(it));
     varve_iterator_free(it);
 }
 
-TEST(pinned_tables_make_room_later)
+/* The scan has pinned tables with their whole index, so they could not be closed when others needed
+ * the room. A partitioned table looks at the room again after one use for each KiB of its index. */
+TEST(tables_that_were_pinned_beyond_the_cache_size_are_closed_later)
 {
-    open_by_a_scan();
-    ck_assert_uint_gt(rig_stats(db).memory_table_bytes, MIB(1));
-    for (int i = 0; i < 1000; i++)
-        must_ok(get(0, true));
-    ck_assert_uint_lt(rig_stats(db).memory_table_bytes, MIB(1));
+    const int plenty_of_uses = 1000;
+    open_all_tables_by_a_scan_with_a_small_cache();
+    ck_assert_uint_gt(rig_stats(db).memory_table_bytes, SMALL_CACHE_BYTES);
+
+    for (int i = 0; i < plenty_of_uses; i++)
+        must_ok(get(OLDEST_KEY)); /* its table is partitioned */
+
+    ck_assert_uint_lt(rig_stats(db).memory_table_bytes, SMALL_CACHE_BYTES);
     must_ok(varve_close(db));
 }
 
-/* `_i` selects which read of a get would block: the filter (1), the index (2) or the data (3). */
-TEST_LOOP(non_blocking_gets, 1, 4)
+/* The three reads of a get from a partitioned table, in their order. */
+static const struct table_read {
+    const char *name;
+    uint64_t nth;
+    bool is_filter;
+} reads_of_a_get[] = {
+    {"filter partition", .nth = 1, .is_filter = true},
+    {"index partition", .nth = 2},
+    {"data block", .nth = 3},
+};
+
+/* A get from a partitioned table reads a part of the filter, a part of the index, and a data block.
+ * One of them is missing from the page cache, but only for the first attempt. */
+TEST_EACH(non_blocking_get_never_reads_a_partition_from_the_disk, read, reads_of_a_get)
 {
-    open_by_a_scan();
-    const uint64_t reads = fault_env_calls(fault, FAULT_READ);
+    open_all_tables_by_a_scan_with_a_small_cache();
+    const uint64_t blocking_reads = fault_env_calls(fault, FAULT_READ);
     fault_env_set_rule(fault, &(struct fault_rule){.operations = FAULT_READ_CACHED,
-                                                   .nth_call = (uint64_t)_i,
+                                                   .nth_call = read->nth,
                                                    .status = VARVE_WOULD_BLOCK});
-    ck_assert_int_eq(get(0, false), VARVE_WOULD_BLOCK);
-    ck_assert_int_eq(get(0, false), VARVE_OK);
-    ck_assert_uint_eq(fault_env_calls(fault, FAULT_READ), reads);
+
+    ck_status(get_with(OLDEST_KEY, VARVE_GET_CACHED), VARVE_WOULD_BLOCK);
+    ck_ok(get_with(OLDEST_KEY, VARVE_GET_CACHED));
+
+    ck_assert_uint_eq(fault_env_calls(fault, FAULT_READ), blocking_reads);
     fault_env_set_rule(fault, NULL);
     must_ok(varve_close(db));
 }
 
-/*
- * `_i` selects which read returns damaged bytes: the filter (1), the index (2) or the data (3). The
- * get succeeds only if the damage is in the filter.
- */
-TEST_LOOP(damaged_reads, 1, 4)
+/* A get from a partitioned table reads a part of the filter, a part of the index, and a data block.
+ * It can do without the filter. Other damage fails it, and marks the table for a check. */
+TEST_EACH(get_survives_a_damaged_read_only_if_that_is_of_the_filter, read, reads_of_a_get)
 {
-    open_by_a_scan();
+    const bool clears_suspicion = true;
+    open_all_tables_by_a_scan_with_a_small_cache();
     fault_env_set_rule(fault, &(struct fault_rule){.operations = FAULT_READ,
-                                                   .nth_call = (uint64_t)_i,
+                                                   .nth_call = read->nth,
                                                    .read = FAULT_READ_DAMAGED});
-    ck_assert_int_eq(get(0, true), _i == 1 ? VARVE_OK : VARVE_CORRUPT);
+
+    const enum varve_status status = get(OLDEST_KEY);
+
     ck_assert_uint_eq(fault_env_selected_calls(fault), 1);
-    ck_assert_int_eq(table_cache_suspected(db->tables, true) != 0, _i != 1);
+    ck_status(status, read->is_filter ? VARVE_OK : VARVE_CORRUPT);
+    const bool is_suspected = table_cache_suspected(db->tables, clears_suspicion) != 0;
+    ck_assert_int_eq(is_suspected, !read->is_filter);
     fault_env_set_rule(fault, NULL);
     must_ok(varve_close(db));
 }
 
-/* Loading a table's whole filter, as compactions do for a quarantined table, charges the memory
- * budget. Loading it again charges nothing more. */
-TEST(whole_filters_are_charged)
+/* Compactions load the whole filter of a quarantined table, even if the table is partitioned. */
+TEST(loading_the_whole_filter_of_a_partitioned_table_is_charged_once)
 {
     struct table_handle *handle = NULL;
-    open_by_a_scan();
+    open_all_tables_by_a_scan_with_a_small_cache(); /* the oldest table is partitioned */
     const struct version *version = db->versions.manifest.mu.state.version;
     const struct run *oldest = &version->levels[0].runs[version->levels[0].run_count - 1];
     must_ok(table_cache_acquire(db->tables, oldest->tables[0], &handle, NULL));
     const struct partition_map *map = sstable_reader_partitions(table_handle_reader(handle));
-    const uint64_t expected =
-        rig_stats(db).memory_table_bytes + map->filter.size + SSTABLE_BLOCK_TRAILER_BYTES;
-    for (int i = 0; i < 2; i++) {
+    const uint64_t filter_bytes = map->filter.size + SSTABLE_BLOCK_TRAILER_BYTES;
+    const uint64_t bytes_before = rig_stats(db).memory_table_bytes;
+
+    for (int loads = 0; loads < 2; loads++) {
         must_ok(table_cache_load_filter(db->tables, handle));
-        ck_assert_uint_eq(rig_stats(db).memory_table_bytes, expected);
+        ck_assert_uint_eq(rig_stats(db).memory_table_bytes, bytes_before + filter_bytes);
     }
     table_cache_release(db->tables, handle);
     must_ok(varve_close(db));
 }
 
-static void others_take(int64_t bytes)
+/* A negative number gives the memory back. */
+static void let_others_take_memory(int64_t bytes)
 {
     memory_budget_charge(&db->core.memory, MEMORY_READS, bytes);
     table_cache_trim(db->tables, 0);
 }
 
-static void *reader_run(void *seed)
+static void *get_many_random_keys(void *seed)
 {
-    (void)get_random((uintptr_t)seed, 4 * GETS, false);
+    get_random_keys((struct gets){.seed = (uintptr_t)seed, .count = 4 * GETS});
     return NULL;
 }
 
-TEST(room_comes_and_goes)
+/* A resident table has its whole index in memory, and a partitioned one only a small map. */
+TEST(tables_are_partitioned_while_memory_is_short_and_become_resident_again)
 {
-    store_open(MIB(12), 100);
-    (void)get_random(1, GETS, false);
-    const uint64_t resident = rig_stats(db).memory_table_bytes;
-    ck_assert_uint_gt(resident, MIB(7));
+    const size_t cache_bytes = MIB(12);
+    pthread_t threads[2];
+    open_store((struct limits){.cache_bytes = cache_bytes, .max_open_tables = ALL_TABLES});
+    get_random_keys((struct gets){.seed = 1, .count = GETS});
+    const uint64_t all_resident = rig_stats(db).memory_table_bytes;
+    ck_assert_uint_gt(all_resident, MIB(7)); /* the indexes have about KEYS * KEY_BYTES */
 
-    others_take((int64_t)MIB(64));
-    (void)get_random(2, GETS, false);
-    ck_assert_uint_lt(rig_stats(db).memory_table_bytes, MIB(3));
+    /* Without any free memory, the cache keeps a quarter of its size. No table has to close. */
+    let_others_take_memory((int64_t)MEMORY_BUDGET_BYTES);
+    get_random_keys((struct gets){.seed = 2, .count = GETS});
+    ck_assert_uint_lt(rig_stats(db).memory_table_bytes, cache_bytes / 4);
     ck_assert_uint_eq(rig_stats(db).tables_open, rig_stats(db).tables);
 
-    others_take(-(int64_t)MIB(64));
-    pthread_t threads[2];
-    for (uintptr_t i = 0; i < 2; i++)
-        ck_assert_int_eq(pthread_create(&threads[i], NULL, reader_run, (void *)i), 0);
-    for (size_t i = 0; i < 2; i++)
+    let_others_take_memory(-(int64_t)MEMORY_BUDGET_BYTES);
+    for (uintptr_t seed = 0; seed < COUNT_OF(threads); seed++)
+        ck_assert_int_eq(pthread_create(&threads[seed], NULL, get_many_random_keys, (void *)seed),
+                         0);
+    for (size_t i = 0; i < COUNT_OF(threads); i++)
         pthread_join(threads[i], NULL);
-    ck_assert_uint_eq(rig_stats(db).memory_table_bytes, resident);
+    ck_assert_uint_eq(rig_stats(db).memory_table_bytes, all_resident);
     must_ok(varve_close(db));
 }
 

@@ -52,7 +52,7 @@ static void flush_keys(struct fixture *f, unsigned count, unsigned step, size_t 
 
 /* Reads the first `count` keys and their values, and returns what that has prefetched. The block
  * cache stays empty, so every scan reads from the files. */
-static struct prefetched scan(struct fixture *f, unsigned count)
+static struct prefetched scan_first_keys(struct fixture *f, unsigned count)
 {
     const struct varve_iterator_options options = {.fill_cache = false};
     struct prefetched before = {0}, after = {0};
@@ -73,23 +73,28 @@ TEST(scan_of_a_few_blocks_prefetches_nothing)
     store_open(&f, /* table_bytes */ MIB(16));
     flush_keys(&f, /* count */ 1000, /* step */ 1, /* value_bytes */ 400);
 
-    const struct prefetched prefetched = scan(&f, 25); /* 10 KB, which is three blocks */
+    const struct prefetched prefetched = scan_first_keys(&f, 25); /* 10 KB, which is three blocks */
 
     ck_assert_uint_eq(prefetched.bytes, 0);
     store_close(&f);
 }
 
-/* The values are in data blocks if `_i` is 0, and otherwise in value blocks. */
-TEST_LOOP(scan_prefetches_in_proportion_to_its_length, 0, 2)
+static const struct value_size {
+    const char *name;
+    size_t bytes;
+} value_sizes[] = {{"in data blocks", 400}, {"in value blocks", 20000}};
+
+/* Nobody knows where a scan will stop; see "Readahead" in engine/table/README.md. */
+TEST_EACH(scan_prefetches_in_proportion_to_its_length, value_size, value_sizes)
 {
-    const size_t value_bytes = _i == 0 ? 400 : 20000;
+    const size_t value_bytes = value_size->bytes;
     const unsigned keys = (unsigned)(MIB(2) / value_bytes);
     struct fixture f;
     store_open(&f, /* table_bytes */ MIB(16));
     flush_keys(&f, keys, /* step */ 1, value_bytes);
 
     for (unsigned count = 1; count < keys; count += 1 + count / 10) {
-        const struct prefetched prefetched = scan(&f, count);
+        const struct prefetched prefetched = scan_first_keys(&f, count);
 
         /* The requests cover the scan itself, and at most five eighths of its length beyond it.
          * An entry has less than 30 bytes besides its value. The scan's last block may reach past
@@ -109,7 +114,7 @@ TEST(long_scan_enters_the_next_table_with_large_requests)
     rig_compact_fully(f.db);
     ck_assert_uint_eq(rig_stats(f.db).tables, 8);
 
-    const struct prefetched prefetched = scan(&f, keys);
+    const struct prefetched prefetched = scan_first_keys(&f, keys);
 
     /* Ten requests are needed to grow to 256 KiB, and four of that size cover a table. If the scan
      * started over in each table, it would make about 90. */
@@ -127,7 +132,7 @@ TEST(long_scan_keeps_large_requests_while_it_skips_overwritten_values)
     /* Overwrite every fifth key, so that the scan leaves gaps of 40 KB in the older table. */
     flush_keys(&f, keys / 5, /* step */ 5, /* value_bytes */ 1);
 
-    const struct prefetched prefetched = scan(&f, keys);
+    const struct prefetched prefetched = scan_first_keys(&f, keys);
 
     /* The table has 8 MB, which is 31 requests of 256 KiB. The first few requests are smaller. They
      * cover all but the first values. A scan that started over at each gap would prefetch less than
