@@ -20,7 +20,7 @@
 #include <varve/async.h>
 
 #define MEMBERS_MAX 8u
-#define BASE 10u /* the last sequence before the test */
+#define LAST_SEQUENCE_BEFORE 10u
 #define QUEUE_BYTES 1024u
 #define QUEUED_MAX 128u
 #define WRITES 500u
@@ -75,6 +75,7 @@ static enum varve_status find_room(struct commit_env *env, const struct write_si
     return size->puts ? world_of(env)->room : VARVE_OK;
 }
 
+/* Records the frame as text: "[a-b]" has a put of a and a delete of b, and "[a]!" is synced. */
 static enum varve_status write_frame(struct commit_env *env, const struct commit_group *group)
 {
     struct world *world = world_of(env);
@@ -131,6 +132,7 @@ static bool housekeep(struct commit *commit)
     return false;
 }
 
+/* Records each result as text: the revision, counted from 1, or the name of the failure. */
 static void deliver(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
     struct world *world =
@@ -139,15 +141,23 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
         size_t used = strlen(world->results);
         if (list->status == VARVE_OK)
             snprintf(world->results + used, sizeof world->results - used, "%llu ",
-                     (unsigned long long)list->revision - BASE);
+                     (unsigned long long)list->revision - LAST_SEQUENCE_BEFORE);
         else
             snprintf(world->results + used, sizeof world->results - used, "%s ",
                      varve_status_name(list->status));
     }
 }
 
-static void world_open(struct world *world, bool stepped)
+/* Without threads, the caller of a write commits it. With threads, an asynchronous write waits for
+ * the commit thread, which commit_start starts. */
+enum threading { WITHOUT_THREADS, WITH_THREADS };
+
+/* The caller frees the world with world_free. */
+static struct world *world_new(enum threading threading)
 {
+    const bool stepped = threading == WITHOUT_THREADS;
+    const size_t chunk_bytes = 64 << 10, keep_bytes = 0, filter_bytes = 4096;
+    struct world *world = must_calloc(1, sizeof *world);
     const struct thread_pool_options workers = {.name = "test", .high_priority_workers = 1};
     struct varve_options options;
     struct read_state *read_state = NULL;
@@ -158,18 +168,19 @@ static void world_open(struct world *world, bool stepped)
         core_init(&world->core, "/store", &options, crash_env_env(world->crash), stepped, NULL));
     must_ok(thread_pool_new(&workers, &world->core.pool));
     memory_budget_init(&world->core.memory, SIZE_MAX);
-    must_ok(memtable_pool_new(64 << 10, 0, 4096, &world->core.memory, &world->pool));
+    must_ok(memtable_pool_new(chunk_bytes, keep_bytes, filter_bytes, &world->core.memory,
+                              &world->pool));
     must_ok(memtable_new(world->pool, 1, (struct varve_slice){0}, &world->memtable));
     const struct batch_op first = {.kind = ENTRY_PUT, .key = varve_slice_str("first")};
     must_ok(memtable_reserve(world->memtable, 1, first.key.size));
-    memtable_add(world->memtable, BASE, &first);
+    memtable_add(world->memtable, LAST_SEQUENCE_BEFORE, &first);
     must_ok(version_new_empty(&version));
     must_ok(read_state_new(&read_state));
     read_state_follow(read_state, NULL, version, world->memtable, NULL);
     version_unref(version);
     read_state_slot_init(&world->read_state);
     (void)read_state_slot_replace(&world->read_state, read_state);
-    atomic_store(&world->read_state.visible, BASE);
+    atomic_store(&world->read_state.visible, LAST_SEQUENCE_BEFORE);
     mutex_init(&world->lock);
     stall_init(&world->stall, &world->core, NULL, NULL);
     world->lookups = (struct lookup_env){.core = &world->core, .read_state = &world->read_state};
@@ -185,9 +196,10 @@ static void world_open(struct world *world, bool stepped)
                                      .has_idle_work = has_idle_work,
                                      .do_idle_work = do_idle_work};
     commit_init(&world->commit, &world->env, QUEUE_BYTES);
+    return world;
 }
 
-static void world_close(struct world *world)
+static void world_free(struct world *world)
 {
     commit_stop(&world->commit);
     commit_deinit(&world->commit);
@@ -201,6 +213,7 @@ static void world_close(struct world *world)
     mutex_deinit(&world->lock);
     core_deinit(&world->core);
     crash_env_free(world->crash);
+    free(world);
 }
 
 /*
@@ -227,7 +240,7 @@ static void request_init(struct varve_write_request *request, const char *text)
 }
 
 /* Submits all requests at once, so that they form one group. */
-static void members_submit(struct world *world, const char *members)
+static void submit_as_one_group(struct world *world, const char *members)
 {
     struct varve_write_request requests[MEMBERS_MAX] = {0};
     char text[64], *next = text;
@@ -245,56 +258,64 @@ static void members_submit(struct world *world, const char *members)
         varve_batch_free(requests[i].batch);
 }
 
-static const struct {
-    const char *members, *frames, *results;
+#define ENDLESS_FLUSHES 100u /* far more than a request's attempts to read its keys */
+
+/* request_init, write_frame and deliver define the notation. */
+static const struct group {
+    const char *name;
+    const char *requests, *frames, *results;
     enum varve_status room, write;
     unsigned flushes;
-} cases[] = {
-    {"a b c", "[abc]", "1 2 3 "},
-    {"a b! c", "[abc]!", "1 2 3 "},
-    /* Conditions see the writes of earlier requests in the group. */
-    {"a?a a?a b=a -a a=a c?a", "[ab-ac]", "1 CONFLICT 2 3 CONFLICT 4 "},
-    /* A failed sync fails all requests, even those that conflict with an earlier request. */
-    {"a!", "[a]!", "OUTCOME_UNKNOWN ", .write = VARVE_OUTCOME_UNKNOWN},
-    {"a?a a?a b!", "[ab]!", "OUTCOME_UNKNOWN OUTCOME_UNKNOWN OUTCOME_UNKNOWN ",
+} groups[] = {
+    {"requests share one frame", "a b c", "[abc]", "1 2 3 "},
+    {"one synced request syncs the frame", "a b! c", "[abc]!", "1 2 3 "},
+    {"conditions see the earlier writes of the group", "a?a a?a b=a -a a=a c?a", "[ab-ac]",
+     "1 CONFLICT 2 3 CONFLICT 4 "},
+    {"a failed sync fails its request", "a!", "[a]!", "OUTCOME_UNKNOWN ",
      .write = VARVE_OUTCOME_UNKNOWN},
-    /* On a full disk, puts fail but deletes succeed. */
-    {"a -b c -d", "[-b-d]", "NO_SPACE 1 NO_SPACE 2 ", .room = VARVE_NO_SPACE},
-    {"a b", "", "NO_SPACE NO_SPACE ", .room = VARVE_NO_SPACE},
-    {"a -b", "", "BUSY BUSY ", .room = VARVE_BUSY},
-    /*
-     * If a flush makes a request's condition reads stale, only that request waits for the next
-     * group.
-     */
-    {"a?b c", "[c][a]", "1 2 ", .flushes = 1},
-    {"a?b b", "[b]", "1 CONFLICT ", .flushes = 1},
-    {"a?b c", "[c][a]", "1 2 ", .flushes = 100},
+    {"a failed sync also fails a request that conflicts with the group", "a?a a?a b!", "[ab]!",
+     "OUTCOME_UNKNOWN OUTCOME_UNKNOWN OUTCOME_UNKNOWN ", .write = VARVE_OUTCOME_UNKNOWN},
+    {"on a full disk, puts fail but deletes succeed", "a -b c -d", "[-b-d]",
+     "NO_SPACE 1 NO_SPACE 2 ", .room = VARVE_NO_SPACE},
+    {"on a full disk, puts alone write no frame", "a b", "", "NO_SPACE NO_SPACE ",
+     .room = VARVE_NO_SPACE},
+    {"another lack of room fails deletes too", "a -b", "", "BUSY BUSY ", .room = VARVE_BUSY},
+    {"only the request whose read is stale waits for the next group", "a?b c", "[c][a]", "1 2 ",
+     .flushes = 1},
+    {"a repeated read sees the write that has passed it", "a?b b", "[b]", "1 CONFLICT ",
+     .flushes = 1},
+    {"endless flushes cannot starve a request", "a?b c", "[c][a]", "1 2 ",
+     .flushes = ENDLESS_FLUSHES},
 };
 
-TEST_LOOP(group_commit, 0, COUNT_OF(cases))
+/* Each row submits requests together, and lists the WAL frames and the results that they must get.
+ * For example, the puts "a b c" give the one frame "[abc]" and the revisions "1 2 3". A row may let
+ * the search for room or the write fail, or let flushes make the reads of conditions stale. */
+TEST_EACH(group_commit_writes_the_accepted_requests_and_answers_each, group, groups)
 {
-    struct world *world = must_calloc(1, sizeof *world);
-    world_open(world, true);
-    world->room = cases[_i].room;
-    world->write = cases[_i].write;
-    world->flushes = cases[_i].flushes;
-    members_submit(world, cases[_i].members);
-    ck_assert_str_eq(world->frames, cases[_i].frames);
-    ck_assert_str_eq(world->results, cases[_i].results);
-    /* After some attempts the keys are read under the lock, where no flush can interfere. */
-    ck_assert_uint_eq(world->locked_reads, cases[_i].flushes == 100);
-    ck_assert_uint_lt(world->reads, 10);
-    if (cases[_i].write != VARVE_OK)
-        ck_assert_uint_eq(atomic_load(&world->read_state.visible), BASE);
-    world_close(world);
-    free(world);
+    struct world *world = world_new(WITHOUT_THREADS);
+    world->room = group->room;
+    world->write = group->write;
+    world->flushes = group->flushes;
+
+    submit_as_one_group(world, group->requests);
+
+    ck_assert_str_eq(world->frames, group->frames);
+    ck_assert_str_eq(world->results, group->results);
+    /* Only after several stale reads are keys read under the lock, where no flush can
+     * interfere. So the number of reads stays small. */
+    ck_assert_uint_eq(world->locked_reads, group->flushes == ENDLESS_FLUSHES ? 1 : 0);
+    ck_assert_uint_lt(world->reads, 10); /* a loose bound, far below ENDLESS_FLUSHES */
+    if (group->write != VARVE_OK)        /* nothing becomes visible */
+        ck_assert_uint_eq(atomic_load(&world->read_state.visible), LAST_SEQUENCE_BEFORE);
+    world_free(world);
 }
 
 static struct varve_write_request queued[QUEUED_MAX];
 
-/* Fills the queue while the first group is written. */
-static void queue_fill(struct world *world)
+static void queue_puts_of_b_until_busy(struct world *world)
 {
+    const size_t request_bytes_max = 32;
     enum varve_status status = VARVE_OK;
     size_t count = 0;
     world->during_write = NULL;
@@ -303,49 +324,58 @@ static void queue_fill(struct world *world)
         queued[count].receiver = &world->receiver;
         status = commit_submit(&world->commit, &queued[count]);
     }
-    ck_assert_int_eq(status, VARVE_BUSY);
-    ck_assert_uint_gt(count, QUEUE_BYTES / 32);
+    ck_status(status, VARVE_BUSY);
+    ck_assert_uint_gt(count, QUEUE_BYTES / request_bytes_max);
 }
 
-TEST(a_full_queue_is_busy)
+/* While the put of a is written, others fill the queue until one gets VARVE_BUSY. `frames` lists
+ * the keys of each WAL frame in brackets, and `results` what was delivered to the callers. */
+TEST(full_queue_refuses_a_request_at_once_and_accepts_later_ones)
 {
-    struct world *world = must_calloc(1, sizeof *world);
-    struct varve_write_request after = {0};
-    world_open(world, true);
-    world->during_write = queue_fill;
-    members_submit(world, "a");
-    members_submit(world, "c");
-    /* The frames contain only a and b, except for the last frame, which is "[c]". */
-    ck_assert_uint_eq(strspn(world->frames, "[a]b"), strlen(world->frames) - 2);
-    ck_assert_ptr_null(strstr(world->results, "BUSY")); /* a refused request is not delivered */
-    commit_stop(&world->commit);
-    request_init(&after, "a");
-    ck_assert_int_eq(commit_submit(&world->commit, &after), VARVE_CLOSED);
-    varve_batch_free(after.batch);
+    struct world *world = world_new(WITHOUT_THREADS);
+    world->during_write = queue_puts_of_b_until_busy;
+
+    submit_as_one_group(world, "a");
+    submit_as_one_group(world, "c");
+
+    /* The frames have only a and b, up to the last one. */
+    const char *first_other_key = world->frames + strspn(world->frames, "[]ab");
+    ck_assert_str_eq(first_other_key, "c]");
+    ck_assert_ptr_null(strstr(world->results, "BUSY")); /* the refused request is not delivered */
     for (size_t i = 0; i < QUEUED_MAX; i++)
         varve_batch_free(queued[i].batch);
-    world_close(world);
-    free(world);
+    world_free(world);
 }
 
-/* The commit thread also does housekeeping, which may hang on the disk while a write is queued. */
-TEST(a_write_is_stalled_even_if_no_commit_group_has_begun)
+TEST(stopped_queue_refuses_requests)
 {
-    struct world *world = must_calloc(1, sizeof *world);
-    struct varve_write_request request = {0};
-    world_open(world, /* stepped */ false);
-    request_init(&request, "a");
-    request.receiver = &world->receiver;
+    struct world *world = world_new(WITHOUT_THREADS);
+    struct varve_write_request put = {0};
+    request_init(&put, "a");
 
-    must_ok(commit_submit(&world->commit, &request)); /* the commit thread does not run yet */
-    ck_assert_uint_ne(atomic_load(&world->stall.busy_since_us), 0);
-    must_ok(commit_start(&world->commit));
     commit_stop(&world->commit);
 
+    ck_status(commit_submit(&world->commit, &put), VARVE_CLOSED);
+    varve_batch_free(put.batch);
+    world_free(world);
+}
+
+/* The commit thread also does housekeeping, which may hang on the disk while a write is queued. The
+ * store reports that by `busy_since_us`, which is 0 while no write waits. */
+TEST(write_counts_as_waiting_even_if_no_commit_group_has_begun)
+{
+    struct world *world = world_new(WITH_THREADS);
+    struct varve_write_request put = {.receiver = &world->receiver};
+    request_init(&put, "a");
+
+    must_ok(commit_submit(&world->commit, &put)); /* the commit thread does not run yet */
+    ck_assert_uint_ne(atomic_load(&world->stall.busy_since_us), 0);
+
+    must_ok(commit_start(&world->commit));
+    commit_stop(&world->commit); /* waits for the commit */
     ck_assert_uint_eq(atomic_load(&world->stall.busy_since_us), 0);
-    varve_batch_free(request.batch);
-    world_close(world);
-    free(world);
+    varve_batch_free(put.batch);
+    world_free(world);
 }
 
 struct writer {
@@ -354,10 +384,8 @@ struct writer {
     unsigned committed;
 };
 
-/* Thread function: updates one key by compare-and-set, taking turns with the other threads as
- * commit leader. A batch commits only if the key still has the revision that this thread last
- * saw. */
-static void *write_often(void *context)
+/* A batch commits only if the key still has the revision that this thread last saw. */
+static void *compare_and_set_one_key_often(void *context)
 {
     struct writer *writer = context;
     uint64_t revision = 0;
@@ -380,65 +408,87 @@ static void *write_often(void *context)
     return NULL;
 }
 
-TEST(callers_become_leaders_in_turn)
+/* Blocking writers take turns as the commit leader. If a turn were lost, this test would hang. */
+TEST(concurrent_writers_all_finish_and_only_their_commits_use_revisions)
 {
-    struct world *world = must_calloc(1, sizeof *world);
+    struct world *world = world_new(WITH_THREADS);
     struct writer writers[4] = {0};
     uint64_t committed = 0;
-    world_open(world, false);
-    world->quiet = true;
+    world->quiet = true; /* frames are not recorded */
     must_ok(commit_start(&world->commit));
-    for (size_t i = 0; i < 4; i++) {
+
+    for (size_t i = 0; i < COUNT_OF(writers); i++) {
         writers[i].world = world;
-        must(pthread_create(&writers[i].thread, NULL, write_often, &writers[i]) == 0);
+        must(pthread_create(&writers[i].thread, NULL, compare_and_set_one_key_often, &writers[i]) ==
+             0);
     }
-    for (size_t i = 0; i < 4; i++) {
+    for (size_t i = 0; i < COUNT_OF(writers); i++) {
         must(pthread_join(writers[i].thread, NULL) == 0);
         committed += writers[i].committed;
     }
+
     ck_assert_uint_gt(committed, 0);
-    ck_assert_uint_eq(atomic_load(&world->read_state.visible), BASE + committed);
-    world_close(world);
-    free(world);
+    ck_assert_uint_eq(atomic_load(&world->read_state.visible), LAST_SEQUENCE_BEFORE + committed);
+    world_free(world);
 }
 
-static const struct {
-    uint64_t group_us, passed_us, arrived, timeout_us;
-} delays[] = {
-    {200, 0, 0, 100},
-    {200, 30, 2, 70},
-    {200, 30, 3, 0},  /* all 3 expected writers have arrived */
-    {200, 500, 0, 0}, /* the deadline has passed */
-    {60000000, 0, 0, COMMIT_DELAY_US_MAX},
+#define EXPECTED_WRITERS 3u
+
+static const struct wait {
+    const char *name;
+    uint64_t group_us, passed_us, arrived_writers, timeout_us;
+} waits[] = {
+    {"right after the group", .group_us = 200, .timeout_us = 200 / 2},
+    {"later, with one writer missing", .group_us = 200, .passed_us = 30,
+     .arrived_writers = EXPECTED_WRITERS - 1, .timeout_us = 200 / 2 - 30},
+    {"all have arrived", .group_us = 200, .passed_us = 30, .arrived_writers = EXPECTED_WRITERS,
+     .timeout_us = 0},
+    {"after the deadline", .group_us = 200, .passed_us = 500, .timeout_us = 0},
+    {"after a very slow group", .group_us = 60000000, .timeout_us = COMMIT_DELAY_US_MAX},
 };
 
-TEST_LOOP(commit_delay_is_bounded, 0, COUNT_OF(delays))
+/* A leader waits for the writers of the previous group, so that they share the next sync. It waits
+ * until they have all arrived, or until half of that group's duration has passed since its end, but
+ * never longer than COMMIT_DELAY_US_MAX. */
+TEST_EACH(commit_delay_is_at_most_half_as_long_as_the_previous_group, wait, waits)
 {
+    const uint64_t began_us = 5000, ended_us = began_us + wait->group_us;
     struct commit_delay delay = {0};
-    const uint64_t end_us = 5000 + delays[_i].group_us;
-    commit_delay_expect(&delay, 3, 5000, end_us);
-    ck_assert_uint_eq(commit_delay_begin(&delay, delays[_i].arrived, end_us + delays[_i].passed_us),
-                      delays[_i].timeout_us);
+    commit_delay_expect(&delay, EXPECTED_WRITERS, began_us, ended_us);
+
+    const uint64_t timeout_us =
+        commit_delay_begin(&delay, wait->arrived_writers, ended_us + wait->passed_us);
+
+    ck_assert_uint_eq(timeout_us, wait->timeout_us);
 }
 
-/* Returns how many of 10,000 leaders wait, if every `period`th wait succeeds. */
-static unsigned delays_count(struct commit_delay *delay, unsigned period)
+#define LEADERS 10000u
+
+/* Returns how many of LEADERS leaders wait, if the expected writer arrives in every n-th wait. */
+static unsigned count_waits(struct commit_delay *delay, unsigned arrives_every)
 {
-    unsigned waits = 0;
-    for (unsigned i = 0; i < 10000; i++) {
-        commit_delay_expect(delay, 1, 0, 200);
-        if (commit_delay_begin(delay, 0, 200) > 0)
-            commit_delay_end(delay, ++waits % period == 0);
+    const uint64_t expected = 1, none_arrived = 0, began_us = 0, ended_us = 200;
+    unsigned count = 0;
+    for (unsigned i = 0; i < LEADERS; i++) {
+        commit_delay_expect(delay, expected, began_us, ended_us);
+        if (commit_delay_begin(delay, none_arrived, ended_us) > 0)
+            commit_delay_end(delay, ++count % arrives_every == 0 ? expected : none_arrived);
     }
-    return waits;
+    return count;
 }
 
-TEST(commit_delay_backs_off_and_recovers)
+/* A wait that times out is wasted, so up to COMMIT_DELAY_BACKOFF_MAX (255) leaders after it do not
+ * wait. Of 10,000 LEADERS, only about 40 then wait in vain. */
+TEST(commit_delay_backs_off_after_timeouts_and_returns_when_waiting_pays)
 {
+    enum { NEVER = LEADERS, EVERY_SECOND_TIME = 2, ALWAYS = 1 }; /* when the writer arrives */
+    const unsigned timeouts_max = 50; /* includes the first ones, while the backoff grows */
     struct commit_delay delay = {0};
-    ck_assert_uint_lt(delays_count(&delay, 10000), 50);
-    ck_assert_uint_lt(delays_count(&delay, 2), 100);
-    ck_assert_uint_ge(delays_count(&delay, 1), 10000 - COMMIT_DELAY_BACKOFF_MAX);
+
+    ck_assert_uint_lt(count_waits(&delay, NEVER), timeouts_max);
+    ck_assert_uint_lt(count_waits(&delay, EVERY_SECOND_TIME), 2 * timeouts_max);
+
+    ck_assert_uint_ge(count_waits(&delay, ALWAYS), LEADERS - COMMIT_DELAY_BACKOFF_MAX);
     ck_assert_uint_eq(delay.backoff, 0);
 }
 
@@ -463,62 +513,100 @@ static void *write_during_delay(void *context)
     return NULL;
 }
 
-/*
- * The test sets each commit delay's deadline to infinity, so it hangs if a leader waits for a
- * writer that never comes.
- */
-TEST(leader_waits_for_the_writers_of_the_previous_group)
+/* A second thread submits `latecomer` once the leader has begun to wait. */
+static void write_with_latecomer(struct world *world, const char *leader, const char *latecomer)
 {
-    struct world *world = must_calloc(1, sizeof *world);
-    struct commit_delay *delay = &world->commit.queue.delay;
-    world_open(world, false);
-    for (unsigned i = 0; i < 2; i++) {
-        write_blocking(world, "s!");
-        delay->deadline_us = UINT64_MAX;
-    }
-    delay->expected++; /* as if the group had had a second writer */
-    for (unsigned i = 0; i < 2; i++) {
-        pthread_t thread;
-        world->latecomer = i == 0 ? "b!" : "b";
-        must(pthread_create(&thread, NULL, write_during_delay, world) == 0);
-        write_blocking(world, "a!");
-        must(pthread_join(thread, NULL) == 0);
-        delay->deadline_us = UINT64_MAX;
-    }
-    write_blocking(world, "a!"); /* does not wait for the unsynced writer */
-    *delay = (struct commit_delay){.expected = UINT64_MAX, .deadline_us = UINT64_MAX};
-    write_blocking(world, "u");
-    ck_assert_str_eq(world->frames, "[s]![s]![ab]![ab]![a]![u]");
-    world_close(world);
-    free(world);
+    pthread_t thread;
+    world->latecomer = latecomer;
+    must(pthread_create(&thread, NULL, write_during_delay, world) == 0);
+    write_blocking(world, leader);
+    must(pthread_join(thread, NULL) == 0);
 }
 
-TEST(writers_that_would_not_fit_are_not_expected)
+/* The next leader waits without a timeout, so a test hangs if it expects somebody in vain. */
+static void make_next_delay_endless(struct world *world)
 {
-    struct world *world = must_calloc(1, sizeof *world);
-    struct commit *commit = &world->commit;
-    world_open(world, true);
-    write_blocking(world, "a!");
-    ck_assert(!commit_delay_all_arrived(&commit->queue.delay, commit->queue.pushed));
-    commit->queue_bytes_max = SIZE_MAX;
-    commit->queue.bytes = world->core.options.group_bytes; /* as if a full group were queued */
-    write_blocking(world, "a!");
-    ck_assert(commit_delay_all_arrived(&commit->queue.delay, commit->queue.pushed));
-    commit->queue.bytes = 0;
-    world_close(world);
-    free(world);
+    world->commit.queue.delay.deadline_us = UINT64_MAX;
 }
 
-/* Housekeeping must also run in an idle store, to notice changes to the store's files. */
-TEST(idle_commit_thread_does_housekeeping)
+/* "a!" is a synced put of a, and "[a]!" a synced WAL frame with that put. */
+TEST(single_writer_never_waits_for_others)
 {
-    struct world *world = must_calloc(1, sizeof *world);
-    world_open(world, false);
-    world->commit.housekeeping = housekeep;
+    struct world *world = world_new(WITH_THREADS);
+    write_blocking(world, "a!");
+    make_next_delay_endless(world);
+
+    write_blocking(world, "a!"); /* would hang */
+
+    ck_assert_str_eq(world->frames, "[a]![a]!");
+    world_free(world);
+}
+
+/* "a!" is a synced put of a, and "[ab]!" a synced WAL frame with the puts of a and b. The test
+ * hangs if a leader waits for a writer that never comes. */
+TEST(leader_waits_for_as_many_synced_writers_as_the_previous_group_had)
+{
+    struct world *world = world_new(WITH_THREADS);
+    write_blocking(world, "s!");
+    world->commit.queue.delay.expected++; /* as if that group had had a second synced writer */
+
+    make_next_delay_endless(world);
+    write_with_latecomer(world, "a!", "b!");
+    make_next_delay_endless(world);
+    write_with_latecomer(world, "a!", "b"); /* this b is not synced, so it is not expected again */
+    make_next_delay_endless(world);
+    write_blocking(world, "a!");
+
+    ck_assert_str_eq(world->frames, "[s]![ab]![ab]![a]!");
+    world_free(world);
+}
+
+/* It has no sync to share. "u" is an unsynced put, and "[u]" its unsynced WAL frame. */
+TEST(leader_with_an_unsynced_write_never_waits)
+{
+    struct world *world = world_new(WITH_THREADS);
+    world->commit.queue.delay.expected = UINT64_MAX; /* more writers than will ever come */
+    make_next_delay_endless(world);
+
+    write_blocking(world, "u"); /* would hang */
+
+    ck_assert_str_eq(world->frames, "[u]");
+    world_free(world);
+}
+
+static bool next_leader_would_wait(struct world *world)
+{
+    return !commit_delay_all_arrived(&world->commit.queue.delay, world->commit.queue.pushed);
+}
+
+/* They could not share its sync anyway. "a!" is a synced put. */
+TEST(leader_does_not_wait_for_writers_that_would_not_fit_into_its_group)
+{
+    struct world *world = world_new(WITHOUT_THREADS);
+    write_blocking(world, "a!");
+    ck_assert(next_leader_would_wait(world)); /* until that writer is back */
+
+    world->commit.queue_bytes_max = SIZE_MAX;
+    world->commit.queue.bytes =
+        world->core.options.group_bytes; /* as if a full group were queued */
+    write_blocking(world, "a!");
+
+    ck_assert(!next_leader_would_wait(world));
+    world->commit.queue.bytes = 0;
+    world_free(world);
+}
+
+/* An idle store must still notice changes to its files. If it does not, this test hangs. */
+TEST(idle_commit_thread_does_housekeeping_again_and_again)
+{
+    const unsigned several = 3;
+    struct world *world = world_new(WITH_THREADS);
+    world->commit.housekeeping = housekeep; /* counts its calls in `housekept` */
     world->commit.sleep_ms_max = 1;
+
     must_ok(commit_start(&world->commit));
-    while (atomic_load(&world->housekept) < 3)
+
+    while (atomic_load(&world->housekept) < several)
         sleep_us(1000);
-    world_close(world);
-    free(world);
+    world_free(world);
 }

@@ -39,7 +39,7 @@ struct adder {
     struct {
         struct mutex lock;
         struct cond delivered;
-        size_t out; /* requests that are not delivered yet */
+        size_t pending; /* requests that are not delivered yet */
     } mu;
     uint64_t added[COUNTERS], conflicts, failures;
 };
@@ -49,25 +49,25 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
     struct adder *adder = (struct adder *)receiver;
     mutex_lock(&adder->mu.lock);
     for (; list != NULL; list = list->next) {
-        must(list->receiver == receiver && adder->mu.out > 0);
+        must(list->receiver == receiver && adder->mu.pending > 0);
         must(((struct slot *)list)->returned++ == 0);
-        adder->mu.out--;
+        adder->mu.pending--;
     }
     cond_signal(&adder->mu.delivered);
     mutex_unlock(&adder->mu.lock);
 }
 
-static void out_add(struct adder *adder, size_t count)
+static void add_pending(struct adder *adder, size_t count)
 {
     mutex_lock(&adder->mu.lock);
-    adder->mu.out += count;
+    adder->mu.pending += count;
     mutex_unlock(&adder->mu.lock);
 }
 
-static void out_wait(struct adder *adder)
+static void wait_until_none_is_pending(struct adder *adder)
 {
     mutex_lock(&adder->mu.lock);
-    while (adder->mu.out > 0)
+    while (adder->mu.pending > 0)
         cond_wait(&adder->mu.delivered, &adder->mu.lock);
     mutex_unlock(&adder->mu.lock);
 }
@@ -104,7 +104,7 @@ static void write_async(struct adder *adder, struct slot *slot)
 {
     slot->returned = 0;
     slot->request.receiver = &adder->receiver;
-    out_add(adder, 1);
+    add_pending(adder, 1);
     enum varve_status status = varve_write_async(adder->db, &slot->request);
     if (status == VARVE_OK)
         return;
@@ -117,9 +117,9 @@ static void write_async(struct adder *adder, struct slot *slot)
  * varve_write_async, which may block. */
 static void write_list(struct adder *adder, struct varve_write_request *list, size_t count)
 {
-    out_add(adder, count);
+    add_pending(adder, count);
     varve_write_async_list(adder->db, list);
-    out_wait(adder);
+    wait_until_none_is_pending(adder);
     for (unsigned i = 0; i < COUNTERS; i++)
         if (adder->slots[i].returned == 1 && adder->slots[i].request.status == VARVE_WOULD_BLOCK)
             write_async(adder, &adder->slots[i]);
@@ -148,7 +148,7 @@ static void round_write(struct adder *adder)
     }
     if (count > 0)
         write_list(adder, list, count);
-    out_wait(adder);
+    wait_until_none_is_pending(adder);
 }
 
 static void *adder_run(void *context)
@@ -177,25 +177,30 @@ static void *adder_run(void *context)
  * time.
  */
 static const struct form {
+    const char *name;
     enum varve_compaction compaction;
     size_t level0_trigger, level0_stop;
     uint64_t failing_every;    /* every Nth table read fails */
     enum varve_status failure; /* VARVE_OK: the read returns damaged bytes */
 } forms[] = {
-    {VARVE_COMPACTION_TIERED, 64, 1024, 9, VARVE_OK},
-    {VARVE_COMPACTION_TIERED, 2, 4, 300, VARVE_OK},
-    {VARVE_COMPACTION_LEVELED, 2, 3, 300, VARVE_OK},
-    {VARVE_COMPACTION_LEVELED, 2, 4, 300, VARVE_IO},
+    {"tiered, no stalls, many damaged reads", VARVE_COMPACTION_TIERED, .level0_trigger = 64,
+     .level0_stop = 1024, .failing_every = 9},
+    {"tiered, stalls, damaged reads", VARVE_COMPACTION_TIERED, .level0_trigger = 2,
+     .level0_stop = 4, .failing_every = 300},
+    {"leveled, stalls, damaged reads", VARVE_COMPACTION_LEVELED, .level0_trigger = 2,
+     .level0_stop = 3, .failing_every = 300},
+    {"leveled, stalls, I/O errors", VARVE_COMPACTION_LEVELED, .level0_trigger = 2, .level0_stop = 4,
+     .failing_every = 300, .failure = VARVE_IO},
 };
 
 /* A clock that runs 50 times faster, to shorten the half-second retry delay of failed jobs. */
-static uint64_t clock_read(struct env *env)
+static uint64_t read_fast_clock(struct env *env)
 {
     (void)env;
     return 50 * env_mono_us(env_posix());
 }
 
-static struct varve_db *store_open(struct fault_env *fault, const struct form *form)
+static struct varve_db *open_store_with_threads(struct fault_env *fault, const struct form *form)
 {
     struct varve_options options;
     struct varve_db *db = NULL;
@@ -209,36 +214,36 @@ static struct varve_db *store_open(struct fault_env *fault, const struct form *f
     return db;
 }
 
-struct keeper {
+struct maintainer {
     pthread_t thread;
     struct varve_db *db;
     atomic_bool stop;
 };
 
 /* Runs random manual compactions, checkpoints and flushes while the other threads write. */
-static void *keeper_run(void *context)
+static void *run_maintenance(void *context)
 {
-    struct keeper *keeper = context;
+    struct maintainer *maintainer = context;
     struct prng prng = prng_make(number_from_environment("VARVE_SEED", 7));
-    for (unsigned i = 0; !atomic_load(&keeper->stop); i++) {
+    for (unsigned i = 0; !atomic_load(&maintainer->stop); i++) {
         char path[32];
         struct varve_slice from = rig_letter_key((unsigned)prng_below(&prng, COUNTERS));
         bool wait = prng_chance(&prng, 30);
         enum varve_status status = VARVE_OK;
         switch (prng_below(&prng, 8)) {
         case 0:
-            status = varve_compact(keeper->db, wait);
+            status = varve_compact(maintainer->db, wait);
             break;
         case 1:
             snprintf(path, sizeof path, "/copy-%u", i);
-            status = varve_checkpoint(keeper->db, path, NULL);
+            status = varve_checkpoint(maintainer->db, path, NULL);
             break;
         case 2:
         case 3:
-            status = varve_flush(keeper->db, wait);
+            status = varve_flush(maintainer->db, wait);
             break;
         default:
-            status = varve_compact_range(keeper->db, from, varve_slice_of(NULL, 0), wait);
+            status = varve_compact_range(maintainer->db, from, varve_slice_of(NULL, 0), wait);
         }
         must(status == VARVE_OK || status == VARVE_BUSY || status == VARVE_CORRUPT ||
              status == VARVE_IO);
@@ -269,7 +274,8 @@ static void adder_deinit(struct adder *adder)
     mutex_deinit(&adder->mu.lock);
 }
 
-static void counters_check(struct varve_db *db, const struct adder adders[ADDERS])
+static void expect_counters_equal_acknowledged_increments(struct varve_db *db,
+                                                          const struct adder adders[ADDERS])
 {
     for (unsigned i = 0; i < COUNTERS; i++) {
         struct varve_value value = {0};
@@ -283,13 +289,14 @@ static void counters_check(struct varve_db *db, const struct adder adders[ADDERS
     }
 }
 
-static void adders_run(struct adder adders[ADDERS], struct varve_db *db)
+static void increment_from_threads_during_maintenance(struct adder adders[ADDERS],
+                                                      struct varve_db *db)
 {
-    struct keeper keeper = {.db = db};
+    struct maintainer maintainer = {.db = db};
     uint64_t conflicts = 0, failures = 0;
     for (unsigned a = 0; a < ADDERS; a++)
         adder_init(&adders[a], db, (enum way)(a % WAYS));
-    must(pthread_create(&keeper.thread, NULL, keeper_run, &keeper) == 0);
+    must(pthread_create(&maintainer.thread, NULL, run_maintenance, &maintainer) == 0);
     for (unsigned a = 0; a < ADDERS; a++)
         must(pthread_create(&adders[a].thread, NULL, adder_run, &adders[a]) == 0);
     for (unsigned a = 0; a < ADDERS; a++) {
@@ -297,40 +304,43 @@ static void adders_run(struct adder adders[ADDERS], struct varve_db *db)
         conflicts += adders[a].conflicts;
         failures += adders[a].failures;
     }
-    atomic_store(&keeper.stop, true);
-    must(pthread_join(keeper.thread, NULL) == 0);
+    atomic_store(&maintainer.stop, true);
+    must(pthread_join(maintainer.thread, NULL) == 0);
     struct varve_stats stats = rig_stats(db);
     printf("%" PRIu64 " conflicts, %" PRIu64 " failures; %" PRIu64 " flushes, %" PRIu64
            " compactions, %" PRIu64 " waits\n",
            conflicts, failures, stats.flushes, stats.compactions, stats.stalls);
 }
 
-TEST_LOOP(counters_equal_acknowledged_increments, 0, COUNT_OF(forms))
+/* Threads increment counters by compare-and-set, while another flushes and compacts, and some reads
+ * of tables fail. The memtables are so small that a flush overtakes most reads of conditions. A
+ * counter is too low if a conflict was overlooked, and too high if a refused write was applied. */
+TEST_EACH(counters_equal_the_acknowledged_increments_despite_flushes_and_failures, form, forms)
 {
-    const struct form *form = &forms[_i];
-    const struct fault_rule rule = {.operations = FAULT_READ,
-                                    .pattern = "*.sst",
-                                    .nth_call = 1,
-                                    .every = form->failing_every,
-                                    .status = form->failure,
-                                    .read = FAULT_READ_DAMAGED};
+    const struct fault_rule some_reads_fail = {.operations = FAULT_READ,
+                                               .pattern = "*.sst",
+                                               .nth_call = 1,
+                                               .every = form->failing_every,
+                                               .status = form->failure,
+                                               .read = FAULT_READ_DAMAGED};
     struct adder adders[ADDERS];
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
     struct env_ops ops = *fault_env_env(fault)->ops;
-    ops.mono_us = clock_read;
+    ops.mono_us = read_fast_clock; /* so that failed jobs are retried soon */
     fault_env_env(fault)->ops = &ops;
-    struct varve_db *db = store_open(fault, form);
-    /* Set after the open, which would reject so small a value. */
-    db->core.options.memtable_entries = MEMTABLE_ENTRIES;
-    fault_env_set_rule(fault, &rule);
-    adders_run(adders, db);
+    struct varve_db *db = open_store_with_threads(fault, form);
+    db->core.options.memtable_entries = MEMTABLE_ENTRIES; /* the open would reject so few */
+
+    fault_env_set_rule(fault, &some_reads_fail);
+    increment_from_threads_during_maintenance(adders, db);
     fault_env_set_rule(fault, NULL);
-    counters_check(db, adders);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    db = store_open(fault, form);
-    counters_check(db, adders);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
+
+    expect_counters_equal_acknowledged_increments(db, adders);
+    ck_ok(varve_close(db));
+    db = open_store_with_threads(fault, form);
+    expect_counters_equal_acknowledged_increments(db, adders);
+    ck_ok(varve_close(db));
     for (unsigned a = 0; a < ADDERS; a++)
         adder_deinit(&adders[a]);
     fault_env_free(fault);

@@ -12,12 +12,15 @@
 #include "crash_env.h"
 #include "engine/db.h"
 #include "must.h"
+#include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
 #define THREADS 6
 #define COUNTERS 3
-#define INCREMENTS 400
+#define INCREMENTS 400 /* of each thread */
+#define ABSENT 0u      /* the revision of a key that does not exist */
+#define START_MS 1000000u
 
 static struct crash_env *crash;
 static struct varve_db *db;
@@ -29,8 +32,8 @@ static void store_open(void)
     varve_options_init(&options);
     options.memtable_bytes = 64 << 10;
     crash = crash_env_new(1);
-    crash_env_set_wall_ms(crash, 1000000);
-    must_ok(db_open("/store", &options, crash_env_env(crash), true, &db, NULL));
+    crash_env_set_wall_ms(crash, START_MS);
+    db = rig_open(crash_env_env(crash), &options);
     must_ok(varve_batch_new(&batch));
 }
 
@@ -41,7 +44,7 @@ static void store_close(void)
     crash_env_free(crash);
 }
 
-static void check_add(const char *key, enum varve_check_kind kind, uint64_t revision)
+static void add_condition(const char *key, enum varve_check_kind kind, uint64_t revision)
 {
     ck_assert_int_eq(varve_batch_check(batch, &(struct varve_check){.key = varve_slice_str(key),
                                                                     .kind = kind,
@@ -50,11 +53,12 @@ static void check_add(const char *key, enum varve_check_kind kind, uint64_t revi
                      VARVE_OK);
 }
 
+/* Puts the key on the one condition that its revision is, or is not, `revision`. */
 static enum varve_status put_if(const char *key, enum varve_check_kind kind, uint64_t revision,
                                 uint64_t *ret_revision)
 {
     varve_batch_clear(batch);
-    check_add(key, kind, revision);
+    add_condition(key, kind, revision);
     ck_assert_int_eq(varve_batch_put(batch, varve_slice_str(key), varve_slice_str("v")), VARVE_OK);
     return varve_write(db, batch, VARVE_SYNC_OFF, ret_revision);
 }
@@ -63,158 +67,209 @@ static void ignore_delivery(struct varve_write_receiver *receiver, struct varve_
 {
 }
 
-/* A put of "k" by a caller that found it with `revision` when the store was at `since` or later. */
-static enum varve_status put_after_read(uint64_t revision, uint64_t since)
+/* A put of "k" on the condition that it has `revision`. The caller says that it has read this
+ * revision itself, when the store was at `read_since` or later. */
+static enum varve_status put_k_after_own_read(uint64_t revision, uint64_t read_since)
 {
     struct varve_write_request request = {
         .batch = batch, .receiver = &(struct varve_write_receiver){ignore_delivery}};
     const struct varve_slice key = varve_slice_str("k");
     varve_batch_clear(batch);
-    must_ok(varve_batch_check(
-        batch, &(struct varve_check){
-                   .key = key, .revisions = &revision, .revision_count = 1, .read_since = since}));
+    must_ok(varve_batch_check(batch, &(struct varve_check){.key = key,
+                                                           .revisions = &revision,
+                                                           .revision_count = 1,
+                                                           .read_since = read_since}));
     must_ok(varve_batch_put(batch, key, key));
     varve_write_async_list(db, &request);
     return request.status;
 }
 
-/* Bit 0: the key is written after the read. Bit 1: a range hides it. Bit 2: a flush follows. */
-TEST_LOOP(reads_of_the_caller_are_validated, 0, 8)
+static const struct meanwhile {
+    const char *name;
+    bool overwrites, deletes_range, flushes;
+} meanwhiles[] = {
+    {.name = "nothing"},
+    {"put", .overwrites = true},
+    {"range deletion", .deletes_range = true},
+    {"put, range deletion", .overwrites = true, .deletes_range = true},
+    {"flush", .flushes = true},
+    {"put, flush", .overwrites = true, .flushes = true},
+    {"range deletion, flush", .deletes_range = true, .flushes = true},
+    {"put, range deletion, flush", .overwrites = true, .deletes_range = true, .flushes = true},
+};
+
+/* With `read_since`, the store trusts the caller's read instead of repeating it. It must still
+ * notice whatever has happened to the key since, even if a flush has moved that to a table. */
+TEST_EACH(condition_that_the_caller_has_read_fails_if_the_key_changed_since, meanwhile, meanwhiles)
 {
     const struct varve_slice key = varve_slice_str("k");
-    uint64_t since = 0, revision = 0;
-    must_ok(varve_put(db, varve_slice_str("other"), key, VARVE_SYNC_OFF, &since));
+    uint64_t before_k = 0, revision = 0;
+    must_ok(varve_put(db, varve_slice_str("other"), key, VARVE_SYNC_OFF, &before_k));
     must_ok(varve_put(db, key, key, VARVE_SYNC_OFF, &revision));
-    if ((_i & 1) != 0)
+    const uint64_t read_at = revision;
+
+    if (meanwhile->overwrites)
         must_ok(varve_put(db, key, key, VARVE_SYNC_OFF, NULL));
-    if ((_i & 2) != 0) {
-        must_ok(varve_batch_delete_range(batch, key, varve_slice_str("l")));
-        must_ok(varve_write(db, batch, VARVE_SYNC_OFF, NULL));
-    }
-    if ((_i & 4) != 0)
-        must_ok(varve_flush(db, true));
-    ck_assert_int_eq(put_after_read(revision, revision), _i % 4 == 0 ? VARVE_OK : VARVE_CONFLICT);
-    ck_assert_int_eq(put_after_read(revision, since), VARVE_CONFLICT);
+    if (meanwhile->deletes_range)
+        must_ok(rig_delete_range(db, "k", "l", VARVE_SYNC_OFF, NULL));
+    if (meanwhile->flushes)
+        rig_flush(db);
+
+    const bool has_changed = meanwhile->overwrites || meanwhile->deletes_range;
+    ck_status(put_k_after_own_read(revision, read_at), has_changed ? VARVE_CONFLICT : VARVE_OK);
+    /* By now the key has changed in every case, if only by the put above. */
+    ck_status(put_k_after_own_read(revision, before_k), VARVE_CONFLICT);
 }
 
-TEST(create_replace_and_delete)
+TEST(put_if_absent_succeeds_only_while_the_key_is_absent)
 {
-    uint64_t first = 0, second = 0, current = 99;
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &first), VARVE_OK);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_CONFLICT);
-    ck_assert(!varve_batch_check_held(batch, 0, &current));
-    ck_assert_uint_eq(current, first);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, first, &second), VARVE_OK);
-    ck_assert_uint_gt(second, first);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, first, NULL), VARVE_CONFLICT);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS_NOT, second, NULL), VARVE_CONFLICT);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS_NOT, 0, NULL), VARVE_OK);
-    ck_assert_int_eq(put_if("absent", VARVE_CHECK_IS_NOT, 0, NULL), VARVE_CONFLICT);
-    ck_assert(!varve_batch_check_held(batch, 0, &current));
-    ck_assert_uint_eq(current, 0);
-    ck_assert_int_eq(varve_delete(db, varve_slice_str("k"), VARVE_SYNC_OFF, NULL), VARVE_OK);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_OK);
+    const size_t only_condition = 0;
+    uint64_t created = 0, reported = UINT64_MAX;
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, &created));
+
+    ck_status(put_if("k", VARVE_CHECK_IS, ABSENT, NULL), VARVE_CONFLICT);
+    ck_assert(!varve_batch_check_held(batch, only_condition, &reported));
+    ck_assert_uint_eq(reported, created);
+
+    ck_ok(varve_delete(db, varve_slice_str("k"), VARVE_SYNC_OFF, NULL));
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, NULL));
 }
 
-TEST(condition_with_a_list_of_revisions)
+TEST(condition_on_a_revision_compares_it_with_the_newest_of_the_key)
+{
+    uint64_t first = 0, second = 0;
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, &first));
+
+    ck_ok(put_if("k", VARVE_CHECK_IS, first, &second));
+
+    ck_assert_uint_gt(second, first);
+    ck_status(put_if("k", VARVE_CHECK_IS, first, NULL), VARVE_CONFLICT);
+    ck_status(put_if("k", VARVE_CHECK_IS_NOT, second, NULL), VARVE_CONFLICT);
+}
+
+TEST(put_if_present_succeeds_only_for_a_key_that_exists)
+{
+    const size_t only_condition = 0;
+    uint64_t reported = UINT64_MAX;
+    rig_put(db, "k", "v", VARVE_SYNC_OFF);
+
+    ck_ok(put_if("k", VARVE_CHECK_IS_NOT, ABSENT, NULL));
+    ck_status(put_if("missing", VARVE_CHECK_IS_NOT, ABSENT, NULL), VARVE_CONFLICT);
+
+    ck_assert(!varve_batch_check_held(batch, only_condition, &reported));
+    ck_assert_uint_eq(reported, ABSENT);
+}
+
+TEST(condition_holds_if_any_of_its_revisions_matches)
 {
     uint64_t revision = 0;
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &revision), VARVE_OK);
-    const uint64_t list[] = {revision + 7, revision, 0};
-    varve_batch_clear(batch);
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, &revision));
+    const uint64_t some_other = revision + 7;
+    const uint64_t revisions[] = {some_other, revision, ABSENT};
     const struct varve_check check = {.key = varve_slice_str("k"),
                                       .kind = VARVE_CHECK_IS,
-                                      .revisions = list,
-                                      .revision_count = 3};
-    ck_assert_int_eq(varve_batch_check(batch, &check), VARVE_OK);
-    ck_assert_int_eq(varve_batch_delete(batch, varve_slice_str("k")), VARVE_OK);
-    ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, NULL), VARVE_OK);
-}
-
-TEST(refused_batch_writes_nothing)
-{
-    struct varve_value value = {0};
-    uint64_t revision = 0, after = 0;
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &revision), VARVE_OK);
+                                      .revisions = revisions,
+                                      .revision_count = COUNT_OF(revisions)};
     varve_batch_clear(batch);
-    check_add("k", VARVE_CHECK_IS, revision);
-    check_add("other", VARVE_CHECK_IS, 5);
-    ck_assert_int_eq(varve_batch_put(batch, varve_slice_str("x"), varve_slice_str("1")), VARVE_OK);
-    ck_assert_int_eq(varve_batch_delete(batch, varve_slice_str("k")), VARVE_OK);
-    ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_ON, NULL), VARVE_CONFLICT);
-    ck_assert(varve_batch_check_held(batch, 0, &after));
-    ck_assert(!varve_batch_check_held(batch, 1, &after));
-    ck_assert_int_eq(varve_get(db, varve_slice_str("x"), NULL, &value), VARVE_NOT_FOUND);
-    ck_assert_int_eq(varve_get(db, varve_slice_str("k"), NULL, &value), VARVE_OK);
-    varve_value_release(&value);
-    ck_assert_int_eq(
-        varve_put(db, varve_slice_str("y"), varve_slice_str(""), VARVE_SYNC_OFF, &after), VARVE_OK);
-    ck_assert_uint_eq(after, revision + 1); /* a refused batch uses up no sequence */
+    ck_ok(varve_batch_check(batch, &check));
+    ck_ok(varve_batch_delete(batch, varve_slice_str("k")));
+
+    ck_ok(varve_write(db, batch, VARVE_SYNC_OFF, NULL));
+
+    rig_expect_absent(db, "k");
 }
 
-TEST(conditions_after_flush_compaction_and_reopen)
+TEST(batch_with_one_failing_condition_writes_nothing_and_uses_no_revision)
+{
+    enum { CONDITION_ON_K, CONDITION_ON_MISSING };
+    const uint64_t any_revision = 5;
+    uint64_t revision_of_k = 0, reported = 0, next = 0;
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, &revision_of_k));
+    varve_batch_clear(batch);
+    add_condition("k", VARVE_CHECK_IS, revision_of_k);
+    add_condition("missing", VARVE_CHECK_IS, any_revision);
+    ck_ok(varve_batch_put(batch, varve_slice_str("x"), varve_slice_str("1")));
+    ck_ok(varve_batch_delete(batch, varve_slice_str("k")));
+
+    ck_status(varve_write(db, batch, VARVE_SYNC_ON, NULL), VARVE_CONFLICT);
+
+    ck_assert(varve_batch_check_held(batch, CONDITION_ON_K, &reported));
+    ck_assert(!varve_batch_check_held(batch, CONDITION_ON_MISSING, &reported));
+    rig_expect_absent(db, "x");
+    rig_expect_value(db, "k", "v");
+    ck_ok(varve_put(db, varve_slice_str("y"), varve_slice_str(""), VARVE_SYNC_OFF, &next));
+    ck_assert_uint_eq(next, revision_of_k + 1);
+}
+
+TEST(conditions_see_the_revision_of_a_key_after_flush_compaction_and_restart)
 {
     struct varve_options options;
-    uint64_t revision = 0;
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &revision), VARVE_OK);
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, revision, &revision), VARVE_OK);
-    ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, revision - 1, NULL), VARVE_CONFLICT);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
+    uint64_t first = 0, second = 0;
     varve_options_init(&options);
-    ck_assert_int_eq(db_open("/store", &options, crash_env_env(crash), true, &db, NULL), VARVE_OK);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_CONFLICT);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, revision, NULL), VARVE_OK);
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, &first));
+
+    rig_flush(db);
+    ck_ok(put_if("k", VARVE_CHECK_IS, first, &second));
+
+    rig_compact_fully(db);
+    ck_status(put_if("k", VARVE_CHECK_IS, first, NULL), VARVE_CONFLICT);
+
+    ck_ok(varve_close(db));
+    db = rig_open(crash_env_env(crash), &options);
+    ck_status(put_if("k", VARVE_CHECK_IS, ABSENT, NULL), VARVE_CONFLICT);
+    ck_ok(put_if("k", VARVE_CHECK_IS, second, NULL));
 }
 
-TEST(expired_keys_are_absent_for_conditions)
+TEST(expired_key_is_absent_for_conditions)
 {
+    const struct varve_attributes expiring = {.expires_at_ms = START_MS + 10000};
     uint64_t revision = 0;
-    ck_assert_int_eq(
-        varve_batch_put_with(batch, varve_slice_str("k"), varve_slice_str("v"),
-                             &(struct varve_attributes){.expires_at_ms = 1010 * 1000ull}),
-        VARVE_OK);
-    ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, &revision), VARVE_OK);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_CONFLICT);
-    crash_env_set_wall_ms(crash, 1010000);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, revision, NULL), VARVE_CONFLICT);
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, NULL), VARVE_OK);
+    ck_ok(varve_batch_put_with(batch, varve_slice_str("k"), varve_slice_str("v"), &expiring));
+    ck_ok(varve_write(db, batch, VARVE_SYNC_OFF, &revision));
+    ck_status(put_if("k", VARVE_CHECK_IS, ABSENT, NULL), VARVE_CONFLICT);
+
+    crash_env_set_wall_ms(crash, expiring.expires_at_ms);
+
+    ck_status(put_if("k", VARVE_CHECK_IS, revision, NULL), VARVE_CONFLICT);
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, NULL));
 }
 
-TEST(batch_with_only_conditions)
+TEST(batch_with_only_conditions_is_validated_and_uses_no_revision)
 {
-    uint64_t revision = 0, judged = 0;
-    ck_assert_int_eq(put_if("k", VARVE_CHECK_IS, 0, &revision), VARVE_OK);
+    uint64_t revision = 0, validated_at = 0;
+    ck_ok(put_if("k", VARVE_CHECK_IS, ABSENT, &revision));
     varve_batch_clear(batch);
-    check_add("k", VARVE_CHECK_IS, revision);
-    ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, &judged), VARVE_OK);
-    ck_assert_uint_eq(judged, revision);
-    check_add("k", VARVE_CHECK_IS, revision + 1);
-    ck_assert_int_eq(varve_write(db, batch, VARVE_SYNC_OFF, NULL), VARVE_CONFLICT);
+
+    add_condition("k", VARVE_CHECK_IS, revision);
+    ck_ok(varve_write(db, batch, VARVE_SYNC_OFF, &validated_at));
+    ck_assert_uint_eq(validated_at, revision); /* still the store's newest revision */
+
+    add_condition("k", VARVE_CHECK_IS, revision + 1);
+    ck_status(varve_write(db, batch, VARVE_SYNC_OFF, NULL), VARVE_CONFLICT);
 }
 
 static struct tmpdir dir;
 static struct varve_db *fixture_db;
 
-/* Replaces `db` with a store that uses threads and real files. real_close restores it. */
-static void real_open(size_t memtable_entries)
+/* Replaces `db` with a store that uses threads and real files. switch_back restores it. */
+static void switch_to_store_with_threads(void)
 {
     struct varve_options options;
     varve_options_init(&options);
-    options.memtable_entries = memtable_entries;
+    options.memtable_entries = 1000;
     tmpdir_make(&dir);
     fixture_db = db;
     must_ok(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL));
 }
 
-static void real_close(void)
+static void switch_back(void)
 {
     must_ok(varve_close(db));
     db = fixture_db;
     tmpdir_remove(&dir);
 }
 
+/* Returns the counter's revision. */
 static uint64_t counter_read(struct varve_slice key, uint64_t *ret_number)
 {
     struct varve_value value = {0};
@@ -229,14 +284,13 @@ static uint64_t counter_read(struct varve_slice key, uint64_t *ret_number)
     return revision;
 }
 
-static void *increment(void *context)
+static void *increment_counters_in_turn(void *context)
 {
-    const unsigned *seed = context;
+    const unsigned *first_counter = context;
     struct varve_batch *own = NULL;
     must_ok(varve_batch_new(&own));
     for (unsigned done = 0; done < INCREMENTS;) {
-        char name = (char)('a' + (done + *seed) % COUNTERS);
-        struct varve_slice key = varve_slice_of(&name, 1);
+        struct varve_slice key = rig_letter_key((done + *first_counter) % COUNTERS);
         uint64_t number = 0, revision = counter_read(key, &number);
         number++;
         varve_batch_clear(own);
@@ -261,73 +315,83 @@ static void *flush_often(void *context)
     return NULL;
 }
 
-TEST(increments_by_compare_and_set_are_exact)
+/* Each thread reads a counter and writes it back on the condition that it is unchanged, until it
+ * has succeeded INCREMENTS times. If a check and its write were not atomic, an increment would be
+ * lost. */
+TEST(concurrent_compare_and_set_loses_no_increment_during_flushes)
 {
     pthread_t threads[THREADS], flusher;
-    unsigned seeds[THREADS];
+    unsigned first_counters[THREADS];
     _Atomic bool stop = false;
-    uint64_t sum = 0;
-    real_open(1000);
+    switch_to_store_with_threads();
     must(pthread_create(&flusher, NULL, flush_often, &stop) == 0);
+
     for (unsigned i = 0; i < THREADS; i++) {
-        seeds[i] = i;
-        must(pthread_create(&threads[i], NULL, increment, &seeds[i]) == 0);
+        first_counters[i] = i;
+        must(pthread_create(&threads[i], NULL, increment_counters_in_turn, &first_counters[i]) ==
+             0);
     }
     for (int i = 0; i < THREADS; i++)
         pthread_join(threads[i], NULL);
     atomic_store(&stop, true);
     pthread_join(flusher, NULL);
-    for (char name = 'a'; name < 'a' + COUNTERS; name++) {
+
+    uint64_t sum = 0;
+    for (unsigned counter = 0; counter < COUNTERS; counter++) {
         uint64_t number = 0;
-        (void)counter_read(varve_slice_of(&name, 1), &number);
+        (void)counter_read(rig_letter_key(counter), &number);
         sum += number;
     }
     ck_assert_uint_eq(sum, (uint64_t)THREADS * INCREMENTS);
-    real_close();
+    switch_back();
 }
 
-/* State of the check callback check_fn. `asked` counts its calls; the first `given` calls return
- * VARVE_OK. */
-struct leave {
-    unsigned asked, given;
-    size_t bytes;
+struct read_limit {
+    unsigned allowed_reads;
+    unsigned attempted_reads;
+    size_t bytes_before_last_read;
 };
 
-static enum varve_status check_fn(void *context, size_t bytes)
+static enum varve_status limit_reads(void *context, size_t bytes)
 {
-    struct leave *leave = context;
-    leave->bytes = bytes;
-    return leave->asked++ < leave->given ? VARVE_OK : VARVE_READS_TOO_LARGE;
+    struct read_limit *limit = context;
+    limit->bytes_before_last_read = bytes;
+    return limit->attempted_reads++ < limit->allowed_reads ? VARVE_OK : VARVE_READS_TOO_LARGE;
 }
 
-/* A put with fifty conditions on "long" and fifty on "short". */
-static enum varve_status put_under_many(struct leave *leave)
+static enum varve_status put_new_with_50_conditions_each_on_long_and_short(struct read_limit *limit)
 {
     varve_batch_clear(batch);
     for (int i = 0; i < 50; i++) {
-        check_add("long", VARVE_CHECK_IS_NOT, 0);
-        check_add("short", VARVE_CHECK_IS_NOT, 0);
+        add_condition("long", VARVE_CHECK_IS_NOT, ABSENT);
+        add_condition("short", VARVE_CHECK_IS_NOT, ABSENT);
     }
-    varve_batch_set_check_fn(batch, check_fn, leave);
-    ck_assert_int_eq(varve_batch_put(batch, varve_slice_str("new"), varve_slice_str("v")),
-                     VARVE_OK);
+    varve_batch_set_check_fn(batch, limit_reads, limit);
+    ck_ok(varve_batch_put(batch, varve_slice_str("new"), varve_slice_str("v")));
     return varve_write(db, batch, VARVE_SYNC_OFF, NULL);
 }
 
-TEST(each_key_is_read_once_and_with_permission)
+/* The batch's callback (varve_batch_set_check_fn) is asked before each read of a key. Here it
+ * refuses those beyond `allowed_reads`. */
+TEST(conditions_read_each_key_only_once_and_the_caller_can_refuse_a_read)
 {
-    static const uint8_t value[5000];
-    struct varve_value found = {0};
-    struct leave enough = {.given = 2}, less = {.given = 1};
-    must_ok(varve_put(db, varve_slice_str("long"), varve_slice_of(value, sizeof value),
+    enum { DISTINCT_KEYS = 2 };
+    static const uint8_t long_value[5000];
+    struct read_limit enough = {.allowed_reads = DISTINCT_KEYS};
+    struct read_limit too_few = {.allowed_reads = DISTINCT_KEYS - 1};
+    must_ok(varve_put(db, varve_slice_str("long"), varve_slice_of(long_value, sizeof long_value),
                       VARVE_SYNC_OFF, NULL));
-    must_ok(varve_put(db, varve_slice_str("short"), varve_slice_str("v"), VARVE_SYNC_OFF, NULL));
-    must_ok(varve_flush(db, true));
-    ck_assert_int_eq(put_under_many(&less), VARVE_READS_TOO_LARGE);
-    ck_assert_int_eq(varve_get(db, varve_slice_str("new"), NULL, &found), VARVE_NOT_FOUND);
-    ck_assert_int_eq(put_under_many(&enough), VARVE_OK);
-    ck_assert_uint_eq(enough.asked, 2);
-    ck_assert_uint_eq(enough.bytes, PUT_FLAGS_BYTES + PUT_MODIFIED_BYTES + sizeof value);
+    rig_put(db, "short", "v", VARVE_SYNC_OFF);
+    rig_flush(db);
+
+    ck_status(put_new_with_50_conditions_each_on_long_and_short(&too_few), VARVE_READS_TOO_LARGE);
+    rig_expect_absent(db, "new");
+
+    ck_ok(put_new_with_50_conditions_each_on_long_and_short(&enough));
+    ck_assert_uint_eq(enough.attempted_reads, DISTINCT_KEYS);
+    /* The first read was of "long", as it is stored: flags, time of change and value. */
+    ck_assert_uint_eq(enough.bytes_before_last_read,
+                      PUT_FLAGS_BYTES + PUT_MODIFIED_BYTES + sizeof long_value);
 }
 
 int main(void)

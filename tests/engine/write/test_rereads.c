@@ -32,7 +32,7 @@
 #define MEMTABLE_ENTRIES 2u
 #define GROUP_BYTES 4096u
 
-enum submission { SUBMIT_BLOCKING, SUBMIT_ASYNC, SUBMIT_LIST };
+enum submission { SUBMIT_BLOCKING, SUBMIT_ASYNC, SUBMIT_LIST, SUBMISSIONS };
 
 /* A put of one key, optionally conditional on the revision of the same or another key. */
 struct slot {
@@ -180,8 +180,8 @@ static bool was_revision(const struct world *world, const struct key_model befor
     return was;
 }
 
-static void slot_check_refused(struct world *world, const struct slot *slot,
-                               const struct key_model before[KEYS], size_t count)
+static void expect_refusal_is_justified(struct world *world, const struct slot *slot,
+                                        const struct key_model before[KEYS], size_t count)
 {
     enum varve_status status = slot->request.status;
     uint64_t current = 0;
@@ -207,7 +207,7 @@ static void slot_check_refused(struct world *world, const struct slot *slot,
 /* Applies the committed writes to the model in revision order, and checks that the condition of
  * each held when it committed. Also checks the refused writes, and that each result arrived
  * once. */
-static void slots_check(struct world *world, size_t count)
+static void expect_results_fit_model(struct world *world, size_t count)
 {
     struct key_model before[KEYS];
     uint64_t revision = 0, accepted = 0;
@@ -224,13 +224,13 @@ static void slots_check(struct world *world, size_t count)
     }
     for (size_t i = 0; i < count; i++)
         if (world->slots[i].request.status != VARVE_OK)
-            slot_check_refused(world, &world->slots[i], before, count);
+            expect_refusal_is_justified(world, &world->slots[i], before, count);
         else
             accepted--;
     EXPECT(world, accepted == 0, "a revision was used twice");
 }
 
-static void keys_check(struct world *world)
+static void expect_keys_equal_model(struct world *world)
 {
     for (unsigned key = 0; key < KEYS; key++) {
         struct varve_value value = {0};
@@ -253,15 +253,15 @@ static void keys_check(struct world *world)
 
 static void round_run(struct world *world)
 {
-    enum submission submission = (enum submission)prng_below(&world->prng, 3);
+    enum submission submission = (enum submission)prng_below(&world->prng, SUBMISSIONS);
     size_t count = 1 + prng_below(&world->prng, SLOTS);
     for (size_t i = 0; i < count; i++)
         slot_fill(world, &world->slots[i]);
     slots_submit(world, submission, count);
     for (size_t i = 0; i < count; i++)
         world->rereads += world->slots[i].request.batch->conditions.reads > 1;
-    slots_check(world, count);
-    keys_check(world);
+    expect_results_fit_model(world, count);
+    expect_keys_equal_model(world);
     for (uint64_t steps = prng_below(&world->prng, 4); steps > 0; steps--)
         (void)db_step(world->db);
 }
@@ -271,7 +271,8 @@ static uint64_t script;
 #define SCRIPTS_MAX 20u
 
 /* Executes the random workload once and returns the number of table reads. */
-static uint64_t run_once(const struct fault_rule *rule, const char *name, struct world *ret_sum)
+static uint64_t run_workload_and_check_each_write(const struct fault_rule *rule, const char *name,
+                                                  struct world *ret_sum)
 {
     struct world *world = must_calloc(1, sizeof *world);
     snprintf(world->name, sizeof world->name, "%s at %" PRIu64 "%s", name, rule->nth_call,
@@ -291,10 +292,10 @@ static uint64_t run_once(const struct fault_rule *rule, const char *name, struct
         round_run(world);
     uint64_t reads = fault_env_matched_calls(world->fault);
     fault_env_set_rule(world->fault, NULL);
-    keys_check(world);
+    expect_keys_equal_model(world);
     (void)varve_close(world->db); /* fails if the store is read-only */
     store_open(world);
-    keys_check(world);
+    expect_keys_equal_model(world);
     must_ok(varve_close(world->db));
     ret_sum->rereads += world->rereads;
     ret_sum->conflicts += world->conflicts;
@@ -307,44 +308,60 @@ static uint64_t run_once(const struct fault_rule *rule, const char *name, struct
     return reads;
 }
 
-static const struct {
+static const struct read_fault {
     const char *name;
     enum varve_status status;
     enum fault_read read;
-} ways[] = {
+} read_faults[] = {
     {"EIO", VARVE_IO, FAULT_READ_WHOLE},
     {"short reads", VARVE_OK, FAULT_READ_SHORT},
     {"damaged reads", VARVE_OK, FAULT_READ_DAMAGED},
 };
 
-TEST_LOOP(every_table_read_fails_once, 0, COUNT_OF(ways))
+/* Chooses a workload in which requests read their keys again and conflict. Returns the number of
+ * its table reads. `rule` must select none of them. */
+static uint64_t choose_workload_and_count_reads(const struct fault_rule *rule, const char *name,
+                                                struct world *totals)
 {
+    uint64_t reads = run_workload_and_check_each_write(rule, name, totals);
+    for (script = 0; (totals->rereads == 0 || totals->conflicts == 0) && script < SCRIPTS_MAX;) {
+        script++;
+        reads = run_workload_and_check_each_write(rule, name, totals);
+    }
+    ck_assert_uint_gt(totals->rereads, 0);
+    ck_assert_uint_gt(totals->conflicts, 0);
+    return reads;
+}
+
+/* The memtables are so small that most conditional writes have to read their keys from tables
+ * again. Each of those reads fails in turn. Every request must be answered exactly once, and be
+ * visible if and only if it was acknowledged, with a condition that was true. */
+TEST_EACH(conditional_writes_stay_correct_whichever_table_read_fails, fault, read_faults)
+{
+    static const struct {
+        bool is_permanent;
+        uint64_t every;
+    } recurrences[] = {{.is_permanent = false}, {.is_permanent = true}, {.every = 3}};
     struct fault_rule rule = {.operations = FAULT_READ,
                               .pattern = "*.sst",
-                              .nth_call = UINT64_MAX,
-                              .status = ways[_i].status,
-                              .read = ways[_i].read};
-    struct world sum = {0};
-    uint64_t runs = 0, calls = run_once(&rule, ways[_i].name, &sum);
-    for (script = 0; (sum.rereads == 0 || sum.conflicts == 0) && script < SCRIPTS_MAX;) {
-        script++;
-        calls = run_once(&rule, ways[_i].name, &sum);
-    }
-    uint64_t stride = calls / budget_choose(4, 40, 100000) + 1;
-    ck_assert_uint_gt(sum.rereads, 0);
-    ck_assert_uint_gt(sum.conflicts, 0);
-    ck_assert_uint_eq(sum.failed, 0);
-    for (uint64_t k = 1 + budget_offset(stride); k <= calls; k += stride) {
-        for (unsigned form = 0; form < 3; form++) {
-            rule.nth_call = k;
-            rule.is_permanent = form == 1;
-            rule.every = form == 2 ? 3 : 0;
-            run_once(&rule, ways[_i].name, &sum);
-            runs++;
+                              .nth_call = UINT64_MAX, /* no read fails yet */
+                              .status = fault->status,
+                              .read = fault->read};
+    struct world totals = {0};
+    const uint64_t reads = choose_workload_and_count_reads(&rule, fault->name, &totals);
+    ck_assert_uint_eq(totals.failed, 0);
+
+    const uint64_t sampled_reads = budget_choose(4, 40, 100000), stride = reads / sampled_reads + 1;
+    uint64_t runs = 0;
+    for (rule.nth_call = 1 + budget_offset(stride); rule.nth_call <= reads; rule.nth_call += stride)
+        for (size_t i = 0; i < COUNT_OF(recurrences); i++, runs++) {
+            rule.is_permanent = recurrences[i].is_permanent;
+            rule.every = recurrences[i].every;
+            run_workload_and_check_each_write(&rule, fault->name, &totals);
         }
-    }
-    ck_assert_uint_gt(sum.failed, 0);
+
+    ck_assert_uint_gt(totals.failed, 0); /* the faults have reached some writes */
     printf("%s: %" PRIu64 " reads, %" PRIu64 " runs, %" PRIu64
            " requests read their keys again, %" PRIu64 " conflicts, %" PRIu64 " failures\n",
-           ways[_i].name, calls, runs, sum.rereads, sum.conflicts, sum.failed);
+           fault->name, reads, runs, totals.rereads, totals.conflicts, totals.failed);
 }

@@ -8,7 +8,8 @@
  * that writer would wait forever. A write may only fail after the disk was full, and writes must
  * continue once space is free again.
  *
- * A failure prints its sequence. Set VARVE_ORDER to repeat only that sequence: "tiered 4 wcw".
+ * A failure prints its sequence. Set VARVE_ORDER to repeat only that sequence: "tiered 4 wcw". The
+ * number is level0_stop, and the letters are those of `step_names`.
  */
 #include <inttypes.h>
 #include <pthread.h>
@@ -38,13 +39,14 @@
 enum step {
     STEP_WRITE,
     STEP_FLUSH,
-    STEP_ALL,
-    STEP_PART,
-    STEP_NOTHING,
+    STEP_COMPACT_ALL,
+    STEP_COMPACT_PART,
+    STEP_COMPACT_EMPTY_RANGE,
     STEP_JOB,
     STEP_TIME,
-    STEP_FULL
+    STEP_DISK_FULL
 };
+/* One letter for each step, in the same order. */
 static const char step_names[] = "wfcpnjt!";
 #define STEPS (sizeof step_names - 1)
 
@@ -54,10 +56,10 @@ struct style {
     size_t level0_stop;
 };
 static const struct style styles[] = {
-    {"tiered", VARVE_COMPACTION_TIERED, 3},
-    {"tiered", VARVE_COMPACTION_TIERED, 4},
-    {"leveled", VARVE_COMPACTION_LEVELED, 3},
-    {"leveled", VARVE_COMPACTION_LEVELED, 4},
+    {"tiered 3", VARVE_COMPACTION_TIERED, .level0_stop = 3},
+    {"tiered 4", VARVE_COMPACTION_TIERED, .level0_stop = 4},
+    {"leveled 3", VARVE_COMPACTION_LEVELED, .level0_stop = 3},
+    {"leveled 4", VARVE_COMPACTION_LEVELED, .level0_stop = 4},
 };
 
 struct world {
@@ -72,14 +74,15 @@ struct world {
 #define EXPECT(world, condition, ...)                                                              \
     do {                                                                                           \
         if (!(condition)) {                                                                        \
-            fprintf(stderr, "VARVE_ORDER=\"%s %zu %s\": ", (world)->style->name,                   \
-                    (world)->style->level0_stop, (world)->order);                                  \
+            fprintf(stderr, "VARVE_ORDER=\"%s %s\": ", (world)->style->name, (world)->order);      \
             ck_abort_msg(__VA_ARGS__);                                                             \
         }                                                                                          \
     } while (0)
 
+enum outcome { MUST_SUCCEED, MAY_BE_REFUSED };
+
 /* Writes the same two keys each time, so that all runs of level 0 overlap. */
-static void world_write(struct world *world, bool must_succeed)
+static void world_write(struct world *world, enum outcome outcome)
 {
     struct varve_batch *batch = NULL;
     char value[32];
@@ -88,8 +91,8 @@ static void world_write(struct world *world, bool must_succeed)
     must_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_of(value, size)));
     must_ok(varve_batch_put(batch, varve_slice_str("m"), varve_slice_of(value, size)));
     enum varve_status status = varve_write(world->db, batch, VARVE_SYNC_OFF, NULL);
-    EXPECT(world, status == VARVE_OK || !must_succeed, "write %u returns %s", world->writes,
-           varve_status_name(status));
+    EXPECT(world, status == VARVE_OK || outcome == MAY_BE_REFUSED, "write %u returns %s",
+           world->writes, varve_status_name(status));
     EXPECT(world, status == VARVE_OK || status == VARVE_NO_SPACE || status == VARVE_BUSY,
            "write %u returns %s", world->writes, varve_status_name(status));
     varve_batch_free(batch);
@@ -104,18 +107,18 @@ static void step_do(struct world *world, enum step step)
     enum varve_status status = VARVE_OK;
     switch (step) {
     case STEP_WRITE:
-        world_write(world, !world->was_full);
+        world_write(world, world->was_full ? MAY_BE_REFUSED : MUST_SUCCEED);
         break;
     case STEP_FLUSH:
         status = varve_flush(db, false);
         break;
-    case STEP_ALL:
+    case STEP_COMPACT_ALL:
         status = varve_compact(db, false);
         break;
-    case STEP_PART:
+    case STEP_COMPACT_PART:
         status = varve_compact_range(db, none, varve_slice_str("b"), false);
         break;
-    case STEP_NOTHING:
+    case STEP_COMPACT_EMPTY_RANGE:
         status = varve_compact_range(db, varve_slice_str("x"), none, false);
         break;
     case STEP_JOB:
@@ -125,7 +128,7 @@ static void step_do(struct world *world, enum step step)
         clock_us += PAUSE_US;
         db_idle(db);
         break;
-    case STEP_FULL:
+    case STEP_DISK_FULL:
         fault_env_set_rule(world->fault, &full);
         world->was_full = true;
         break;
@@ -147,13 +150,13 @@ static void world_open(struct world *world)
     world->db->core.options.memtable_entries = 1; /* the open would reject such a small value */
     rig_run_jobs(world->db);
     for (size_t run = 0; run + 1 < options.level0_stop; run++) {
-        world_write(world, true);
+        world_write(world, MUST_SUCCEED);
         rig_flush(world->db);
     }
 }
 
 /* Runs all background jobs, including manual compactions. */
-static void world_rest(struct world *world)
+static void run_all_jobs(struct world *world)
 {
     unsigned jobs = 0;
     while (jobs < JOBS_MAX && db_step(world->db))
@@ -161,7 +164,7 @@ static void world_rest(struct world *world)
     EXPECT(world, jobs < JOBS_MAX, "the jobs do not end");
 }
 
-static void order_run(const struct style *style, const char *order)
+static void run_sequence_and_expect_writes_continue(const struct style *style, const char *order)
 {
     struct world world = {.style = style, .order = order};
     struct crash_env *crash = crash_env_new(1);
@@ -174,61 +177,74 @@ static void order_run(const struct style *style, const char *order)
         fault_env_set_rule(world.fault, NULL);
         clock_us += PAUSE_US;
         db_idle(world.db);
-        world_rest(&world);
+        run_all_jobs(&world);
     }
     for (unsigned i = 0; i < WRITES_AFTER; i++)
-        world_write(&world, true);
-    world_rest(&world);
+        world_write(&world, MUST_SUCCEED);
+    run_all_jobs(&world);
     EXPECT(&world, world.db->background.mu.manual == NULL, "a manual compaction did not end");
     EXPECT(&world, varve_close(world.db) == VARVE_OK, "the close fails");
     fault_env_free(world.fault);
     crash_env_free(crash);
 }
 
-/* Executes all sequences of `length` steps, or one of every `stride`. */
-static void orders_run(const struct style *style, size_t length, uint64_t stride)
+/* Of all sequences with this number of steps, one of every `stride`. */
+struct sample {
+    size_t steps;
+    uint64_t stride;
+};
+
+static void expect_writes_continue_after_sequences(const struct style *style, struct sample sample)
 {
     uint64_t count = 1, ran = 0;
-    for (size_t i = 0; i < length; i++)
+    for (size_t i = 0; i < sample.steps; i++)
         count *= STEPS;
-    for (uint64_t number = budget_offset(stride); number < count; number += stride) {
+    for (uint64_t number = budget_offset(sample.stride); number < count; number += sample.stride) {
         char order[STEPS_MAX + 1] = {0};
         uint64_t rest = number;
-        for (size_t i = 0; i < length; i++, rest /= STEPS)
+        for (size_t i = 0; i < sample.steps; i++, rest /= STEPS)
             order[i] = step_names[rest % STEPS];
-        order_run(style, order);
+        run_sequence_and_expect_writes_continue(style, order);
         ran++;
     }
-    printf("%s %zu: %" PRIu64 " of %" PRIu64 " sequences of %zu steps\n", style->name,
-           style->level0_stop, ran, count, length);
+    printf("%s: %" PRIu64 " of %" PRIu64 " sequences of %zu steps\n", style->name, ran, count,
+           sample.steps);
 }
 
 /* Runs the sequence in VARVE_ORDER if it names this style. False if the variable is not set. */
-static bool order_from_environment(const struct style *style)
+static bool run_sequence_from_environment(const struct style *style)
 {
     const char *text = getenv("VARVE_ORDER");
-    char name[16], order[2 * STEPS_MAX + 1];
-    size_t stop = 0;
     if (text == NULL)
         return false;
-    ck_assert_int_eq(sscanf(text, "%15s %zu %16s", name, &stop, order), 3);
+    const char *last_space = strrchr(text, ' ');
+    ck_assert_ptr_nonnull(last_space);
+    const char *order = last_space + 1;
     ck_assert_uint_eq(strspn(order, step_names), strlen(order));
-    if (strcmp(name, style->name) == 0 && stop == style->level0_stop)
-        order_run(style, order);
+    if (varve_slice_compare(varve_slice_of(text, (size_t)(last_space - text)),
+                            varve_slice_str(style->name)) == 0)
+        run_sequence_and_expect_writes_continue(style, order);
     return true;
 }
 
-SERIAL_TEST_LOOP(every_sequence_of_steps, 0, COUNT_OF(styles))
+/* Level 0 is one run short of stopping writes. Then follows a sequence of steps: writes, flushes,
+ * manual compactions, single jobs, pauses, or a disk that is full once. Afterwards, further writes
+ * must succeed. If one fails, it has found no job to wait for, and would hang in a real store. */
+SERIAL_TEST_EACH(stalled_write_has_a_job_to_wait_for_after_any_sequence_of_steps, style, styles)
 {
-    const struct style *style = &styles[_i];
-    if (order_from_environment(style))
-        return;
-    orders_run(style, 1, 1);
-    orders_run(style, 2, 1);
-    orders_run(style, 3, budget_choose(5, 1, 1));
-    orders_run(style, 4, budget_choose(37, 7, 1));
     /* The strides are prime, so that the sampled sequences vary in every position. */
-    orders_run(style, 7, budget_choose(100003, 10007, 11));
+    const struct sample samples[] = {
+        {.steps = 1, .stride = 1},
+        {.steps = 2, .stride = 1},
+        {.steps = 3, .stride = budget_choose(5, 1, 1)},
+        {.steps = 4, .stride = budget_choose(37, 7, 1)},
+        {.steps = 7, .stride = budget_choose(100003, 10007, 11)},
+    };
+    if (run_sequence_from_environment(style)) /* VARVE_ORDER repeats a failure */
+        return;
+
+    for (size_t i = 0; i < COUNT_OF(samples); i++)
+        expect_writes_continue_after_sequences(style, samples[i]);
 }
 
 /* Reads of tables block until the test releases them. */
@@ -255,7 +271,7 @@ static const struct fault_rule hold_rule = {.operations = FAULT_READ,
                                             .is_permanent = true,
                                             .hook = hold_read};
 
-static void hold_init(struct hold *hold, struct fault_env *fault)
+static void block_table_reads(struct hold *hold, struct fault_env *fault)
 {
     struct fault_rule rule = hold_rule;
     *hold = (struct hold){.let_go = false};
@@ -265,7 +281,7 @@ static void hold_init(struct hold *hold, struct fault_env *fault)
     fault_env_set_rule(fault, &rule);
 }
 
-static void hold_wait(struct hold *hold)
+static void wait_for_a_blocked_read(struct hold *hold)
 {
     mutex_lock(&hold->lock);
     while (!hold->held)
@@ -273,7 +289,7 @@ static void hold_wait(struct hold *hold)
     mutex_unlock(&hold->lock);
 }
 
-static void hold_release(struct hold *hold)
+static void unblock_table_reads(struct hold *hold)
 {
     mutex_lock(&hold->lock);
     hold->let_go = true;
@@ -293,8 +309,7 @@ struct writer {
     enum varve_status status;
 };
 
-/* Writes until a write is refused. */
-static void *writer_run(void *context)
+static void *put_until_refused(void *context)
 {
     struct writer *writer = context;
     while (writer->status == VARVE_OK)
@@ -303,19 +318,29 @@ static void *writer_run(void *context)
     return NULL;
 }
 
-static void wait_for_stall(struct varve_db *db, struct hold *hold)
+static void wait_until_level0_stops_writes(struct varve_db *db, struct hold *hold)
 {
     struct varve_stats stats = {0};
-    hold_wait(hold);
+    wait_for_a_blocked_read(hold);
     while (stats.stall != VARVE_STALL_STOPPED || stats.stall_cause != VARVE_STALL_BY_LEVEL0) {
         sleep_us(100);
         varve_stats_read(db, &stats);
     }
 }
 
-/* While a writer waits for level 0 and the compaction is blocked, flushes and checkpoints continue.
- * varve_interrupt ends the wait, for a program that wants to close the store. */
-TEST(stalled_writer_blocks_nothing_else)
+static struct varve_db *
+open_with_threads_and_one_write_per_memtable(struct env *env, const struct varve_options *options)
+{
+    const bool is_stepped = false;
+    struct varve_db *db = NULL;
+    must_ok(db_open(RIG_STORE, options, env, is_stepped, &db, NULL));
+    db->core.options.memtable_entries = 1; /* the open would reject such a small value */
+    return db;
+}
+
+/* The stalled writer must not hold a lock that flushes and checkpoints need. A program that wants
+ * to close the store ends the wait with varve_interrupt. */
+TEST(stalled_writer_blocks_neither_flush_nor_checkpoint_and_can_be_interrupted)
 {
     struct hold hold;
     struct varve_options options;
@@ -324,20 +349,23 @@ TEST(stalled_writer_blocks_nothing_else)
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
     rig_options(&options);
     options.level0_trigger = TRIGGER;
-    options.level0_stop = 3;
-    must_ok(db_open(RIG_STORE, &options, fault_env_env(fault), false, &writer.db, NULL));
-    atomic_store(&writer.db->garbage.is_off, true); /* the hold is for the compaction */
-    writer.db->core.options.memtable_entries = 1;
-    hold_init(&hold, fault);
-    must(pthread_create(&writer.thread, NULL, writer_run, &writer) == 0);
-    wait_for_stall(writer.db, &hold);
+    options.level0_stop = TRIGGER + 1;
+    writer.db = open_with_threads_and_one_write_per_memtable(fault_env_env(fault), &options);
+    atomic_store(&writer.db->garbage.is_off, true); /* so that only compactions read tables */
+
+    /* The compaction cannot read its inputs, so level 0 fills up. */
+    block_table_reads(&hold, fault);
+    must(pthread_create(&writer.thread, NULL, put_until_refused, &writer) == 0);
+    wait_until_level0_stops_writes(writer.db, &hold);
+
     rig_flush(writer.db);
-    ck_assert_int_eq(varve_checkpoint(writer.db, "/copy", NULL), VARVE_OK);
+    ck_ok(varve_checkpoint(writer.db, "/copy", NULL));
     varve_interrupt(writer.db);
     must(pthread_join(writer.thread, NULL) == 0);
-    ck_assert_int_eq(writer.status, VARVE_CANCELLED);
-    hold_release(&hold);
-    ck_assert_int_eq(varve_close(writer.db), VARVE_OK);
+    ck_status(writer.status, VARVE_CANCELLED);
+
+    unblock_table_reads(&hold);
+    ck_ok(varve_close(writer.db));
     hold_deinit(&hold);
     fault_env_free(fault);
     crash_env_free(crash);
@@ -345,25 +373,25 @@ TEST(stalled_writer_blocks_nothing_else)
 
 /* A list of writes that together exceed a memtable. Each forms its own commit group. */
 #define QUEUED 40u
-struct queue_rig {
+struct put_list {
     struct varve_write_receiver receiver; /* must be the first member */
     struct varve_write_request requests[QUEUED];
-    atomic_size_t done;
+    atomic_size_t succeeded;
 };
 
-static void count_done(struct varve_write_receiver *receiver, struct varve_write_request *list)
+static void count_successes(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
-    struct queue_rig *rig = (struct queue_rig *)receiver;
+    struct put_list *rig = (struct put_list *)receiver;
     for (; list != NULL; list = list->next) {
         must(list->status == VARVE_OK);
-        atomic_fetch_add(&rig->done, 1);
+        atomic_fetch_add(&rig->succeeded, 1);
     }
 }
 
-static void queue_init(struct queue_rig *rig)
+static void prepare_list_of_puts(struct put_list *rig)
 {
     static const uint8_t value[3000];
-    *rig = (struct queue_rig){.receiver.deliver = count_done};
+    *rig = (struct put_list){.receiver.deliver = count_successes};
     for (size_t i = 0; i < QUEUED; i++) {
         struct varve_write_request *request = &rig->requests[i];
         request->receiver = &rig->receiver;
@@ -374,68 +402,76 @@ static void queue_init(struct queue_rig *rig)
     }
 }
 
-static void queue_deinit(struct queue_rig *rig)
+static void free_list_of_puts(struct put_list *rig)
 {
     for (size_t i = 0; i < QUEUED; i++)
         varve_batch_free(rig->requests[i].batch);
 }
 
-static struct varve_db *queue_store(struct env *env, size_t level0_trigger, size_t level0_stop)
+struct level0_limits {
+    size_t trigger, stop;
+};
+
+/* Each put of the list is a commit group of its own, and becomes a run of level 0. */
+static struct varve_db *open_with_one_run_per_put(struct env *env, struct level0_limits level0)
 {
     struct varve_options options;
-    struct varve_db *db = NULL;
     rig_options(&options);
     options.group_bytes = 4096;
     options.max_memtables = 2;
-    options.level0_trigger = level0_trigger;
-    options.level0_stop = level0_stop;
-    must_ok(db_open(RIG_STORE, &options, env, false, &db, NULL));
-    db->core.options.memtable_entries = 1;
-    return db;
+    options.level0_trigger = level0.trigger;
+    options.level0_stop = level0.stop;
+    return open_with_threads_and_one_write_per_memtable(env, &options);
 }
 
-/* Closing commits all queued writes, however often it has to wait for level 0. */
-TEST(close_commits_stalled_writes)
+/* The QUEUED puts make far more runs than level 0 may have, so they stall again and again. */
+TEST(close_commits_all_queued_writes_even_if_they_stall)
 {
-    struct queue_rig rig;
+    const struct level0_limits tight = {.trigger = TRIGGER, .stop = TRIGGER + 1};
+    struct put_list puts;
     struct crash_env *crash = crash_env_new(1);
-    struct varve_db *db = queue_store(crash_env_env(crash), TRIGGER, 3);
-    queue_init(&rig);
-    varve_write_async_list(db, rig.requests);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    ck_assert_uint_eq(atomic_load(&rig.done), QUEUED);
-    queue_deinit(&rig);
+    struct varve_db *db = open_with_one_run_per_put(crash_env_env(crash), tight);
+    prepare_list_of_puts(&puts);
+
+    varve_write_async_list(db, puts.requests);
+    ck_ok(varve_close(db));
+
+    ck_assert_uint_eq(atomic_load(&puts.succeeded), QUEUED);
+    free_list_of_puts(&puts);
     crash_env_free(crash);
 }
 
-/* A flush has moved the key of a conditional write to a table. The write must read the key again,
- * and that read blocks. All other writes commit meanwhile; the conditional write commits last. */
-TEST(blocked_condition_delays_no_other_write)
+/* The first of the QUEUED puts writes the key "first", and one in the middle has a condition on it.
+ * By its turn, the key has been flushed, so the condition has to read a table. */
+TEST(condition_whose_read_blocks_delays_no_other_write)
 {
+    const struct level0_limits never_reached = {.trigger = 64, .stop = 1024};
     const uint64_t absent = 0;
+    const struct varve_check first_exists = {.key = varve_slice_str("first"),
+                                             .kind = VARVE_CHECK_IS_NOT,
+                                             .revisions = &absent,
+                                             .revision_count = 1};
     struct hold hold;
-    struct queue_rig rig;
+    struct put_list puts;
     struct crash_env *crash = crash_env_new(1);
     struct fault_env *fault = fault_env_new(crash_env_env(crash));
-    struct varve_db *db = queue_store(fault_env_env(fault), 64, 1024);
-    queue_init(&rig);
-    must_ok(varve_batch_check(rig.requests[QUEUED / 2].batch,
-                              &(struct varve_check){.key = varve_slice_str("first"),
-                                                    .kind = VARVE_CHECK_IS_NOT,
-                                                    .revisions = &absent,
-                                                    .revision_count = 1}));
-    hold_init(&hold, fault);
-    varve_write_async_list(db, rig.requests);
-    hold_wait(&hold);
-    time_t deadline = time(NULL) + WAIT_S_MAX;
-    while (atomic_load(&rig.done) < QUEUED - 1 && time(NULL) < deadline)
+    struct varve_db *db = open_with_one_run_per_put(fault_env_env(fault), never_reached);
+    prepare_list_of_puts(&puts);
+    must_ok(varve_batch_check(puts.requests[QUEUED / 2].batch, &first_exists));
+
+    block_table_reads(&hold, fault);
+    varve_write_async_list(db, puts.requests);
+    wait_for_a_blocked_read(&hold);
+    const time_t deadline = time(NULL) + WAIT_S_MAX;
+    while (atomic_load(&puts.succeeded) < QUEUED - 1 && time(NULL) < deadline)
         sleep_us(100);
-    size_t done = atomic_load(&rig.done);
-    hold_release(&hold);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    ck_assert_uint_eq(done, QUEUED - 1);
-    ck_assert_uint_eq(atomic_load(&rig.done), QUEUED);
-    queue_deinit(&rig);
+    const size_t succeeded_while_blocked = atomic_load(&puts.succeeded);
+    unblock_table_reads(&hold);
+    ck_ok(varve_close(db));
+
+    ck_assert_uint_eq(succeeded_while_blocked, QUEUED - 1); /* all but the conditional put */
+    ck_assert_uint_eq(atomic_load(&puts.succeeded), QUEUED);
+    free_list_of_puts(&puts);
     hold_deinit(&hold);
     fault_env_free(fault);
     crash_env_free(crash);
