@@ -61,6 +61,7 @@ static uint64_t create_store_with_large_a_b_c(struct fixture *f)
     f->options.compression = VARVE_COMPRESSION_NONE;
     f->options.log = keep_warning;
     fixture_open(f);
+    atomic_store(&f->db->garbage.is_off, true); /* or the older table would go, as mere garbage */
 
     rig_put(f->db, "b", "older", VARVE_SYNC_ON);
     rig_compact_fully(f->db);
@@ -72,6 +73,7 @@ static uint64_t create_store_with_large_a_b_c(struct fixture *f)
     const struct version *version = f->db->versions.manifest.mu.state.version;
     const uint64_t table_id = version->levels[0].runs[0].tables[0]->meta.file_id;
     fixture_close(f);
+    ck_assert_uint_eq(count_files(f, RIG_STORE, ".sst"), 2); /* the older value still exists */
     return table_id;
 }
 
@@ -213,6 +215,7 @@ static void give_up_by_discarding(struct fixture *f)
 {
     const bool accept_data_loss = true;
     fixture_open(f);
+    atomic_store(&f->db->garbage.is_off, true);           /* keeps the older value */
     ck_status(varve_compact(f->db, true), VARVE_CORRUPT); /* lets the store find the damage */
     buf_clear(&lines);
     ck_ok(varve_discard_damaged(f->db, accept_data_loss, keep_loss, NULL));

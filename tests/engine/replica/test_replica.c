@@ -353,7 +353,7 @@ TEST(replica_adopts_the_smallest_clock_offset_that_fits_its_wall_clock)
 
 /* The estimate is the wall clock plus the stored clock offset. This replica has adopted a peer's
  * offset, which is 10 ms ahead of the one that it has measured itself. */
-TEST(restarted_replica_keeps_its_log_time_and_estimates_the_downtime_by_the_wall_clock)
+TEST(restarted_replica_keeps_its_log_time_and_estimates_the_downtime)
 {
     const int64_t peer_is_ahead_ms = 10, adopted_offset_ms = -HOUR_MS + peer_is_ahead_ms;
     const uint64_t downtime_ms = 5000;
