@@ -78,7 +78,7 @@ static void store_make(void)
         must_ok(varve_put(db, key_of(2 * i, key), varve_slice_of(value, sizeof value),
                           VARVE_SYNC_OFF, NULL));
         if ((i + 1) % KEYS_PER_TABLE == 0)
-            rig_flush(db);
+            must_ok(varve_flush(db, true)); /* Check cannot assert outside a test */
     }
     must_ok(varve_close(db));
 }
