@@ -6,13 +6,6 @@
 #include "must.h"
 #include "suite.h"
 
-/* edge(0) to edge(EDGES - 1) are the values 2^k - 1, 2^k and 2^k + 1 for k from 0 to 63. */
-#define EDGES (64 * 3)
-static uint64_t edge(unsigned i)
-{
-    return ((uint64_t)1 << (i / 3)) + i % 3 - 1;
-}
-
 /* A copy in memory of exact size, so that the sanitizer detects reads beyond it. */
 static uint8_t *exact_copy(const uint8_t *bytes, size_t size)
 {
@@ -22,95 +15,123 @@ static uint8_t *exact_copy(const uint8_t *bytes, size_t size)
     return copy;
 }
 
-TEST(fixed_are_little_endian)
+TEST(fixed_width_integers_are_little_endian)
 {
-    uint8_t bytes[8];
-    fixed64_encode(bytes, 0x0102030405060708ull);
-    ck_assert_mem_eq(bytes, "\x08\x07\x06\x05\x04\x03\x02\x01", 8);
-    ck_assert_uint_eq(fixed64_decode(bytes), 0x0102030405060708ull);
-    fixed32_encode(bytes, 0xa1b2c3d4u);
-    ck_assert_mem_eq(bytes, "\xd4\xc3\xb2\xa1", 4);
-    ck_assert_uint_eq(fixed32_decode(bytes), 0xa1b2c3d4u);
+    uint8_t bytes64[8], bytes32[4];
+
+    fixed64_encode(bytes64, 0x0102030405060708ull);
+    fixed32_encode(bytes32, 0xa1b2c3d4u);
+
+    ck_assert_mem_eq(bytes64, "\x08\x07\x06\x05\x04\x03\x02\x01", sizeof bytes64);
+    ck_assert_mem_eq(bytes32, "\xd4\xc3\xb2\xa1", sizeof bytes32);
+    ck_assert_uint_eq(fixed64_decode(bytes64), 0x0102030405060708ull);
+    ck_assert_uint_eq(fixed32_decode(bytes32), 0xa1b2c3d4u);
 }
 
-TEST(varint64_round_trip)
+/* The size of a varint changes at powers of two, so each is tried with both of its neighbours. */
+TEST(varint64_round_trips_and_every_truncation_is_rejected)
 {
-    for (unsigned i = 0; i < EDGES; i++) {
-        uint64_t v = edge(i), back = 0;
-        uint8_t bytes[VARINT64_BYTES_MAX];
-        size_t size = (size_t)(varint64_encode(bytes, v) - bytes);
-        ck_assert_uint_eq(size, varint64_size(v));
-        for (size_t cut = 0; cut <= size; cut++) {
-            uint8_t *copy = exact_copy(bytes, cut);
-            const uint8_t *end = varint64_decode(copy, copy + cut, &back);
-            if (cut < size) {
-                ck_assert_ptr_null(end);
-            } else {
-                ck_assert_ptr_eq(end, copy + cut);
-                ck_assert_uint_eq(back, v);
+    for (unsigned bit = 0; bit < 64; bit++) {
+        const uint64_t power = (uint64_t)1 << bit;
+        for (uint64_t value = power - 1; value <= power + 1; value++) {
+            uint8_t bytes[VARINT64_BYTES_MAX];
+            const size_t size = (size_t)(varint64_encode(bytes, value) - bytes);
+            ck_assert_uint_eq(size, varint64_size(value));
+
+            uint64_t decoded = 0;
+            for (size_t available = 0; available <= size; available++) {
+                uint8_t *copy = exact_copy(bytes, available);
+                const uint8_t *end = varint64_decode(copy, copy + available, &decoded);
+                ck_assert_ptr_eq(end, available < size ? NULL : copy + size);
+                free(copy);
             }
-            free(copy);
+
+            ck_assert_uint_eq(decoded, value);
         }
     }
 }
 
-TEST(varint32_round_trip)
+/* The size of a varint changes at powers of two, so each is tried with both of its neighbours. One
+ * encoder serves both widths. */
+TEST(varint32_round_trips_and_every_truncation_is_rejected)
 {
-    for (unsigned i = 0; i < EDGES / 2; i++) {
-        uint32_t v = (uint32_t)edge(i), back = 0;
-        uint8_t bytes[VARINT32_BYTES_MAX];
-        size_t size = (size_t)(varint64_encode(bytes, v) - bytes);
-        ck_assert_uint_eq(size, varint64_size(v));
-        for (size_t cut = 0; cut <= size; cut++) {
-            uint8_t *copy = exact_copy(bytes, cut);
-            const uint8_t *end = varint32_decode(copy, copy + cut, &back);
-            ck_assert_ptr_eq(end, cut < size ? NULL : copy + cut);
-            free(copy);
+    for (unsigned bit = 0; bit < 32; bit++) {
+        const uint32_t power = (uint32_t)1 << bit;
+        for (uint32_t value = power - 1; value <= power + 1; value++) {
+            uint8_t bytes[VARINT32_BYTES_MAX];
+            const size_t size = (size_t)(varint64_encode(bytes, value) - bytes);
+            ck_assert_uint_eq(size, varint64_size(value));
+
+            uint32_t decoded = 0;
+            for (size_t available = 0; available <= size; available++) {
+                uint8_t *copy = exact_copy(bytes, available);
+                const uint8_t *end = varint32_decode(copy, copy + available, &decoded);
+                ck_assert_ptr_eq(end, available < size ? NULL : copy + size);
+                free(copy);
+            }
+
+            ck_assert_uint_eq(decoded, value);
         }
-        ck_assert_uint_eq(back, v);
     }
 }
 
-TEST(overlong_varints_are_rejected)
+/* Each byte carries 7 bits, so the tenth byte has only bit 63 left, and no eleventh may follow. */
+TEST(varint64_with_more_than_64_bits_is_rejected)
 {
-    static const uint8_t max64[] = "\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
-    static const uint8_t over64[] = "\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02";
-    static const uint8_t long64[] = "\x80\x80\x80\x80\x80\x80\x80\x80\x80\x80\x00";
-    static const uint8_t max32[] = "\xff\xff\xff\xff\x0f";
-    static const uint8_t over32[] = "\xff\xff\xff\xff\x1f";
-    static const uint8_t long32[] = "\x80\x80\x80\x80\x80\x00";
-    uint64_t v64 = 0;
-    uint32_t v32 = 0;
-    ck_assert_ptr_eq(varint64_decode(max64, max64 + 10, &v64), max64 + 10);
-    ck_assert_uint_eq(v64, UINT64_MAX);
-    ck_assert_ptr_null(varint64_decode(over64, over64 + 10, &v64));
-    ck_assert_ptr_null(varint64_decode(long64, long64 + 11, &v64));
-    ck_assert_ptr_eq(varint32_decode(max32, max32 + 5, &v32), max32 + 5);
-    ck_assert_uint_eq(v32, UINT32_MAX);
-    ck_assert_ptr_null(varint32_decode(over32, over32 + 5, &v32));
-    ck_assert_ptr_null(varint32_decode(long32, long32 + 6, &v32));
-    ck_assert_uint_eq(v32, UINT32_MAX); /* unchanged after a failure */
+    const uint8_t largest[] = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01};
+    const uint8_t too_large[] = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02};
+    const uint8_t too_long[] = {0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x00};
+    uint64_t value = 0;
+
+    const uint8_t *end = largest + sizeof largest;
+    ck_assert_ptr_eq(varint64_decode(largest, end, &value), end);
+    ck_assert_uint_eq(value, UINT64_MAX);
+
+    ck_assert_ptr_null(varint64_decode(too_large, too_large + sizeof too_large, &value));
+    ck_assert_ptr_null(varint64_decode(too_long, too_long + sizeof too_long, &value));
 }
 
-TEST(padded_varints_are_accepted)
+/* Each byte carries 7 bits, so the fifth byte has only 4 bits left, and no sixth may follow. */
+TEST(varint32_with_more_than_32_bits_is_rejected)
 {
-    uint64_t v64 = 0;
-    const uint8_t bytes[] = {0x85, 0x80, 0x00};
-    ck_assert_ptr_eq(varint64_decode(bytes, bytes + 3, &v64), bytes + 3);
-    ck_assert_uint_eq(v64, 5);
+    const uint8_t largest[] = {0xff, 0xff, 0xff, 0xff, 0x0f};
+    const uint8_t too_large[] = {0xff, 0xff, 0xff, 0xff, 0x1f};
+    const uint8_t too_long[] = {0x80, 0x80, 0x80, 0x80, 0x80, 0x00};
+    uint32_t value = 0;
+
+    const uint8_t *end = largest + sizeof largest;
+    ck_assert_ptr_eq(varint32_decode(largest, end, &value), end);
+    ck_assert_uint_eq(value, UINT32_MAX);
+
+    ck_assert_ptr_null(varint32_decode(too_large, too_large + sizeof too_large, &value));
+    ck_assert_ptr_null(varint32_decode(too_long, too_long + sizeof too_long, &value));
+    ck_assert_uint_eq(value, UINT32_MAX); /* unchanged after a failure */
 }
 
-TEST(slices_are_read_in_order)
+TEST(varint_padded_with_zero_bits_is_accepted)
+{
+    const uint8_t more_follows = 0x80;
+    const uint8_t bytes[] = {more_follows | 5, more_follows | 0, 0};
+    uint64_t value = 0;
+
+    const uint8_t *end = varint64_decode(bytes, bytes + sizeof bytes, &value);
+
+    ck_assert_ptr_eq(end, bytes + sizeof bytes);
+    ck_assert_uint_eq(value, 5);
+}
+
+TEST(fields_are_taken_from_a_slice_as_they_were_appended)
 {
     struct buf buf = {0};
     must_ok(buf_append_fixed32(&buf, 32));
     must_ok(buf_append_fixed64(&buf, 64));
     must_ok(buf_append_byte(&buf, 8));
-    must_ok(buf_append_varint(&buf, 300));
-    must_ok(buf_append_prefixed(&buf, varve_slice_of("hello", 5)));
-    must_ok(buf_append_prefixed(&buf, varve_slice_of(NULL, 0)));
+    must_ok(buf_append_varint(&buf, 300));                        /* 2 bytes */
+    must_ok(buf_append_prefixed(&buf, varve_slice_str("hello"))); /* 1 of length, and 5 */
+    must_ok(buf_append_prefixed(&buf, varve_slice_of(NULL, 0)));  /* 1 of length */
     must_ok(buf_append(&buf, "xyz", 3));
-    ck_assert_uint_eq(buf.size, 4 + 8 + 1 + 2 + 6 + 1 + 3);
+    ck_assert_uint_eq(buf.size, 4 + 8 + 1 + 2 + (1 + 5) + 1 + 3);
+
     struct varve_slice in = buf_slice(&buf), bytes = {0};
     uint32_t v32 = 0;
     uint64_t v64 = 0;
@@ -119,36 +140,58 @@ TEST(slices_are_read_in_order)
     ck_assert(slice_take_fixed64(&in, &v64) && v64 == 64);
     ck_assert(slice_take_byte(&in, &v8) && v8 == 8);
     ck_assert(slice_take_varint(&in, &v64) && v64 == 300);
-    ck_assert(slice_take_prefixed(&in, &bytes) && bytes.size == 5);
-    ck_assert_mem_eq(bytes.data, "hello", 5);
+    ck_assert(slice_take_prefixed(&in, &bytes));
+    ck_slice_eq(bytes, varve_slice_str("hello"));
     ck_assert(slice_take_prefixed(&in, &bytes) && bytes.size == 0);
     ck_assert(slice_take_bytes(&in, 3, &bytes) && bytes.size == 3);
+
     ck_assert_uint_eq(in.size, 0);
     ck_assert(slice_take_bytes(&in, 0, &bytes) && bytes.size == 0);
     buf_deinit(&buf);
 }
 
-TEST(truncated_slices_are_rejected)
+TEST(taking_more_than_a_slice_has_fails_and_consumes_nothing)
 {
-    uint8_t *three = exact_copy((const uint8_t *)"\x80\x80\x80", 3);
-    struct varve_slice in = varve_slice_of(three, 3), bytes = {0};
+    const uint8_t unfinished_varint[] = {0x80, 0x80, 0x80}; /* shorter than a fixed32, too */
+    uint8_t *memory = exact_copy(unfinished_varint, sizeof unfinished_varint);
+    struct varve_slice in = varve_slice_of(memory, sizeof unfinished_varint), bytes = {0};
     uint32_t v32 = 0;
     uint64_t v64 = 0;
+
     ck_assert(!slice_take_fixed32(&in, &v32));
     ck_assert(!slice_take_fixed64(&in, &v64));
     ck_assert(!slice_take_varint(&in, &v64));
     ck_assert(!slice_take_prefixed(&in, &bytes));
-    ck_assert(!slice_take_bytes(&in, 4, &bytes));
+    ck_assert(!slice_take_bytes(&in, in.size + 1, &bytes));
     ck_assert(!slice_take_bytes(&in, SIZE_MAX, &bytes));
-    three[0] = 3; /* the length prefix claims 3 bytes, but only 2 follow */
+
+    ck_assert_ptr_eq(in.data, memory);
+    ck_assert_uint_eq(in.size, sizeof unfinished_varint);
+    free(memory);
+}
+
+TEST(length_prefix_may_claim_only_the_bytes_that_follow_it)
+{
+    const uint8_t field[] = {0 /* the length prefix */, 'a', 'b'};
+    uint8_t *memory = exact_copy(field, sizeof field);
+    struct varve_slice in = varve_slice_of(memory, sizeof field), bytes = {0};
+
+    memory[0] = strlen("ab") + 1;
     ck_assert(!slice_take_prefixed(&in, &bytes));
-    ck_assert_ptr_eq(in.data, three);
-    ck_assert_uint_eq(in.size, 3);
-    three[0] = 2;
-    ck_assert(slice_take_prefixed(&in, &bytes) && bytes.size == 2 && in.size == 0);
-    free(three);
-    struct varve_slice empty = {0};
+    ck_assert_ptr_eq(in.data, memory);
+    ck_assert_uint_eq(in.size, sizeof field);
+
+    memory[0] = strlen("ab");
+    ck_assert(slice_take_prefixed(&in, &bytes) && bytes.size == strlen("ab") && in.size == 0);
+    free(memory);
+}
+
+TEST(nothing_can_be_taken_from_an_empty_slice)
+{
+    struct varve_slice empty = {0}, bytes = {0};
+    uint64_t v64 = 0;
     uint8_t v8 = 0;
+
     ck_assert(!slice_take_byte(&empty, &v8));
     ck_assert(!slice_take_varint(&empty, &v64));
     ck_assert(!slice_take_prefixed(&empty, &bytes));

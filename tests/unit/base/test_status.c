@@ -6,7 +6,7 @@
 #include "base/status.h"
 #include "suite.h"
 
-TEST(every_status_is_described)
+TEST(every_status_has_the_number_name_and_text_of_the_status_map)
 {
 #define CHECK_STATUS(name, number, text)                                                           \
     ck_assert_int_eq(VARVE_##name, number);                                                        \
@@ -14,30 +14,63 @@ TEST(every_status_is_described)
     ck_assert_str_eq(varve_status_text(VARVE_##name), text);
     VARVE_STATUS_MAP(CHECK_STATUS)
 #undef CHECK_STATUS
-    ck_assert_str_eq(varve_status_name((enum varve_status)99), "UNKNOWN");
-    ck_assert_str_eq(varve_status_text((enum varve_status)99), "unknown status");
+}
+
+TEST(number_that_is_no_status_is_described_as_unknown)
+{
+    const enum varve_status no_status = (enum varve_status)99;
+
+    ck_assert_str_eq(varve_status_name(no_status), "UNKNOWN");
+    ck_assert_str_eq(varve_status_text(no_status), "unknown status");
+}
+
+TEST(io_error_is_a_failure_but_a_missing_key_is_not)
+{
     ck_assert(status_failed(VARVE_IO));
     ck_assert(!status_failed(VARVE_OK) && !status_failed(VARVE_NOT_FOUND));
 }
 
-TEST(errors_are_filled)
+TEST(error_has_its_status_path_offset_and_formatted_text)
 {
+    const uint64_t offset = 17;
     struct varve_error error = {0};
-    ck_assert_int_eq(error_set_at(&error, VARVE_CORRUPT, "a/b", 17, "bad %s", "block"),
-                     VARVE_CORRUPT);
-    ck_assert_int_eq(error.status, VARVE_CORRUPT);
-    ck_assert_uint_eq(error.offset, 17);
+
+    ck_status(error_set_at(&error, VARVE_CORRUPT, "a/b", offset, "bad %s", "block"), VARVE_CORRUPT);
+
+    ck_status(error.status, VARVE_CORRUPT);
+    ck_assert_uint_eq(error.offset, offset);
     ck_assert_str_eq(error.path, "a/b");
     ck_assert_str_eq(error.text, "bad block");
-    ck_assert_int_eq(error_set(&error, VARVE_IO, "%600s", "x"), VARVE_IO);
-    ck_assert_str_eq(error.path, "");
-    ck_assert_uint_eq(strlen(error.text), sizeof error.text - 1);
-    ck_assert_int_eq(error_set_at(NULL, VARVE_IO, NULL, 0, "x"), VARVE_IO);
-    ck_assert_int_eq(status_raise(VARVE_BUSY), VARVE_BUSY);
 }
 
-/* The hash of the empty input is published. That of "varve" was computed once with libxxhash. */
-TEST(hash_is_xxh3)
+TEST(error_without_a_path_clears_the_path_of_an_earlier_one)
+{
+    struct varve_error error = {.path = "a/b"};
+
+    ck_status(error_set(&error, VARVE_IO, "x"), VARVE_IO);
+
+    ck_assert_str_eq(error.path, "");
+}
+
+TEST(error_text_that_is_too_long_is_truncated)
+{
+    const int too_long = 600;
+    struct varve_error error = {0};
+
+    ck_status(error_set(&error, VARVE_IO, "%*s", too_long, "x"), VARVE_IO);
+
+    ck_assert_uint_eq(strlen(error.text), sizeof error.text - 1);
+}
+
+TEST(status_is_returned_even_without_an_error_to_fill)
+{
+    ck_status(error_set_at(NULL, VARVE_IO, NULL, 0, "x"), VARVE_IO);
+    ck_status(status_raise(VARVE_BUSY), VARVE_BUSY);
+}
+
+/* Bloom filters on disk depend on the hash. That of the empty input is published, and that of
+ * "varve" was computed once with libxxhash. */
+TEST(hash_of_keys_stays_xxh3)
 {
     ck_assert_uint_eq(hash_bytes("", 0), 0x2d06800538d394c2ull);
     ck_assert_uint_eq(hash_slice(varve_slice_of("varve", 5)), hash_bytes("varve", 5));
@@ -45,12 +78,19 @@ TEST(hash_is_xxh3)
     ck_assert_uint_ne(hash_bytes("varve", 5), hash_bytes("varvf", 5));
 }
 
-TEST(mix_spreads_bits)
+TEST(each_input_bit_flips_about_half_the_bits_of_a_mixed_integer)
+{
+    const uint64_t input = 12345;        /* any will do */
+    const int half = 32, tolerance = 20; /* five standard deviations of 64 coin tosses */
+
+    for (unsigned bit = 0; bit < 64; bit++) {
+        const uint64_t flipped = hash_mix(input) ^ hash_mix(input ^ ((uint64_t)1 << bit));
+
+        ck_assert_int_lt(abs(__builtin_popcountll(flipped) - half), tolerance);
+    }
+}
+
+TEST(mixing_zero_gives_zero)
 {
     ck_assert_uint_eq(hash_mix(0), 0);
-    for (unsigned bit = 0; bit < 64; bit++) {
-        uint64_t changed = hash_mix(12345) ^ hash_mix(12345 ^ ((uint64_t)1 << bit));
-        int count = __builtin_popcountll(changed);
-        ck_assert(count > 12 && count < 52);
-    }
 }
