@@ -15,25 +15,26 @@ static enum varve_status send_with_expiry_time(enum varve_client_op_kind kind)
     options.retry = false;
     ck_assert_int_eq(varve_client_open(&options, &client, &error), VARVE_OK);
 
+    const uint64_t in_2096_ms = 4000000000000;
     struct varve_client_op op = {
-        .kind = kind, .key = varve_slice_str("k"), .attributes.expires_at_ms = 4000000000000};
+        .kind = kind, .key = varve_slice_str("k"), .attributes.expires_at_ms = in_2096_ms};
     enum varve_status status = varve_client_batch(client, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, NULL);
     varve_client_close(client);
     return status;
 }
 
+/* A touch takes only a time to live. If the time were left out, it would remove the expiry. */
 TEST(a_touch_with_an_expiry_time_is_refused)
 {
     ck_assert_int_eq(send_with_expiry_time(VARVE_CLIENT_TOUCH), VARVE_INVALID);
 }
 
-TEST(the_result_of_an_earlier_attempt_is_no_mistake)
+/* For these operations the expiry time is a result, which an earlier attempt may have left there.
+ */
+TEST(a_get_or_an_add_with_an_expiry_time_is_sent)
 {
-    ck_assert_int_eq(send_with_expiry_time(VARVE_CLIENT_GET), VARVE_UNREACHABLE);
-    ck_assert_int_eq(send_with_expiry_time(VARVE_CLIENT_ADD), VARVE_UNREACHABLE);
-}
+    const enum varve_status tried_to_send = VARVE_UNREACHABLE; /* there is no server */
 
-int main(void)
-{
-    return suite_run(NULL, NULL);
+    ck_status(send_with_expiry_time(VARVE_CLIENT_GET), tried_to_send);
+    ck_status(send_with_expiry_time(VARVE_CLIENT_ADD), tried_to_send);
 }

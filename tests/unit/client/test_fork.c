@@ -12,23 +12,24 @@ static CURL *handle_of_request(struct varve_client *client)
     return status == VARVE_UNREACHABLE ? client->curl : NULL;
 }
 
-TEST(a_child_gets_its_own_handle_once)
+/* With the parent's libcurl handle, both processes would write to the same connections. */
+TEST(forked_child_gets_one_new_curl_handle_and_the_parent_keeps_its_own)
 {
-    const struct varve_client_options options = {.url = "http://127.0.0.1:1"};
+    const struct varve_client_options options = {.url = "http://127.0.0.1:1"}; /* no server */
     struct varve_client *client = NULL;
-    ck_assert_int_eq(varve_client_open(&options, &client, NULL), VARVE_OK);
+    ck_ok(varve_client_open(&options, &client, NULL));
     CURL *inherited = handle_of_request(client);
     ck_assert_ptr_nonnull(inherited);
 
     const pid_t child = fork();
     if (child == 0) {
-        CURL *own = handle_of_request(client);
-        _exit(own != NULL && own != inherited && handle_of_request(client) == own ? 0 : 1);
+        CURL *first = handle_of_request(client), *second = handle_of_request(client);
+        _exit(first != NULL && first != inherited && second == first ? EXIT_SUCCESS : EXIT_FAILURE);
     }
 
-    int result = -1;
-    ck_assert_int_eq(waitpid(child, &result, 0), child);
-    ck_assert_int_eq(result, 0);
+    int child_status = -1;
+    ck_assert_int_eq(waitpid(child, &child_status, 0), child);
+    ck_assert_int_eq(child_status, EXIT_SUCCESS);
     ck_assert_ptr_eq(handle_of_request(client), inherited);
     varve_client_close(client);
 }

@@ -7,121 +7,184 @@
 
 static struct slot_map map;
 
-/* The numbers are those of CLUSTER KEYSLOT in Redis. */
 /* The prefix only permutes the slots, so one that reaches all of them stands for any. */
-TEST(a_suffix_reaches_every_slot)
+TEST(a_suffix_is_found_that_moves_a_key_into_any_slot)
 {
+    const size_t prefix_bytes = strlen("k.lock-");
     const unsigned stride = (unsigned)budget_choose(16, 1, 1);
     for (unsigned slot = (unsigned)budget_offset(stride); slot < SLOT_COUNT; slot += stride) {
         uint8_t key[] = "k.lock-....";
-        slot_find_suffix(varve_slice_of(key, 7), slot, key + 7);
-        ck_assert_uint_eq(slot_of_key(varve_slice_of(key, 11)), slot);
+
+        slot_find_suffix(varve_slice_of(key, prefix_bytes), slot, key + prefix_bytes);
+
+        ck_assert_uint_eq(slot_of_key(varve_slice_of(key, prefix_bytes + SLOT_SUFFIX_BYTES)), slot);
     }
 }
 
-TEST(keys_have_the_slots_of_redis_cluster)
+static unsigned slot_of(const char *key)
 {
-    unsigned slot = 0;
-    ck_assert_uint_eq(slot_of_key(varve_slice_str("123456789")), 0x31c3);
-    ck_assert_uint_eq(slot_of_key(varve_slice_str("foo")), 12182);
-    ck_assert_uint_eq(slot_of_key(varve_slice_str("x{foo}{bar}")), 12182);
-    ck_assert_uint_eq(slot_of_key(varve_slice_str("}{foo}")), 12182);
-    ck_assert_uint_eq(slot_of_key(varve_slice_str("a{{bar}}")),
-                      slot_of_key(varve_slice_str("{bar")));
-    ck_assert_uint_ne(slot_of_key(varve_slice_str("{}{foo}")), 12182);
-    ck_assert(slot_of_prefix(varve_slice_str("a{foo}"), &slot) && slot == 12182);
-    ck_assert(!slot_of_prefix(varve_slice_str("a{foo"), &slot) &&
-              !slot_of_prefix(varve_slice_str("{}{foo}"), &slot) &&
-              !slot_of_prefix((struct varve_slice){0}, &slot));
+    return slot_of_key(varve_slice_str(key));
 }
 
-TEST(sets_are_written_as_runs)
+/* The numbers are those of CLUSTER KEYSLOT in Redis. */
+TEST(keys_have_the_slots_of_redis_cluster)
+{
+    ck_assert_uint_eq(slot_of("123456789"), 0x31c3);
+    ck_assert_uint_eq(slot_of("foo"), 12182);
+}
+
+/* As in Redis, the tag is what stands between the first { and the next }, unless that is empty. */
+TEST(a_key_with_a_hash_tag_has_the_slot_of_the_tag)
+{
+    ck_assert_uint_eq(slot_of("x{foo}{bar}"), slot_of("foo"));
+    ck_assert_uint_eq(slot_of("}{foo}"), slot_of("foo"));
+    ck_assert_uint_eq(slot_of("a{{bar}}"), slot_of("{bar"));
+    ck_assert_uint_ne(slot_of("{}{foo}"), slot_of("foo"));
+}
+
+TEST(a_prefix_has_a_slot_only_if_it_holds_a_whole_hash_tag)
+{
+    unsigned slot = 0;
+
+    ck_assert(slot_of_prefix(varve_slice_str("a{foo}"), &slot));
+    ck_assert_uint_eq(slot, slot_of("foo"));
+
+    ck_assert(!slot_of_prefix(varve_slice_str("a{foo"), &slot));
+    ck_assert(!slot_of_prefix(varve_slice_str("{}{foo}"), &slot)); /* the first tag is empty */
+    ck_assert(!slot_of_prefix((struct varve_slice){0}, &slot));
+}
+
+TEST(a_set_of_slots_is_written_as_sorted_and_merged_ranges)
+{
+    struct slot_set set;
+    struct buf text = {0};
+    ck_assert(slot_set_parse(varve_slice_str("16383,64-127, 0,63,200-1000"), &set));
+
+    ck_ok(slot_set_format(&set, &text));
+
+    ck_assert_str_eq((char *)text.data, "0-0,63-127,200-1000,16383-16383");
+    ck_assert_uint_eq(slot_set_count(&set), 1 + (127 - 63 + 1) + (1000 - 200 + 1) + 1);
+    buf_deinit(&text);
+}
+
+TEST(empty_text_is_the_empty_set_of_slots)
+{
+    struct slot_set set = {0};
+    slot_set_add(&set, 0, SLOT_COUNT - 1); /* the parser must replace this */
+
+    ck_assert(slot_set_parse(varve_slice_str(""), &set));
+
+    ck_assert_uint_eq(slot_set_count(&set), 0);
+}
+
+/* The last slot is 16383. */
+TEST(a_malformed_set_of_slots_is_refused)
 {
     static const char *const malformed[] = {
         ",", "1,", "-1", "1-", "2-1", "1x", "1-2-3", "16384", "99999999999999999999"};
     struct slot_set set;
-    struct buf text = {0};
-    ck_assert(slot_set_parse(varve_slice_str("16383,64-127, 0,63,200-1000"), &set));
-    ck_assert_uint_eq(slot_set_count(&set), 868);
-    ck_ok(slot_set_format(&set, &text));
-    ck_assert_str_eq((char *)text.data, "0-0,63-127,200-1000,16383-16383");
-    buf_deinit(&text);
-    ck_assert(slot_set_parse(varve_slice_str(""), &set) && slot_set_count(&set) == 0);
-    for (size_t i = 0; i < ARRAY_COUNT(malformed); i++)
+
+    for (size_t i = 0; i < COUNT_OF(malformed); i++)
         ck_assert_msg(!slot_set_parse(varve_slice_str(malformed[i]), &set), "%s", malformed[i]);
 }
 
-/* Parses a map in which ' stands for ". */
-static enum varve_status parse(const char *node, const char *slots, const char *move,
-                               struct varve_error *ret_error)
+/* The JSON of the parts of a map with the groups a and b, in which ' stands for ". A part that is
+ * NULL gets a valid default. */
+struct map_parts {
+    const char *nodes_of_a;
+    const char *slots; /* by default, a has the slots 0 to 8, and b the rest */
+    const char *move;  /* by default, there is none */
+};
+
+/* Parses a map into `map`. */
+static enum varve_status parse_map(struct map_parts parts, struct varve_error *ret_error)
 {
     char json[512];
     snprintf(json, sizeof json, "{'groups':{'a':[%s],'b':[{'url':'http://b'}]},'slots':[%s]%s%s}",
-             node != NULL ? node : "{'url':'https://a:1','resp':'[::1]:2'}",
-             slots != NULL ? slots : "[9,16383,'b'],[0,3,'a'],[4,8,'a']",
-             move != NULL ? ",'move':" : "", move != NULL ? move : "");
+             parts.nodes_of_a != NULL ? parts.nodes_of_a : "{'url':'https://a:1','resp':'[::1]:2'}",
+             parts.slots != NULL ? parts.slots : "[9,16383,'b'],[0,3,'a'],[4,8,'a']",
+             parts.move != NULL ? ",'move':" : "", parts.move != NULL ? parts.move : "");
     for (char *quote; (quote = strchr(json, '\'')) != NULL;)
         *quote = '"';
     return slot_map_parse(varve_slice_str(json), &map, ret_error);
 }
 
+/* A move of the slots "first,last" from a to b, with further members. */
 #define MOVE(slots, rest) "{'id':'7c','slots':[" slots "],'from':'a','to':'b'," rest "}"
 
-TEST(a_map_is_written_in_one_form)
+TEST(a_map_is_written_with_sorted_and_merged_ranges_and_a_fixed_order_of_members)
 {
+    const struct map_parts parts = {
+        .nodes_of_a = "{'url':'https://a:1','resp':'[::1]:2'}",
+        .slots = "[9,16383,'b'],[0,3,'a'],[4,8,'a']",
+        .move = "{'id':'7c','slots':[1,2],'from':'a','to':'b','above':5,'phase':'importing'}"};
     struct buf json = {0};
-    ck_ok(parse(NULL, NULL, MOVE("1,2", "'above':5,'phase':'importing'"), NULL));
+    ck_ok(parse_map(parts, NULL));
+
     ck_ok(slot_map_write(&map, &json));
-    ck_ok(buf_append_byte(&json, 0));
+
+    ck_ok(buf_append_byte(&json, '\0'));
     ck_assert_str_eq((char *)json.data,
-                     "{\"groups\":{\"a\":[{\"url\":\"https://a:1\",\"resp\":\"[::1]:2\"}],\"b\":[{"
-                     "\"url\":\"http://b\"}]},\"slots\":[[0,8,\"a\"],[9,16383,\"b\"]],\"move\":{"
-                     "\"id\":\"7c\",\"slots\":[1,2],\"from\":\"a\",\"to\":\"b\",\"phase\":"
-                     "\"importing\",\"above\":5}}");
+                     "{\"groups\":{\"a\":[{\"url\":\"https://a:1\",\"resp\":\"[::1]:2\"}],"
+                     "\"b\":[{\"url\":\"http://b\"}]},"
+                     "\"slots\":[[0,8,\"a\"],[9,16383,\"b\"]],"
+                     "\"move\":{\"id\":\"7c\",\"slots\":[1,2],\"from\":\"a\",\"to\":\"b\","
+                     "\"phase\":\"importing\",\"above\":5}}");
     buf_deinit(&json);
 }
 
+/* Serializers of typed languages write null for a member that is not set. */
 TEST(null_stands_for_an_absent_member)
 {
-    ck_ok(
-        parse("{'url':'http://a','resp':null}", NULL,
-              MOVE("1,2", "'above':null,'progress':null,'phase':'importing'") ",'unconfirmed':null",
-              NULL));
+    const struct map_parts parts = {
+        .nodes_of_a = "{'url':'http://a','resp':null}",
+        .move =
+            MOVE("1,2", "'above':null,'progress':null,'phase':'importing'") ",'unconfirmed':null"};
+
+    ck_ok(parse_map(parts, NULL));
 }
 
-TEST(a_wrong_map_is_refused_with_the_reason)
-{
-    static const struct {
-        const char *node, *slots, *move, *reason;
-    } cases[] = {
-        {"", .reason = "1 to 16 nodes"},
-        {"{'url':'file:///a'}", .reason = "http or https"},
-        {"{'url':'http://u:p@a'}", .reason = "http or https"},
-        {"{'url':'http://a','resp':'a'}", .reason = "host:port"},
-        {"{'url':'http://a','resp':'a:65536'}", .reason = "host:port"},
-        {"{'url':'http://a','resp':'a\\r\\n:1'}", .reason = "host:port"},
-        {"{'url':'http://a','url':'http://b'}", .reason = "not valid JSON"},
-        {.slots = "[0,16382,'a']", .reason = "slot 16383 has no owner"},
-        {.slots = "[0,16383,'a'],[7,7,'b']", .reason = "slot 7 is listed twice"},
-        {.slots = "[0,16384,'a']", .reason = "from 0 to 16383"},
-        {.slots = "[-1,16383,'a']", .reason = "from 0 to 16383"},
-        {.slots = "[0,16383,'c']", .reason = "not in \"groups\""},
-        {.move = MOVE("2,1", "'phase':'copying'"), .reason = "[first, last]"},
-        {.move = MOVE("1,2", "'phase':'none'"), .reason = "\"phase\" must be"},
-        {.move = MOVE("1,2", "'phase':'copying','colour':1"), .reason = "may have"},
-        {.move = MOVE("1,2", "'phase':'importing','above':4503599627370496"), .reason = "2^52"},
-        {.move = MOVE("8,9", "'phase':'frozen'"), .reason = "slot 9 cannot belong to group b"},
-        {.move = MOVE("8,9", "'phase':'importing'"), .reason = "slot 9 cannot belong to group b"},
-        {.move = MOVE("8,9", "'phase':'given'"), .reason = "slot 8 cannot belong to group a"},
-    };
-    for (size_t i = 0; i < ARRAY_COUNT(cases); i++) {
-        struct varve_error error = {0};
-        ck_status(parse(cases[i].node, cases[i].slots, cases[i].move, &error), VARVE_INVALID);
-        ck_assert_msg(strstr(error.text, cases[i].reason) != NULL, "%zu: %s", i, error.text);
-    }
-}
+static const struct wrong_map {
+    const char *name;
+    struct map_parts parts;
+    const char *reason;
+} wrong_maps[] = {
+    {"group without nodes", {.nodes_of_a = ""}, "1 to 16 nodes"},
+    {"URL of a file", {.nodes_of_a = "{'url':'file:///a'}"}, "http or https"},
+    {"URL with a password", {.nodes_of_a = "{'url':'http://u:p@a'}"}, "http or https"},
+    {"Redis address without a port", {.nodes_of_a = "{'url':'http://a','resp':'a'}"}, "host:port"},
+    {"Redis port too large", {.nodes_of_a = "{'url':'http://a','resp':'a:65536'}"}, "host:port"},
+    {"line break in a host", {.nodes_of_a = "{'url':'http://a','resp':'a\\r\\n:1'}"}, "host:port"},
+    {"duplicate member", {.nodes_of_a = "{'url':'http://a','url':'http://b'}"}, "not valid JSON"},
+    {"slot without an owner", {.slots = "[0,16382,'a']"}, "slot 16383 has no owner"},
+    {"slot with two owners", {.slots = "[0,16383,'a'],[7,7,'b']"}, "slot 7 is listed twice"},
+    {"slot after the last", {.slots = "[0,16384,'a']"}, "from 0 to 16383"},
+    {"negative slot", {.slots = "[-1,16383,'a']"}, "from 0 to 16383"},
+    {"unknown owner", {.slots = "[0,16383,'c']"}, "not in \"groups\""},
+    {"move of a reversed range", {.move = MOVE("2,1", "'phase':'copying'")}, "[first, last]"},
+    {"move without a real phase", {.move = MOVE("1,2", "'phase':'none'")}, "\"phase\" must be"},
+    {"move with an unknown member",
+     {.move = MOVE("1,2", "'phase':'copying','colour':1")},
+     "may have"},
+    {"move above revision 2^52",
+     {.move = MOVE("1,2", "'phase':'importing','above':4503599627370496")},
+     "2^52"},
+    {"frozen slot that the source does not own",
+     {.move = MOVE("8,9", "'phase':'frozen'")},
+     "slot 9 cannot belong to group b"},
+    {"imported slot that the target already owns",
+     {.move = MOVE("8,9", "'phase':'importing'")},
+     "slot 9 cannot belong to group b"},
+    {"given slot that the source still owns",
+     {.move = MOVE("8,9", "'phase':'given'")},
+     "slot 8 cannot belong to group a"},
+};
 
-int main(void)
+TEST_EACH(a_wrong_map_is_refused_with_the_reason, wrong, wrong_maps)
 {
-    return suite_run(NULL, NULL);
+    struct varve_error error = {0};
+
+    ck_status(parse_map(wrong->parts, &error), VARVE_INVALID);
+
+    ck_assert_msg(strstr(error.text, wrong->reason) != NULL, "%s", error.text);
 }
