@@ -8,6 +8,15 @@
 #include "cluster/etcd/grpc.h"
 #include "must.h"
 
+#define SCRIPT_CONNECTION 0 /* the stream of frames that concern the whole connection */
+#define SCRIPT_CALL 1       /* the stream of the client's first call */
+
+/* Status codes of gRPC, for script_end. */
+#define SCRIPT_OK "0"
+#define SCRIPT_OUT_OF_RANGE "11"
+#define SCRIPT_UNAVAILABLE "14"
+
+/* Appends an HTTP/2 frame (RFC 9113, section 4.1). */
 static inline void script_frame(struct buf *out, uint8_t type, uint8_t flags, uint8_t stream,
                                 struct varve_slice payload)
 {
@@ -24,27 +33,36 @@ static inline void script_frame(struct buf *out, uint8_t type, uint8_t flags, ui
 /* The server's settings, its acknowledgement of the client's, and the header of a response. */
 static inline void script_begin(struct buf *out)
 {
-    script_frame(out, NGHTTP2_SETTINGS, 0, 0, varve_slice_str(""));
-    script_frame(out, NGHTTP2_SETTINGS, NGHTTP2_FLAG_ACK, 0, varve_slice_str(""));
-    script_frame(out, NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS, 1, varve_slice_str("\x88"));
+    const struct varve_slice status_200 = varve_slice_str("\x88"); /* HPACK's static entry 8 */
+    script_frame(out, NGHTTP2_SETTINGS, NGHTTP2_FLAG_NONE, SCRIPT_CONNECTION, varve_slice_str(""));
+    script_frame(out, NGHTTP2_SETTINGS, NGHTTP2_FLAG_ACK, SCRIPT_CONNECTION, varve_slice_str(""));
+    script_frame(out, NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS, SCRIPT_CALL, status_200);
 }
 
-/* A message that claims to have `size` bytes. */
+/* Raw bytes in the body of the response. */
+static inline void script_data(struct buf *out, struct varve_slice bytes)
+{
+    script_frame(out, NGHTTP2_DATA, NGHTTP2_FLAG_NONE, SCRIPT_CALL, bytes);
+}
+
+/* An uncompressed gRPC message that claims to have `size` bytes. */
 static inline void script_message(struct buf *out, uint32_t size, struct varve_slice bytes)
 {
     const uint8_t prefix[5] = {0, (uint8_t)(size >> 24), (uint8_t)(size >> 16),
                                (uint8_t)(size >> 8), (uint8_t)size};
-    script_frame(out, NGHTTP2_DATA, 0, 1, varve_slice_of(prefix, sizeof prefix));
-    script_frame(out, NGHTTP2_DATA, 0, 1, bytes);
+    script_data(out, varve_slice_of(prefix, sizeof prefix));
+    script_data(out, bytes);
 }
 
+/* The trailers that end the response, with a gRPC status code in decimal. */
 static inline void script_end(struct buf *out, const char *code, const char *reason)
 {
+    /* In HPACK, 0x10 begins a literal field, whose name and value each follow their length. */
     struct buf fields = {0};
     must_ok(buf_append_format(&fields, "\x10\x0bgrpc-status%c%s\x10\x0cgrpc-message%c%s",
                               (int)strlen(code), code, (int)strlen(reason), reason));
-    script_frame(out, NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS | NGHTTP2_FLAG_END_STREAM, 1,
-                 buf_slice(&fields));
+    script_frame(out, NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS | NGHTTP2_FLAG_END_STREAM,
+                 SCRIPT_CALL, buf_slice(&fields));
     buf_deinit(&fields);
 }
 

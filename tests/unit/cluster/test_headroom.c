@@ -1,82 +1,113 @@
-/* How much a node may admit, and when it may give up its store. */
+/* How many bytes of puts a node may have in flight, by the free disk space (headroom) of all nodes,
+ * and when it may give up its store. */
 #include "cluster/replication/node.h"
 #include "sizes.h"
 #include "suite.h"
 
+#define NODES 3u
+#define DISK_BYTES_PER_BYTE 2u /* a batch is written to the WAL, and then to a table */
+#define MEASURED_AT_VERSION 10u
+
 static struct headroom headroom;
 static struct log_nodes nodes;
 
-/* Three nodes, which have measured these MiB at entry 10. The first one is this node. */
-static void measure(uint64_t own_mib, uint64_t second_mib, uint64_t third_mib)
+/* Three nodes report the free space that they had after the entry MEASURED_AT_VERSION. The first
+ * one is this node. */
+static void report_free_bytes(uint64_t own, uint64_t second, uint64_t third)
 {
-    const uint64_t mib[] = {own_mib, second_mib, third_mib};
-    nodes.count = COUNT_OF(mib);
+    const uint64_t free_bytes[NODES] = {own, second, third};
+    nodes.count = NODES;
     for (size_t i = 0; i < nodes.count; i++)
-        nodes.at[i] = (struct log_node){.headroom_version = 10, .headroom_bytes = MIB(mib[i])};
-    headroom_set_own(&headroom, 10, MIB(own_mib));
+        nodes.at[i] = (struct log_node){.headroom_version = MEASURED_AT_VERSION,
+                                        .headroom_bytes = free_bytes[i]};
+    headroom_set_own(&headroom, MEASURED_AT_VERSION, own);
     headroom_set_nodes(&headroom, &nodes);
 }
 
-TEST(the_write_quota_is_a_share_of_what_this_node_and_a_majority_have)
+/* The first figure of each report is this node's own. */
+TEST(the_write_quota_is_a_share_of_the_space_that_this_node_and_a_majority_have)
 {
-    measure(600, 6000, 0);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(100));
-    measure(6000, 60, 0);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(10));
-    measure(6, 6000, 6000);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(1));
-    measure(6000, 0, 0);
+    const uint64_t divisor = DISK_BYTES_PER_BYTE * NODES; /* all nodes may write at once */
+
+    /* This node has less than a majority. */
+    report_free_bytes(MIB(600), MIB(6000), 0);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(600) / divisor);
+    report_free_bytes(MIB(6), MIB(6000), MIB(6000));
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(6) / divisor);
+
+    /* A majority has less than this node. */
+    report_free_bytes(MIB(6000), MIB(60), 0);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(60) / divisor);
+    report_free_bytes(MIB(6000), 0, 0);
     ck_assert_uint_eq(headroom_write_quota(&headroom), 0);
-    ck_assert_uint_eq(headroom_own_write_quota(&headroom), MIB(1000));
+    ck_assert_uint_eq(headroom_own_write_quota(&headroom), MIB(6000) / divisor);
 }
 
-TEST(what_was_applied_after_a_measurement_is_subtracted)
+TEST(what_was_applied_after_a_measurement_is_subtracted_unless_that_node_is_down)
 {
-    headroom_note_applied(&headroom, 10, MIB(500));
-    headroom_note_applied(&headroom, 11, MIB(6));
-    measure(6000, 60, 0);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(8));
-    headroom_note_applied(&headroom, 12, MIB(24) - 100);
+    /* The second node sets the limit, because a majority has at least as much space. */
+    const uint64_t room = MIB(60) / DISK_BYTES_PER_BYTE;
+    headroom_note_applied(&headroom, MEASURED_AT_VERSION, MIB(500)); /* already in the reports */
+    headroom_note_applied(&headroom, MEASURED_AT_VERSION + 1, MIB(6));
+    report_free_bytes(MIB(6000), MIB(60), 0);
+    ck_assert_uint_eq(headroom_write_quota(&headroom), (room - MIB(6)) / NODES);
+
+    /* 100 bytes are left, which is below WRITE_QUOTA_BYTES_MIN and counts as nothing. */
+    headroom_note_applied(&headroom, MEASURED_AT_VERSION + 2, room - MIB(6) - 100);
     ck_assert_uint_eq(headroom_write_quota(&headroom), 0);
 
+    /* A node that is down applies nothing, so its report still holds. */
     nodes.at[1].is_silent = true;
     headroom_set_nodes(&headroom, &nodes);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(10));
+    ck_assert_uint_eq(headroom_write_quota(&headroom), room / NODES);
 }
 
-TEST(a_figure_older_than_the_memory_counts_from_its_beginning)
+/* A node remembers the sizes of only the last HEADROOM_VERSIONS entries. */
+TEST(a_very_old_measurement_is_reduced_by_the_entries_that_are_remembered)
 {
-    for (uint64_t version = 5; version < 3 * HEADROOM_VERSIONS; version++)
-        headroom_note_applied(&headroom, version, 3);
-    measure(6, 6, 6);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(1) - HEADROOM_VERSIONS);
+    const uint64_t entry_bytes = 3, first_version = MEASURED_AT_VERSION / 2;
+    for (uint64_t version = first_version; version < 3 * HEADROOM_VERSIONS; version++)
+        headroom_note_applied(&headroom, version, entry_bytes);
+
+    report_free_bytes(MIB(6), MIB(6), MIB(6)); /* as of MEASURED_AT_VERSION */
+
+    const uint64_t room = MIB(6) / DISK_BYTES_PER_BYTE - HEADROOM_VERSIONS * entry_bytes;
+    ck_assert_uint_eq(headroom_write_quota(&headroom), room / NODES);
 }
 
-TEST(only_nodes_with_a_store_count)
+TEST(nodes_without_a_store_neither_limit_nor_share_the_write_quota)
 {
-    measure(600, 0, 0);
-    nodes.at[1].headroom_version = nodes.at[2].headroom_version = 0;
+    const uint64_t no_store = 0;
+    report_free_bytes(MIB(600), 0, 0);
+
+    nodes.at[1].headroom_version = nodes.at[2].headroom_version = no_store;
     headroom_set_nodes(&headroom, &nodes);
-    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(300));
+
+    ck_assert_uint_eq(headroom_write_quota(&headroom), MIB(600) / DISK_BYTES_PER_BYTE);
 }
 
-TEST(resync_needs_two_others_that_have_synced_a_later_entry)
+/* Node a may discard its store, to fetch a new one, only if b and c both have the data. */
+TEST(resync_needs_two_other_live_nodes_that_have_synced_the_revision)
 {
-    nodes.count = 3;
+    const uint64_t synced = 70, no_revision = 0;
+    nodes.count = NODES;
     for (size_t i = 0; i < nodes.count; i++) {
         nodes.at[i] = (struct log_node){.listed = {.state = CLUSTER_READY, .synced_version = 1},
-                                        .needed_revision = 70};
+                                        .needed_revision = synced};
         nodes.at[i].listed.name[0] = (char)('a' + i);
     }
-    ck_assert(resync_has_witnesses(&nodes, "a", 70));
-    ck_assert(!resync_has_witnesses(&nodes, "a", 71)); /* all are ready, and stuck at one entry */
-    ck_assert(!resync_has_witnesses(&nodes, "a", 0));
+    struct log_node *c = &nodes.at[2];
 
-    nodes.at[2].is_silent = true;
-    ck_assert(!resync_has_witnesses(&nodes, "a", 70));
-    nodes.at[2].is_silent = false;
-    nodes.at[2].listed.synced_version = 0; /* it fetches */
-    ck_assert(!resync_has_witnesses(&nodes, "a", 70));
+    ck_assert(resync_has_witnesses(&nodes, "a", synced));
+    ck_assert(!resync_has_witnesses(&nodes, "a", synced + 1)); /* being ready is not enough */
+    ck_assert(!resync_has_witnesses(&nodes, "a", no_revision));
+
+    c->is_silent = true;
+    ck_assert(!resync_has_witnesses(&nodes, "a", synced));
+
+    c->is_silent = false;
+    c->listed.synced_version = 0; /* it is fetching a store itself */
+    ck_assert(!resync_has_witnesses(&nodes, "a", synced));
 }
 
 static void setup(void)

@@ -1,4 +1,5 @@
-/* A node fetches from a peer that serves its checkpoints on a socket, honestly or not. */
+/* A node fetches a store from a peer that serves its checkpoints on a socket, honestly or not. The
+ * peer's store is at version 1, and has one table with one large value. */
 #include <arpa/inet.h>
 #include <stdio.h>
 #include <string.h>
@@ -15,7 +16,7 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-#define TABLE_BYTES 200000u
+#define TABLE_BYTES 200000u /* of the value; the other files are far smaller */
 
 enum lie { HONEST, SHORT_FILE, LONG_FILE, OTHER_BYTES, SILENCE };
 
@@ -30,24 +31,28 @@ static struct {
     _Atomic(const char *) list;   /* replaces the true one */
     _Atomic(const char *) delays; /* for each request in turn: 'h' hangs, 'b' is busy */
     atomic_bool stop_requested;
-    _Atomic uint64_t bytes;
+    _Atomic uint64_t downloaded_bytes;
     struct snapshot_transfer transfer;
 } peer;
 
-static void file_send(int fd, const char *id, const char *name)
+static void send_file(int fd, const char *id, const char *name)
 {
     static const char zeros[4096];
-    const enum lie lie = name[0] == 'm' ? peer.lie : HONEST;
+    const enum lie lie = strstr(name, "manifest") == name ? peer.lie : HONEST;
     int file = -1;
     uint64_t bytes = 0;
     if (checkpoints_open_file(&peer.checkpoints, varve_slice_str(id), varve_slice_str(name), &file,
                               &bytes) != VARVE_OK)
         return;
-    bytes += (uint64_t)((lie == LONG_FILE) - (lie == SHORT_FILE));
+
+    if (lie == LONG_FILE)
+        bytes++;
+    else if (lie == SHORT_FILE)
+        bytes--;
     dprintf(fd, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %" PRIu64 "\r\n\r\n",
             bytes);
     if (lie == SILENCE) {
-        peer.stop_requested = true;
+        peer.stop_requested = true; /* the node is told to stop while it waits */
         (void)!read(fd, &(char){0}, 1);
     } else if (lie == LONG_FILE || lie == OTHER_BYTES) {
         (void)!write(fd, zeros, bytes);
@@ -58,7 +63,7 @@ static void file_send(int fd, const char *id, const char *name)
 }
 
 /* Does what is next in `peer.delays`. False: nothing is, so the request is to be served. */
-static bool request_delay(int fd)
+static bool delay_request(int fd)
 {
     const char *next = peer.delays;
     if (next == NULL || *next == '\0')
@@ -72,6 +77,8 @@ static bool request_delay(int fd)
     return true;
 }
 
+/* The peer's thread. It serves the files of checkpoints, and takes any other request as one for a
+ * new checkpoint. */
 static void *serve(void *unused)
 {
     for (int fd = 0; (fd = accept(peer.listener, NULL, NULL)) >= 0; close(fd)) {
@@ -79,10 +86,10 @@ static void *serve(void *unused)
         struct buf json = {0};
         must(read(fd, request, sizeof request - 1) > 0);
         if (sscanf(request, "GET /admin/cluster/checkpoint/%39[^/]/%39s", id, name) == 2) {
-            file_send(fd, id, name);
+            send_file(fd, id, name);
             continue;
         }
-        if (request_delay(fd))
+        if (delay_request(fd))
             continue;
         checkpoints_expire(&peer.checkpoints, UINT64_MAX);
         must_ok(peer.list != NULL ? buf_append_slice(&json, varve_slice_str(peer.list))
@@ -93,12 +100,15 @@ static void *serve(void *unused)
     return NULL;
 }
 
-static enum varve_status store_open(const char *path, bool creates, struct varve_db **ret_db)
+enum opening { OPEN_EXISTING, CREATE_IF_MISSING };
+
+static enum varve_status open_replica(const char *path, enum opening opening,
+                                      struct varve_db **ret_db)
 {
     struct varve_options options;
     varve_options_init(&options);
     options.replica = true;
-    options.create_if_missing = creates;
+    options.create_if_missing = opening == CREATE_IF_MISSING;
     options.compression = options.compression_bottom = VARVE_COMPRESSION_NONE;
     return varve_open(path, &options, ret_db, NULL);
 }
@@ -114,22 +124,29 @@ static void setup(void)
     tmpdir_make(&peer.dir);
     strcpy(peer.data_dir, tmpdir_path(&peer.dir, "peer"));
     strcpy(peer.new_dir, tmpdir_path(&peer.dir, "new"));
-    ck_ok(store_open(peer.data_dir, true, &peer.db));
+    ck_ok(open_replica(peer.data_dir, CREATE_IF_MISSING, &peer.db));
     ck_ok(varve_put(peer.db, varve_slice_str("a"), varve_slice_of(value, sizeof value),
                     VARVE_SYNC_OFF, NULL));
     ck_ok(varve_replica_begin(peer.db));
-    ck_ok(varve_apply(peer.db, &(struct varve_position){1}, NULL, 0));
+    ck_ok(varve_apply(peer.db, &(struct varve_position){.version = 1}, NULL, 0));
     checkpoints_init(&peer.checkpoints, peer.data_dir, &log);
+
     peer.listener = socket(AF_INET, SOCK_STREAM, 0);
     must(bind(peer.listener, (void *)&address, sizeof address) == 0 &&
          listen(peer.listener, 4) == 0);
     must(getsockname(peer.listener, (void *)&address, &(socklen_t){sizeof address}) == 0);
     snprintf(peer.url, sizeof peer.url, "http://127.0.0.1:%u", ntohs(address.sin_port));
     ck_ok(thread_start(&peer.thread, serve, NULL));
+
     varve_stats_read(peer.db, &stats);
-    peer.transfer = (struct snapshot_transfer){
-        peer.url, "", "", peer.new_dir, stats.history, &peer.stop_requested, &peer.bytes};
-    peer.transfer.log = &log;
+    peer.transfer = (struct snapshot_transfer){.url = peer.url,
+                                               .ca_file = "",
+                                               .token_file = "",
+                                               .data_dir = peer.new_dir,
+                                               .history = stats.history,
+                                               .stop_requested = &peer.stop_requested,
+                                               .bytes = &peer.downloaded_bytes,
+                                               .log = &log};
 }
 
 static void teardown(void)
@@ -144,184 +161,266 @@ static void teardown(void)
     tmpdir_remove(&peer.dir);
 }
 
-/* Fetches the store, and returns whether its table had to be downloaded. */
-static bool fetch_and_check(void)
+/* Fetches the store into `new_dir`, which must hold none yet, and checks its content. Afterwards,
+ * `peer.downloaded_bytes` is what this fetch has downloaded. */
+static void expect_fetch_yields_the_store(void)
 {
     struct varve_error error = {0};
     struct varve_db *db = NULL;
     struct varve_position position = {0};
     struct varve_value value = {0};
+    ck_status(open_replica(peer.new_dir, OPEN_EXISTING, &db), VARVE_NOT_FOUND);
+    peer.downloaded_bytes = 0;
 
-    ck_status(store_open(peer.new_dir, false, &db), VARVE_NOT_FOUND);
-    peer.bytes = 0;
     ck_assert_msg(snapshot_transfer_run(&peer.transfer, &error) == VARVE_OK, "%s", error.text);
-    ck_ok(store_open(peer.new_dir, false, &db));
-    ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_LOCKED);
+
+    ck_ok(open_replica(peer.new_dir, OPEN_EXISTING, &db));
     ck_assert(varve_replica_position(db, &position, NULL) && position.version == 1);
     ck_ok(varve_get(db, varve_slice_str("a"), NULL, &value));
     ck_assert(value.revision == 1 && value.data.size == TABLE_BYTES);
     varve_value_release(&value);
+
+    /* No further fetch may overwrite the store, whether it is open or closed. */
+    ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_LOCKED);
     ck_ok(varve_close(db));
     ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_INVALID);
-    return peer.bytes > TABLE_BYTES;
 }
 
-static enum varve_status table_damage(void *dir, const char *name)
+static bool table_was_downloaded(void)
 {
+    return peer.downloaded_bytes > TABLE_BYTES;
+}
+
+static enum varve_status damage_if_table(void *dir, const char *name)
+{
+    const long within_value = 1000; /* the value consists of zeros */
     char path[400];
     snprintf(path, sizeof path, "%s/%s", (const char *)dir, name);
     FILE *file = strstr(name, ".sst") != NULL ? fopen(path, "r+") : NULL;
     if (file != NULL)
-        must(fseek(file, 1000, SEEK_SET) == 0 && fputc(1, file) == 1 && fclose(file) == 0);
+        must(fseek(file, within_value, SEEK_SET) == 0 && fputc(1, file) == 1 && fclose(file) == 0);
     return VARVE_OK;
 }
 
-TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
+static void damage_tables_in(char *dir)
+{
+    must_ok(env_list(env_posix(), dir, damage_if_table, dir));
+}
+
+TEST(a_fetch_reuses_the_table_of_a_discarded_store_unless_it_is_damaged)
 {
     struct varve_db *db = NULL;
     ck_ok(snapshot_transfer_probe(&peer.transfer, NULL));
-    ck_assert(fetch_and_check());
+    expect_fetch_yields_the_store();
+    ck_assert(table_was_downloaded());
+
     ck_ok(snapshot_transfer_discard_store(peer.new_dir, NULL));
-    ck_status(varve_open(peer.new_dir, NULL, &db, NULL), VARVE_INVALID);
-    ck_assert(!fetch_and_check());
+    ck_status(varve_open(peer.new_dir, NULL, &db, NULL), VARVE_INVALID); /* it is no store now */
+    expect_fetch_yields_the_store();
+    ck_assert(!table_was_downloaded());
+
     ck_ok(snapshot_transfer_discard_store(peer.new_dir, NULL));
-    ck_ok(env_list(env_posix(), peer.new_dir, table_damage, peer.new_dir));
-    ck_assert(fetch_and_check());
+    damage_tables_in(peer.new_dir);
+    expect_fetch_yields_the_store();
+    ck_assert(table_was_downloaded());
 }
 
-TEST_LOOP(a_failed_fetch_leaves_no_store_and_is_continued, SHORT_FILE, SILENCE + 1)
+static const struct failed_fetch {
+    const char *name;
+    enum lie lie;
+    enum varve_status status;
+} failed_fetches[] = {
+    {"the manifest is a byte too short", SHORT_FILE, VARVE_CORRUPT},
+    {"the manifest is a byte too long", LONG_FILE, VARVE_CORRUPT},
+    {"the manifest has other bytes", OTHER_BYTES, VARVE_CORRUPT},
+    {"the peer falls silent, and the node is stopped", SILENCE, VARVE_CANCELLED},
+};
+
+/* The peer fails only at the manifest, which it sends after the table. */
+TEST_EACH(a_failed_fetch_leaves_no_store_and_the_next_one_continues_it, failure, failed_fetches)
 {
-    peer.lie = _i;
-    ck_status(snapshot_transfer_run(&peer.transfer, NULL),
-              _i == SILENCE ? VARVE_CANCELLED : VARVE_CORRUPT);
+    struct varve_db *db = NULL;
+    peer.lie = failure->lie;
+    ck_status(snapshot_transfer_run(&peer.transfer, NULL), failure->status);
+    ck_status(open_replica(peer.new_dir, OPEN_EXISTING, &db), VARVE_NOT_FOUND);
+
     peer.lie = HONEST;
     peer.stop_requested = false;
-    ck_assert(!fetch_and_check());
+    expect_fetch_yields_the_store();
+
+    ck_assert(!table_was_downloaded());
 }
 
-/* The damage would be found by whoever reads the table again. */
-static bool damage_after_the_first_round(void *rounds)
+/* After the first round only: damages the fetched table, advances the peer to version 2, and says
+ * that the checkpoint is too old. */
+static bool damage_table_and_ask_for_second_round(void *rounds)
 {
     if (++*(unsigned *)rounds > 1)
         return false;
-    must_ok(env_list(env_posix(), peer.new_dir, table_damage, peer.new_dir));
-    must_ok(varve_apply(peer.db, &(struct varve_position){2}, NULL, 0));
+    damage_tables_in(peer.new_dir);
+    must_ok(varve_apply(peer.db, &(struct varve_position){.version = 2}, NULL, 0));
     return true;
 }
 
+/* If a checkpoint is too old once it is fetched, a further round brings the files up to a new one.
+ * The damage serves as a detector: a round that read the table would download it again. */
 TEST(a_further_round_does_not_read_the_tables_of_the_last_one)
 {
+    unsigned rounds = 0;
+    peer.transfer.is_too_old = damage_table_and_ask_for_second_round;
+    peer.transfer.context = &rounds;
+
+    ck_ok(snapshot_transfer_run(&peer.transfer, NULL));
+
+    ck_assert_uint_lt(peer.downloaded_bytes, 2 * TABLE_BYTES);
     struct varve_db *db = NULL;
     struct varve_position position = {0};
-    unsigned rounds = 0;
-    peer.transfer.is_too_old = damage_after_the_first_round;
-    peer.transfer.context = &rounds;
-    ck_ok(snapshot_transfer_run(&peer.transfer, NULL));
-    ck_assert_uint_lt(peer.bytes, 2 * TABLE_BYTES);
-
-    ck_ok(store_open(peer.new_dir, false, &db));
-    ck_assert(varve_replica_position(db, &position, NULL) && position.version == 2);
+    ck_ok(open_replica(peer.new_dir, OPEN_EXISTING, &db));
+    ck_assert(varve_replica_position(db, &position, NULL));
+    ck_assert_uint_eq(position.version, 2); /* the peer has advanced from 1 between the rounds */
     ck_ok(varve_close(db));
 }
 
+/* Reading all tables takes long, so their checksums are reused. The damage serves as a detector: a
+ * checkpoint that reads the table fails. */
 TEST(a_checkpoint_does_not_read_the_tables_of_one_that_is_still_there)
 {
+    const struct checkpoint *first = &peer.checkpoints.mu.all[0], *second = first + 1;
     struct buf json = {0};
     ck_ok(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
-    ck_ok(env_list(env_posix(), peer.data_dir, table_damage, peer.data_dir));
-    ck_ok(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
-    ck_assert_uint_eq(peer.checkpoints.mu.all[1].list.files[0].crc,
-                      peer.checkpoints.mu.all[0].list.files[0].crc);
+    damage_tables_in(peer.data_dir);
 
-    checkpoints_expire(&peer.checkpoints, UINT64_MAX);
+    ck_ok(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
+    ck_assert_uint_eq(second->list.files[0].crc, first->list.files[0].crc); /* the table's */
+
+    checkpoints_expire(&peer.checkpoints, UINT64_MAX); /* removes both */
     ck_status(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL), VARVE_CORRUPT);
     buf_deinit(&json);
 }
 
 /* The node's own position in `peer.delays`. The peer's thread may be behind on a busy machine. */
-static const char *expected_delays;
+static const char *remaining_delays;
 
 /* Waits briefly for a request that is going to hang, and otherwise as long as usual. */
-static void wait_choose(void *unused)
+static void choose_wait(void *unused)
 {
-    peer.transfer.wait_ms = *expected_delays == 'h' ? 100 : 0;
-    if (*expected_delays != '\0')
-        expected_delays++;
+    peer.transfer.wait_ms = *remaining_delays == 'h' ? 100 : 0;
+    if (*remaining_delays != '\0')
+        remaining_delays++;
 }
 
+/* Sets what the peer does with the next requests for a checkpoint, before it serves one. */
+static void delay_next_requests(const char *delays)
+{
+    peer.transfer.before_request = choose_wait;
+    peer.delays = remaining_delays = delays;
+}
+#define HANG "h"
+#define RESPOND_BUSY "b"
+
+/* Another peer would have to read its whole store too. "Busy" shows that this one is alive. */
 TEST(a_node_stays_with_a_peer_that_is_at_work_on_a_checkpoint)
 {
-    peer.transfer.before_request = wait_choose;
-    peer.delays = expected_delays = "hbh";
+    delay_next_requests(HANG RESPOND_BUSY HANG);
+
     ck_ok(snapshot_transfer_probe(&peer.transfer, NULL));
-    ck_assert_str_eq(expected_delays, "");
+
+    ck_assert_str_eq(remaining_delays, "");
 }
 
 TEST(a_peer_that_hangs_twice_in_a_row_is_given_up)
 {
-    peer.transfer.before_request = wait_choose;
-    peer.delays = expected_delays = "hh";
+    delay_next_requests(HANG HANG);
+
     ck_assert_int_ne(snapshot_transfer_probe(&peer.transfer, NULL), VARVE_OK);
-    ck_assert_str_eq(expected_delays, "");
+
+    ck_assert_str_eq(remaining_delays, ""); /* it was not given up after the first */
 }
 
-TEST(another_history_is_refused)
+/* The history identifies the cluster that a store belongs to. */
+TEST(a_store_of_another_history_is_refused_and_does_not_hinder_the_next_fetch)
 {
-    peer.transfer.history++;
+    const uint64_t history_of_peer = peer.transfer.history;
+
+    peer.transfer.history = history_of_peer + 1;
     ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_CORRUPT);
-    peer.transfer.history--;
-    (void)fetch_and_check();
+
+    peer.transfer.history = history_of_peer;
+    expect_fetch_yields_the_store();
 }
 
+/* The JSON of a file, and that of a checkpoint with CURRENT, a manifest and one more file. */
 #define FILE_OF(name, bytes) "{\"name\":\"" name "\",\"bytes\":" bytes ",\"crc32c\":0}"
 #define LIST_WITH(file)                                                                            \
     "{\"id\":\"x\",\"files\":[" FILE_OF("CURRENT", "1") "," FILE_OF("manifest-000001",             \
                                                                     "1") "," file "]}"
 
-TEST(hostile_lists_are_refused)
+TEST(a_hostile_list_of_files_is_refused)
 {
-    static const char *const lists[] = {"",
-                                        "{\"id\":\"x\",\"files\":[]}",
-                                        LIST_WITH(FILE_OF("../000001.sst", "1")),
-                                        LIST_WITH(FILE_OF("LOCK", "1")),
-                                        LIST_WITH(FILE_OF("CURRENT", "1")),
-                                        LIST_WITH(FILE_OF("000001.sst", "-1"))};
+    static const struct {
+        const char *name, *json;
+        enum varve_status status;
+    } lists[] = {
+        {"no JSON", "", VARVE_CORRUPT},
+        {"no files", "{\"id\":\"x\",\"files\":[]}", VARVE_CORRUPT},
+        {"a path out of the directory", LIST_WITH(FILE_OF("../000001.sst", "1")), VARVE_CORRUPT},
+        {"a file that no checkpoint has", LIST_WITH(FILE_OF("LOCK", "1")), VARVE_CORRUPT},
+        {"CURRENT twice", LIST_WITH(FILE_OF("CURRENT", "1")), VARVE_CORRUPT},
+        {"a negative size", LIST_WITH(FILE_OF("000001.sst", "-1")), VARVE_CORRUPT},
+        {"a size beyond any disk", LIST_WITH(FILE_OF("000001.sst", "9223372036854775807")),
+         VARVE_NO_SPACE},
+    };
     for (size_t i = 0; i < COUNT_OF(lists); i++) {
-        peer.list = lists[i];
-        ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_CORRUPT);
+        peer.list = lists[i].json;
+
+        const enum varve_status status = snapshot_transfer_run(&peer.transfer, NULL);
+
+        ck_assert_msg(status == lists[i].status, "%s: %s", lists[i].name,
+                      varve_status_name(status));
     }
-    peer.list = LIST_WITH(FILE_OF("000001.sst", "9223372036854775807"));
-    ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_NO_SPACE);
 }
 
-TEST(checkpoints_are_few_and_do_not_last)
+/* Returns the status of opening a file of one of the peer's checkpoints, which marks that as used.
+ */
+static enum varve_status try_open_file(const char *id, const char *name)
 {
-    struct checkpoints *all = &peer.checkpoints;
-    struct buf json = {0};
-    char id[CHECKPOINT_ID_BYTES];
     uint64_t bytes = 0;
     int fd = -1;
+    const enum varve_status status = checkpoints_open_file(&peer.checkpoints, varve_slice_str(id),
+                                                           varve_slice_str(name), &fd, &bytes);
+    if (status == VARVE_OK)
+        close(fd);
+    return status;
+}
 
+/* The steps share their checkpoints, because each takes several syncs to make. */
+TEST(checkpoints_are_limited_in_number_and_expire_when_unused)
+{
+    const uint64_t hour_ms = 3600000;
+    struct checkpoints *checkpoints = &peer.checkpoints;
+    struct buf json = {0};
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
-        ck_ok(checkpoints_create(all, peer.db, &json, NULL));
-        all->mu.all[i].used_ms += 3600000; /* however slow the machine is */
+        ck_ok(checkpoints_create(checkpoints, peer.db, &json, NULL));
+        checkpoints->mu.all[i].used_ms += hour_ms; /* in use, however slow the machine is */
     }
-    ck_status(checkpoints_create(all, peer.db, &json, NULL), VARVE_BUSY);
+    ck_status(checkpoints_create(checkpoints, peer.db, &json, NULL), VARVE_BUSY);
     buf_deinit(&json);
-    strcpy(id, all->mu.all[0].id);
-    ck_status(checkpoints_open_file(all, varve_slice_str(id), varve_slice_str("LOCK"), &fd, &bytes),
-              VARVE_NOT_FOUND);
-    ck_status(
-        checkpoints_open_file(all, varve_slice_str(""), varve_slice_str("CURRENT"), &fd, &bytes),
-        VARVE_NOT_FOUND);
-    checkpoints_expire(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS);
-    ck_ok(checkpoints_open_file(all, varve_slice_str(id), varve_slice_str("CURRENT"), &fd, &bytes));
-    close(fd);
-    checkpoints_expire(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS + 1);
-    ck_status(
-        checkpoints_open_file(all, varve_slice_str(id), varve_slice_str("CURRENT"), &fd, &bytes),
-        VARVE_NOT_FOUND);
-    ck_ok(checkpoints_clear(peer.data_dir)); /* as the next process would */
+
+    /* Only the listed files of an existing checkpoint are served. */
+    const struct checkpoint *first = &checkpoints->mu.all[0];
+    char id[CHECKPOINT_ID_BYTES];
+    strcpy(id, first->id);
+    ck_status(try_open_file(id, "LOCK"), VARVE_NOT_FOUND);
+    ck_status(try_open_file(/* id */ "", "CURRENT"), VARVE_NOT_FOUND);
+
+    /* A checkpoint lasts for exactly CHECKPOINT_UNUSED_MS after its last use. */
+    checkpoints_expire(checkpoints, first->used_ms + CHECKPOINT_UNUSED_MS);
+    ck_ok(try_open_file(id, "CURRENT"));
+    checkpoints_expire(checkpoints, first->used_ms + CHECKPOINT_UNUSED_MS + 1);
+    ck_status(try_open_file(id, "CURRENT"), VARVE_NOT_FOUND);
+
+    /* The next process removes those that are left. */
+    ck_ok(checkpoints_clear(peer.data_dir));
     ck_assert_int_ne(access(tmpdir_path(&peer.dir, "peer/checkpoints"), F_OK), 0);
 }
 

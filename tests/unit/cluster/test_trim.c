@@ -1,72 +1,108 @@
-/* How far the log may be trimmed. */
+/* How far etcd's log may be trimmed. */
 #include "cluster/replication/node.h"
 #include "suite.h"
 
-#define NO_STORE(revision) (-(revision))
+enum log_size { SMALL_LOG, TOO_LARGE_LOG }; /* compared with etcd_keep_bytes */
 
-/* Trims twice with the same nodes, of which each needs the log from its revision. */
-static uint64_t trim(bool is_too_large, size_t count, const int *revisions)
+/* A node that has synced its store up to `revision`, and needs the log from there. */
+static struct log_node synced_to(uint64_t revision)
+{
+    return (struct log_node){.listed.synced_version = 1, .needed_revision = revision};
+}
+
+/* A node that has no store yet, and needs the log from `revision`. */
+static struct log_node without_store(uint64_t revision)
+{
+    return (struct log_node){.needed_revision = revision};
+}
+
+/* Returns the revision up to which the log is trimmed. A decision depends on the one before, so it
+ * decides twice, and checks that the second trims no less. */
+static uint64_t trimmed_to(enum log_size size, const struct log_node *list, size_t count)
 {
     static struct log_nodes nodes;
-    uint64_t majority = 0;
-    nodes.count = count;
-    for (size_t i = 0; i < count; i++)
-        nodes.at[i] = (struct log_node){.listed.synced_version = revisions[i] > 0,
-                                        .needed_revision = (uint64_t)abs(revisions[i])};
-    uint64_t first = maintenance_trim_revision(&nodes, is_too_large, &majority);
-    uint64_t second = maintenance_trim_revision(&nodes, is_too_large, &majority);
+    uint64_t synced_by_two = 0;
+    for (nodes.count = 0; nodes.count < count; nodes.count++)
+        nodes.at[nodes.count] = list[nodes.count];
+    const uint64_t first = maintenance_trim_revision(&nodes, size == TOO_LARGE_LOG, &synced_by_two);
+    const uint64_t second =
+        maintenance_trim_revision(&nodes, size == TOO_LARGE_LOG, &synced_by_two);
     ck_assert_uint_le(first, second);
     return second;
 }
-#define TRIM(is_too_large, ...)                                                                    \
-    trim(is_too_large, COUNT_OF(((const int[]){__VA_ARGS__})), (const int[]){__VA_ARGS__})
+#define TRIMMED_TO(size, ...)                                                                      \
+    trimmed_to(size, (const struct log_node[]){__VA_ARGS__},                                       \
+               COUNT_OF(((const struct log_node[]){__VA_ARGS__})))
 
-TEST(a_small_log_is_kept_for_every_node)
+TEST(a_small_log_is_kept_for_the_slowest_node)
 {
-    ck_assert_uint_eq(TRIM(false, 90, 10, 80), 10);
-    ck_assert_uint_eq(TRIM(false, 90, 80, NO_STORE(2)), 2);
+    ck_assert_uint_eq(TRIMMED_TO(SMALL_LOG, synced_to(90), synced_to(10), synced_to(80)), 10);
+    ck_assert_uint_eq(TRIMMED_TO(SMALL_LOG, synced_to(90), synced_to(80), without_store(2)), 2);
 }
 
-TEST(a_large_log_is_trimmed_to_what_two_nodes_have)
+/* What is trimmed must be on two disks, so the second highest synced revision counts. */
+TEST(a_large_log_is_trimmed_to_what_two_nodes_have_synced)
 {
-    ck_assert_uint_eq(TRIM(true, 90, 10, 80), 80);
-    ck_assert_uint_eq(TRIM(true, 10, 20, 90), 20);
-    ck_assert_uint_eq(TRIM(true, 90, 90, 10), 90);
-    ck_assert_uint_eq(TRIM(true, 90, 10, NO_STORE(95)), 10);
+    ck_assert_uint_eq(TRIMMED_TO(TOO_LARGE_LOG, synced_to(90), synced_to(10), synced_to(80)), 80);
+    ck_assert_uint_eq(TRIMMED_TO(TOO_LARGE_LOG, synced_to(10), synced_to(20), synced_to(90)), 20);
+    ck_assert_uint_eq(TRIMMED_TO(TOO_LARGE_LOG, synced_to(90), synced_to(90), synced_to(10)), 90);
+    ck_assert_uint_eq(TRIMMED_TO(TOO_LARGE_LOG, synced_to(90), synced_to(10), without_store(95)),
+                      10);
 }
 
-TEST(a_single_store_trims_alone)
+TEST(with_a_single_store_the_log_is_trimmed_to_what_that_has_synced)
 {
-    ck_assert_uint_eq(TRIM(false, 90), 90);
-    ck_assert_uint_eq(TRIM(true, 90, NO_STORE(2)), 90);
+    ck_assert_uint_eq(TRIMMED_TO(SMALL_LOG, synced_to(90)), 90);
+    ck_assert_uint_eq(TRIMMED_TO(TOO_LARGE_LOG, synced_to(90), without_store(2)), 90);
 }
 
 TEST(without_a_store_nothing_is_trimmed)
 {
-    ck_assert_uint_eq(trim(true, 0, NULL), 0);
-    ck_assert_uint_eq(TRIM(true, NO_STORE(5), NO_STORE(7)), 0);
+    ck_assert_uint_eq(trimmed_to(TOO_LARGE_LOG, NULL, 0), 0);
+    ck_assert_uint_eq(TRIMMED_TO(TOO_LARGE_LOG, without_store(5), without_store(7)), 0);
 }
 
-TEST(a_node_that_syncs_a_moment_later_is_not_left_out)
+/* A large log is trimmed to what two nodes had synced at the previous decision. A node that lags by
+ * less than that interval keeps its part, and need not fetch a whole store. */
+TEST(a_node_that_syncs_a_moment_later_than_the_others_is_not_left_out)
 {
+    const uint64_t revisions_per_decision = 1000, lag = revisions_per_decision / 2;
     static struct log_nodes nodes = {.count = 3};
-    uint64_t majority = 0;
-    for (uint64_t head = 1000; head < 5000; head += 1000) {
-        for (size_t i = 0; i < nodes.count; i++)
-            nodes.at[i] = (struct log_node){.listed.synced_version = 1,
-                                            .needed_revision = i == 0 ? head - 500 : head};
-        ck_assert_uint_eq(maintenance_trim_revision(&nodes, true, &majority), head - 500);
+    uint64_t synced_by_two = 0;
+
+    for (uint64_t decision = 1; decision <= 4; decision++) {
+        const uint64_t head = decision * revisions_per_decision;
+        nodes.at[0] = synced_to(head - lag);
+        nodes.at[1] = nodes.at[2] = synced_to(head);
+
+        ck_assert_uint_eq(
+            maintenance_trim_revision(&nodes, /* is_too_large */ true, &synced_by_two), head - lag);
     }
 }
 
-TEST(the_log_is_kept_for_a_fetch_until_puts_would_be_refused)
+TEST(the_log_is_kept_for_a_node_that_catches_up_only_while_that_can_help)
 {
-    static struct log_nodes nodes = {
-        .at = {{.needed_revision = 5}, {.needed_revision = 20, .makes_progress = true}},
-        .count = 2};
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 20, 3000, 1000), 20);
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 20, 3001, 1000), UINT64_MAX);
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 21, 2000, 1000), UINT64_MAX);
-    nodes.at[1].is_silent = true;
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, 20, 2000, 1000), UINT64_MAX);
+    enum { STUCK, CATCHING_UP, NODES };
+    const uint64_t needed = 20, nothing_kept = UINT64_MAX;
+    const uint64_t keep_bytes = 1000, bytes_max = 3 * keep_bytes; /* LOG_CATCH_UP_FACTOR */
+    static struct log_nodes nodes = {.count = NODES};
+    nodes.at[STUCK] = (struct log_node){.needed_revision = 5};
+    nodes.at[CATCHING_UP] = (struct log_node){.needed_revision = needed, .makes_progress = true};
+    const uint64_t trimmed = needed;
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, trimmed, bytes_max, keep_bytes),
+                      needed);
+
+    /* The log grows so large that puts would soon be refused. */
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, trimmed, bytes_max + 1, keep_bytes),
+                      nothing_kept);
+
+    /* What the node needs has already been trimmed. */
+    const uint64_t log_bytes = bytes_max - keep_bytes;
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, needed + 1, log_bytes, keep_bytes),
+                      nothing_kept);
+
+    /* The node is down. */
+    nodes.at[CATCHING_UP].is_silent = true;
+    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, trimmed, log_bytes, keep_bytes),
+                      nothing_kept);
 }
