@@ -32,10 +32,10 @@ void small_wal_make(const char *path, struct small_wal *ret_wal)
     struct buf batch = {0};
     uint64_t sequence = 1;
     small_batch_make(&batch);
-    must_ok(wal_writer_open(&writer, env_posix(), path, SMALL_WAL_SEGMENT, 1000, SMALL_WAL_BYTES,
-                            FORMAT_VERSION));
+    must_ok(wal_writer_open(&writer, env_posix(), path, SMALL_WAL_SEGMENT, /* now_ms */ 1000,
+                            SMALL_WAL_BYTES, FORMAT_VERSION));
     for (unsigned i = 0; i < SMALL_WAL_FRAMES; i++) {
-        if (i % 7 == 3)
+        if (i % 7 == 3) /* before the frames 3, 10, 17 and 24 */
             must_ok(wal_writer_sync(&writer));
         ret_wal->offsets[i] = writer.offset;
         ret_wal->synced[i] = writer.synced_offset;
@@ -51,6 +51,8 @@ void small_wal_make(const char *path, struct small_wal *ret_wal)
     buf_deinit(&batch);
 }
 
+/* Entry i has the user key key/NNNN of i / 2, the sequence `entries` + 40 - i and the value
+ * "value i". Every fifth is a tombstone. Some have attributes, and a few a value block. */
 static void table_make(const char *path, enum compression compression, size_t block_bytes,
                        unsigned entries, uint64_t *ret_file_bytes)
 {
@@ -88,12 +90,12 @@ static void table_make(const char *path, enum compression compression, size_t bl
 
 void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes)
 {
-    table_make(path, compression, 256, SMALL_TABLE_ENTRIES, ret_file_bytes);
+    table_make(path, compression, /* block_bytes */ 256, SMALL_TABLE_ENTRIES, ret_file_bytes);
 }
 
 void small_table_make_partitioned(const char *path, uint64_t *ret_file_bytes)
 {
-    table_make(path, COMPRESSION_NONE, 1, 320, ret_file_bytes);
+    table_make(path, COMPRESSION_NONE, /* block_bytes */ 1, /* entries */ 320, ret_file_bytes);
 }
 
 struct sstable_footer small_table_footer(const struct buf *table)
@@ -125,11 +127,11 @@ struct block_handle small_table_map(const struct buf *table)
     return (struct block_handle){(uint64_t)(map.data - table->data), map.size};
 }
 
-void small_table_seal_properties(struct buf *table)
+void small_table_fix_properties_crc(struct buf *table)
 {
     const struct sstable_footer footer = small_table_footer(table);
     uint8_t *block = table->data + footer.properties.offset;
-    const size_t size = (size_t)footer.properties.size + 1;
+    const size_t size = (size_t)footer.properties.size + 1; /* with the compression byte */
     const uint32_t crc = sstable_block_crc(footer.identity, footer.properties.offset, block, size);
     fixed32_encode(block + size, crc32c_mask(crc));
 }
@@ -137,8 +139,9 @@ void small_table_seal_properties(struct buf *table)
 void small_table_hide_map(struct buf *table)
 {
     struct varve_slice map = {0};
-    table->data[map_find(table, &map)] = 127;
-    small_table_seal_properties(table);
+    const uint8_t unknown_tag = 127;
+    table->data[map_find(table, &map)] = unknown_tag;
+    small_table_fix_properties_crc(table);
 }
 
 static void table_add(struct manifest_edit *edit, uint64_t file_id)
@@ -163,6 +166,7 @@ static void table_add(struct manifest_edit *edit, uint64_t file_id)
     manifest_table_deinit(&table);
 }
 
+/* The remainders vary which fields an edit has, so that each occurs in several combinations. */
 void small_manifest_make(const char *path, uint64_t ret_offsets[SMALL_MANIFEST_EDITS + 1])
 {
     struct manifest_writer writer = {0};
@@ -187,7 +191,7 @@ void small_manifest_make(const char *path, uint64_t ret_offsets[SMALL_MANIFEST_E
         for (unsigned k = 0; k < i % 3; k++)
             table_add(&edit, i * 10 + k);
         if (i % 4 == 3)
-            must_ok(manifest_edit_remove_table(&edit, 1, i));
+            must_ok(manifest_edit_remove_table(&edit, /* level */ 1, i));
         if (i % 3 == 1)
             must_ok(manifest_edit_add_sealed(&edit, i, 4096 + i * 8));
         const struct range_tombstone range = {varve_slice_str("key/"), varve_slice_str("key0"), 70};
@@ -195,7 +199,7 @@ void small_manifest_make(const char *path, uint64_t ret_offsets[SMALL_MANIFEST_E
             must_ok(range_tombstone_encode(&range,
                                            i % 3 == 1 ? &edit.ranges_added : &edit.ranges_retired));
         ret_offsets[i] = writer.offset;
-        must_ok(manifest_writer_append(&writer, &edit, false));
+        must_ok(manifest_writer_append(&writer, &edit, /* sync */ false));
         manifest_edit_deinit(&edit);
     }
     ret_offsets[SMALL_MANIFEST_EDITS] = writer.offset;

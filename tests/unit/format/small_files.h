@@ -44,7 +44,7 @@ void small_table_make_partitioned(const char *path, uint64_t *ret_file_bytes);
 struct sstable_footer small_table_footer(const struct buf *table);
 struct block_handle small_table_map(const struct buf *table);
 /* Recomputes the checksum of the table's properties block. */
-void small_table_seal_properties(struct buf *table);
+void small_table_fix_properties_crc(struct buf *table);
 /* Gives the partition map an unknown tag, so that readers see a table without a map. */
 void small_table_hide_map(struct buf *table);
 

@@ -39,9 +39,11 @@ void fixture_deinit(struct fixture *f)
     tmpdir_remove(&f->dir);
 }
 
-void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64_t seed)
+void add_random_entries(struct fixture *f, struct random_entries entries)
 {
-    struct prng prng = prng_make(seed);
+    const size_t count = entries.count;
+    const unsigned versions_max = entries.versions_max != 0 ? entries.versions_max : 1;
+    struct prng prng = prng_make(entries.seed);
     unsigned number = 0;
     char text[64];
     while (f->count < count) {
@@ -50,7 +52,7 @@ void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64
         size_t versions = 1 + prng_below(&prng, versions_max);
         for (size_t v = 0; v < versions && f->count < count; v++, f->count++) {
             enum entry_kind kind = prng_chance(&prng, 20) ? ENTRY_DELETE : ENTRY_PUT;
-            support_key(&f->keys[f->count], text, 10000 - v * 10, kind);
+            set_internal_key(&f->keys[f->count], text, NEWEST_SEQUENCE - v * SEQUENCE_STEP, kind);
             uint8_t value[80];
             size_t size = prng_below(&prng, sizeof value);
             prng_bytes(&prng, value, size);
@@ -61,27 +63,44 @@ void entries_make(struct fixture *f, size_t count, unsigned versions_max, uint64
     }
 }
 
+void add_put_of_zeros(struct fixture *f, const char *user_key, uint64_t sequence,
+                      size_t stored_bytes)
+{
+    set_internal_key(&f->keys[f->count], user_key, sequence, ENTRY_PUT);
+    ck_ok(buf_append_zeros(&f->values[f->count++], stored_bytes));
+}
+
+void add_numbered_puts(struct fixture *f, size_t count, size_t stored_bytes)
+{
+    for (size_t i = 0; i < count; i++) {
+        char user_key[32];
+        snprintf(user_key, sizeof user_key, "k%05zu", i);
+        add_put_of_zeros(f, user_key, /* sequence */ 1, stored_bytes);
+    }
+}
+
 size_t entries_lower_bound(const struct fixture *f, struct varve_slice target)
 {
     size_t low = 0, high = f->count;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
-        bool less = entry_key_compare(buf_slice(&f->keys[middle]), target) < 0;
-        *(less ? &low : &high) = middle + less;
+        if (entry_key_compare(buf_slice(&f->keys[middle]), target) < 0)
+            low = middle + 1;
+        else
+            high = middle;
     }
     return low;
 }
 
-enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, size_t bloom_bits,
-                                         enum compression compression)
+enum varve_status write_table(struct fixture *f, struct layout layout)
 {
     const struct sstable_writer_options options = {.file_id = FILE_ID,
-                                                   .block_bytes = block_bytes,
+                                                   .block_bytes = layout.block_bytes,
                                                    .restart_interval = 16,
-                                                   .bloom_bits_per_key = bloom_bits,
-                                                   .compression = compression,
-                                                   .time_min_ms = 5,
-                                                   .time_max_ms = 6};
+                                                   .bloom_bits_per_key = layout.bloom_bits,
+                                                   .compression = layout.compression,
+                                                   .time_min_ms = TABLE_TIME_MIN_MS,
+                                                   .time_max_ms = TABLE_TIME_MAX_MS};
     struct sstable_writer *writer = NULL;
     enum varve_status status = sstable_writer_new(f->env, f->path, &options, &writer);
     if (status != VARVE_OK)
@@ -97,14 +116,25 @@ enum varve_status table_write_compressed(struct fixture *f, size_t block_bytes, 
     return status;
 }
 
-enum varve_status table_write(struct fixture *f, size_t block_bytes, size_t bloom_bits)
-{
-    return table_write_compressed(f, block_bytes, bloom_bits, COMPRESSION_NONE);
-}
-
-void table_open(struct fixture *f)
+void open_table(struct fixture *f)
 {
     struct varve_error error = {0};
     ck_ok(sstable_reader_open(f->env, f->path, FILE_ID, f->file_bytes, &f->reader, &error));
-    ck_ok(sstable_reader_load_filter(f->reader, true, &error));
+    ck_ok(sstable_reader_load_filter(f->reader, /* may_wait */ true, &error));
+}
+
+enum varve_status reopen_table_within(struct fixture *f, size_t room_bytes)
+{
+    sstable_reader_free(f->reader);
+    f->reader = NULL;
+    return sstable_reader_open_within(f->env, f->path, FILE_ID, f->file_bytes, room_bytes,
+                                      &f->reader, NULL);
+}
+
+struct entry_iterator *new_table_iterator(struct fixture *f)
+{
+    struct entry_iterator *it = NULL;
+    /* The fetcher has no cache, so `fill` has no effect. */
+    ck_ok(sstable_iterator_new(f->reader, &f->fetcher.base, /* fill */ true, &it));
+    return it;
 }

@@ -4,6 +4,21 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/crc32c.h"
+
+uint8_t *exact_copy(struct varve_slice bytes)
+{
+    uint8_t *copy = must_calloc(bytes.size != 0 ? bytes.size : 1, 1);
+    if (bytes.size != 0)
+        memcpy(copy, bytes.data, bytes.size);
+    return copy;
+}
+
+void fix_crc_after(uint8_t *bytes, size_t covered_bytes)
+{
+    fixed32_encode(bytes + covered_bytes, crc32c_mask(crc32c_extend(0, bytes, covered_bytes)));
+}
+
 void support_file_read(const char *path, struct buf *ret)
 {
     struct env_file *file = NULL;
@@ -26,7 +41,8 @@ void support_file_write(const char *path, struct varve_slice content)
     ck_ok(env_file_close(file));
 }
 
-void support_key(struct buf *ret, const char *user_key, uint64_t sequence, enum entry_kind kind)
+void set_internal_key(struct buf *ret, const char *user_key, uint64_t sequence,
+                      enum entry_kind kind)
 {
     ck_ok(buf_assign(ret, varve_slice_str(user_key)));
     ck_ok(buf_append_fixed64(ret, entry_tag(sequence, kind)));

@@ -20,6 +20,8 @@
 #include "must.h"
 #include "support.h"
 
+#define FILE_ID 1u /* of each segment, table and manifest */
+
 static bool counting;
 static uint64_t asked;   /* number of requested allocations so far */
 static uint64_t fail_at; /* number of the allocation that fails; 0: none */
@@ -50,12 +52,13 @@ size_t __wrap_ZSTD_compressCCtx(ZSTD_CCtx *context, void *to, size_t room, const
 size_t __wrap_ZSTD_decompressDCtx(ZSTD_DCtx *context, void *to, size_t room, const void *from,
                                   size_t size);
 
-static bool refuse(void)
+/* Counts an allocation, and returns whether it is the one that must fail. */
+static bool count_and_refuse(void)
 {
     return counting && ++asked == fail_at;
 }
 
-static void *given(void *memory)
+static void *count_block(void *memory)
 {
     blocks += counting && memory != NULL;
     return memory;
@@ -63,25 +66,25 @@ static void *given(void *memory)
 
 void *__wrap_malloc(size_t size)
 {
-    return refuse() ? NULL : given(__real_malloc(size));
+    return count_and_refuse() ? NULL : count_block(__real_malloc(size));
 }
 
 void *__wrap_calloc(size_t count, size_t size)
 {
-    return refuse() ? NULL : given(__real_calloc(count, size));
+    return count_and_refuse() ? NULL : count_block(__real_calloc(count, size));
 }
 
 void *__wrap_realloc(void *memory, size_t size)
 {
-    if (refuse())
+    if (count_and_refuse())
         return NULL;
     void *grown = __real_realloc(memory, size);
-    return memory == NULL ? given(grown) : grown;
+    return memory == NULL ? count_block(grown) : grown;
 }
 
 void *__wrap_aligned_alloc(size_t alignment, size_t size)
 {
-    return refuse() ? NULL : given(__real_aligned_alloc(alignment, size));
+    return count_and_refuse() ? NULL : count_block(__real_aligned_alloc(alignment, size));
 }
 
 char *__wrap_strdup(const char *text)
@@ -98,18 +101,18 @@ void __wrap_free(void *memory)
 
 ZSTD_CCtx *__wrap_ZSTD_createCCtx(void)
 {
-    return refuse() ? NULL : __real_ZSTD_createCCtx();
+    return count_and_refuse() ? NULL : __real_ZSTD_createCCtx();
 }
 
 ZSTD_DCtx *__wrap_ZSTD_createDCtx(void)
 {
-    return refuse() ? NULL : __real_ZSTD_createDCtx();
+    return count_and_refuse() ? NULL : __real_ZSTD_createDCtx();
 }
 
 size_t __wrap_ZSTD_compressCCtx(ZSTD_CCtx *context, void *to, size_t room, const void *from,
                                 size_t size, int level)
 {
-    if (refuse())
+    if (count_and_refuse())
         return (size_t)-ZSTD_error_memory_allocation;
     return __real_ZSTD_compressCCtx(context, to, room, from, size, level);
 }
@@ -117,45 +120,48 @@ size_t __wrap_ZSTD_compressCCtx(ZSTD_CCtx *context, void *to, size_t room, const
 size_t __wrap_ZSTD_decompressDCtx(ZSTD_DCtx *context, void *to, size_t room, const void *from,
                                   size_t size)
 {
-    if (refuse())
+    if (count_and_refuse())
         return (size_t)-ZSTD_error_memory_allocation;
     return __real_ZSTD_decompressDCtx(context, to, room, from, size);
 }
 
-/* Runs `round` again and again with its first, second, ... allocation failing, until it
- * succeeds. */
-static void each_allocation(enum varve_status (*round)(const struct tmpdir *dir))
+/* Runs `round` again and again with its first, second, ... allocation failing, until it makes
+ * fewer. Each failure must yield VARVE_NO_MEMORY, and no round may leak memory. */
+static void
+    expect_each_failed_allocation_is_reported(enum varve_status (*round)(const struct tmpdir *dir))
 {
-    for (uint64_t at = 1;; at++) {
+    for (fail_at = 1;; fail_at++) {
         struct tmpdir dir;
         tmpdir_make(&dir);
         asked = 0;
         blocks = 0;
-        fail_at = at;
+
         counting = true;
-        enum varve_status status = round(&dir);
+        const enum varve_status status = round(&dir);
         counting = false;
+
         tmpdir_remove(&dir);
         ck_assert_int_eq(blocks, 0);
-        if (asked < at) {
+        if (asked < fail_at) {
             ck_ok(status);
-            ck_assert_uint_gt(at, 5);
+            ck_assert_uint_gt(fail_at, 5); /* with fewer, the allocator is not really replaced */
             break;
         }
         ck_status(status, VARVE_NO_MEMORY);
     }
 }
 
+/* Writes ever larger frames, so that the writer's buffer has to grow. */
 static enum varve_status wal_write(const char *path)
 {
     static const uint8_t batch[3000];
     struct wal_writer writer = {0};
-    enum varve_status status =
-        wal_writer_open(&writer, env_posix(), path, 1, 0, 8192, FORMAT_VERSION);
+    enum varve_status status = wal_writer_open(&writer, env_posix(), path, FILE_ID, /* now_ms */ 0,
+                                               /* zero_step_bytes */ 8192, FORMAT_VERSION);
     if (status != VARVE_OK)
         return status;
     for (uint64_t i = 1; i < 5 && status == VARVE_OK; i++) {
-        status = wal_writer_begin(&writer, i, (struct commit_time){0, 1});
+        status = wal_writer_begin(&writer, i, (struct commit_time){.wall_ms = 1});
         if (status == VARVE_OK)
             status = wal_writer_add(&writer, varve_slice_of(batch, i * 700));
         if (status == VARVE_OK)
@@ -166,7 +172,7 @@ static enum varve_status wal_write(const char *path)
     return status;
 }
 
-static enum varve_status wal_round(const struct tmpdir *dir)
+static enum varve_status write_and_replay_wal(const struct tmpdir *dir)
 {
     const char *path = tmpdir_path(dir, "000001.wal");
     struct wal_reader reader;
@@ -175,7 +181,7 @@ static enum varve_status wal_round(const struct tmpdir *dir)
     enum varve_status status = wal_write(path);
     if (status != VARVE_OK)
         return status;
-    status = wal_reader_open(&reader, env_posix(), path, 1, 0, NULL);
+    status = wal_reader_open(&reader, env_posix(), path, FILE_ID, NOT_SEALED, NULL);
     while (status == VARVE_OK)
         status = wal_reader_next(&reader, &frame);
     if (status == VARVE_END)
@@ -184,21 +190,23 @@ static enum varve_status wal_round(const struct tmpdir *dir)
     return status;
 }
 
+/* With `partitioned`, each entry gets a block, which makes the index large enough for that. */
 static enum varve_status table_write(const char *path, enum compression compression,
                                      bool partitioned, uint64_t *ret_file_bytes)
 {
-    const struct sstable_writer_options options = {.file_id = 1,
+    const struct sstable_writer_options options = {.file_id = FILE_ID,
                                                    .block_bytes = partitioned ? 1 : 300,
                                                    .restart_interval = 4,
                                                    .bloom_bits_per_key = 10,
                                                    .compression = compression};
     struct sstable_writer *writer = NULL;
     struct sstable_properties properties = {0};
-    uint8_t key[20] = {0};
+    enum { USER_KEY_BYTES = 12 };
+    uint8_t key[USER_KEY_BYTES + ENTRY_TAG_BYTES] = {0};
     enum varve_status status = sstable_writer_new(env_posix(), path, &options, &writer);
     for (unsigned i = 0; i < 300 && status == VARVE_OK; i++) {
-        snprintf((char *)key, 12, "key/%06u", i);
-        fixed64_encode(key + 12, entry_tag(1, ENTRY_PUT));
+        snprintf((char *)key, USER_KEY_BYTES, "key/%06u", i);
+        fixed64_encode(key + USER_KEY_BYTES, entry_tag(1, ENTRY_PUT));
         status = sstable_writer_add(writer, varve_slice_of(key, sizeof key),
                                     &(struct put){.value = varve_slice_str("value")});
     }
@@ -209,9 +217,22 @@ static enum varve_status table_write(const char *path, enum compression compress
     return status;
 }
 
-static enum varve_status table_pass(const struct tmpdir *dir, enum compression compression,
-                                    bool partitioned)
+static const struct table_kind {
+    const char *name;
+    enum compression compression;
+    bool is_partitioned;
+} table_kinds[] = {
+    {"uncompressed", COMPRESSION_NONE},
+    {"lz4", COMPRESSION_LZ4},
+    {"zstd", COMPRESSION_ZSTD},
+    {"partitioned", COMPRESSION_NONE, .is_partitioned = true},
+};
+static const struct table_kind *table_kind; /* the one that write_and_scan_table uses */
+
+static enum varve_status write_and_scan_table(const struct tmpdir *dir)
 {
+    const enum compression compression = table_kind->compression;
+    const bool partitioned = table_kind->is_partitioned;
     const char *path = tmpdir_path(dir, "000001.sst");
     uint64_t file_bytes = 0;
     struct support_fetcher fetcher;
@@ -220,14 +241,15 @@ static enum varve_status table_pass(const struct tmpdir *dir, enum compression c
     support_fetcher_init(&fetcher);
     enum varve_status status = table_write(path, compression, partitioned, &file_bytes);
     if (status == VARVE_OK)
-        status = sstable_reader_open_within(env_posix(), path, 1, file_bytes, 0, &reader, NULL);
+        status = sstable_reader_open_within(env_posix(), path, FILE_ID, file_bytes, NO_ROOM,
+                                            &reader, NULL);
     must(status != VARVE_OK || (sstable_reader_partitions(reader) != NULL) == partitioned);
     if (status == VARVE_OK)
         status = sstable_reader_verify_map(reader, NULL);
     if (status == VARVE_OK)
-        status = sstable_reader_load_filter(reader, true, NULL);
+        status = sstable_reader_load_filter(reader, /* may_wait */ true, NULL);
     if (status == VARVE_OK)
-        status = sstable_iterator_new(reader, &fetcher.base, true, &it);
+        status = sstable_iterator_new(reader, &fetcher.base, /* fill */ true, &it);
     if (status == VARVE_OK) {
         for (it->ops->seek_first(it); it->valid;)
             it->ops->next(it);
@@ -238,74 +260,56 @@ static enum varve_status table_pass(const struct tmpdir *dir, enum compression c
     return status;
 }
 
-static enum varve_status table_round(const struct tmpdir *dir)
-{
-    return table_pass(dir, COMPRESSION_NONE, false);
-}
-
-static enum varve_status lz4_table_round(const struct tmpdir *dir)
-{
-    return table_pass(dir, COMPRESSION_LZ4, false);
-}
-
-static enum varve_status zstd_table_round(const struct tmpdir *dir)
-{
-    return table_pass(dir, COMPRESSION_ZSTD, false);
-}
-
-static enum varve_status partitioned_table_round(const struct tmpdir *dir)
-{
-    return table_pass(dir, COMPRESSION_NONE, true);
-}
-
-static enum varve_status edit_drop(void *context, const struct manifest_edit *edit)
+static enum varve_status ignore_edit(void *context, const struct manifest_edit *edit)
 {
     return VARVE_OK;
 }
 
-static enum varve_status manifest_round(const struct tmpdir *dir)
+static enum varve_status write_and_read_manifest(const struct tmpdir *dir)
 {
+    /* Internal keys, each with a tag of eight zeros. */
     static uint8_t smallest[] = "a\0\0\0\0\0\0\0", largest[] = "b\0\0\0\0\0\0\0";
-    const struct manifest_table table = {
-        .file_id = 1, .smallest = {smallest, 9, 9}, .largest = {largest, 9, 9}};
+    const struct manifest_table table = {.file_id = 1,
+                                         .smallest = {smallest, sizeof smallest, sizeof smallest},
+                                         .largest = {largest, sizeof largest, sizeof largest}};
     const char *path = tmpdir_path(dir, "manifest-000001");
     struct manifest_writer writer = {0};
     struct manifest_edit edit = {0};
     uint64_t bad_offset = 0;
     bool valid_follows = false;
     enum varve_status status =
-        manifest_writer_create(&writer, env_posix(), path, 1, FORMAT_VERSION);
+        manifest_writer_create(&writer, env_posix(), path, FILE_ID, FORMAT_VERSION);
     for (uint64_t i = 1; i < 6 && status == VARVE_OK; i++) {
         status = manifest_edit_add_table(&edit, &table);
         if (status == VARVE_OK)
-            status = manifest_edit_remove_table(&edit, 1, i);
+            status = manifest_edit_remove_table(&edit, /* level */ 1, i);
         if (status == VARVE_OK)
             status = manifest_edit_add_sealed(&edit, i, 4096);
         if (status == VARVE_OK)
-            status = manifest_writer_append(&writer, &edit, false);
+            status = manifest_writer_append(&writer, &edit, /* sync */ false);
         must(!writer.failed);
     }
     manifest_edit_deinit(&edit);
     manifest_writer_close(&writer);
     if (status != VARVE_OK)
         return status;
-    return manifest_read(env_posix(), path, 1, edit_drop, NULL, &bad_offset, &valid_follows, NULL);
+    return manifest_read(env_posix(), path, FILE_ID, ignore_edit, NULL, &bad_offset, &valid_follows,
+                         NULL);
 }
 
-TEST(log_memory)
+TEST(wal_reports_any_failed_allocation_and_leaks_nothing)
 {
-    each_allocation(wal_round);
+    expect_each_failed_allocation_is_reported(write_and_replay_wal);
 }
 
-TEST(table_memory)
+TEST_EACH(table_reports_any_failed_allocation_and_leaks_nothing, kind, table_kinds)
 {
-    each_allocation(table_round);
-    each_allocation(lz4_table_round);
-    each_allocation(zstd_table_round);
-    each_allocation(partitioned_table_round);
+    table_kind = kind;
+
+    expect_each_failed_allocation_is_reported(write_and_scan_table);
 }
 
-TEST(manifest_memory)
+TEST(manifest_reports_any_failed_allocation_and_leaks_nothing)
 {
-    each_allocation(manifest_round);
+    expect_each_failed_allocation_is_reported(write_and_read_manifest);
 }

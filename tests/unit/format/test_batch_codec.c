@@ -6,208 +6,266 @@
 #include "format/range_tombstone.h"
 #include "support.h"
 
-static const struct batch_op ops[] = {
-    {.kind = ENTRY_PUT, .key = {(const uint8_t *)"a", 1}, .value = {NULL, 0}},
-    {.kind = ENTRY_DELETE, .key = {(const uint8_t *)"bc", 2}},
-    {ENTRY_PUT,
-     {(const uint8_t *)"d", 1},
-     {(const uint8_t *)"v", 1},
-     {.expires_at_ms = UINT64_MAX}},
-    {ENTRY_PUT, {(const uint8_t *)"e", 1}, {0}, {.modified_at_ms = VARVE_MODIFIED_AT_MS_MAX}},
-    {ENTRY_PUT, {(const uint8_t *)"f", 1}, {0}, {.expires_at_ms = 1, .modified_at_ms = 2}},
+static const struct batch_op sample_ops[] = {
+    {ENTRY_PUT, BYTES("a"), .value = {NULL, 0}},
+    {ENTRY_DELETE, BYTES("bc")},
+    {ENTRY_PUT, BYTES("d"), BYTES("v"), .attributes = {.expires_at_ms = UINT64_MAX}},
+    {ENTRY_PUT, BYTES("e"), .attributes = {.modified_at_ms = VARVE_MODIFIED_AT_MS_MAX}},
+    {ENTRY_PUT, BYTES("f"), .attributes = {.expires_at_ms = 1, .modified_at_ms = 2}},
 };
-#define OPS (sizeof ops / sizeof ops[0])
+#define SAMPLE_OPS COUNT_OF(sample_ops)
 
-static void batch_make(struct buf *buf)
+/* Appends a batch of these operations, and checks that their sizes are predicted correctly. */
+static void encode_batch(struct buf *batch, const struct batch_op *ops, uint32_t count)
 {
-    ck_ok(buf_append_fixed32(buf, OPS));
-    for (size_t i = 0; i < OPS; i++) {
-        size_t before = buf->size;
-        ck_ok(batch_op_encode(buf, &ops[i]));
-        ck_assert_uint_eq(buf->size - before, batch_op_encoded_size(&ops[i]));
+    ck_ok(buf_append_fixed32(batch, count));
+    for (size_t i = 0; i < count; i++) {
+        const size_t before = batch->size;
+        ck_ok(batch_op_encode(batch, &ops[i]));
+        ck_assert_uint_eq(batch->size - before, batch_op_encoded_size(&ops[i]));
     }
 }
 
-/* Reads all operations and returns the last status, VARVE_END for a valid batch. */
-static enum varve_status batch_walk(struct varve_slice batch, size_t *ret_ops)
+/* Reads all operations. Returns VARVE_OK if that leads to the regular end, or else the error.
+ * `ret_ops` is the number that could be read, and may be NULL. */
+static enum varve_status decode_batch(struct varve_slice batch, size_t *ret_ops)
 {
     struct batch_reader reader = {0};
     struct batch_op op = {0};
-    *ret_ops = 0;
+    size_t ops = 0;
     enum varve_status status = batch_reader_init(&reader, batch);
-    while (status == VARVE_OK) {
-        status = batch_reader_next(&reader, &op);
-        *ret_ops += status == VARVE_OK;
-    }
+    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
+        ops++;
+    if (ret_ops != NULL)
+        *ret_ops = ops;
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* Encodes a batch of one operation, which checks no limits, and returns the status of decoding. */
+static enum varve_status encode_and_decode(struct batch_op op)
+{
+    struct buf batch = {0};
+    encode_batch(&batch, &op, 1);
+    const enum varve_status status = decode_batch(buf_slice(&batch), NULL);
+    buf_deinit(&batch);
     return status;
 }
 
-TEST(round_trip)
+TEST(operations_are_decoded_as_they_were_encoded)
 {
-    struct buf buf = {0};
-    batch_make(&buf);
+    struct buf batch = {0};
     struct batch_reader reader = {0};
-    ck_ok(batch_reader_init(&reader, buf_slice(&buf)));
-    for (size_t i = 0; i < OPS; i++) {
+    encode_batch(&batch, sample_ops, SAMPLE_OPS);
+
+    ck_ok(batch_reader_init(&reader, buf_slice(&batch)));
+
+    for (size_t i = 0; i < SAMPLE_OPS; i++) {
         struct batch_op op = {0};
         ck_ok(batch_reader_next(&reader, &op));
-        ck_assert_int_eq(op.kind, ops[i].kind);
-        ck_slice_eq(op.key, ops[i].key);
-        ck_slice_eq(op.value, ops[i].value);
-        ck_assert_mem_eq(&op.attributes, &ops[i].attributes, sizeof op.attributes);
+        ck_assert_int_eq(op.kind, sample_ops[i].kind);
+        ck_slice_eq(op.key, sample_ops[i].key);
+        ck_slice_eq(op.value, sample_ops[i].value);
+        ck_assert_mem_eq(&op.attributes, &sample_ops[i].attributes, sizeof op.attributes);
     }
-    struct batch_op op = {0};
-    ck_status(batch_reader_next(&reader, &op), VARVE_END);
-    buf_deinit(&buf);
+    ck_status(batch_reader_next(&reader, &(struct batch_op){0}), VARVE_END);
+    buf_deinit(&batch);
 }
 
-TEST(truncated_and_extended_batches)
+TEST(batch_that_is_truncated_anywhere_is_corrupt)
 {
-    struct buf buf = {0};
-    size_t count = 0;
-    batch_make(&buf);
-    for (size_t size = 0; size < buf.size; size++)
-        ck_status(batch_walk(varve_slice_of(buf.data, size), &count), VARVE_CORRUPT);
-    ck_ok(buf_append_byte(&buf, 0));
-    ck_status(batch_walk(buf_slice(&buf), &count), VARVE_CORRUPT);
-    ck_assert_uint_eq(count, OPS);
-    buf_deinit(&buf);
+    struct buf batch = {0};
+    encode_batch(&batch, sample_ops, SAMPLE_OPS);
+
+    for (size_t size = 0; size < batch.size; size++)
+        ck_status(decode_batch(varve_slice_of(batch.data, size), NULL), VARVE_CORRUPT);
+    buf_deinit(&batch);
 }
 
-static enum varve_status walk_one(const struct batch_op *op)
+TEST(byte_after_the_last_operation_is_corruption)
 {
-    struct buf buf = {0};
-    size_t count = 0;
-    ck_ok(buf_append_fixed32(&buf, 1));
-    ck_ok(batch_op_encode(&buf, op));
-    enum varve_status status = batch_walk(buf_slice(&buf), &count);
-    buf_deinit(&buf);
-    return status;
+    struct buf batch = {0};
+    size_t ops_read = 0;
+    encode_batch(&batch, sample_ops, SAMPLE_OPS);
+
+    ck_ok(buf_append_byte(&batch, 0));
+
+    ck_status(decode_batch(buf_slice(&batch), &ops_read), VARVE_CORRUPT);
+    ck_assert_uint_eq(ops_read, SAMPLE_OPS);
+    buf_deinit(&batch);
 }
 
-TEST(limits)
+TEST(wrong_number_of_operations_in_the_header_is_corruption)
 {
-    uint8_t *big = calloc(1, VARVE_VALUE_BYTES_MAX + 1);
-    ck_assert_ptr_nonnull(big);
-    struct batch_op op = {.kind = ENTRY_PUT, .key = varve_slice_of(big, VARVE_KEY_BYTES_MAX)};
-    ck_status(walk_one(&op), VARVE_END);
-    op.key.size++;
-    ck_status(walk_one(&op), VARVE_CORRUPT);
-    op.key.size = 0;
-    ck_status(walk_one(&op), VARVE_CORRUPT);
-    op.key.size = 1;
-    op.value = varve_slice_of(big, VARVE_VALUE_BYTES_MAX);
-    ck_status(walk_one(&op), VARVE_END);
-    op.value.size++;
-    ck_status(walk_one(&op), VARVE_CORRUPT);
-    op.kind = (enum entry_kind)(ENTRY_DELETE_RANGE + 1);
-    ck_status(walk_one(&op), VARVE_UNSUPPORTED);
-    free(big);
+    const uint32_t wrong_counts[] = {0, SAMPLE_OPS - 1, SAMPLE_OPS + 1, UINT32_MAX};
+    struct buf batch = {0};
+    encode_batch(&batch, sample_ops, SAMPLE_OPS);
+
+    for (size_t i = 0; i < COUNT_OF(wrong_counts); i++) {
+        fixed32_encode(batch.data, wrong_counts[i]);
+
+        ck_status(decode_batch(buf_slice(&batch), NULL), VARVE_CORRUPT);
+    }
+    buf_deinit(&batch);
 }
 
-TEST(only_puts_without_a_time_get_that_of_their_commit)
+static const struct sized_op {
+    const char *name;
+    enum entry_kind kind;
+    size_t key_bytes, value_bytes;
+    enum varve_status status;
+} sized_ops[] = {
+    {"longest key", ENTRY_PUT, VARVE_KEY_BYTES_MAX, 0, VARVE_OK},
+    {"key too long", ENTRY_PUT, VARVE_KEY_BYTES_MAX + 1, 0, VARVE_CORRUPT},
+    {"empty key", ENTRY_PUT, 0, 0, VARVE_CORRUPT},
+    {"largest value", ENTRY_PUT, 1, VARVE_VALUE_BYTES_MAX, VARVE_OK},
+    {"value too large", ENTRY_PUT, 1, VARVE_VALUE_BYTES_MAX + 1, VARVE_CORRUPT},
+    {"unknown kind, whose limits are unknown too", (enum entry_kind)(ENTRY_DELETE_RANGE + 1), 1,
+     VARVE_VALUE_BYTES_MAX + 1, VARVE_UNSUPPORTED},
+};
+
+TEST_EACH(decoder_enforces_the_limits_of_keys_and_values, sized, sized_ops)
 {
-    struct buf buf = {0};
+    uint8_t *zeros = must_calloc(1, VARVE_VALUE_BYTES_MAX + 1);
+    const struct batch_op op = {.kind = sized->kind,
+                                .key = varve_slice_of(zeros, sized->key_bytes),
+                                .value = varve_slice_of(zeros, sized->value_bytes)};
+
+    ck_status(encode_and_decode(op), sized->status);
+    free(zeros);
+}
+
+TEST(key_length_near_2_to_the_64_does_not_overflow)
+{
+    struct buf batch = {0};
+    ck_ok(buf_append_fixed32(&batch, 1)); /* the number of operations */
+    ck_ok(buf_append_byte(&batch, ENTRY_PUT));
+    ck_ok(buf_append_varint(&batch, UINT64_MAX)); /* the length of the key */
+    ck_ok(buf_append_byte(&batch, 'k'));
+
+    ck_status(decode_batch(buf_slice(&batch), NULL), VARVE_CORRUPT);
+    buf_deinit(&batch);
+}
+
+TEST(only_puts_without_a_modification_time_get_that_of_their_commit)
+{
+    const uint64_t commit_ms = 77;
+    struct buf batch = {0};
     struct batch_reader reader = {0};
-    struct batch_op op = {0};
-    const uint64_t expected[OPS] = {77, 0, 77, VARVE_MODIFIED_AT_MS_MAX, 2};
-    batch_make(&buf);
-    ck_ok(batch_reader_init(&reader, buf_slice(&buf)));
-    reader.commit_wall_ms = 77;
-    for (size_t i = 0; i < OPS; i++) {
+    encode_batch(&batch, sample_ops, SAMPLE_OPS);
+    ck_ok(batch_reader_init(&reader, buf_slice(&batch)));
+
+    reader.commit_wall_ms = commit_ms;
+
+    for (size_t i = 0; i < SAMPLE_OPS; i++) {
+        const uint64_t own_ms = sample_ops[i].attributes.modified_at_ms;
+        const bool is_put_without_time = sample_ops[i].kind == ENTRY_PUT && own_ms == 0;
+        struct batch_op op = {0};
         ck_ok(batch_reader_next(&reader, &op));
-        ck_assert_uint_eq(op.attributes.modified_at_ms, expected[i]);
+        ck_assert_uint_eq(op.attributes.modified_at_ms, is_put_without_time ? commit_ms : own_ms);
     }
-    buf_deinit(&buf);
+    buf_deinit(&batch);
 }
 
-TEST(stored_puts)
+/* The first byte has the flags of enum put_flag. An expiry has 8 bytes ("expiries"), and a time of
+ * change 6 ("change"). A reference has the value's size, and its block's offset and size. */
+static const struct stored_put {
+    const char *name;
+    struct varve_slice bytes;
+    enum varve_status status;
+} stored_puts[] = {
+    {"no flags byte", BYTES(""), VARVE_CORRUPT},
+    {"no attributes", BYTES("\0"), VARVE_OK},
+    {"truncated expiry", BYTES("\1expirie"), VARVE_CORRUPT},
+    {"expiry", BYTES("\1expiries"), VARVE_OK},
+    {"expiry of 0", BYTES("\1\0\0\0\0\0\0\0\0"), VARVE_CORRUPT},
+    {"truncated time of change", BYTES("\2chang"), VARVE_CORRUPT},
+    {"time of change", BYTES("\2change"), VARVE_OK},
+    {"time of change of 0", BYTES("\2\0\0\0\0\0\0"), VARVE_CORRUPT},
+    {"both, truncated", BYTES("\3expirieschang"), VARVE_CORRUPT},
+    {"both", BYTES("\3expirieschange"), VARVE_OK},
+    {"reference to 5 bytes at offset 45", BYTES("\4\5\55\5"), VARVE_OK},
+    {"time of change, and a compressed block", BYTES("\6change\5\55\4"), VARVE_OK},
+    {"truncated reference", BYTES("\4\5\55"), VARVE_CORRUPT},
+    {"a byte after the reference", BYTES("\4\5\55\5\0"), VARVE_CORRUPT},
+    {"block larger than its value", BYTES("\4\5\55\6"), VARVE_CORRUPT},
+    {"reference to an empty value", BYTES("\4\0\55\0"), VARVE_CORRUPT},
+    {"reference to 64 MiB and one byte", BYTES("\4\201\200\200\40\55\5"), VARVE_CORRUPT},
+    {"unknown flag", BYTES("\10value"), VARVE_UNSUPPORTED},
+    {"unknown flag beside a known one", BYTES("\202change"), VARVE_UNSUPPORTED},
+};
+
+TEST_EACH(stored_put_must_have_exactly_the_attributes_that_its_flags_announce, stored, stored_puts)
 {
-    static const struct {
-        const char *bytes;
-        size_t size;
-        enum varve_status status;
-    } cases[] = {
-        {"", 0, VARVE_CORRUPT},
-        {"\0", 1, VARVE_OK},
-        {"\1expirie", 8, VARVE_CORRUPT},
-        {"\1expiries", 9, VARVE_OK},
-        {"\1\0\0\0\0\0\0\0\0", 9, VARVE_CORRUPT},
-        {"\2chang", 6, VARVE_CORRUPT},
-        {"\2change", 7, VARVE_OK},
-        {"\2\0\0\0\0\0\0", 7, VARVE_CORRUPT},
-        {"\3expirieschang", 14, VARVE_CORRUPT},
-        {"\3expirieschange", 15, VARVE_OK},
-        {"\4\5\55\5", 4, VARVE_OK}, /* a value of 5 bytes in a block at offset 45 */
-        {"\6change\5\55\4", 10, VARVE_OK},
-        {"\4\5\55", 3, VARVE_CORRUPT},
-        {"\4\5\55\5\0", 5, VARVE_CORRUPT},
-        {"\4\5\55\6", 4, VARVE_CORRUPT}, /* the block is larger than the value */
-        {"\4\0\55\0", 4, VARVE_CORRUPT},
-        {"\4\201\200\200\40\55\5", 7, VARVE_CORRUPT}, /* 64 MiB and one byte */
-        {"\10value", 6, VARVE_UNSUPPORTED},
-        {"\202change", 7, VARVE_UNSUPPORTED},
-    };
-    for (size_t i = 0; i < ARRAY_COUNT(cases); i++) {
-        struct put put;
-        ck_status(put_decode(varve_slice_of(cases[i].bytes, cases[i].size), &put), cases[i].status);
-    }
+    struct put put;
+
+    ck_status(put_decode(stored->bytes, &put), stored->status);
 }
 
-TEST(a_batch_cannot_refer_to_a_value_block)
+/* Value blocks exist only in tables. */
+TEST(batch_cannot_refer_to_a_value_block)
 {
-    static const uint8_t batch[] = {1, 0, 0, 0, ENTRY_PUT, 1, 'k', 4, PUT_VALUE_BLOCK, 5, 45, 5};
+    const uint8_t put[] = {PUT_VALUE_BLOCK, /* value bytes */ 5, /* offset */ 45, /* stored */ 5};
+    struct buf batch = {0};
+    ck_ok(buf_append_fixed32(&batch, 1)); /* the number of operations */
+    ck_ok(buf_append_byte(&batch, ENTRY_PUT));
+    ck_ok(buf_append_prefixed(&batch, varve_slice_str("k")));
+    ck_ok(buf_append_prefixed(&batch, varve_slice_of(put, sizeof put)));
     struct batch_reader reader;
     struct batch_op op;
-    ck_ok(batch_reader_init(&reader, varve_slice_of(batch, sizeof batch)));
+
+    ck_ok(batch_reader_init(&reader, buf_slice(&batch)));
+
     ck_status(batch_reader_next(&reader, &op), VARVE_CORRUPT);
+    buf_deinit(&batch);
 }
 
-TEST(range_deletions)
+static const struct range {
+    const char *name;
+    size_t start_bytes, end_bytes;
+    enum varve_status status;
+} ranges[] = {
+    {"both bounds open", 0, 0, VARVE_OK},
+    {"open start", 0, 1, VARVE_OK},
+    {"open end", 1, 0, VARVE_OK},
+    {"longest end", 1, VARVE_KEY_BYTES_MAX, VARVE_OK},
+    {"start equals end", 1, 1, VARVE_CORRUPT},
+    {"start after end", 2, 1, VARVE_CORRUPT},
+    {"end too long", 1, VARVE_KEY_BYTES_MAX + 1, VARVE_CORRUPT},
+    {"start too long", VARVE_KEY_BYTES_MAX + 1, 0, VARVE_CORRUPT},
+};
+
+/* The bounds consist of zeros, so the longer one sorts later. An empty bound is open. */
+TEST_EACH(range_deletion_needs_ascending_bounds_that_are_no_longer_than_keys, range, ranges)
 {
     static const uint8_t zeros[VARVE_KEY_BYTES_MAX + 1];
-    static const struct {
-        size_t start, end;
-        enum varve_status status;
-    } cases[] = {{0, 0, VARVE_END},
-                 {0, 1, VARVE_END},
-                 {1, 0, VARVE_END},
-                 {1, VARVE_KEY_BYTES_MAX, VARVE_END},
-                 {1, 1, VARVE_CORRUPT},
-                 {2, 1, VARVE_CORRUPT},
-                 {1, sizeof zeros, VARVE_CORRUPT},
-                 {sizeof zeros, 0, VARVE_CORRUPT}};
-    for (size_t i = 0; i < ARRAY_COUNT(cases); i++) {
-        const struct batch_op op = {
-            ENTRY_DELETE_RANGE, {zeros, cases[i].start}, {zeros, cases[i].end}};
-        ck_status(walk_one(&op), cases[i].status);
-    }
-    static const uint8_t batch[] = {2, 0, 0, 0, 0, 1, 'k', 2, 1, 'a', 0},
-                         tombstone[] = {1, 'a', 0, 7};
-    struct buf ranges = {0};
-    ck_ok(batch_ranges_encode(varve_slice_of(batch, sizeof batch), 7, &ranges));
-    ck_slice_eq(buf_slice(&ranges), varve_slice_of(tombstone, sizeof tombstone));
-    buf_deinit(&ranges);
+    const struct batch_op op = {.kind = ENTRY_DELETE_RANGE,
+                                .key = {zeros, range->start_bytes},
+                                .value = {zeros, range->end_bytes}};
+
+    ck_status(encode_and_decode(op), range->status);
 }
 
-TEST(counts)
+TEST(only_the_range_deletions_of_a_batch_become_range_tombstones)
 {
-    struct buf buf = {0};
-    size_t count = 0;
-    batch_make(&buf);
-    const uint32_t wrong[] = {0, OPS - 1, OPS + 1, UINT32_MAX};
-    for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
-        fixed32_encode(buf.data, wrong[i]);
-        ck_status(batch_walk(buf_slice(&buf), &count), VARVE_CORRUPT);
-    }
-    buf_deinit(&buf);
-}
+    const uint8_t sequence = 7;
+    const uint8_t batch[] = {
+        2,
+        0,
+        0,
+        0, /* the number of operations */
+        ENTRY_DELETE,
+        1,
+        'k', /* each key and bound follows its length */
+        ENTRY_DELETE_RANGE,
+        1,
+        'a',
+        0, /* from "a" to an open end */
+    };
+    struct buf tombstones = {0};
 
-TEST(huge_lengths)
-{
-    /* a key length near 2^64 must not overflow */
-    static const uint8_t batch[] = {1,    0,    0,    0,    ENTRY_PUT, 0xff, 0xff, 0xff,
-                                    0xff, 0xff, 0xff, 0xff, 0xff,      0xff, 0x01, 'k'};
-    size_t count = 0;
-    ck_status(batch_walk(varve_slice_of(batch, sizeof batch), &count), VARVE_CORRUPT);
+    ck_ok(batch_ranges_encode(varve_slice_of(batch, sizeof batch), sequence, &tombstones));
+
+    const uint8_t expected[] = {1, 'a', 0, sequence}; /* the same bounds, and the sequence */
+    ck_slice_eq(buf_slice(&tombstones), varve_slice_of(expected, sizeof expected));
+    buf_deinit(&tombstones);
 }

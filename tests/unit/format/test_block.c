@@ -9,14 +9,14 @@
 
 #define ENTRIES_MAX 400
 
-struct table_of_entries {
+struct entries {
     struct buf keys[ENTRIES_MAX], values[ENTRIES_MAX];
     size_t count;
 };
 
 /* Creates `count` sorted entries whose keys share prefixes of various lengths. Some keys have
  * several versions, and some values are empty. */
-static void entries_make(struct table_of_entries *t, size_t count, uint64_t seed)
+static void make_random_entries(struct entries *t, size_t count, uint64_t seed)
 {
     struct prng prng = prng_make(seed);
     char text[64];
@@ -28,7 +28,7 @@ static void entries_make(struct table_of_entries *t, size_t count, uint64_t seed
                  "abcdefghijklmnopqrstuvwxyz");
         size_t versions = 1 + prng_below(&prng, 3);
         for (size_t v = 0; v < versions && t->count < count; v++) {
-            support_key(&t->keys[t->count], text, 100 - v, ENTRY_PUT);
+            set_internal_key(&t->keys[t->count], text, 100 - v, ENTRY_PUT);
             uint8_t value[300];
             size_t size = prng_below(&prng, 2) * prng_below(&prng, sizeof value);
             prng_bytes(&prng, value, size);
@@ -38,7 +38,7 @@ static void entries_make(struct table_of_entries *t, size_t count, uint64_t seed
     }
 }
 
-static void entries_free(struct table_of_entries *t)
+static void entries_free(struct entries *t)
 {
     for (size_t i = 0; i < ENTRIES_MAX; i++) {
         buf_deinit(&t->keys[i]);
@@ -46,8 +46,8 @@ static void entries_free(struct table_of_entries *t)
     }
 }
 
-static void block_make(const struct table_of_entries *t, size_t restart_interval,
-                       struct block_builder *builder, struct varve_slice *ret)
+static void build_block(const struct entries *t, size_t restart_interval,
+                        struct block_builder *builder, struct varve_slice *ret)
 {
     block_builder_init(builder, restart_interval);
     for (size_t i = 0; i < t->count; i++)
@@ -57,7 +57,8 @@ static void block_make(const struct table_of_entries *t, size_t restart_interval
     ck_assert_uint_eq(ret->size, bytes);
 }
 
-static void ck_stands(const struct block_iterator *it, const struct table_of_entries *t, size_t i)
+/* Checks that the iterator is at entry `i`, or has ended without an error if there is none. */
+static void expect_at_entry(const struct block_iterator *it, const struct entries *t, size_t i)
 {
     if (i >= t->count) {
         ck_assert(!it->base.valid);
@@ -69,61 +70,68 @@ static void ck_stands(const struct block_iterator *it, const struct table_of_ent
     ck_slice_eq(it->base.value, buf_slice(&t->values[i]));
 }
 
-static void check_passes(const struct table_of_entries *t, struct block_iterator *it)
+/* Scans forward and backward. */
+static void expect_scans_show_all(const struct entries *t, struct block_iterator *it)
 {
     block_iterator_seek_first(it);
     for (size_t i = 0; i < t->count; i++) {
-        ck_stands(it, t, i);
+        expect_at_entry(it, t, i);
         block_iterator_next(it);
     }
-    ck_stands(it, t, t->count);
+    expect_at_entry(it, t, t->count);
     block_iterator_seek_last(it);
     for (size_t i = t->count; i-- > 0;) {
-        ck_stands(it, t, i);
+        expect_at_entry(it, t, i);
         block_iterator_prev(it);
     }
-    ck_stands(it, t, t->count);
+    expect_at_entry(it, t, t->count);
 }
 
-static void check_seeks(const struct table_of_entries *t, struct block_iterator *it,
-                        const struct block_marks *marks)
+/* Seeks to each entry, between entries and beyond both ends. `marks` may be NULL. */
+static void expect_seeks_find_all(const struct entries *t, struct block_iterator *it,
+                                  const struct block_marks *marks)
 {
     struct buf target = {0};
     for (size_t i = 0; i < t->count; i++) {
         block_iterator_seek_marked(it, marks, buf_slice(&t->keys[i]));
-        ck_stands(it, t, i);
+        expect_at_entry(it, t, i);
         /* Seeking to a slightly older version of the same key finds the next entry. */
         ck_ok(buf_assign(&target, buf_slice(&t->keys[i])));
         uint64_t tag = entry_key_tag(buf_slice(&target));
         fixed64_encode(target.data + target.size - ENTRY_TAG_BYTES, tag - 1);
         block_iterator_seek_marked(it, marks, buf_slice(&target));
-        ck_stands(it, t, i + 1);
+        expect_at_entry(it, t, i + 1);
         if (it->base.valid) {
             block_iterator_prev(it);
-            ck_stands(it, t, i);
+            expect_at_entry(it, t, i);
         }
     }
-    for (size_t size = 1; size < 12; size += 10) { /* the marks lead the longer one astray */
-        support_key(&target, &"aaaaaaaaaaa"[11 - size], 1, ENTRY_PUT);
+
+    /* The marks hold only the bytes after the keys' common prefix. The longer target has bytes
+     * there, which must not be compared with them, as it lacks that prefix. */
+    static const char *const before_all[] = {"a", "aaaaaaaaaaa"};
+    for (size_t i = 0; i < COUNT_OF(before_all); i++) {
+        set_internal_key(&target, before_all[i], 1, ENTRY_PUT);
         block_iterator_seek_marked(it, marks, buf_slice(&target));
-        ck_stands(it, t, 0);
+        expect_at_entry(it, t, 0);
     }
-    support_key(&target, "z", 1, ENTRY_PUT);
+    set_internal_key(&target, "z", 1, ENTRY_PUT);
     block_iterator_seek_marked(it, marks, buf_slice(&target));
-    ck_stands(it, t, t->count);
+    expect_at_entry(it, t, t->count);
     buf_deinit(&target);
 }
 
-/* A step through all layers either does what block_iterator_next does, or nothing. */
-static size_t check_steps(const struct table_of_entries *t, struct block_iterator *it)
+/* Scans with entry_iterator_step, the fast path, which must either move to the next entry and a new
+ * user key, or do nothing. Returns how often it has moved. */
+static size_t check_and_count_fast_steps(const struct entries *t, struct block_iterator *it)
 {
     size_t steps = 0;
     block_iterator_seek_first(it);
     for (size_t i = 0; i < t->count; i++) {
         struct entry_iterator outer = {.key = it->base.key, .block = it};
-        ck_stands(it, t, i);
+        expect_at_entry(it, t, i);
         if (!entry_iterator_step(&outer)) {
-            ck_stands(it, t, i);
+            expect_at_entry(it, t, i);
             block_iterator_next(it);
             continue;
         }
@@ -136,93 +144,110 @@ static size_t check_steps(const struct table_of_entries *t, struct block_iterato
     return steps;
 }
 
-TEST(against_an_array)
+/* Checks scans and seeks in a block of the entries, without and with marks. Returns the number of
+ * its marks, the sampled entries at which a seek can begin. */
+static size_t expect_block_matches_entries(const struct entries *t, size_t restart_interval,
+                                           struct block_iterator *it)
+{
+    struct block_builder builder;
+    struct varve_slice block = {0};
+    build_block(t, restart_interval, &builder, &block);
+    uint8_t *memory = exact_copy(block);
+    block.data = memory;
+
+    ck_ok(block_iterator_init(it, block));
+    expect_scans_show_all(t, it);
+    expect_seeks_find_all(t, it, NULL);
+    /* A key has two versions on average, so about half of the steps could be fast. */
+    ck_assert_uint_ge(check_and_count_fast_steps(t, it), t->count / 4);
+
+    struct block_marks marks;
+    const bool has_marks = block_marks_make(block, &marks);
+    if (has_marks) {
+        ck_ok(block_iterator_init_marked(it, block, &marks));
+        expect_seeks_find_all(t, it, &marks);
+        expect_scans_show_all(t, it);
+    }
+    free(memory);
+    block_builder_deinit(&builder);
+    return has_marks ? marks.count : 0;
+}
+
+/* The counts lie around multiples of 16, the usual restart interval. One iterator serves all
+ * blocks, as it does in a table. */
+TEST(scans_and_seeks_match_a_sorted_array_for_any_size_and_restart_interval)
 {
     static const size_t intervals[] = {1, 2, 3, 16, 256};
     static const size_t counts[] = {1, 2, 15, 16, 17, 33, ENTRIES_MAX};
     struct block_iterator it = {0};
-    size_t marked = 0;
-    for (size_t c = 0; c < sizeof counts / sizeof counts[0]; c++) {
-        struct table_of_entries t;
-        entries_make(&t, counts[c], c);
-        for (size_t i = 0; i < sizeof intervals / sizeof intervals[0]; i++) {
-            struct block_builder builder;
-            struct varve_slice block = {0};
-            block_make(&t, intervals[i], &builder, &block);
-            /* a copy of exact size, so that the sanitizer detects reads beyond it */
-            uint8_t *copy = malloc(block.size);
-            ck_assert_ptr_nonnull(copy);
-            memcpy(copy, block.data, block.size);
-            ck_ok(block_iterator_init(&it, varve_slice_of(copy, block.size)));
-            check_passes(&t, &it);
-            check_seeks(&t, &it, NULL);
-            ck_assert_uint_ge(check_steps(&t, &it), t.count / 4);
-            struct block_marks marks;
-            if (block_marks_make(varve_slice_of(copy, block.size), &marks)) {
-                ck_ok(block_iterator_init_marked(&it, varve_slice_of(copy, block.size), &marks));
-                check_seeks(&t, &it, &marks);
-                check_passes(&t, &it);
-                marked += marks.count > 1;
-            }
-            free(copy);
-            block_builder_deinit(&builder);
+    size_t blocks_with_marks = 0;
+
+    for (size_t c = 0; c < COUNT_OF(counts); c++) {
+        struct entries entries;
+        make_random_entries(&entries, counts[c], /* seed */ c);
+        for (size_t i = 0; i < COUNT_OF(intervals); i++) {
+            const size_t marks = expect_block_matches_entries(&entries, intervals[i], &it);
+            blocks_with_marks += marks > 1;
         }
-        entries_free(&t);
+        entries_free(&entries);
     }
+
+    ck_assert_uint_gt(blocks_with_marks, 2); /* the seek that starts at a mark was tested too */
     block_iterator_deinit(&it);
-    ck_assert_uint_gt(marked, 2);
 }
 
-TEST(builder_can_be_reused)
+TEST(cleared_builder_builds_the_same_block_as_a_new_one)
 {
-    struct table_of_entries t;
-    entries_make(&t, 20, 7);
+    struct entries t;
     struct block_builder builder;
     struct varve_slice block = {0};
-    block_make(&t, 4, &builder, &block);
-    struct buf first = {0};
-    ck_ok(buf_assign(&first, block));
+    struct buf first_block = {0};
+    make_random_entries(&t, /* count */ 20, /* seed */ 7);
+    build_block(&t, /* restart_interval */ 4, &builder, &block);
+    ck_ok(buf_assign(&first_block, block));
+
     block_builder_clear(&builder);
     for (size_t i = 0; i < t.count; i++)
         ck_ok(block_builder_add(&builder, buf_slice(&t.keys[i]), buf_slice(&t.values[i])));
     ck_ok(block_builder_finish(&builder, &block));
-    ck_slice_eq(block, buf_slice(&first));
-    buf_deinit(&first);
+
+    ck_slice_eq(block, buf_slice(&first_block));
+    buf_deinit(&first_block);
     block_builder_deinit(&builder);
     entries_free(&t);
 }
 
-TEST(longest_key)
+TEST(longest_key_fits_into_the_key_buffer_of_the_caller)
 {
+    /* Two keys of the greatest length differ only in their last byte. */
     struct buf key = {0};
-    uint8_t room[BLOCK_KEY_ROOM_BYTES];
+    struct block_builder builder;
+    struct varve_slice block = {0};
     ck_ok(buf_append_zeros(&key, VARVE_KEY_BYTES_MAX));
     ck_ok(buf_append_fixed64(&key, entry_tag(1, ENTRY_PUT)));
-    struct block_builder builder;
-    block_builder_init(&builder, 16);
-    ck_ok(block_builder_add(&builder, buf_slice(&key), varve_slice_str("v")));
+    block_builder_init(&builder, /* restart_interval */ 16);
+    ck_ok(block_builder_add(&builder, buf_slice(&key), varve_slice_str("first")));
     key.data[VARVE_KEY_BYTES_MAX - 1] = 1;
-    ck_ok(block_builder_add(&builder, buf_slice(&key), varve_slice_str("w")));
-    struct varve_slice block = {0};
+    ck_ok(block_builder_add(&builder, buf_slice(&key), varve_slice_str("second")));
     ck_ok(block_builder_finish(&builder, &block));
+
+    uint8_t key_buffer[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator it = {0};
-    block_iterator_use_key_buffer(&it, room);
+    block_iterator_use_key_buffer(&it, key_buffer);
     ck_ok(block_iterator_init(&it, block));
     block_iterator_seek(&it, buf_slice(&key));
+
     ck_assert(it.base.valid);
-    ck_slice_eq(it.base.value, varve_slice_str("w"));
-    ck_assert_ptr_eq(it.key.data, room);
+    ck_slice_eq(it.base.value, varve_slice_str("second"));
+    ck_assert_ptr_eq(it.key.data, key_buffer); /* the iterator has allocated no other */
     block_builder_deinit(&builder);
     buf_deinit(&key);
 }
 
 /* Iterates and seeks in a possibly corrupt block. This must terminate and stay within bounds. */
-static void exercise(struct varve_slice bytes, struct varve_slice target)
+static void expect_scans_and_seek_end(struct varve_slice bytes, struct varve_slice target)
 {
-    uint8_t *copy = malloc(bytes.size != 0 ? bytes.size : 1);
-    ck_assert_ptr_nonnull(copy);
-    if (bytes.size != 0)
-        memcpy(copy, bytes.data, bytes.size);
+    uint8_t *copy = exact_copy(bytes);
     struct block_iterator it = {0};
     if (block_iterator_init(&it, varve_slice_of(copy, bytes.size)) == VARVE_OK) {
         size_t steps = 0;
@@ -238,69 +263,99 @@ static void exercise(struct varve_slice bytes, struct varve_slice target)
     free(copy);
 }
 
-TEST(random_bytes_are_harmless)
+/* A block alone has no checksum, so damage may go unnoticed here. The sanitizers check the bounds.
+ */
+TEST(damaged_or_truncated_block_causes_no_hang_and_no_read_out_of_bounds)
 {
-    static const uint8_t masks[] = {0x01, 0x80, 0xff};
-    struct table_of_entries t;
-    entries_make(&t, 24, 3);
+    static const uint8_t flipped_bits[] = {0x01, 0x80, 0xff};
+    struct entries t;
     struct block_builder builder;
     struct varve_slice block = {0};
-    block_make(&t, 4, &builder, &block);
-    uint8_t *bytes = malloc(block.size);
-    ck_assert_ptr_nonnull(bytes);
-    for (size_t i = 0; i < block.size; i++) {
-        for (size_t m = 0; m < sizeof masks; m++) {
-            memcpy(bytes, block.data, block.size);
-            bytes[i] ^= masks[m];
-            exercise(varve_slice_of(bytes, block.size), buf_slice(&t.keys[12]));
+    make_random_entries(&t, /* count */ 24, /* seed */ 3);
+    build_block(&t, /* restart_interval */ 4, &builder, &block);
+    const struct varve_slice target = buf_slice(&t.keys[t.count / 2]);
+    uint8_t *damaged = exact_copy(block);
+
+    for (size_t at = 0; at < block.size; at++) {
+        for (size_t i = 0; i < COUNT_OF(flipped_bits); i++) {
+            damaged[at] ^= flipped_bits[i];
+            expect_scans_and_seek_end(varve_slice_of(damaged, block.size), target);
+            damaged[at] ^= flipped_bits[i];
         }
-        exercise(varve_slice_of(block.data, i), buf_slice(&t.keys[12]));
-        exercise(varve_slice_of(block.data + i, block.size - i), buf_slice(&t.keys[12]));
+        expect_scans_and_seek_end(varve_slice_of(block.data, at), target);
+        expect_scans_and_seek_end(varve_slice_of(block.data + at, block.size - at), target);
     }
-    free(bytes);
+
+    free(damaged);
     block_builder_deinit(&builder);
     entries_free(&t);
 }
 
-TEST(invalid_blocks_are_rejected)
+/* An entry has three sizes (shared key bytes, other key bytes, value bytes), its key and its value.
+ * A block ends with the offsets of its restart points and their number, each a fixed32. */
+struct invalid_block {
+    const char *name;
+    struct varve_slice bytes;
+};
+#define ONE_RESTART                                                                                \
+    "\0\0\0\0"                                                                                     \
+    "\1\0\0\0"
+
+static const struct invalid_block bad_restart_arrays[] = {
+    {"no bytes", {NULL, 0}},
+    {"no restart points", BYTES("\0\x09\0"
+                                "a\0\0\0\0\0\0\0\0"
+                                "\0\0\0\0")},
+    {"more restart points than bytes", BYTES("\0\0\0\0"
+                                             "\xff\xff\xff\xff")},
+    {"no entry", BYTES(ONE_RESTART)},
+};
+
+TEST_EACH(block_with_a_bad_restart_array_cannot_be_opened, block, bad_restart_arrays)
 {
     struct block_iterator it = {0};
-    static const uint8_t no_restarts[] = {0, 9, 0, 'a', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0};
-    static const uint8_t many_restarts[] = {0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff};
-    static const uint8_t no_entry[] = {0, 0, 0, 0, 1, 0, 0, 0};
-    /* the first entry claims to share bytes, but there is no entry before it */
-    static const uint8_t shares[] = {1, 8, 0, 1, 1, 1, 1, 1, 1, 1, 1, 0, 0, 0, 0, 1, 0, 0, 0};
-    ck_status(block_iterator_init(&it, varve_slice_of(NULL, 0)), VARVE_CORRUPT);
-    ck_status(block_iterator_init(&it, varve_slice_of(no_restarts, sizeof no_restarts)),
-              VARVE_CORRUPT);
-    ck_status(block_iterator_init(&it, varve_slice_of(many_restarts, sizeof many_restarts)),
-              VARVE_CORRUPT);
-    ck_status(block_iterator_init(&it, varve_slice_of(no_entry, sizeof no_entry)), VARVE_CORRUPT);
-    ck_ok(block_iterator_init(&it, varve_slice_of(shares, sizeof shares)));
-    block_iterator_seek_first(&it);
-    ck_assert(!it.base.valid);
-    ck_status(it.base.status, VARVE_CORRUPT);
 
-    static const uint8_t reaches[] = {0, 9, 2, 1, 1, 1, 1, 1, 1, 1, 1,
-                                      1, 1, 0, 0, 0, 0, 1, 0, 0, 0};
-    ck_ok(block_iterator_init(&it, varve_slice_of(reaches, sizeof reaches)));
-    block_iterator_seek_first(&it); /* the entry's value would overlap the restart offsets */
+    ck_status(block_iterator_init(&it, block->bytes), VARVE_CORRUPT);
+    block_iterator_deinit(&it);
+}
+
+static const struct invalid_block bad_first_entries[] = {
+    {"it shares a byte with no key before it", BYTES("\1\x08\0"
+                                                     "\1\1\1\1\1\1\1\1" ONE_RESTART)},
+    {"its value overlaps the restart array", BYTES("\0\x09\2"
+                                                   "\1\1\1\1\1\1\1\1\1"
+                                                   "\1" ONE_RESTART)},
+};
+
+TEST_EACH(bad_entry_is_reported_when_the_iterator_reaches_it, block, bad_first_entries)
+{
+    struct block_iterator it = {0};
+    ck_ok(block_iterator_init(&it, block->bytes));
+
+    block_iterator_seek_first(&it);
+
     ck_assert(!it.base.valid);
     ck_status(it.base.status, VARVE_CORRUPT);
     block_iterator_deinit(&it);
 }
 
-/* user_key_compare works on machine words, so test all lengths around word boundaries. */
+/* user_key_compare works on words of 8 bytes, so the keys have all lengths up to a little over
+ * three words. They are zeros but for a few bytes, so that they often share long prefixes. */
 TEST(user_keys_are_in_memcmp_order)
 {
+    enum { KEY_BYTES_MAX = 3 * 8 + 2, ROUNDS = 20000, CHANGED_BYTES = 3 };
     struct prng prng = prng_make(1);
-    for (int i = 0; i < 20000; i++) {
-        uint8_t bytes[2][26] = {0};
-        for (int changes = 0; changes < 3; changes++)
-            bytes[prng_below(&prng, 2)][prng_below(&prng, 26)] = (uint8_t)prng_below(&prng, 256);
-        struct varve_slice a = varve_slice_of(bytes[0], prng_below(&prng, 27));
-        struct varve_slice b = varve_slice_of(bytes[1], prng_below(&prng, 27));
-        const int order = user_key_compare(a, b), expected = varve_slice_compare(a, b);
+    for (int round = 0; round < ROUNDS; round++) {
+        uint8_t keys[2][KEY_BYTES_MAX] = {0};
+        for (int i = 0; i < CHANGED_BYTES; i++)
+            keys[prng_below(&prng, 2)][prng_below(&prng, KEY_BYTES_MAX)] =
+                (uint8_t)prng_next(&prng);
+        const struct varve_slice a = varve_slice_of(keys[0], prng_between(&prng, 0, KEY_BYTES_MAX));
+        const struct varve_slice b = varve_slice_of(keys[1], prng_between(&prng, 0, KEY_BYTES_MAX));
+
+        const int order = user_key_compare(a, b);
+
+        const int expected = varve_slice_compare(a, b);
         ck_assert((order < 0) == (expected < 0) && (order > 0) == (expected > 0));
     }
 }

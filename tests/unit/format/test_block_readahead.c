@@ -7,55 +7,48 @@
 #include "suite.h"
 #include "support.h"
 
-#define BLOCK_BYTES 4096u
-#define BLOCKS_MIN 100u
+#define BUFFER_BYTES_MAX KIB(128) /* READAHEAD_BUFFER_BYTES_MAX in sstable_iterator.c */
 
 static struct fixture f;
-static uint64_t accounted_blocks, accounted_bytes;
-static int64_t held_bytes, held_bytes_max;
+static uint64_t read_ahead_blocks, read_ahead_bytes; /* what went through the readahead buffer */
+static int64_t buffer_memory, buffer_memory_peak;    /* the buffer's memory */
 
 static void account(struct block_fetcher *fetcher, uint64_t blocks, uint64_t bytes,
                     int64_t more_held)
 {
-    accounted_blocks += blocks;
-    accounted_bytes += bytes;
-    held_bytes += more_held;
-    held_bytes_max = held_bytes > held_bytes_max ? held_bytes : held_bytes_max;
+    read_ahead_blocks += blocks;
+    read_ahead_bytes += bytes;
+    buffer_memory += more_held;
+    buffer_memory_peak = buffer_memory > buffer_memory_peak ? buffer_memory : buffer_memory_peak;
 }
 
-static void setup(enum compression compression)
+/* Writes and opens a table of about 150 blocks. Each value begins with its key, and so is unique.
+ */
+static void open_new_table(enum compression compression)
 {
     fixture_init(&f);
-    for (f.count = 0; f.count < ENTRIES_MAX; f.count++) {
-        char text[8];
-        snprintf(text, sizeof text, "k%05zu", f.count);
-        support_key(&f.keys[f.count], text, 1, ENTRY_PUT);
-        ck_ok(buf_append_zeros(&f.values[f.count], 200));
-        memcpy(f.values[f.count].data + PUT_FLAGS_BYTES, text, sizeof text);
+    add_numbered_puts(&f, ENTRIES_MAX, /* stored_bytes */ 200);
+    for (size_t i = 0; i < f.count; i++) {
+        const struct varve_slice user_key = entry_user_key(buf_slice(&f.keys[i]));
+        memcpy(f.values[i].data + PUT_FLAGS_BYTES, user_key.data, user_key.size);
     }
-    ck_ok(table_write_compressed(&f, BLOCK_BYTES, 10, compression));
-    table_open(&f);
+    ck_ok(write_table(
+        &f, (struct layout){.block_bytes = 4096, .bloom_bits = 10, .compression = compression}));
+    open_table(&f);
     f.fetcher.base.account = account;
-    accounted_blocks = accounted_bytes = 0;
-    held_bytes = held_bytes_max = 0;
+    read_ahead_blocks = read_ahead_bytes = 0;
+    buffer_memory = buffer_memory_peak = 0;
 }
 
-static void teardown(void)
+static void close_table_and_check_for_leaks(void)
 {
-    ck_assert_int_eq(held_bytes, 0);
+    ck_assert_int_eq(buffer_memory, 0);
     ck_assert_uint_eq(f.fetcher.pinned, 0);
     fixture_deinit(&f);
 }
 
-static struct entry_iterator *iterator(void)
-{
-    struct entry_iterator *it = NULL;
-    ck_ok(sstable_iterator_new(f.reader, &f.fetcher.base, false, &it));
-    return it;
-}
-
-/* Checks all entries from `i` to the end. */
-static void ck_goes_on(struct entry_iterator *it, size_t i)
+/* Moves the iterator to the end, and checks that it shows all entries from number `i` on. */
+static void scan_and_expect_entries_from(struct entry_iterator *it, size_t i)
 {
     for (; i < f.count; i++) {
         ck_assert(it->valid);
@@ -67,115 +60,135 @@ static void ck_goes_on(struct entry_iterator *it, size_t i)
     ck_ok(it->status);
 }
 
-TEST_LOOP(scan_of_a_whole_table, 0, 2)
+static const struct table_kind {
+    const char *name;
+    enum compression compression;
+} table_kinds[] = {{"uncompressed", COMPRESSION_NONE}, {"lz4", COMPRESSION_LZ4}};
+
+TEST_EACH(long_scan_reads_each_block_once_and_through_a_bounded_buffer, kind, table_kinds)
 {
-    setup(_i == 0 ? COMPRESSION_NONE : COMPRESSION_LZ4);
+    open_new_table(kind->compression);
     const size_t blocks = sstable_reader_index(f.reader)->count;
-    ck_assert_uint_ge(blocks, BLOCKS_MIN);
-    struct entry_iterator *it = iterator();
+    ck_assert_uint_ge(blocks, 100); /* enough for the readahead to grow */
+    struct entry_iterator *it = new_table_iterator(&f);
+
     it->ops->seek_first(it);
-    ck_goes_on(it, 0);
-    ck_assert_uint_eq(f.fetcher.fetched + accounted_blocks, blocks);
-    if (_i == 0) { /* skipped for LZ4, which shrinks the table to a tenth of its size */
-        ck_assert_uint_le(f.fetcher.fetched, blocks / 5);
-        ck_assert_int_gt(held_bytes_max, 64 << 10);
+    scan_and_expect_entries_from(it, 0);
+
+    ck_assert_uint_eq(f.fetcher.fetched + read_ahead_blocks, blocks);
+    ck_assert_uint_gt(read_ahead_bytes, 0);
+    ck_assert_int_gt(buffer_memory_peak, 0);
+    ck_assert_int_le(buffer_memory_peak, BUFFER_BYTES_MAX);
+    if (kind->compression == COMPRESSION_NONE) {          /* lz4 leaves too few bytes for this */
+        ck_assert_uint_le(f.fetcher.fetched, blocks / 5); /* few are fetched one by one */
+        ck_assert_int_gt(buffer_memory_peak, BUFFER_BYTES_MAX / 2);
     }
-    ck_assert_uint_gt(accounted_bytes, 0);
-    /* Reads into the readahead buffer issue prefetch hints, as block fetches do. */
-    uint64_t advices = 0, advised = 0;
-    fault_env_prefetches(f.fault, &advices, &advised);
-    ck_assert_uint_ge(advised, accounted_bytes);
-    ck_assert_int_gt(held_bytes_max, 0);
-    ck_assert_int_le(held_bytes_max, 128 << 10);
+
+    /* The kernel has been asked to prefetch all that went through the buffer. */
+    uint64_t prefetches = 0, prefetched_bytes = 0;
+    fault_env_prefetches(f.fault, &prefetches, &prefetched_bytes);
+    ck_assert_uint_ge(prefetched_bytes, read_ahead_bytes);
     entry_iterator_free(it);
-    teardown();
+    close_table_and_check_for_leaks();
 }
 
-/* Seeks and changes of direction in the middle of a readahead buffer, followed by more scanning. */
-TEST_LOOP(seeks_and_direction_changes, 0, 2)
+/* A block has about 20 entries. So the steps forward start the readahead, and the steps back and
+ * the jump each cross a few blocks. */
+TEST_EACH(scan_stays_correct_after_turning_back_and_seeking_within_the_buffer, kind, table_kinds)
 {
-    setup(_i == 0 ? COMPRESSION_NONE : COMPRESSION_LZ4);
-    struct entry_iterator *it = iterator();
-    for (size_t from = 0; from + 1000 < f.count; from += 333) {
-        it->ops->seek(it, buf_slice(&f.keys[from]));
-        size_t at = from;
-        for (size_t steps = 0; steps < 700; steps++, at++)
+    const size_t steps_forward = 700, steps_back = 60, jump = 100;
+    open_new_table(kind->compression);
+    struct entry_iterator *it = new_table_iterator(&f);
+
+    for (size_t start = 0; start + 1000 < f.count; start += 333) { /* a few that leave room */
+        size_t at = start;
+        it->ops->seek(it, buf_slice(&f.keys[at]));
+        for (size_t step = 0; step < steps_forward; step++, at++)
             it->ops->next(it);
-        for (size_t steps = 0; steps < 60; steps++, at--) {
+        for (size_t step = 0; step < steps_back; step++, at--) {
             ck_slice_eq(it->key, buf_slice(&f.keys[at]));
             ck_slice_eq(it->value, buf_slice(&f.values[at]));
             it->ops->prev(it);
         }
-        it->ops->seek(it, buf_slice(&f.keys[at + 100]));
-        ck_goes_on(it, at + 100);
+        it->ops->seek(it, buf_slice(&f.keys[at + jump]));
+        scan_and_expect_entries_from(it, at + jump);
     }
-    ck_assert_uint_gt(accounted_blocks, 0);
+
+    ck_assert_uint_gt(read_ahead_blocks, 0); /* the buffer was in use */
     entry_iterator_free(it);
-    teardown();
+    close_table_and_check_for_leaks();
 }
 
-TEST(cached_blocks_are_fetched)
+/* The blocks that follow a cached block are probably cached too. */
+TEST(scan_of_cached_blocks_reads_nothing_ahead)
 {
-    setup(COMPRESSION_NONE);
+    open_new_table(COMPRESSION_NONE);
     f.fetcher.as_cached = true;
-    struct entry_iterator *it = iterator();
+    struct entry_iterator *it = new_table_iterator(&f);
+
     it->ops->seek_first(it);
-    ck_goes_on(it, 0);
-    ck_assert_uint_eq(accounted_blocks, 0);
+    scan_and_expect_entries_from(it, 0);
+
+    ck_assert_uint_eq(read_ahead_blocks, 0);
     ck_assert_uint_eq(f.fetcher.fetched, sstable_reader_index(f.reader)->count);
     entry_iterator_free(it);
-    teardown();
+    close_table_and_check_for_leaks();
 }
 
-/* A scan returns all entries before a corrupt block, then fails. */
-TEST(scan_reports_damage)
+/* The buffer holds many blocks, and damage to one must not cost those before it. */
+TEST(scan_returns_all_entries_before_a_damaged_block_and_then_fails)
 {
-    setup(COMPRESSION_NONE);
-    struct buf file = {0};
+    open_new_table(COMPRESSION_NONE);
     const struct sstable_index *index = sstable_reader_index(f.reader);
-    const size_t block = index->count / 2;
-    const uint64_t offset = sstable_index_offset(index, block);
+    const size_t damaged_block = index->count / 2, within_block = 100;
+    struct buf file = {0};
     support_file_read(f.path, &file);
-    file.data[offset + 100] ^= 1;
+    file.data[sstable_index_offset(index, damaged_block) + within_block] ^= 1;
     support_file_write(f.path, buf_slice(&file));
-    struct entry_iterator *it = iterator();
+
+    struct entry_iterator *it = new_table_iterator(&f);
     size_t seen = 0;
     for (it->ops->seek_first(it); it->valid; it->ops->next(it))
         ck_slice_eq(it->key, buf_slice(&f.keys[seen++]));
+
     ck_status(it->status, VARVE_CORRUPT);
-    ck_assert_uint_eq(sstable_index_find(index, buf_slice(&f.keys[seen])), block);
-    ck_assert_uint_eq(sstable_index_find(index, buf_slice(&f.keys[seen - 1])), block - 1);
-    ck_assert_uint_gt(accounted_blocks, 0);
+    ck_assert_uint_eq(sstable_index_find(index, buf_slice(&f.keys[seen])), damaged_block);
+    ck_assert_uint_eq(sstable_index_find(index, buf_slice(&f.keys[seen - 1])), damaged_block - 1);
+    ck_assert_uint_gt(read_ahead_blocks, 0); /* the buffer was in use */
     buf_deinit(&file);
     entry_iterator_free(it);
-    teardown();
+    close_table_and_check_for_leaks();
 }
 
 /* If filling the readahead buffer fails, the block is read through the block fetcher, which would
  * report a persistent error. Here only one read fails, so the scan succeeds. */
-TEST(failed_readahead_falls_back_to_fetch)
+TEST(scan_survives_one_failed_read_into_the_buffer)
 {
-    setup(COMPRESSION_NONE);
-    struct entry_iterator *it = iterator();
+    open_new_table(COMPRESSION_NONE);
+    struct entry_iterator *it = new_table_iterator(&f);
     it->ops->seek_first(it);
     /* Prefetching starts after four blocks, and the seek has read one. So the fourth read from here
      * is the first that fills the buffer. */
     const struct fault_rule rule = {.operations = FAULT_READ, .nth_call = 4, .status = VARVE_IO};
     fault_env_set_rule(f.fault, &rule);
-    ck_goes_on(it, 0);
+
+    scan_and_expect_entries_from(it, 0);
+
     ck_assert_uint_eq(fault_env_selected_calls(f.fault), 1);
-    ck_assert_uint_gt(accounted_blocks, 0);
+    ck_assert_uint_gt(read_ahead_blocks, 0); /* later reads used the buffer again */
     entry_iterator_free(it);
-    teardown();
+    close_table_and_check_for_leaks();
 }
 
-/* Writeback of the whole table has started before it is synced. */
-TEST(writeback_starts_early)
+/* Early writeback leaves little for the sync at the end of a table to wait for. */
+TEST(table_writer_requests_early_writeback_of_the_whole_file)
 {
     struct buf file = {0};
-    setup(COMPRESSION_NONE);
+
+    open_new_table(COMPRESSION_NONE);
+
     support_file_read(f.path, &file);
     ck_assert_uint_eq(fault_env_writeback_bytes(f.fault), file.size);
     buf_deinit(&file);
-    teardown();
+    close_table_and_check_for_leaks();
 }

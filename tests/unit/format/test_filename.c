@@ -1,43 +1,49 @@
 /* File names and CURRENT: each has exactly one valid spelling. */
 #include "format/filename.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/crc32c.h"
 #include "support.h"
 
-TEST(names)
+#define IGNORED_ID 9u /* for a kind of file that has no id */
+
+static const struct file {
+    const char *name;
+    enum file_kind kind;
+    uint64_t id;
+} files[] = {
+    {"CURRENT", FILE_CURRENT, IGNORED_ID},
+    {"LOCK", FILE_LOCK, IGNORED_ID},
+    {"lost", FILE_LOST_DIR, IGNORED_ID},
+    {"manifest-000001", FILE_MANIFEST, 1},
+    {"000002.wal", FILE_WAL, 2},
+    {"999999.sst", FILE_TABLE, 999999},
+    {"1000000.sst", FILE_TABLE, 1000000},
+    {"CURRENT.tmp", FILE_CURRENT_TEMPORARY, 0},
+    {"9223372036854775807.sst", FILE_TABLE, INT64_MAX},
+};
+
+TEST_EACH(file_name_is_built_from_kind_and_id_and_parsed_back, file, files)
 {
-    static const struct {
-        enum file_kind kind;
-        uint64_t id;
-        const char *path;
-    } cases[] = {
-        {FILE_CURRENT, 9, "d/CURRENT"},
-        {FILE_LOCK, 9, "d/LOCK"},
-        {FILE_LOST_DIR, 9, "d/lost"},
-        {FILE_MANIFEST, 1, "d/manifest-000001"},
-        {FILE_WAL, 2, "d/000002.wal"},
-        {FILE_TABLE, 999999, "d/999999.sst"},
-        {FILE_TABLE, 1000000, "d/1000000.sst"},
-        {FILE_CURRENT_TEMPORARY, 0, "d/CURRENT.tmp"},
-        {FILE_TABLE, INT64_MAX, "d/9223372036854775807.sst"},
-    };
-    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        char path[FILENAME_BYTES_MAX];
-        ck_ok(filename_path(path, "d", cases[i].kind, cases[i].id));
-        ck_assert_str_eq(path, cases[i].path);
-        enum file_kind kind = FILE_LOCK;
-        uint64_t id = 0;
-        ck_assert(filename_parse(path + 2, &kind, &id));
-        ck_assert_int_eq(kind, cases[i].kind);
-        if (cases[i].id != 9)
-            ck_assert_uint_eq(id, cases[i].id);
-    }
+    char path[FILENAME_BYTES_MAX], expected_path[FILENAME_BYTES_MAX];
+    snprintf(expected_path, sizeof expected_path, "dir/%s", file->name);
+    enum file_kind kind = FILE_LOCK;
+    uint64_t id = 0;
+
+    ck_ok(filename_path(path, "dir", file->kind, file->id));
+    ck_assert(filename_parse(file->name, &kind, &id));
+
+    ck_assert_str_eq(path, expected_path);
+    ck_assert_int_eq(kind, file->kind);
+    ck_assert_uint_eq(id, file->id == IGNORED_ID ? 0 : file->id);
 }
 
-TEST(other_file_names)
+/* The store must never take a user's file for its own. An id is from 1 to 2^63 - 1, and is padded
+ * with zeros to exactly six digits. */
+TEST(name_that_is_not_spelled_exactly_like_a_store_file_is_foreign)
 {
     static const char *const foreign[] = {
         "",
@@ -65,46 +71,62 @@ TEST(other_file_names)
         "0x0001.sst",
         "1000000000000000000000000000001.wal",
     };
-    for (size_t i = 0; i < sizeof foreign / sizeof foreign[0]; i++) {
+
+    for (size_t i = 0; i < COUNT_OF(foreign); i++) {
         enum file_kind kind = FILE_LOCK;
         uint64_t id = 0;
         ck_assert_msg(!filename_parse(foreign[i], &kind, &id), "%s", foreign[i]);
     }
 }
 
-TEST(long_directory)
+/* Builds the path of CURRENT in a directory whose name has so many bytes. */
+static enum varve_status path_in_directory_of(size_t dir_bytes, char ret_path[FILENAME_BYTES_MAX])
 {
-    char dir[FILENAME_BYTES_MAX + 8], path[FILENAME_BYTES_MAX];
-    memset(dir, 'd', sizeof dir);
-    dir[FILENAME_BYTES_MAX - strlen("/CURRENT") - 1] = 0;
-    ck_ok(filename_path(path, dir, FILE_CURRENT, 0));
-    ck_assert_uint_eq(strlen(path), FILENAME_BYTES_MAX - 1);
-    dir[FILENAME_BYTES_MAX - strlen("/CURRENT") - 1] = 'd';
-    dir[FILENAME_BYTES_MAX - strlen("/CURRENT")] = 0;
-    ck_status(filename_path(path, dir, FILE_CURRENT, 0), VARVE_TOO_LARGE);
-    dir[FILENAME_BYTES_MAX - strlen("/CURRENT")] = 'd';
-    dir[sizeof dir - 1] = 0;
-    ck_status(filename_path(path, dir, FILE_CURRENT, 0), VARVE_TOO_LARGE);
+    char dir[2 * FILENAME_BYTES_MAX] = "";
+    memset(dir, 'd', dir_bytes);
+    return filename_path(ret_path, dir, FILE_CURRENT, 0);
 }
 
-TEST(current)
+TEST(path_that_does_not_fit_with_its_nul_is_refused)
+{
+    const size_t longest_dir = FILENAME_BYTES_MAX - sizeof "/CURRENT";
+    char path[FILENAME_BYTES_MAX];
+
+    ck_ok(path_in_directory_of(longest_dir, path));
+    ck_assert_uint_eq(strlen(path), FILENAME_BYTES_MAX - 1);
+
+    ck_status(path_in_directory_of(longest_dir + 1, path), VARVE_TOO_LARGE);
+    ck_status(path_in_directory_of(FILENAME_BYTES_MAX + 7, path), VARVE_TOO_LARGE); /* by itself */
+}
+
+/* An id has at least six digits, and at most those of 2^63 - 1. */
+TEST(current_round_trips_manifest_ids_of_any_width)
 {
     static const uint64_t ids[] = {1, 999999, 1000000, INT64_MAX};
-    for (size_t i = 0; i < sizeof ids / sizeof ids[0]; i++) {
+    for (size_t i = 0; i < COUNT_OF(ids); i++) {
         char text[CURRENT_BYTES_MAX];
         uint64_t id = 0;
-        size_t size = current_encode(text, ids[i]);
+
+        const size_t size = current_encode(text, ids[i]);
         ck_ok(current_decode(text, size, &id));
+
         ck_assert_uint_eq(id, ids[i]);
     }
-    char text[CURRENT_BYTES_MAX];
-    size_t size = current_encode(text, 1);
-    ck_assert_uint_eq(size, strlen("varve 1 manifest-000001 crc32c=00000000\n"));
-    ck_assert(memcmp(text, "varve 1 manifest-000001 crc32c=", 31) == 0);
 }
 
-/* Decodes a line after adding its correct crc. */
-static enum varve_status decode_line(const char *line)
+TEST(current_is_one_line_with_version_manifest_and_crc)
+{
+    const char *before_crc = "varve 1 manifest-000001 crc32c=";
+    char text[CURRENT_BYTES_MAX];
+
+    const size_t size = current_encode(text, /* manifest_id */ 1);
+
+    ck_assert_mem_eq(text, before_crc, strlen(before_crc));
+    ck_assert_uint_eq(size, strlen(before_crc) + strlen("0a1b2c3d\n"));
+}
+
+/* Decodes a line of CURRENT after adding its correct crc. */
+static enum varve_status decode_with_crc(const char *line)
 {
     struct buf text = {0};
     uint64_t id = 0;
@@ -116,20 +138,32 @@ static enum varve_status decode_line(const char *line)
     return status;
 }
 
-TEST(current_rejected)
+/* The number after "varve" is the version of the line, which decides about the rest. */
+TEST(current_of_another_version_is_unsupported)
 {
-    ck_ok(decode_line("varve 1 manifest-000001 crc32c="));
-    ck_status(decode_line("varve 2 manifest-000001 crc32c="), VARVE_UNSUPPORTED);
-    ck_status(decode_line("varve 11 whatever crc32c="), VARVE_UNSUPPORTED);
-    ck_status(decode_line("varve 1 manifest-1 crc32c="), VARVE_CORRUPT);
-    ck_status(decode_line("varve 1 manifest-000000 crc32c="), VARVE_CORRUPT);
-    ck_status(decode_line("varve 1 000001.sst crc32c="), VARVE_CORRUPT);
-    ck_status(decode_line("varve 1  manifest-000001 crc32c="), VARVE_CORRUPT);
-    ck_status(decode_line("warve 1 manifest-000001 crc32c="), VARVE_CORRUPT);
-    ck_status(decode_line(""), VARVE_CORRUPT);
-    char large[2 * CURRENT_BYTES_MAX] = {0};
+    ck_ok(decode_with_crc("varve 1 manifest-000001 crc32c="));
+
+    ck_status(decode_with_crc("varve 2 manifest-000001 crc32c="), VARVE_UNSUPPORTED);
+    ck_status(decode_with_crc("varve 11 whatever crc32c="), VARVE_UNSUPPORTED);
+}
+
+/* The only valid spelling is that of "varve 1 manifest-000001 crc32c=". */
+TEST(misspelled_current_is_corrupt_even_with_a_correct_crc)
+{
+    ck_status(decode_with_crc("varve 1 manifest-1 crc32c="), VARVE_CORRUPT);
+    ck_status(decode_with_crc("varve 1 manifest-000000 crc32c="), VARVE_CORRUPT);
+    ck_status(decode_with_crc("varve 1 000001.sst crc32c="), VARVE_CORRUPT);
+    ck_status(decode_with_crc("varve 1  manifest-000001 crc32c="), VARVE_CORRUPT);
+    ck_status(decode_with_crc("warve 1 manifest-000001 crc32c="), VARVE_CORRUPT);
+    ck_status(decode_with_crc(""), VARVE_CORRUPT);
+}
+
+TEST(oversized_or_empty_current_is_corrupt)
+{
+    const char oversized[2 * CURRENT_BYTES_MAX] = {0};
     uint64_t id = 0;
-    ck_status(current_decode(large, sizeof large, &id), VARVE_CORRUPT);
+
+    ck_status(current_decode(oversized, sizeof oversized, &id), VARVE_CORRUPT);
     ck_status(current_decode("\n", 1, &id), VARVE_CORRUPT);
     ck_status(current_decode(NULL, 0, &id), VARVE_CORRUPT);
 }
