@@ -22,6 +22,7 @@
 
 #define MUTATIONS_DEFAULT 1000u
 #define INPUTS_MAX 1024u
+#define RUN_BYTES_MAX 32u /* that one mutation removes or copies */
 #define DIGITS "0123456789abcdef"
 
 static struct buf inputs[INPUTS_MAX];
@@ -34,7 +35,8 @@ static unsigned digit_value(char digit)
     return (unsigned)(at - DIGITS);
 }
 
-static void inputs_read(const char *path)
+/* Adds the inputs of a file that has one on each line, in hexadecimal. */
+static void read_corpus_file(const char *path)
 {
     FILE *file = fopen(path, "r");
     char *line = NULL;
@@ -53,13 +55,26 @@ static void inputs_read(const char *path)
     must(fclose(file) == 0);
 }
 
+/* Returns a number at the limit of some type, varint or size, or one below it. */
 static uint64_t edge_number(struct prng *prng)
 {
     static const uint64_t edges[] = {
         0,    1,     7,         8,          127,        128,       255,        4095,
         4096, 65535, INT32_MAX, 1ull << 31, UINT32_MAX, INT64_MAX, 1ull << 63, UINT64_MAX};
-    return edges[prng_below(prng, sizeof edges / sizeof edges[0])] - prng_below(prng, 2);
+    return edges[prng_below(prng, ARRAY_COUNT(edges))] - prng_below(prng, 2);
 }
+
+enum mutation {
+    FLIP_BIT,
+    REPLACE_BYTE,
+    WRITE_EDGE_32,
+    WRITE_EDGE_64,
+    TRUNCATE,
+    REMOVE_RUN,
+    DUPLICATE_RUN,
+    COPY_RUN_FROM_ELSEWHERE,
+    MUTATION_COUNT,
+};
 
 /* Applies one random change to the input. */
 static void mutate_once(struct prng *prng, struct buf *input)
@@ -69,41 +84,41 @@ static void mutate_once(struct prng *prng, struct buf *input)
     size_t at = prng_below(prng, input->size), left = input->size - at;
     uint8_t *byte = input->data + at;
     uint64_t number = edge_number(prng);
-    size_t run = 1 + prng_below(prng, left < 32 ? left : 32);
-    switch (prng_below(prng, 8)) {
-    case 0:
+    size_t run = 1 + prng_below(prng, left < RUN_BYTES_MAX ? left : RUN_BYTES_MAX);
+    switch (prng_below(prng, MUTATION_COUNT)) {
+    case FLIP_BIT:
         *byte ^= (uint8_t)(1u << prng_below(prng, 8));
         break;
-    case 1:
+    case REPLACE_BYTE:
         *byte = (uint8_t)prng_next(prng);
         break;
-    case 2:
+    case WRITE_EDGE_32:
         memcpy(byte, &number, left < 4 ? left : 4);
         break;
-    case 3:
+    case WRITE_EDGE_64:
         memcpy(byte, &number, left < 8 ? left : 8);
         break;
-    case 4: /* truncate */
+    case TRUNCATE:
         input->size = at;
         break;
-    case 5: /* remove a range */
+    case REMOVE_RUN:
         memmove(byte, byte + run, left - run);
         input->size -= run;
         break;
-    case 6: /* duplicate a range */
+    case DUPLICATE_RUN:
         must_ok(buf_reserve(input, run));
         byte = input->data + at;
         memmove(byte + run, byte, left);
         input->size += run;
         break;
-    default: /* overwrite with bytes from elsewhere */
+    case COPY_RUN_FROM_ELSEWHERE:
         memmove(byte, input->data + prng_below(prng, input->size - run + 1), run);
         break;
     }
 }
 
 /* Runs the target on a copy of exact size, so that the sanitizer detects reads beyond it. */
-static void target_run(struct varve_slice input)
+static void run_target(struct varve_slice input)
 {
     uint8_t *copy = must_calloc(input.size != 0 ? input.size : 1, 1);
     if (input.size != 0)
@@ -112,7 +127,7 @@ static void target_run(struct varve_slice input)
     free(copy);
 }
 
-static void inputs_write(const char *dir)
+static void write_inputs_to(const char *dir)
 {
     for (size_t i = 0; i < input_count; i++) {
         char path[4096];
@@ -130,14 +145,14 @@ int main(int argc, char **argv)
         input_count++;
     bool writes = argc >= 3 && strcmp(argv[1], "--write") == 0;
     for (int i = writes ? 3 : 1; i < argc; i++)
-        inputs_read(argv[i]);
+        read_corpus_file(argv[i]);
     must(input_count != 0);
     if (writes) {
-        inputs_write(argv[2]);
+        write_inputs_to(argv[2]);
         return EXIT_SUCCESS;
     }
     for (size_t i = 0; i < input_count; i++)
-        target_run(buf_slice(&inputs[i]));
+        run_target(buf_slice(&inputs[i]));
 
     const uint64_t seed = number_from_environment("VARVE_SEED", 1);
     const uint64_t mutations =
@@ -151,7 +166,7 @@ int main(int argc, char **argv)
         must_ok(buf_assign(&mutant, buf_slice(&inputs[prng_below(&prng, input_count)])));
         for (uint64_t n = prng_between(&prng, 1, 4); n > 0; n--)
             mutate_once(&prng, &mutant);
-        target_run(buf_slice(&mutant));
+        run_target(buf_slice(&mutant));
     }
 
     buf_deinit(&mutant);

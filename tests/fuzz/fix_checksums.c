@@ -11,6 +11,7 @@
 #include "format/sstable.h"
 #include "format/wal.h"
 
+/* From src/format/FORMAT.md. */
 #define FOOTER_CRC_OFFSET 84u
 #define MANIFEST_ID_OFFSET 16u
 #define MANIFEST_CRC_OFFSET 24u
@@ -43,20 +44,23 @@ static void fix_block_checksum(struct buf *table, struct sstable_identity id, ui
     if (offset > table->size || table->size - offset < SSTABLE_BLOCK_TRAILER_BYTES ||
         size > table->size - offset - SSTABLE_BLOCK_TRAILER_BYTES)
         return;
+
+    /* The checksum also covers the byte after the block, which names its compression. */
     uint8_t *at = table->data + offset;
     uint32_t crc = sstable_block_crc(id, offset, at, (size_t)size + 1);
     fixed32_encode(at + size + 1, crc32c_mask(crc));
 }
 
-/* Finds value blocks by their prefixes, because the data blocks may be compressed. */
+/* Finds value blocks by their prefixes, because the data blocks may be compressed. A prefix has the
+ * mark "vblk" and the size of its value block. */
 static void fix_value_checksums(struct buf *table, struct sstable_identity id)
 {
     for (size_t at = 0; at + VALUE_PREFIX_STORED_BYTES <= table->size; at++) {
-        if (memcmp(table->data + at, "vblk", 4) != 0)
+        if (memcmp(table->data + at, "vblk", strlen("vblk")) != 0)
             continue;
         fix_block_checksum(table, id, at, VALUE_PREFIX_BYTES);
         fix_block_checksum(table, id, at + VALUE_PREFIX_STORED_BYTES,
-                           fixed32_decode(table->data + at + 4));
+                           fixed32_decode(table->data + at + strlen("vblk")));
     }
 }
 
@@ -76,6 +80,8 @@ void fix_table_checksums(struct buf *table, uint64_t file_id)
     fix_block_checksum(table, id, parts.filter.offset, parts.filter.size);
     fix_block_checksum(table, id, parts.index.offset, parts.index.size);
     fix_block_checksum(table, id, parts.properties.offset, parts.properties.size);
+
+    /* The index leads to the data blocks. */
     if (block_iterator_init(&it, varve_slice_of(table->data + parts.index.offset,
                                                 (size_t)parts.index.size)) == VARVE_OK) {
         struct block_handle handle = {0};

@@ -1,12 +1,13 @@
-/* Fuzz target: iterates over the bytes of a block in both directions, and seeks in it. */
+/* Fuzz target: a block. Scans in both directions and a seek must end, and stay within its bytes. */
 #include "format/block.h"
 #include "fuzz.h"
 #include "must.h"
 
+/* The seeds differ in their restart interval. Each has 20 keys in two versions. */
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     static const size_t intervals[] = {1, 4, 16};
-    if (which >= sizeof intervals / sizeof intervals[0])
+    if (which >= ARRAY_COUNT(intervals))
         return false;
     struct block_builder builder;
     struct buf key = {0};
@@ -26,8 +27,8 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-/* Reads every byte of the current entry. */
-static void touch(const struct block_iterator *it)
+/* Reads every byte of the current entry, so that the sanitizer checks its bounds. */
+static void read_entry_bytes(const struct block_iterator *it)
 {
     unsigned sum = 0;
     for (size_t i = 0; i < it->base.key.size; i++)
@@ -39,21 +40,24 @@ static void touch(const struct block_iterator *it)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
+    /* A user key in the middle of the seeds, with the tag of a tombstone with sequence 1. */
     static const uint8_t target[] = {'k', 'e', 'y', '/', '0', '0', '1', '0',
                                      0,   1,   0,   0,   0,   0,   0,   0};
     struct block_iterator it = {0};
     if (block_iterator_init(&it, varve_slice_of(data, size)) == VARVE_OK) {
         size_t steps = 0;
         for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it), steps++)
-            touch(&it);
-        must(steps <= size);
+            read_entry_bytes(&it);
+        must(steps <= size); /* each entry has at least one byte */
+
         steps = 0;
         for (block_iterator_seek_last(&it); it.base.valid; block_iterator_prev(&it), steps++)
-            touch(&it);
+            read_entry_bytes(&it);
         must(steps <= size);
+
         block_iterator_seek(&it, varve_slice_of(target, sizeof target));
         if (it.base.valid) {
-            touch(&it);
+            read_entry_bytes(&it);
             block_iterator_prev(&it);
         }
     }

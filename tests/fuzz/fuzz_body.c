@@ -1,6 +1,6 @@
 /*
- * Fuzz target: JSON bodies of requests. Each input is parsed as every kind of body. jansson must
- * accept as a whole what was accepted in parts.
+ * Fuzz target: JSON bodies of requests. Each input is parsed as every kind of body. Our parsers
+ * take a body apart piece by piece, and must accept nothing that jansson rejects as a whole.
  */
 #include <string.h>
 
@@ -36,7 +36,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     if (!is_set_up)
         request_body_setup();
     is_set_up = true;
-    if (which >= sizeof seeds / sizeof seeds[0])
+    if (which >= ARRAY_COUNT(seeds))
         return false;
     must_ok(buf_append(out, seeds[which], strlen(seeds[which])));
     return true;
@@ -62,9 +62,10 @@ static void try_put(struct varve_slice body)
     must(status != VARVE_OK || value.size <= VALUE_BYTES_MAX);
     must(status != VARVE_OK || is_json(body));
     buf_deinit(&value);
-    response_check(status, &problem);
+    expect_valid_problem(status, &problem);
 }
 
+/* An accepted name of a backup must not lead out of its folder. */
 static void try_backup(struct varve_slice body)
 {
     struct problem problem = {0};
@@ -73,12 +74,12 @@ static void try_backup(struct varve_slice body)
     enum varve_status status = request_body_parse_backup(body, name, &salvage, &problem);
     if (status == VARVE_OK)
         must(name[0] != 0 && name[0] != '.' && strchr(name, '/') == NULL);
-    response_check(status, &problem);
+    expect_valid_problem(status, &problem);
 }
 
 /* Keys and values must be within the memory of the batch. Copying them lets the sanitizer check
  * that. */
-static void op_check(const struct varve_client_op *op)
+static void check_op_bounds(const struct varve_client_op *op)
 {
     struct buf copy = {0};
     must(op->key.size > 0 && op->key.size <= VARVE_KEY_BYTES_MAX);
@@ -96,10 +97,10 @@ static void try_batch(struct varve_slice body, enum batch_form form)
         request_body_parse_batch(body, form, VALUE_BYTES_MAX, &batch, &problem);
     must(status == VARVE_OK ? batch.count > 0 || form == BATCH_LINES : batch.ops == NULL);
     for (size_t i = 0; i < batch.count; i++)
-        op_check(&batch.ops[i]);
+        check_op_bounds(&batch.ops[i]);
     must(status != VARVE_OK || form == BATCH_LINES || is_json(body));
     batch_ops_deinit(&batch);
-    response_check(status, &problem);
+    expect_valid_problem(status, &problem);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

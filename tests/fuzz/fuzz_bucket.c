@@ -13,6 +13,8 @@
 enum parser { LISTING, PACKED, BASE, CHANGES, PARSER_COUNT };
 
 #define CHANGES_NAME "5f0c3a90b7d1e246/changes/0000000000000040-0000000000000045-1772373912345.zst"
+#define FIRST_REVISION 41u /* that an object of this name may have */
+#define LAST_REVISION 45u
 #define DIGEST "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
 #define ENTRY(name)                                                                                \
     "<Contents><Key>shop/" name "</Key><LastModified>2026-03-01T14:05:12.345Z</LastModified>"      \
@@ -36,8 +38,9 @@ static const char changes[] =
 
 static void base_seed(struct buf *out)
 {
-    static const struct backup_file files[] = {
-        {FILE_TABLE, 3, 4711, 1}, {FILE_MANIFEST, 7, 212, 2}, {FILE_CURRENT, 0, 41, 3}};
+    static const struct backup_file files[] = {{FILE_TABLE, .id = 3, .bytes = 4711, .crc = 1},
+                                               {FILE_MANIFEST, .id = 7, .bytes = 212, .crc = 2},
+                                               {FILE_CURRENT, .bytes = 41, .crc = 3}};
     struct base base = {.list.revision = 42};
     for (size_t i = 0; i < ARRAY_COUNT(files); i++) {
         must_ok(backup_list_add(&base.list, &files[i]));
@@ -47,6 +50,7 @@ static void base_seed(struct buf *out)
     base_deinit(&base);
 }
 
+/* There is one seed for each parser. */
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     struct buf packed = {0};
@@ -80,10 +84,11 @@ static enum varve_status entry_check(void *context, const struct s3_entry *entry
     return VARVE_OK;
 }
 
+/* Accepted changes are in order, and within the revisions that the object's name gives. */
 static enum varve_status change_check(void *context, const struct varve_client_change *change)
 {
     uint64_t *revision = context;
-    must(change->item.revision >= *revision && change->item.revision <= 45);
+    must(change->item.revision >= *revision && change->item.revision <= LAST_REVISION);
     must(change->kind == VARVE_CLIENT_CHANGE_DELETE_RANGE || change->item.key.size > 0);
     *revision = change->item.revision;
     return VARVE_OK;
@@ -92,7 +97,7 @@ static enum varve_status change_check(void *context, const struct varve_client_c
 static enum varve_status changes_parse(struct varve_slice content)
 {
     struct object object;
-    uint64_t revision = 41;
+    uint64_t revision = FIRST_REVISION;
     must(object_name_parse(CHANGES_NAME, &object));
     return changes_decode(&object, content, change_check, &revision);
 }
@@ -148,6 +153,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         must(fuzz_seed(parser, &seeds[parser]));
 
     const enum varve_status status = parse(parser, slice_skip(input, 1));
+
+    /* The seeds must be valid, or mutations of them would reach little. */
     if (varve_slice_compare(input, buf_slice(&seeds[parser])) == 0)
         must_ok(status);
     must(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED ||

@@ -20,15 +20,15 @@ static const char *const seeds[] = {
 
 bool fuzz_seed(unsigned which, struct buf *out)
 {
-    if (which >= sizeof seeds / sizeof seeds[0])
+    if (which >= ARRAY_COUNT(seeds))
         return false;
     must_ok(buf_append(out, seeds[which], strlen(seeds[which])));
     return true;
 }
 
 /* Appends the parser's result and the command's arguments to `trace`. */
-static void note(struct buf *trace, const struct command_input *input, enum input_result result,
-                 struct varve_slice bytes)
+static void trace_command(struct buf *trace, const struct command_input *input,
+                          enum input_result result, struct varve_slice bytes)
 {
     const struct input_span *spans = (const void *)input->spans.data;
     size_t count = result == INPUT_COMPLETE ? command_input_count(input) : 0;
@@ -41,7 +41,9 @@ static void note(struct buf *trace, const struct command_input *input, enum inpu
     }
 }
 
-static void read_all(struct varve_slice bytes, size_t piece, struct buf *trace)
+/* Feeds the bytes to the parser in pieces of this size, and appends its results to `trace`. The
+ * limits are small, so that mutations reach them. */
+static void parse_in_pieces(struct varve_slice bytes, size_t piece, struct buf *trace)
 {
     static const struct input_limits limits = {
         .arguments = 8, .argument_bytes = 64, .command_bytes = 256};
@@ -56,7 +58,7 @@ static void read_all(struct varve_slice bytes, size_t piece, struct buf *trace)
             result = command_input_read(&input, rest, &limits);
             if (result == INPUT_PARTIAL)
                 break;
-            note(trace, &input, result, rest);
+            trace_command(trace, &input, result, rest);
             if (result == INPUT_BROKEN || result == INPUT_BROWSER) {
                 command_input_deinit(&input);
                 return;
@@ -69,30 +71,44 @@ static void read_all(struct varve_slice bytes, size_t piece, struct buf *trace)
     command_input_deinit(&input);
 }
 
-int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+static void check_reads_of_any_size_agree(struct varve_slice bytes)
 {
-    struct varve_slice bytes = varve_slice_of(data, size);
+    static const size_t piece_sizes[] = {1, 7};
     struct buf whole = {0}, pieces = {0};
-    read_all(bytes, size > 0 ? size : 1, &whole);
-    for (size_t piece = 1; piece < 8; piece += 6) {
+    parse_in_pieces(bytes, bytes.size > 0 ? bytes.size : 1, &whole);
+
+    for (size_t i = 0; i < ARRAY_COUNT(piece_sizes); i++) {
         buf_clear(&pieces);
-        read_all(bytes, piece, &pieces);
+        parse_in_pieces(bytes, piece_sizes[i], &pieces);
         must(varve_slice_compare(buf_slice(&whole), buf_slice(&pieces)) == 0);
     }
-    /* The pattern of SCAN is also untrusted input. */
-    struct varve_slice pattern = varve_slice_of(data, size / 2);
-    struct varve_slice text = varve_slice_of(data + size / 2, size - size / 2);
+    buf_deinit(&whole);
+    buf_deinit(&pieces);
+}
+
+/* A text that matches begins with the pattern's literal prefix, and pauses change no result. */
+static void check_pattern_match(struct varve_slice pattern, struct varve_slice text)
+{
     struct pattern_match match = {0};
     struct work work = {.place = WORK_UNBOUNDED};
-    enum varve_status at_once = pattern_match(&match, pattern, text, &work), in_steps = VARVE_OK;
-    size_t literal = pattern_prefix(pattern).size;
-    must(at_once != VARVE_OK || literal == 0 || memcmp(data, text.data, literal) == 0);
+    const enum varve_status at_once = pattern_match(&match, pattern, text, &work);
+    const size_t literal = pattern_prefix(pattern).size;
+    must(at_once != VARVE_OK || literal == 0 || memcmp(pattern.data, text.data, literal) == 0);
+
+    enum varve_status in_steps = VARVE_OK;
     work = (struct work){.spent = WORK_TIME_SLICE_BYTES}; /* pauses after each step */
     do
         in_steps = pattern_match(&match, pattern, text, &work);
     while (in_steps == VARVE_PAUSED);
     must(in_steps == at_once);
-    buf_deinit(&whole);
-    buf_deinit(&pieces);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    check_reads_of_any_size_agree(varve_slice_of(data, size));
+
+    /* The pattern of SCAN is also untrusted. The first half of the input serves as one. */
+    const size_t half = size / 2;
+    check_pattern_match(varve_slice_of(data, half), varve_slice_of(data + half, size - half));
     return 0;
 }

@@ -9,6 +9,11 @@
 
 #define BATCHES_MAX 16u
 
+#define ENTRY_VERSION 2u /* of the fuzzed entry; a node has applied one before it */
+
+/* Where a node has its data. The second kind also crashes and recovers after the fuzzed entry. */
+enum node_kind { IN_MEMTABLE, FLUSHED_AND_RECOVERED };
+
 struct node {
     struct crash_env *disk;
     struct varve_options options;
@@ -20,9 +25,10 @@ static void node_open(struct node *node)
     must_ok(rig_try_open(crash_env_env(node->disk), &node->options, &node->db, NULL));
 }
 
-static void node_init(struct node *node, bool flushes)
+/* Creates a replica that has applied a put of the key "a". */
+static void node_init(struct node *node, enum node_kind kind)
 {
-    node->disk = crash_env_new(1);
+    node->disk = crash_env_new(/* seed */ 1);
     rig_options(&node->options);
     node->options.replica = true;
     node_open(node);
@@ -30,10 +36,11 @@ static void node_init(struct node *node, bool flushes)
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     must_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str("1")));
-    must_ok(varve_apply(node->db, &(struct varve_position){1}, &(struct varve_applied){batch}, 1));
+    must_ok(varve_apply(node->db, &(struct varve_position){.version = ENTRY_VERSION - 1},
+                        &(struct varve_applied){batch}, 1));
     varve_batch_free(batch);
-    if (flushes)
-        must_ok(varve_flush(node->db, true));
+    if (kind == FLUSHED_AND_RECOVERED)
+        must_ok(varve_flush(node->db, /* wait */ true));
 }
 
 static void node_deinit(struct node *node)
@@ -42,48 +49,59 @@ static void node_deinit(struct node *node)
     crash_env_free(node->disk);
 }
 
+enum seed { WITH_DELETE, COMPRESSED_WITH_RANGE, METADATA, SUM, SEED_COUNT };
+
+static void fill_seed_batch(enum seed seed, struct varve_db *db, struct varve_batch *batch)
+{
+    const struct varve_slice a = varve_slice_str("a"), b = varve_slice_str("b");
+    if (seed == METADATA) {
+        const struct varve_metadata_change change = {varve_slice_str("label"), .above = 1 << 20,
+                                                     true /* it begins an epoch */};
+        must_ok(varve_batch_set_metadata(batch, &change));
+        return;
+    }
+    if (seed == SUM) {
+        must_ok(varve_batch_put(batch, a, varve_slice_str("")));
+        varve_batch_make_sum(batch, 7);
+        return;
+    }
+
+    /* The others have a condition, a put that expires, another put, and a deletion. */
+    static const uint8_t zeros[2000];
+    const uint64_t revisions[] = {0, 1};
+    const struct varve_check check = {
+        .key = a, .revisions = revisions, .revision_count = ARRAY_COUNT(revisions)};
+    const struct varve_attributes expiring = {.expires_at_ms = varve_expiry_after_ms(db, 9)};
+    const size_t value_bytes = seed == COMPRESSED_WITH_RANGE ? sizeof zeros : 1;
+    must_ok(varve_batch_check(batch, &check));
+    must_ok(varve_batch_put_with(batch, b, varve_slice_str("2"), &expiring));
+    must_ok(varve_batch_put(batch, varve_slice_str("c"), varve_slice_of(zeros, value_bytes)));
+    must_ok(seed == WITH_DELETE ? varve_batch_delete(batch, a)
+                                : varve_batch_delete_range(batch, a, b));
+}
+
 bool fuzz_seed(unsigned which, struct buf *out)
 {
-    if (which >= 4)
+    if (which >= SEED_COUNT)
         return false;
-    const uint64_t revisions[] = {0, 1};
     struct node node = {0};
     struct varve_batch *batch = NULL;
     struct varve_proposal proposal = {0};
-    node_init(&node, false);
+    node_init(&node, IN_MEMTABLE);
     must_ok(varve_batch_new(&batch));
-    must_ok(varve_batch_check(batch, &(struct varve_check){.key = varve_slice_str("a"),
-                                                           .revisions = revisions,
-                                                           .revision_count = 2}));
-    must_ok(varve_batch_put_with(
-        batch, varve_slice_str("b"), varve_slice_str("2"),
-        &(struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(node.db, 9)}));
-    static const uint8_t compressible[2000];
-    must_ok(varve_batch_put(batch, varve_slice_str("c"),
-                            varve_slice_of(compressible, which == 1 ? 2000 : 1)));
-    must_ok(which == 0
-                ? varve_batch_delete(batch, varve_slice_str("a"))
-                : varve_batch_delete_range(batch, varve_slice_str("a"), varve_slice_str("b")));
-    if (which == 2) {
-        varve_batch_clear(batch);
-        must_ok(varve_batch_set_metadata(
-            batch, &(struct varve_metadata_change){varve_slice_str("label"), 1 << 20, true}));
-    }
-    if (which == 3) {
-        varve_batch_clear(batch);
-        must_ok(varve_batch_put(batch, varve_slice_str("a"), varve_slice_str("")));
-        varve_batch_make_sum(batch, 7);
-    }
+    fill_seed_batch(which, node.db, batch);
     must_ok(varve_batch_encode(node.db, batch, &proposal));
 
+    /* Two of the entries have their batch twice, so that the second meets the first one's effect.
+     */
     Record__Batch encoded = RECORD__BATCH__INIT, *batches[] = {&encoded, &encoded};
     Record__Entry entry = RECORD__ENTRY__INIT;
     encoded.encoded =
         (ProtobufCBinaryData){proposal.bytes.size, (uint8_t *)(uintptr_t)proposal.bytes.data};
     entry.time_ms = varve_replica_clock_ms(node.db, &entry.clock_offset_ms);
-    entry.clock_offset_ms -= 1000;
+    entry.clock_offset_ms -= 1000; /* as from a node whose wall clock is a second ahead */
     entry.batches = batches;
-    entry.n_batches = which == 0 || which == 3 ? 2 : 1;
+    entry.n_batches = which == WITH_DELETE || which == SUM ? 2 : 1;
     must_ok(buf_reserve(out, record__entry__get_packed_size(&entry)));
     out->size += record__entry__pack(&entry, out->data + out->size);
     varve_batch_free(batch);
@@ -91,24 +109,29 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-/* Returns a hash of the running hash and the content. */
-static uint64_t node_run(const Record__Entry *entry, struct varve_applied *batches, bool flushes)
+/* Applies the entry to a new node. Returns a hash of its state: its running hash, its metadata's
+ * revision, and all keys with their revisions and values. */
+static uint64_t apply_and_hash(const Record__Entry *entry, struct varve_applied *batches,
+                               enum node_kind kind)
 {
     struct node node = {0};
-    struct varve_position position = {2, .time_ms = entry->time_ms,
+    struct varve_position position = {.version = ENTRY_VERSION,
+                                      .time_ms = entry->time_ms,
                                       .clock_offset_ms = entry->clock_offset_ms};
     struct varve_position recovered = {0};
     struct varve_iterator *it = NULL;
-    node_init(&node, flushes);
+    node_init(&node, kind);
+
     enum varve_status status = varve_apply(node.db, &position, batches, entry->n_batches);
     must(status == VARVE_OK || status == VARVE_INVALID);
     must_ok(varve_replica_sync(node.db));
-    if (flushes) {
+    if (kind == FLUSHED_AND_RECOVERED) {
         db_abandon(node.db);
         node_open(&node);
     }
     must(varve_replica_position(node.db, &recovered, NULL));
-    must(recovered.version == (status == VARVE_OK ? 2 : 1));
+    must(recovered.version == (status == VARVE_OK ? ENTRY_VERSION : ENTRY_VERSION - 1));
+
     uint64_t result = recovered.running_hash + varve_metadata_revision(node.db);
     must_ok(varve_iterator_new(node.db, NULL, &it));
     for (status = varve_iterator_seek_first(it); status == VARVE_OK;
@@ -136,7 +159,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         is_valid = status == VARVE_OK;
     }
     if (is_valid)
-        must(node_run(entry, batches, false) == node_run(entry, batches, true));
+        must(apply_and_hash(entry, batches, IN_MEMTABLE) ==
+             apply_and_hash(entry, batches, FLUSHED_AND_RECOVERED));
     for (size_t i = 0; i < BATCHES_MAX; i++)
         varve_batch_free(batches[i].batch);
     grpc_message_free(entry);

@@ -1,5 +1,6 @@
-/* Fuzz target: what etcd sends. The first byte selects a call of the log, and says whether the rest
- * is all that the server sends, or the message in a well-formed response. */
+/* Fuzz target: what etcd sends. A call must succeed or say why it failed. The first byte, modulo
+ * CALLS, selects the call. If it is below CALLS, the rest is the message in a well-formed response.
+ * Otherwise the rest is all that the server sends. */
 #include "../unit/cluster/script.h"
 #include "base/slice.h"
 #include "cluster/etcd/admin.h"
@@ -12,20 +13,27 @@ enum call { ORIGIN, PROPOSE, READ, PARTS, FOLLOW, STATUS, NODES, CALLS };
     {                                                                                              \
         (const uint8_t *)literal, sizeof(literal) - 1                                              \
     }
-#define HEADER "\x0a\x02\x18\x2a"
-/* A key at revision 7, with a node's record as its value. */
+
+/* Parts of the messages of src/cluster/etcd/etcd.proto, in the wire format of Protocol Buffers. */
+#define HEADER "\x0a\x02\x18\x2a"       /* at revision 42 */
+#define WATCH_CREATED HEADER "\x18\x01" /* the first message of a watch */
+#define PAIR_REVISION 7u
+#define PAIR_VALUE_BYTES 14u
+/* A key, with a node's record as its value. */
 #define PAIR "\x23\x0a\x0dvarve/nodes/a\x18\x07\x20\x01\x2a\x0e\x08\x01\x22\x0ahttp://a:1"
 #define PAIR_RANGE HEADER "\x12" PAIR
 
+/* Appends all that a server sends for a successful call with this message. */
 static void respond(struct buf *out, enum call call, struct varve_slice message)
 {
     script_begin(out);
     if (call == FOLLOW)
-        script_message(out, 6, varve_slice_str(HEADER "\x18\x01"));
+        script_message(out, strlen(WATCH_CREATED), varve_slice_str(WATCH_CREATED));
     script_message(out, (uint32_t)message.size, message);
-    script_end(out, "0", "");
+    script_end(out, SCRIPT_OK, "");
 }
 
+/* Each call has two seeds: its message alone, and its whole response. */
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     static const struct varve_slice messages[CALLS] = {
@@ -69,10 +77,11 @@ static enum varve_status perform(struct grpc_channel *channel, enum call call, s
     case PROPOSE:
         return log_propose(channel, &(struct log_proposal){"a"}, never, &(struct log_fence){0});
     case READ:
-        return log_read(channel, 7, 7, never, check_entry, NULL);
+        return log_read(channel, PAIR_REVISION, PAIR_REVISION, never, check_entry, NULL);
     case PARTS:
-        return log_read_parts(channel, "a", &(Record__Parts){.part_bytes = 14, .count = 1}, 7,
-                              never, out);
+        return log_read_parts(channel, "a",
+                              &(Record__Parts){.part_bytes = PAIR_VALUE_BYTES, .count = 1},
+                              PAIR_REVISION, never, out);
     case FOLLOW:
         status = log_follow(channel, never, &watch, &number);
         return status == VARVE_OK ? log_next(channel, watch, never, check_entry, NULL) : status;
@@ -90,12 +99,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct varve_slice rest = slice_skip(varve_slice_of(data, size), 1);
     struct grpc_channel channel = {0};
     struct buf script = {0}, seed = {0};
-    if (data[0] < CALLS)
-        respond(&script, data[0], rest);
-    int server = script_attach(&channel, data[0] < CALLS ? buf_slice(&script) : rest);
+    const enum call call = data[0] % CALLS;
+    const bool is_only_message = data[0] < CALLS;
+    if (is_only_message)
+        respond(&script, call, rest);
+    int server = script_attach(&channel, is_only_message ? buf_slice(&script) : rest);
     must(shutdown(server, SHUT_WR) == 0);
-    buf_clear(&script);
-    enum varve_status status = perform(&channel, data[0] % CALLS, &script);
+
+    buf_clear(&script); /* it now takes the call's output */
+    enum varve_status status = perform(&channel, call, &script);
+
     /* The seeds are valid, or mutations of them would reach little. */
     if (fuzz_seed(data[0], &seed) && seed.size == size && memcmp(seed.data, data, size) == 0)
         must_ok(status);

@@ -8,14 +8,22 @@
 
 bool fuzz_seed(unsigned which, struct buf *out)
 {
-    static const uint8_t tables[16] = {5, [8] = 9};
-    static const uint8_t ranges[] = {1, 'a', 1,   'z', 3, 1, 'b', 1,   'c',
-                                     7, 1,   'd', 0,   2, 0, 1,   'b', 9};
-    const struct live_list list = {12, 3, 40, {tables, sizeof tables}, {ranges, sizeof ranges}};
+    static const uint8_t tables[16] = {5, [8] = 9}; /* two file ids */
+    static const uint8_t ranges[] = {
+        1, 'a', 1,   'z', 3, /* start and end, each after its length, and the sequence */
+        1, 'b', 1,   'c', 7, /* within the first */
+        1, 'd', 0,   2,      /* an open end */
+        0, 1,   'b', 9,      /* an open start */
+    };
+    const struct live_list list = {.next_file_id = 12,
+                                   .first_live_segment = 3,
+                                   .last_sequence = 40,
+                                   .tables = {tables, sizeof tables},
+                                   .ranges = {ranges, sizeof ranges}};
     if (which > 0)
         return false;
     must_ok(live_list_encode(&list, out));
-    out->size -= sizeof(uint32_t);
+    out->size -= sizeof(uint32_t); /* the target adds a correct checksum to each input */
     return true;
 }
 
@@ -30,6 +38,7 @@ static void ranges_check(struct varve_slice ranges)
         must(range_view_hides(range_view_of(&list, tombstone.sequence), tombstone.start,
                               tombstone.sequence - 1));
     must(ranges.size == 0);
+
     must_ok(range_list_encode(list, &all));
     must_ok(range_list_apply(list, varve_slice_of(NULL, 0), buf_slice(&all), &rest));
     must(rest == NULL);

@@ -1,9 +1,11 @@
-/* Fuzz target: a manifest; the bytes after its header are also decoded as one edit. */
+/* Fuzz target: a manifest. Checksums reject nearly every mutation, so the bytes after its header
+ * are also decoded as one edit. Each accepted edit must survive a round trip. */
 #include "format/manifest_log.h"
 #include "fuzz.h"
 #include "must.h"
 #include "small_files.h"
 
+/* The first seed is a whole manifest, and each further one is one of its edits. */
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     static uint64_t offsets[SMALL_MANIFEST_EDITS + 1];
@@ -24,7 +26,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
 }
 
 /* Encodes the edit, decodes the result and encodes it again. Both encodings must be equal. */
-static enum varve_status edit_check(void *context, const struct manifest_edit *edit)
+static enum varve_status check_round_trip(void *context, const struct manifest_edit *edit)
 {
     struct buf first = {0}, second = {0};
     struct manifest_edit again = {0};
@@ -44,15 +46,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     bool valid_follows = false;
     struct varve_error error = {0};
     fuzz_file_write(data, size);
-    enum varve_status status = manifest_read(env_posix(), fuzz_path(), SMALL_MANIFEST_ID,
-                                             edit_check, NULL, &bad_offset, &valid_follows, &error);
+    enum varve_status status =
+        manifest_read(env_posix(), fuzz_path(), SMALL_MANIFEST_ID, check_round_trip, NULL,
+                      &bad_offset, &valid_follows, &error);
     must(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED);
+
     if (size >= MANIFEST_HEADER_BYTES) {
         struct manifest_edit edit = {0};
         if (manifest_edit_decode(
                 varve_slice_of(data + MANIFEST_HEADER_BYTES, size - MANIFEST_HEADER_BYTES),
                 &edit) == VARVE_OK)
-            must_ok(edit_check(NULL, &edit));
+            must_ok(check_round_trip(NULL, &edit));
         manifest_edit_deinit(&edit);
     }
     return 0;

@@ -5,7 +5,7 @@
 #include "must.h"
 #include "shards/move_page.h"
 
-/* Seed N has the first N operations. */
+/* Seed N has the first N operations. Only every second one has a last key. */
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     const struct batch_op ops[] = {

@@ -22,13 +22,15 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-static json_t *load(struct varve_slice text)
+/* Returns NULL for invalid JSON. jansson may overlook a NUL, so that is checked first. */
+static json_t *parse_by_jansson(struct varve_slice text)
 {
     const size_t flags =
         JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL;
     return text_has_nul(text) ? NULL : json_loadb((const char *)text.data, text.size, flags, NULL);
 }
 
+/* Compares the envelope of `text` with `tree`, which is jansson's result for it. */
 static void envelope_check(struct varve_slice text, const json_t *tree)
 {
     struct envelope envelope = {0};
@@ -38,7 +40,7 @@ static void envelope_check(struct varve_slice text, const json_t *tree)
 
     const json_t *expected = json_object_get(tree, "value");
     if (expected != NULL) {
-        json_t *value = load(envelope.value);
+        json_t *value = parse_by_jansson(envelope.value);
         must(json_equal(value, expected));
         must((envelope.string.data != NULL) == json_is_string(expected));
         must(varve_slice_compare(envelope.string, tree_slice(expected)) == 0);
@@ -52,14 +54,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const struct varve_slice text = varve_slice_of(data, size);
     size_t count = 0;
-    if (size == 0 || size > LIMIT_JSON_VALUES / 2)
+    if (size == 0 || size > LIMIT_JSON_VALUES / 2) /* jansson does not share our limit of values */
         return 0;
-    if (!scanner_count_values(text, 1, &count)) {
+    if (!scanner_count_values(text, /* depth */ 1, &count)) { /* it is nested too deeply */
         must(!text_is_document(text));
         return 0;
     }
 
-    json_t *tree = load(text);
+    json_t *tree = parse_by_jansson(text);
     struct scanner scanner = scanner_of(text);
     struct varve_slice value;
     must((scanner_take_value(&scanner, &value) && scanner_is_at_end(&scanner)) || tree == NULL);

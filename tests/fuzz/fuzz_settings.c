@@ -1,6 +1,7 @@
 /*
  * Fuzz target: the files that an operator edits or copies: the configuration, the tokens and the
- * file list of a backup. The first byte selects one of them.
+ * file list of a backup. The first byte selects one of them: 't' the tokens, 'b' the list, and any
+ * other the configuration.
  */
 #include <string.h>
 
@@ -12,7 +13,7 @@
 #include "service/config/limits.h"
 #include "service/config/managed_list.h"
 
-#define LINE_BYTES_MAX 198
+#define LINE_BYTES_MAX 4095 /* without its line feed; LINE_BYTES - 1 in service/config/load.c */
 
 static const char *const seeds[] = {
     "clisten = [::1]:7070\nmemtable_bytes = 64MiB\n[a]\nlog_level=debug # x\n",
@@ -25,12 +26,13 @@ static const char *const seeds[] = {
 
 bool fuzz_seed(unsigned which, struct buf *out)
 {
-    if (which >= sizeof seeds / sizeof seeds[0])
+    if (which >= ARRAY_COUNT(seeds))
         return false;
     must_ok(buf_append(out, seeds[which], strlen(seeds[which])));
     return true;
 }
 
+/* Loads the text as a configuration file. A failure must have a reason. */
 static enum varve_status load(struct varve_slice text, struct service_config *ret_config)
 {
     char name[] = "varved", flag[] = "--config", path[4096];
@@ -40,7 +42,8 @@ static enum varve_status load(struct varve_slice text, struct service_config *re
     must(strlen(fuzz_path()) < sizeof path);
     strcpy(path, fuzz_path());
     fuzz_file_write(text.data, text.size);
-    enum varve_status status = config_load(ret_config, 3, arguments, NULL, &action, &error);
+    enum varve_status status =
+        config_load(ret_config, ARRAY_COUNT(arguments) - 1, arguments, NULL, &action, &error);
     must(status == VARVE_OK || error.text[0] != 0);
     return status;
 }
@@ -84,16 +87,17 @@ static void try_tokens(struct varve_slice text)
     else
         must(error.text[0] != 0);
 
-    /* As a managed list, the tokens come back unchanged, and a cut is noticed. */
+    /* As a managed list, the tokens come back unchanged, and a truncation is noticed. */
     struct buf encoded = {0};
     struct token_list *decoded = NULL;
     if (list != NULL && token_list_anonymous(list) == NULL) {
-        must(managed_list_encode(list, 7, &encoded) == VARVE_OK);
+        must(managed_list_encode(list, /* version */ 7, &encoded) == VARVE_OK);
         must(managed_list_decode(buf_slice(&encoded), &decoded) == VARVE_OK);
         must(token_list_count(decoded) == token_list_count(list));
         for (size_t i = 0; i < token_list_count(list); i++)
             must(token_list_has(decoded, token_list_at(list, i)));
-        must(managed_list_version(varve_slice_of(encoded.data, text.size % encoded.size)) == 0);
+        const size_t truncated_bytes = text.size % encoded.size; /* any, as long as it is shorter */
+        must(managed_list_version(varve_slice_of(encoded.data, truncated_bytes)) == 0);
     }
     buf_deinit(&encoded);
     token_list_free(decoded);

@@ -25,14 +25,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     (void)slot_set_parse(varve_slice_of(data, size), &set);
     enum varve_status status = slot_map_parse(varve_slice_of(data, size), &map, NULL);
     if (size == strlen(seed) && memcmp(data, seed, size) == 0)
-        must_ok(status);
+        must_ok(status); /* or mutations of the seed would reach little */
     must(status == VARVE_OK || status == VARVE_INVALID);
     if (status != VARVE_OK)
         return 0;
+
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
         must(map.owners[slot] < map.group_count);
     must_ok(slot_map_write(&map, &json));
+    /* JSON would escape a line break, and a space separates the fields of a line. */
     must(memchr(json.data, '\\', json.size) == NULL && memchr(json.data, ' ', json.size) == NULL);
+
     must_ok(slot_map_parse(buf_slice(&json), &again, NULL));
     must(memcmp(map.owners, again.owners, sizeof map.owners) == 0 &&
          memcmp(map.groups, again.groups, map.group_count * sizeof *map.groups) == 0 &&

@@ -15,6 +15,8 @@
 #include "os/pages.h"
 #include "small_files.h"
 
+/* The seeds are a small table with each compression, and a partitioned one with and without its
+ * map. */
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     uint64_t file_bytes = 0;
@@ -49,7 +51,7 @@ static void release(struct block_fetcher *fetcher, struct block_ref *ref)
     *ref = (struct block_ref){0};
 }
 
-static void value_try(struct sstable_reader *reader, struct entry_iterator *it)
+static void try_value_block(struct sstable_reader *reader, struct entry_iterator *it)
 {
     struct put put;
     if (entry_decode(entry_key_tag(it->key), it->value, &put) != VARVE_OK ||
@@ -60,19 +62,21 @@ static void value_try(struct sstable_reader *reader, struct entry_iterator *it)
     (void)!sstable_reader_verify_prefix(reader, &put.reference);
 }
 
-static void walk(struct sstable_reader *reader, size_t size)
+/* Scans must end and show only valid keys. Lookups may fail, but only as for a damaged table. */
+static void scan_seek_and_get(struct sstable_reader *reader, size_t size)
 {
+    /* A user key of the seeds, with the tag of a tombstone with sequence 99. */
     static const uint8_t target[] = {'k', 'e', 'y', '/', '0', '0', '1', '0',
                                      0,   99,  0,   0,   0,   0,   0,   0};
     struct block_fetcher fetcher = {.fetch = fetch, .release = release};
     struct entry_iterator *it = NULL;
-    must_ok(sstable_iterator_new(reader, &fetcher, false, &it));
+    must_ok(sstable_iterator_new(reader, &fetcher, /* fill */ false, &it));
     /* The reader does not check block handles across partitions, so a block may appear twice. */
     const size_t steps_max = sstable_reader_partitions(reader) != NULL ? size * size : size;
     size_t steps = 0;
     for (it->ops->seek_first(it); it->valid; it->ops->next(it), steps++) {
         must(entry_key_is_valid(it->key));
-        value_try(reader, it);
+        try_value_block(reader, it);
     }
     must(steps <= steps_max);
     steps = 0;
@@ -85,21 +89,22 @@ static void walk(struct sstable_reader *reader, size_t size)
     uint64_t tag = 0;
     struct varve_slice value = {0};
     struct block_ref pin = {0};
-    const uint64_t hash = size * 0x9e3779b97f4a7c15ull;
+    const uint64_t hash = size * 0x9e3779b97f4a7c15ull; /* any hash that varies with the input */
     if (sstable_reader_prefetch_filter(reader, hash) ||
-        sstable_reader_load_filter(reader, true, NULL) == VARVE_OK) {
+        sstable_reader_load_filter(reader, /* may_wait */ true, NULL) == VARVE_OK) {
         const enum varve_status probed = sstable_reader_probe(reader, &fetcher, hash);
         must(probed == VARVE_OK || probed == VARVE_NOT_FOUND || probed == VARVE_CORRUPT);
     }
-    enum varve_status status = sstable_reader_get(
-        reader, &fetcher, varve_slice_of(target, sizeof target), false, &tag, &value, &pin);
+    enum varve_status status =
+        sstable_reader_get(reader, &fetcher, varve_slice_of(target, sizeof target),
+                           /* fill */ false, &tag, &value, &pin);
     must(status == VARVE_OK || status == VARVE_NOT_FOUND || status == VARVE_CORRUPT ||
          status == VARVE_UNSUPPORTED);
     release(&fetcher, &pin);
 }
 
 /* Reads the table as a repair does, without its index. */
-static void search_try(struct varve_slice file)
+static void try_without_index(struct varve_slice file)
 {
     struct sstable_search search = {.file = file};
     struct block_iterator it = {0};
@@ -120,32 +125,32 @@ static void search_try(struct varve_slice file)
     sstable_search_deinit(&search);
 }
 
-static void table_try(const uint8_t *data, size_t size)
+static void try_table(const uint8_t *data, size_t size)
 {
     struct sstable_reader *reader = NULL;
     struct varve_error error = {0};
-    search_try(varve_slice_of(data, size));
+    try_without_index(varve_slice_of(data, size));
     fuzz_file_write(data, size);
     if (sstable_reader_open(env_posix(), fuzz_path(), SMALL_TABLE_ID, size, &reader, &error) ==
         VARVE_OK)
-        walk(reader, size);
+        scan_seek_and_get(reader, size);
     sstable_reader_free(reader);
-    if (sstable_reader_open_within(env_posix(), fuzz_path(), SMALL_TABLE_ID, size, 0, &reader,
-                                   &error) != VARVE_OK)
+    if (sstable_reader_open_within(env_posix(), fuzz_path(), SMALL_TABLE_ID, size,
+                                   /* room_bytes */ 0, &reader, &error) != VARVE_OK)
         return;
     if (sstable_reader_partitions(reader) != NULL)
-        walk(reader, size);
+        scan_seek_and_get(reader, size);
     sstable_reader_free(reader);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    table_try(data, size);
+    try_table(data, size);
     if (size >= SSTABLE_FOOTER_BYTES) {
         struct buf fixed = {0};
         must_ok(buf_append(&fixed, data, size));
         fix_table_checksums(&fixed, SMALL_TABLE_ID);
-        table_try(fixed.data, fixed.size);
+        try_table(fixed.data, fixed.size);
         buf_deinit(&fixed);
     }
     return 0;

@@ -26,7 +26,7 @@
 #define CHANGES_MAX 8u
 #define CHANGE_HEADER_BYTES 5u
 #define CHANGE_BYTES_MAX 16u
-#define STEPS_MAX 10000u
+#define STEPS_MAX 10000u /* of a scan; the store has fewer than 100 keys */
 
 struct store_file {
     char path[64];
@@ -66,7 +66,8 @@ static void template_make(void)
     for (unsigned round = 0; round < 4; round++) {
         for (unsigned i = 0; i < 20; i++) {
             snprintf(key, sizeof key, "key/%03u", i * (round + 1));
-            snprintf(value, sizeof value, "%u.%u %*s", round, i, i == 5 ? 4500 : (int)i, "");
+            const int padding = i == 5 ? 4500 : (int)i; /* one value gets a value block */
+            snprintf(value, sizeof value, "%u.%u %*s", round, i, padding, "");
             rig_put(db, key, value, VARVE_SYNC_ON);
         }
         must_ok(varve_delete(db, varve_slice_str("key/003"), VARVE_SYNC_ON, NULL));
@@ -74,9 +75,9 @@ static void template_make(void)
         if (round >= 2)
             must_ok(rig_delete_range(db, "key/010", "key/020", VARVE_SYNC_ON, NULL));
         if (round < 3)
-            must_ok(varve_flush(db, true));
+            must_ok(varve_flush(db, /* wait */ true));
         if (round == 1)
-            must_ok(varve_compact(db, true));
+            must_ok(varve_compact(db, /* wait */ true));
     }
     rig_put(db, "last", "unsynced", VARVE_SYNC_OFF);
     template = crash_env_copy_after_power_cut(crash, 1, CRASH_KEEP_UNSYNCED);
@@ -86,14 +87,16 @@ static void template_make(void)
     must(file_count > 4);
 }
 
-/* The seeds: no change, and one change in each file. */
+/* The first seed changes nothing. The others each change two bytes at offset 40 of a file, in turn
+ * with and without corrected checksums. */
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     if (template == NULL)
         template_make();
     if (which > 2 * file_count)
         return false;
-    uint8_t input[] = {(uint8_t)which, (uint8_t)(which / 2), 40, 0, 0, 2, 7, 7};
+    const uint8_t fixes_checksums = (uint8_t)which, file = (uint8_t)(which / 2);
+    const uint8_t input[] = {fixes_checksums, file, /* offset */ 40, 0, 0, /* length */ 2, 7, 7};
     must_ok(buf_append(out, input, which == 0 ? 1 : sizeof input));
     return true;
 }
@@ -149,7 +152,7 @@ static void changes_apply(struct env *env, struct varve_slice input, bool fix_ch
 
 /* Scans the whole store in both directions, and checks only that the scans end. A changed file with
  * corrected checksums may have its keys in any order. */
-static void store_walk(struct varve_db *db)
+static void expect_scans_end(struct varve_db *db)
 {
     struct varve_iterator *it = NULL;
     if (varve_iterator_new(db, NULL, &it) != VARVE_OK)
@@ -164,24 +167,27 @@ static void store_walk(struct varve_db *db)
     varve_iterator_free(it);
 }
 
-static void store_use(struct varve_db *db, bool fixed)
+/* Any call may fail in a damaged store. But unless the checksums were forged, a store that could be
+ * read must have the same content after a compaction. */
+static void read_compact_and_write(struct varve_db *db, bool has_fixed_checksums)
 {
     struct model before = {0};
     bool is_read = false;
-    if (fixed)
-        store_walk(db);
+    if (has_fixed_checksums)
+        expect_scans_end(db);
     else
         is_read = rig_try_read(db, NULL, &before) == VARVE_OK;
-    (void)!varve_compact(db, true);
-    if (fixed)
-        store_walk(db);
+    (void)!varve_compact(db, /* wait */ true);
+    if (has_fixed_checksums)
+        expect_scans_end(db);
     else if (is_read)
         rig_expect_model_ignoring_revisions(db, &before);
     (void)!varve_put(db, varve_slice_str("new"), varve_slice_str("x"), VARVE_SYNC_ON, NULL);
-    (void)!varve_flush(db, true);
+    (void)!varve_flush(db, /* wait */ true);
     model_deinit(&before);
 }
 
+/* Each finding of a repair has a text, and is printed on one line. */
 static void finding_check(void *context, const struct finding *finding, const char *line)
 {
     (void)context;
@@ -190,7 +196,7 @@ static void finding_check(void *context, const struct finding *finding, const ch
 
 /* Repairs a copy of `image`. The repair must produce a valid store, unless the files seem to come
  * from a newer version of varve or exceed a limit. */
-static void copy_repair(struct crash_env *image)
+static void expect_copy_can_be_repaired(struct crash_env *image)
 {
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = finding_check};
     struct repair_result result;
@@ -216,11 +222,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     bool fix_checksums = data[0] % 2 != 0;
     struct crash_env *image = crash_env_clone(template);
     changes_apply(crash_env_env(image), varve_slice_of(data + 1, size - 1), fix_checksums);
-    copy_repair(image);
+
+    expect_copy_can_be_repaired(image);
+
     options_make(&options);
     enum varve_status status = rig_try_open(crash_env_env(image), &options, &db, &error);
     if (status == VARVE_OK) {
-        store_use(db, fix_checksums);
+        read_compact_and_write(db, fix_checksums);
         (void)!varve_close(db);
     } else {
         must(error.text[0] != 0);

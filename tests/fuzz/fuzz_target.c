@@ -12,6 +12,7 @@
 #include "service/message/target.h"
 #include "service/scan/range_query.h"
 
+/* The first byte is an enum request_method: 0 is GET, 2 is PUT and 4 is POST. */
 static const char *const seeds[] = {
     "\0/kv/user%2F1?raw",
     "\0/kv?key64=AP8&encoding=utf8",
@@ -24,9 +25,9 @@ static const char *const seeds[] = {
 
 bool fuzz_seed(unsigned which, struct buf *out)
 {
-    if (which >= sizeof seeds / sizeof seeds[0])
+    if (which >= ARRAY_COUNT(seeds))
         return false;
-    must_ok(buf_append(out, seeds[which], 1 + strlen(seeds[which] + 1)));
+    must_ok(buf_append(out, seeds[which], 1 + strlen(seeds[which] + 1))); /* it may begin with 0 */
     return true;
 }
 
@@ -36,7 +37,7 @@ static void cursor_check(const struct range_query *range)
 {
     struct buf text = {0}, bytes = {0};
     struct cursor cursor = {0};
-    must_ok(range_query_next_cursor(range, varve_slice_str("last"), false, &text));
+    must_ok(range_query_next_cursor(range, varve_slice_str("last"), /* is_prefix */ false, &text));
     must(text.size <= CURSOR_TEXT_BYTES_MAX);
     must_ok(cursor_decode(buf_slice(&text), &bytes, &cursor));
     must(varve_slice_compare(cursor.last_key, varve_slice_str("last")) == 0);
@@ -55,7 +56,7 @@ static void try_range(struct target *target, enum range_form form)
         cursor_check(&range);
     }
     range_query_deinit(&range);
-    response_check(status, &problem);
+    expect_valid_problem(status, &problem);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -66,16 +67,19 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size == 0)
         return 0;
     struct varve_slice raw = varve_slice_of(data + 1, size - 1);
-    enum request_method method = (enum request_method)(data[0] % (METHOD_OTHER + 1));
+    const unsigned methods = METHOD_OTHER + 1, range_forms = RANGE_COUNT + 1;
+    const enum request_method method = (enum request_method)(data[0] % methods);
+    const enum range_form form = (enum range_form)(data[0] / methods % range_forms);
+
     must(target_authority(raw).size <= raw.size);
     enum varve_status status = target_parse(&target, method, raw, &problem);
     if (status == VARVE_OK && target.kind == TARGET_KEY)
         must(target.key.size > 0 && target.key.size <= VARVE_KEY_BYTES_MAX);
     if (status == VARVE_OK && target.kind == TARGET_RANGE)
-        try_range(&target, (enum range_form)(data[0] / (METHOD_OTHER + 1) % (RANGE_COUNT + 1)));
-    response_check(status, &problem);
+        try_range(&target, form);
+    expect_valid_problem(status, &problem);
     if (status == VARVE_OK)
-        response_check(target_check_params(&target, known, &problem), &problem);
+        expect_valid_problem(target_check_params(&target, known, &problem), &problem);
     target_deinit(&target);
     return 0;
 }

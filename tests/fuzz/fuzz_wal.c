@@ -10,6 +10,8 @@
 #include "must.h"
 #include "small_files.h"
 
+#define NOT_SEALED 0u /* as the sealed length */
+
 bool fuzz_seed(unsigned which, struct buf *out)
 {
     struct small_wal wal;
@@ -20,7 +22,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-static void frame_check(const struct wal_frame *frame, size_t file_bytes)
+static void check_bounds_and_decode_batches(const struct wal_frame *frame, size_t file_bytes)
 {
     must(frame->end_offset <= file_bytes && frame->payload.size <= file_bytes);
     struct varve_slice rest = frame->payload, bytes = {0};
@@ -34,6 +36,7 @@ static void frame_check(const struct wal_frame *frame, size_t file_bytes)
     }
 }
 
+/* Sequences must not go back, and only a sealed segment may end with an error. */
 static void replay(size_t size, uint64_t sealed)
 {
     struct wal_reader reader;
@@ -48,29 +51,29 @@ static void replay(size_t size, uint64_t sealed)
     while ((status = wal_reader_next(&reader, &frame)) == VARVE_OK) {
         must(frame.first_sequence >= next_sequence);
         next_sequence = frame.first_sequence;
-        frame_check(&frame, size);
+        check_bounds_and_decode_batches(&frame, size);
     }
-    must(status == VARVE_END || (sealed != 0 && status == VARVE_CORRUPT));
+    must(status == VARVE_END || (sealed != NOT_SEALED && status == VARVE_CORRUPT));
     must_ok(wal_reader_classify_tail(&reader, &tail));
     must(tail.end_offset >= tail.offset && tail.end_offset <= size);
     wal_reader_close(&reader);
 }
 
-static void segment_try(const uint8_t *data, size_t size)
+static void try_segment(const uint8_t *data, size_t size)
 {
     fuzz_file_write(data, size);
-    replay(size, 0);
-    replay(size, size);
+    replay(size, NOT_SEALED);
+    replay(size, /* sealed */ size);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    segment_try(data, size);
+    try_segment(data, size);
     if (size >= WAL_HEADER_BLOCK_BYTES) {
         struct buf fixed = {0};
         must_ok(buf_append(&fixed, data, size));
         fix_segment_checksums(&fixed);
-        segment_try(fixed.data, fixed.size);
+        try_segment(fixed.data, fixed.size);
         buf_deinit(&fixed);
     }
     return 0;

@@ -9,7 +9,7 @@
 /* Parses integers as doubles: an unsigned length in a response may overflow jansson's integers. */
 #define LOAD_FLAGS (JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL)
 
-void response_check(enum varve_status status, struct problem *problem)
+void expect_valid_problem(enum varve_status status, struct problem *problem)
 {
     if (status != VARVE_OK) {
         struct buf body = {0};

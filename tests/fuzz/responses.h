@@ -6,8 +6,8 @@
 
 #include "service/message/problem.h"
 
-/* Checks that the problem (error response) of a rejected input encodes as valid JSON. Frees the
- * problem and leaves it empty. */
-void response_check(enum varve_status status, struct problem *problem);
+/* If `status` says that the input was rejected, checks that the problem (error response) gives a
+ * reason and encodes as valid JSON. In any case, frees the problem and leaves it empty. */
+void expect_valid_problem(enum varve_status status, struct problem *problem);
 
 #endif
