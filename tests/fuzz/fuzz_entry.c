@@ -92,8 +92,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     fill_seed_batch(which, node.db, batch);
     must_ok(varve_batch_encode(node.db, batch, &proposal));
 
-    /* Two of the entries have their batch twice, so that the second meets the first one's effect.
-     */
+    /* Two of the entries have their batch twice, so that the second sees the first's effect. */
     Record__Batch encoded = RECORD__BATCH__INIT, *batches[] = {&encoded, &encoded};
     Record__Entry entry = RECORD__ENTRY__INIT;
     encoded.encoded =

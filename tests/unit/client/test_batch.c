@@ -29,8 +29,7 @@ TEST(a_touch_with_an_expiry_time_is_refused)
     ck_assert_int_eq(send_with_expiry_time(VARVE_CLIENT_TOUCH), VARVE_INVALID);
 }
 
-/* For these operations the expiry time is a result, which an earlier attempt may have left there.
- */
+/* For these operations the expiry time is a result, which an earlier attempt may have left. */
 TEST(a_get_or_an_add_with_an_expiry_time_is_sent)
 {
     const enum varve_status tried_to_send = VARVE_UNREACHABLE; /* there is no server */

@@ -81,8 +81,7 @@ TEST(wall_clocks_count_only_once_no_node_can_know_the_time)
     ck_assert_uint_eq(proposed_time_ms(), OWN_ESTIMATE_MS);
 }
 
-/* A wall clock that is ahead must not expire keys early. By this node's, the outage took an hour.
- */
+/* A wall clock that is ahead must not expire keys early. This node's says that an hour passed. */
 TEST(time_resumes_from_the_smaller_of_two_estimates_but_never_goes_back)
 {
     commit_own_entry();

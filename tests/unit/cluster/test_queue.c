@@ -341,8 +341,7 @@ TEST(a_large_batch_travels_in_parts_beside_small_ones)
     struct buf received = {0};
     uint64_t hash = 0;
 
-    /* Each of the first entries has one part and a small put, and restarts the large one's timeout.
-     */
+    /* Each of the first entries has one part and a small put. Each part restarts the timeout. */
     for (size_t index = 0; index < part_count; index++) {
         add_put(SMALL_BYTES);
         expect_next_entry_commits_batches(1);
@@ -665,8 +664,7 @@ TEST(the_write_quota_is_for_all_channels_together)
     expect_next_entry_commits_batches(1);
 }
 
-/* The quota is this node's share of the free disk space. Deletions must pass, as they free space.
- */
+/* The quota is this node's share of the free disk space. Deletions pass, as they free space. */
 TEST(puts_stay_within_the_write_quota_and_deletions_pass)
 {
     const size_t quota_bytes = 100, put_bytes = 60;

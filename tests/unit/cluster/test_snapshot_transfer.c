@@ -380,8 +380,7 @@ TEST(a_hostile_list_of_files_is_refused)
     }
 }
 
-/* Returns the status of opening a file of one of the peer's checkpoints, which marks that as used.
- */
+/* Returns the status of opening a file of a checkpoint, which marks that checkpoint as used. */
 static enum varve_status try_open_file(const char *id, const char *name)
 {
     uint64_t bytes = 0;

@@ -263,8 +263,7 @@ static void expect_scans_and_seek_end(struct varve_slice bytes, struct varve_sli
     free(copy);
 }
 
-/* A block alone has no checksum, so damage may go unnoticed here. The sanitizers check the bounds.
- */
+/* A block alone has no checksum, so damage may go unnoticed. The sanitizers check the bounds. */
 TEST(damaged_or_truncated_block_causes_no_hang_and_no_read_out_of_bounds)
 {
     static const uint8_t flipped_bits[] = {0x01, 0x80, 0xff};

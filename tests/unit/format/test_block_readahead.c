@@ -22,8 +22,7 @@ static void account(struct block_fetcher *fetcher, uint64_t blocks, uint64_t byt
     buffer_memory_peak = buffer_memory > buffer_memory_peak ? buffer_memory : buffer_memory_peak;
 }
 
-/* Writes and opens a table of about 150 blocks. Each value begins with its key, and so is unique.
- */
+/* Writes and opens a table of about 150 blocks. Each value begins with its own key. */
 static void open_new_table(enum compression compression)
 {
     fixture_init(&f);

@@ -83,8 +83,7 @@ TEST(index_is_kept_in_memory_only_if_its_largest_possible_size_fits)
     struct table t;
     make_table(&t, WITH_STORED_MAP);
 
-    /* Without room, only the footer and the properties are read, and the map takes little memory.
-     */
+    /* Without room, only the footer and the properties are read, and the map is small. */
     ck_ok(save_and_open_within(&t, NO_ROOM));
     const struct size_estimate resident = sstable_reader_resident_bytes(t.f.reader);
     ck_assert_uint_lt(fault_env_read_bytes(t.f.fault), KIB(1));

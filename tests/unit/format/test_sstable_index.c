@@ -9,9 +9,9 @@
 #include "support.h"
 
 #define SEPARATORS_MAX 400u
-#define KEY_FAMILIES                                                                               \
-    "c" /* a common prefix after which the keys have one of three long prefixes                    \
-         */
+
+/* As a common prefix: after it, each key has one of three long prefixes. */
+#define KEY_FAMILIES "c"
 
 struct fixture {
     struct buf keys[SEPARATORS_MAX]; /* ascending */
@@ -143,8 +143,7 @@ static void expect_only_own_user_key_matches(const struct fixture *f, size_t at)
               !sstable_index_user_key_is(&f->index, at, varve_slice_of(own.data, own.size - 1)));
 }
 
-/* Checks that the handles describe the contiguous data blocks that the index block was built for.
- */
+/* Checks that the handles describe the contiguous data blocks of the fixture. */
 static void expect_handles_of_all_blocks(const struct fixture *f)
 {
     uint64_t offset = SSTABLE_HEADER_BYTES;
