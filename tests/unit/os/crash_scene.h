@@ -13,7 +13,7 @@
 #include "crash_env.h"
 #include "must.h"
 
-#define IMAGES 200
+#define IMAGES 200 /* the number of random power cuts; an image is the disk after one */
 #define SECTOR CRASH_SECTOR_BYTES
 
 static struct crash_env *crash;
@@ -48,7 +48,7 @@ static inline void write_fill(struct env_file *file, uint64_t offset, char fill,
 }
 
 /* Creates a durable file of `size` bytes, all set to `fill`. */
-static inline void make_durable(const char *path, char fill, size_t size)
+static inline void create_durable_file(const char *path, char fill, size_t size)
 {
     struct env_file *file = create(path);
     write_fill(file, 0, fill, size);
@@ -82,7 +82,7 @@ static inline bool is_filled(const uint8_t *bytes, char fill, size_t size)
 }
 
 /* Simulates IMAGES random power cuts. Returns how many of them the file survives. */
-static inline unsigned images_with(const char *path)
+static inline unsigned count_power_cuts_that_keep(const char *path)
 {
     unsigned with = 0;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {

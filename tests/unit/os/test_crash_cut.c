@@ -8,21 +8,26 @@
 #include "must.h"
 #include "suite.h"
 
+/* An unsynced overwrite of the second sector endangers neither its neighbors nor the size. After
+ * a sync it is durable too. */
 TEST(synced_content_never_vanishes)
 {
-    make_durable("/d/a", 's', 3 * SECTOR + 7);
+    const size_t file_bytes = 3 * SECTOR + 7; /* ends within a sector */
+    create_durable_file("/d/a", 's', file_bytes);
     struct env_file *file = create("/d/a");
     write_fill(file, SECTOR, 'u', SECTOR);
+
     struct buf content = {0};
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image =
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
-        ck_assert_uint_eq(content.size, 3 * SECTOR + 7);
+        ck_assert_uint_eq(content.size, file_bytes);
         ck_assert(is_filled(content.data, 's', SECTOR));
-        ck_assert(is_filled(content.data + 2 * SECTOR, 's', SECTOR + 7));
+        ck_assert(is_filled(content.data + 2 * SECTOR, 's', file_bytes - 2 * SECTOR));
         crash_env_free(image);
     }
+
     must_ok(env_file_sync(file));
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image =
@@ -39,27 +44,31 @@ TEST(synced_content_never_vanishes)
  * combinations of the two sectors' versions occur. */
 TEST(unsynced_content_tears_at_sectors)
 {
-    make_durable("/d/a", '0', 2 * SECTOR);
+    enum { SHIFT = 100 }; /* where version 2 begins; version 1 stays around it */
+    create_durable_file("/d/a", '0', 2 * SECTOR);
     struct env_file *file = create("/d/a");
     write_fill(file, 0, '1', 2 * SECTOR);
-    write_fill(file, 100, '2', SECTOR); /* part of each sector */
+    write_fill(file, SHIFT, '2', SECTOR); /* part of each sector */
+
     struct buf content = {0};
-    unsigned seen[3][3] = {{0}};
+    unsigned seen[3][3] = {{0}}; /* by the versions of the first and the second sector */
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image =
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert_uint_eq(content.size, 2 * SECTOR);
-        int first = content.data[100] - '0';
+        int first = content.data[SHIFT] - '0';
         int second = content.data[SECTOR] - '0';
         ck_assert(first >= 0 && first <= 2 && second >= 0 && second <= 2);
-        ck_assert(is_filled(content.data, first == 0 ? '0' : '1', 100));
-        ck_assert(is_filled(content.data + 100, (char)('0' + first), SECTOR - 100));
-        ck_assert(is_filled(content.data + SECTOR, (char)('0' + second), 100));
-        ck_assert(is_filled(content.data + SECTOR + 100, second == 0 ? '0' : '1', SECTOR - 100));
+        ck_assert(is_filled(content.data, first == 0 ? '0' : '1', SHIFT));
+        ck_assert(is_filled(content.data + SHIFT, (char)('0' + first), SECTOR - SHIFT));
+        ck_assert(is_filled(content.data + SECTOR, (char)('0' + second), SHIFT));
+        ck_assert(
+            is_filled(content.data + SECTOR + SHIFT, second == 0 ? '0' : '1', SECTOR - SHIFT));
         seen[first][second]++;
         crash_env_free(image);
     }
+
     for (int first = 0; first < 3; first++) {
         for (int second = 0; second < 3; second++)
             ck_assert_uint_gt(seen[first][second], 0);
@@ -72,34 +81,39 @@ TEST(unsynced_content_tears_at_sectors)
  * has had since the last sync. */
 TEST(unsynced_size_and_content_are_independent)
 {
-    make_durable("/d/a", 's', SECTOR);
+    create_durable_file("/d/a", 's', SECTOR);
     struct env_file *file = create("/d/a");
-    write_fill(file, SECTOR, 'u', SECTOR);
-    write_fill(file, 2 * SECTOR, 'v', SECTOR);
-    write_fill(file, 0, 'w', SECTOR);
+    write_fill(file, SECTOR, 'u', SECTOR);     /* an append */
+    write_fill(file, 2 * SECTOR, 'v', SECTOR); /* a second append */
+    write_fill(file, 0, 'w', SECTOR);          /* an overwrite of the synced sector */
+
     struct buf content = {0};
-    bool zeros_seen = false, short_seen = false, middle_seen = false, all_seen = false;
-    bool later_seen = false; /* the overwrite survived, but the earlier appends did not */
+    bool zeros_seen = false, no_append_seen = false, one_append_seen = false,
+         both_appends_seen = false;
+    bool only_overwrite_seen = false;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image =
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert(content.size >= SECTOR && content.size % SECTOR == 0);
         ck_assert_uint_le(content.size, 3 * SECTOR);
-        bool is_later = content.data[0] == 'w';
-        ck_assert(is_filled(content.data, is_later ? 'w' : 's', SECTOR));
-        later_seen |= is_later && content.size == SECTOR;
-        short_seen |= content.size == SECTOR;
-        middle_seen |= content.size == 2 * SECTOR;
+        bool is_overwritten = content.data[0] == 'w';
+        ck_assert(is_filled(content.data, is_overwritten ? 'w' : 's', SECTOR));
+        only_overwrite_seen |= is_overwritten && content.size == SECTOR;
+        no_append_seen |= content.size == SECTOR;
+        one_append_seen |= content.size == 2 * SECTOR;
         if (content.size >= 2 * SECTOR) {
             bool lost = content.data[SECTOR] == 0;
             ck_assert(is_filled(content.data + SECTOR, lost ? 0 : 'u', SECTOR));
             zeros_seen |= lost;
         }
-        all_seen |= content.size == 3 * SECTOR && content.data[2 * SECTOR] == 'v';
+        both_appends_seen |= content.size == 3 * SECTOR && content.data[2 * SECTOR] == 'v';
         crash_env_free(image);
     }
-    ck_assert(zeros_seen && short_seen && middle_seen && all_seen && later_seen);
+
+    /* Each outcome that the model allows must really occur. */
+    ck_assert(zeros_seen && no_append_seen && one_append_seen && both_appends_seen &&
+              only_overwrite_seen);
     buf_deinit(&content);
     must_ok(env_file_close(file));
 }
@@ -107,10 +121,11 @@ TEST(unsynced_size_and_content_are_independent)
 /* The file either has its old content, or is truncated and has any part of the later append. */
 TEST(lost_truncation_loses_what_follows)
 {
-    make_durable("/d/a", 's', 4 * SECTOR);
+    create_durable_file("/d/a", 's', 4 * SECTOR);
     struct env_file *file = create("/d/a");
     must_ok(env_file_truncate(file, SECTOR));
     write_fill(file, SECTOR, 'n', SECTOR);
+
     struct buf content = {0};
     bool old_seen = false, new_seen = false;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
@@ -118,69 +133,77 @@ TEST(lost_truncation_loses_what_follows)
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/a", &content));
         ck_assert(is_filled(content.data, 's', SECTOR));
-        if (content.size == 4 * SECTOR) {
+        if (content.size == 4 * SECTOR) { /* the truncation is lost */
             ck_assert(is_filled(content.data, 's', 4 * SECTOR));
             old_seen = true;
-        } else if (content.size == 2 * SECTOR) {
+        } else if (content.size == 2 * SECTOR) { /* the truncation and the new size survive */
             bool lost = content.data[SECTOR] == 0;
             ck_assert(is_filled(content.data + SECTOR, lost ? 0 : 'n', SECTOR));
             new_seen |= !lost;
-        } else {
+        } else { /* only the truncation survives */
             ck_assert_uint_eq(content.size, SECTOR);
         }
         crash_env_free(image);
     }
+
     ck_assert(old_seen && new_seen);
     buf_deinit(&content);
     must_ok(env_file_close(file));
 }
 
-TEST(new_file_needs_sync_dir)
+TEST(new_file_may_vanish_until_its_directory_is_synced)
 {
     struct env_file *file = create("/d/a");
     write_fill(file, 0, 'a', 10);
     must_ok(env_file_sync(file));
     must_ok(env_file_close(file));
-    unsigned with = images_with("/d/a");
-    ck_assert(with > 0 && with < IMAGES);
+
+    unsigned kept = count_power_cuts_that_keep("/d/a");
+    ck_assert(kept > 0 && kept < IMAGES);
     struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_UNSYNCED);
     ck_assert(!image_has(image, "/d/a"));
     crash_env_free(image);
     image = crash_env_copy_after_power_cut(crash, 0, CRASH_KEEP_UNSYNCED);
     ck_assert(image_has(image, "/d/a"));
     crash_env_free(image);
+
     must_ok(env_sync_dir(env, "/d"));
-    ck_assert_uint_eq(images_with("/d/a"), IMAGES);
+    ck_assert_uint_eq(count_power_cuts_that_keep("/d/a"), IMAGES);
 }
 
-TEST(new_directory_needs_sync_of_its_parent)
+TEST(new_directory_may_vanish_until_its_parent_is_synced)
 {
     must_ok(env_make_dir(env, "/d/e"));
     must_ok(env_file_close(create("/d/e/a")));
     must_ok(env_sync_dir(env, "/d/e"));
-    unsigned with = images_with("/d/e/a");
-    ck_assert(with > 0 && with < IMAGES);
+
+    unsigned kept = count_power_cuts_that_keep("/d/e/a");
+    ck_assert(kept > 0 && kept < IMAGES);
+
     must_ok(env_sync_dir(env, "/d"));
-    ck_assert_uint_eq(images_with("/d/e/a"), IMAGES);
+    ck_assert_uint_eq(count_power_cuts_that_keep("/d/e/a"), IMAGES);
 }
 
-TEST(removed_file_may_come_back)
+TEST(removed_file_may_come_back_until_its_directory_is_synced)
 {
-    make_durable("/d/a", 'a', 10);
+    create_durable_file("/d/a", 'a', /* size */ 10);
     must_ok(env_remove(env, "/d/a"));
-    unsigned with = images_with("/d/a");
-    ck_assert(with > 0 && with < IMAGES);
+
+    unsigned kept = count_power_cuts_that_keep("/d/a");
+    ck_assert(kept > 0 && kept < IMAGES);
+
     must_ok(env_sync_dir(env, "/d"));
-    ck_assert_uint_eq(images_with("/d/a"), 0);
+    ck_assert_uint_eq(count_power_cuts_that_keep("/d/a"), 0);
 }
 
 /* After a power cut the target name holds either the old or the new file, complete. The source name
  * is gone if and only if the rename survived. */
 TEST(rename_is_atomic)
 {
-    make_durable("/d/old", 'o', 10);
-    make_durable("/d/new", 'n', 10);
+    create_durable_file("/d/old", 'o', /* size */ 10);
+    create_durable_file("/d/new", 'n', /* size */ 10);
     must_ok(env_rename(env, "/d/new", "/d/old"));
+
     struct buf content = {0};
     unsigned renamed = 0;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
@@ -188,11 +211,13 @@ TEST(rename_is_atomic)
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(image_read(image, "/d/old", &content));
         bool is_new = content.data[0] == 'n';
-        ck_assert(is_filled(content.data, is_new ? 'n' : 'o', 10));
+        ck_assert(is_filled(content.data, is_new ? 'n' : 'o', /* size */ 10));
         ck_assert(image_has(image, "/d/new") == !is_new);
         renamed += is_new;
         crash_env_free(image);
     }
+
+    /* The rename is not synced, so both outcomes occur. */
     ck_assert(renamed > 0 && renamed < IMAGES);
     buf_deinit(&content);
 }
@@ -205,39 +230,44 @@ TEST(rename_across_directories_is_atomic)
     must_ok(env_sync_dir(env, "/"));
     must_ok(env_file_close(create("/d/a")));
     must_ok(env_rename(env, "/d/a", "/e/a"));
+
+    /* Before the sync, the file never has both names. */
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image =
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         ck_assert(!image_has(image, "/d/a") || !image_has(image, "/e/a"));
         crash_env_free(image);
     }
+
     must_ok(env_sync_dir(env, "/e"));
-    ck_assert_uint_eq(images_with("/e/a"), IMAGES);
-    ck_assert_uint_eq(images_with("/d/a"), 0);
+    ck_assert_uint_eq(count_power_cuts_that_keep("/e/a"), IMAGES);
+    ck_assert_uint_eq(count_power_cuts_that_keep("/d/a"), 0);
 }
 
 /* After a file is removed and created again, a power cut leaves the old file, none or the new
  * one. */
 TEST(changes_of_a_name_keep_their_order)
 {
-    make_durable("/d/a", '1', 1);
+    create_durable_file("/d/a", 'o', /* size */ 1);
     must_ok(env_remove(env, "/d/a"));
     struct env_file *file = create("/d/a");
-    write_fill(file, 0, '2', 1);
+    write_fill(file, 0, 'n', /* size */ 1);
     must_ok(env_file_sync(file));
     must_ok(env_file_close(file));
+
     struct buf content = {0};
-    unsigned seen[3] = {0};
+    bool none_seen = false, old_seen = false, new_seen = false;
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image =
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
-        if (!image_read(image, "/d/a", &content))
-            seen[0]++;
-        else
-            seen[content.data[0] - '0']++;
+        const bool exists = image_read(image, "/d/a", &content);
+        none_seen |= !exists;
+        old_seen |= exists && content.data[0] == 'o';
+        new_seen |= exists && content.data[0] == 'n';
         crash_env_free(image);
     }
-    ck_assert(seen[0] > 0 && seen[1] > 0 && seen[2] > 0);
+
+    ck_assert(none_seen && old_seen && new_seen);
     buf_deinit(&content);
 }
 
@@ -245,10 +275,11 @@ TEST(changes_of_a_name_keep_their_order)
  * name. */
 TEST(renames_in_a_row_keep_their_order)
 {
-    make_durable("/d/a", 'a', 1);
+    create_durable_file("/d/a", 'a', /* size */ 1);
     must_ok(env_rename(env, "/d/a", "/d/b"));
     must_ok(env_rename(env, "/d/b", "/d/c"));
-    unsigned seen[3] = {0};
+
+    unsigned seen[3] = {0}; /* how often the file is called a, b and c */
     for (uint64_t seed = 0; seed < IMAGES; seed++) {
         struct crash_env *image =
             crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
@@ -261,6 +292,7 @@ TEST(renames_in_a_row_keep_their_order)
         seen[2] += c;
         crash_env_free(image);
     }
+
     ck_assert(seen[0] > 0 && seen[1] > 0 && seen[2] > 0);
 }
 
@@ -271,10 +303,13 @@ TEST(image_can_be_cut_again)
     write_fill(file, 0, 'a', 3 * SECTOR);
     must_ok(env_file_close(file));
     struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_KEEP_UNSYNCED);
+
     must_ok(env_open(crash_env_env(image), "/d/a", ENV_OPEN_WRITE, &file));
     write_fill(file, SECTOR, 'b', SECTOR);
     must_ok(env_file_close(file));
     struct crash_env *second = crash_env_copy_after_power_cut(image, 0, CRASH_LOSE_UNSYNCED);
+
+    /* The first write was never synced either, but it had survived into the image. */
     struct buf content = {0};
     ck_assert(image_read(second, "/d/a", &content));
     ck_assert_uint_eq(content.size, 3 * SECTOR);
@@ -284,13 +319,16 @@ TEST(image_can_be_cut_again)
     crash_env_free(image);
 }
 
+/* A failure of a crash test can only be replayed if its seed determines what is lost. */
 TEST(equal_seeds_give_equal_images)
 {
     struct env_file *file = create("/d/a");
+    const size_t write_bytes = 300; /* not a whole sector, so sectors get several versions */
     for (unsigned i = 0; i < 50; i++)
-        write_fill(file, i * 300, (char)i, 300);
+        write_fill(file, i * write_bytes, (char)i, write_bytes);
+
     struct buf one = {0}, two = {0};
-    bool differs = false;
+    bool has_kept_data = false;
     for (uint64_t seed = 0; seed < 50; seed++) {
         struct crash_env *a = crash_env_copy_after_power_cut(crash, seed, CRASH_LOSE_SOME_UNSYNCED);
         struct crash_env *clone = crash_env_clone(crash);
@@ -299,12 +337,14 @@ TEST(equal_seeds_give_equal_images)
         ck_assert(image_read(b, "/d/a", &two) == there);
         if (there)
             ck_assert_int_eq(varve_slice_compare(buf_slice(&one), buf_slice(&two)), 0);
-        differs |= there && !is_filled(one.data, 0, one.size);
+        has_kept_data |= there && !is_filled(one.data, 0, one.size);
         crash_env_free(a);
         crash_env_free(b);
         crash_env_free(clone);
     }
-    ck_assert(differs);
+
+    /* Images that are all empty would be equal too, and prove nothing. */
+    ck_assert(has_kept_data);
     buf_deinit(&one);
     buf_deinit(&two);
     must_ok(env_file_close(file));
@@ -313,24 +353,29 @@ TEST(equal_seeds_give_equal_images)
 /* The operation during which the power fails reports a failure, but may have happened. */
 TEST(operation_in_progress_may_take_effect)
 {
-    make_durable("/d/a", 'a', 1);
-    crash_env_cut_power_after(crash, crash_env_operations(crash));
+    create_durable_file("/d/a", 'a', /* size */ 1);
+    crash_env_cut_power_after(crash, crash_env_operations(crash)); /* during the next one */
+
     ck_assert_int_eq(env_rename(env, "/d/a", "/d/b"), VARVE_IO);
-    unsigned with = images_with("/d/b");
-    ck_assert(with > 0 && with < IMAGES);
-    ck_assert_uint_eq(images_with("/d/a"), IMAGES - with);
+
+    unsigned kept = count_power_cuts_that_keep("/d/b");
+    ck_assert(kept > 0 && kept < IMAGES);
+    ck_assert_uint_eq(count_power_cuts_that_keep("/d/a"), IMAGES - kept);
 }
 
-TEST(hard_links_stay_one_file)
+TEST(hard_links_are_still_one_file_after_a_power_cut)
 {
-    make_durable("/d/a", 'a', 10);
+    create_durable_file("/d/a", 'a', /* size */ 10);
     must_ok(env_link(env, "/d/a", "/d/b"));
     must_ok(env_sync_dir(env, "/d"));
+
     struct crash_env *image = crash_env_copy_after_power_cut(crash, 0, CRASH_LOSE_SOME_UNSYNCED);
     struct env_file *file = NULL;
     must_ok(env_open(crash_env_env(image), "/d/a", ENV_OPEN_WRITE, &file));
     must_ok(env_file_write(file, 0, varve_slice_of("z", 1)));
     must_ok(env_file_close(file));
+
+    /* The byte that was written to "/d/a" is read from "/d/b". */
     struct buf content = {0};
     ck_assert(image_read(image, "/d/b", &content));
     ck_assert_int_eq(content.data[0], 'z');

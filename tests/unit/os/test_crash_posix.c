@@ -24,7 +24,7 @@ struct place {
 
 static struct tmpdir dir;
 static struct crash_env *crash;
-static struct env *envs[2];
+static struct env *envs[2]; /* the simulated one and the real one */
 static struct prng prng;
 
 static void setup(void)
@@ -53,7 +53,7 @@ static struct place place_of(const char *path)
 static struct place random_file(void)
 {
     char path[16];
-    snprintf(path, sizeof path, "%s/f%u", directories[prng_below(&prng, 3)],
+    snprintf(path, sizeof path, "%s/f%u", directories[prng_below(&prng, COUNT_OF(directories))],
              (unsigned)prng_below(&prng, NAMES));
     return place_of(path);
 }
@@ -68,21 +68,23 @@ static const char *path_in(const struct place *place, int which)
     return which == 0 ? place->crash : place->real;
 }
 
-static void step_names(void)
+/* Makes one random call that changes or syncs names. */
+static void compare_random_directory_call(void)
 {
     struct place from = random_file(), to = random_file(), directory = random_dir();
-    uint64_t action = prng_below(&prng, 6);
+    enum { RENAME, LINK, REMOVE, MAKE_DIR, REMOVE_DIR, SYNC_DIR, ACTIONS };
+    uint64_t action = prng_below(&prng, ACTIONS);
     enum varve_status got[2] = {VARVE_OK, VARVE_OK};
     for (int i = 0; i < 2; i++) {
-        if (action == 0)
+        if (action == RENAME)
             got[i] = env_rename(envs[i], path_in(&from, i), path_in(&to, i));
-        else if (action == 1)
+        else if (action == LINK)
             got[i] = env_link(envs[i], path_in(&from, i), path_in(&to, i));
-        else if (action == 2)
+        else if (action == REMOVE)
             got[i] = env_remove(envs[i], path_in(&from, i));
-        else if (action == 3)
+        else if (action == MAKE_DIR)
             got[i] = env_make_dir(envs[i], path_in(&directory, i));
-        else if (action == 4)
+        else if (action == REMOVE_DIR)
             got[i] = env_remove_dir(envs[i], path_in(&directory, i));
         else
             got[i] = env_sync_dir(envs[i], path_in(&directory, i));
@@ -91,10 +93,10 @@ static void step_names(void)
 }
 
 /* Opens a file with random flags, then writes, truncates and reads at random. */
-static void step_file(void)
+static void compare_random_file_calls(void)
 {
     struct place place = random_file();
-    unsigned flags = (unsigned)prng_below(&prng, ENV_OPEN_RANDOM << 1);
+    unsigned flags = (unsigned)prng_below(&prng, ENV_OPEN_RANDOM << 1); /* any set of flags */
     if ((flags & ENV_OPEN_CREATE) == 0)
         flags &= ~(unsigned)ENV_OPEN_EXCLUSIVE; /* has no meaning without ENV_OPEN_CREATE */
     if ((flags & ENV_OPEN_WRITE) == 0)
@@ -105,7 +107,7 @@ static void step_file(void)
     bool truncates = prng_chance(&prng, 30);
     uint8_t data[FILE_BYTES_MAX], back[2][FILE_BYTES_MAX] = {{0}};
     prng_bytes(&prng, data, size);
-    enum varve_status got[2][5] = {{VARVE_OK}};
+    enum varve_status got[2][5] = {{VARVE_OK}}; /* of each environment's five calls */
     uint64_t bytes[2] = {0};
     size_t read[2] = {0};
     for (int i = 0; i < 2; i++) {
@@ -133,9 +135,9 @@ static enum varve_status count_name(void *context, const char *name)
     return VARVE_OK;
 }
 
-static void compare_all(void)
+static void compare_all_files(void)
 {
-    for (size_t d = 0; d < 3; d++) {
+    for (size_t d = 0; d < COUNT_OF(directories); d++) {
         struct place directory = place_of(directories[d]);
         unsigned counts[2] = {0};
         enum varve_status crash_status = env_list(envs[0], directory.crash, count_name, &counts[0]);
@@ -162,17 +164,19 @@ static void compare_all(void)
     }
 }
 
+/* Each step makes the same call on crash_env and on a real directory, and fails if the results
+ * differ. Crash tests prove nothing if the simulated disk is unlike a real one. */
 TEST(random_calls_behave_like_posix)
 {
     for (unsigned step = 0; step < STEPS; step++) {
         if (prng_chance(&prng, 50))
-            step_names();
+            compare_random_directory_call();
         else
-            step_file();
+            compare_random_file_calls();
         if (step % 100 == 0)
-            compare_all();
+            compare_all_files();
     }
-    compare_all();
+    compare_all_files();
 }
 
 int main(void)

@@ -31,31 +31,36 @@ static struct env_file *create(const char *path)
     return file;
 }
 
-TEST(kth_call_fails_once)
+TEST(rule_fails_only_the_nth_matching_call)
 {
     struct env_file *file = create("/a.wal");
     struct fault_rule rule = {.operations = FAULT_SYNC, .nth_call = 2, .status = VARVE_IO};
     fault_env_set_rule(fault, &rule);
+
     ck_assert_int_eq(env_file_sync(file), VARVE_OK);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_OK);
     ck_assert_int_eq(env_file_sync(file), VARVE_IO);
     ck_assert_int_eq(env_file_sync(file), VARVE_OK);
+
+    /* The rule matched the three syncs. The other calls were one open and one write. */
     ck_assert_uint_eq(fault_env_matched_calls(fault), 3);
     ck_assert_uint_eq(fault_env_selected_calls(fault), 1);
     ck_assert_uint_eq(fault_env_calls(fault, FAULT_SYNC), 3);
-    ck_assert_uint_eq(fault_env_calls(fault, FAULT_SYNC | FAULT_WRITE | FAULT_OPEN), 5);
+    ck_assert_uint_eq(fault_env_calls(fault, FAULT_SYNC | FAULT_WRITE | FAULT_OPEN), 3 + 1 + 1);
     must_ok(env_file_close(file));
 }
 
-TEST(all_later_calls_can_fail)
+TEST(permanent_rule_fails_all_calls_from_the_nth_until_it_is_removed)
 {
     struct env_file *file = create("/a.wal");
     struct fault_rule rule = {
         .operations = FAULT_WRITE, .nth_call = 2, .is_permanent = true, .status = VARVE_NO_SPACE};
     fault_env_set_rule(fault, &rule);
+
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_OK);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_NO_SPACE);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_NO_SPACE);
+
     fault_env_set_rule(fault, NULL);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("x", 1)), VARVE_OK);
     must_ok(env_file_close(file));
@@ -72,11 +77,16 @@ TEST(pattern_matches_the_last_path_component)
                               .is_permanent = true,
                               .status = VARVE_IO};
     fault_env_set_rule(fault, &rule);
+
+    /* The name of the directory matches too, but that does not count. */
     ck_assert_int_eq(env_file_write(table, 0, varve_slice_of("x", 1)), VARVE_OK);
     ck_assert_int_eq(env_file_write(wal, 0, varve_slice_of("x", 1)), VARVE_IO);
+    /* A rename fails if either of its names matches. */
     ck_assert_int_eq(env_rename(env, "/d.wal/1.wal", "/d.wal/x"), VARVE_IO);
     ck_assert_int_eq(env_rename(env, "/d.wal/2.sst", "/d.wal/3.wal"), VARVE_IO);
     ck_assert_int_eq(env_rename(env, "/d.wal/2.sst", "/d.wal/x"), VARVE_OK);
+
+    /* A close that fails still closes the file. */
     ck_assert_int_eq(env_file_close(wal), VARVE_IO);
     ck_assert_int_eq(env_file_close(table), VARVE_OK);
     ck_assert_uint_eq(fault_env_open_handles(fault), 0);
@@ -97,6 +107,7 @@ TEST(every_kind_of_call_can_fail)
     struct fault_rule rule = {
         .operations = FAULT_ANY, .nth_call = 1, .is_permanent = true, .status = VARVE_NO_FILES};
     fault_env_set_rule(fault, &rule);
+
     ck_assert_int_eq(env_open(env, "/b", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &other), VARVE_NO_FILES);
     ck_assert_int_eq(env_file_read(file, 0, &byte, 1, &size), VARVE_NO_FILES);
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("xy", 2)), VARVE_NO_FILES);
@@ -114,22 +125,25 @@ TEST(every_kind_of_call_can_fail)
     ck_assert_int_eq(env_space(env, "/", &number, &number), VARVE_NO_FILES);
     ck_assert_int_eq(env_lock_file(env, "/L", &lock), VARVE_NO_FILES);
     ck_assert_int_eq(env_random(env, &byte, 1), VARVE_NO_FILES);
-    ck_assert_uint_eq(fault_env_selected_calls(fault), FAULT_KINDS - 1);
+
+    ck_assert_uint_eq(fault_env_selected_calls(fault), FAULT_KINDS - 1); /* all but close */
     ck_assert_uint_eq(crash_env_operations(crash), done);
     ck_assert_int_eq(env_file_close(file), VARVE_NO_FILES);
     ck_assert_uint_eq(fault_env_selected_calls(fault), FAULT_KINDS);
 }
 
-TEST(short_write_leaves_half)
+TEST(failing_short_write_still_writes_the_first_half)
 {
     struct env_file *file = create("/a");
     struct fault_rule rule = {
         .operations = FAULT_WRITE, .nth_call = 1, .status = VARVE_NO_SPACE, .short_write = true};
     fault_env_set_rule(fault, &rule);
+
     ck_assert_int_eq(env_file_write(file, 0, varve_slice_of("abcdef", 6)), VARVE_NO_SPACE);
+
     uint64_t bytes = 0;
     ck_assert_int_eq(env_file_size(file, &bytes), VARVE_OK);
-    ck_assert_uint_eq(bytes, 3);
+    ck_assert_uint_eq(bytes, strlen("abc"));
     must_ok(env_file_close(file));
 }
 
@@ -138,7 +152,7 @@ static void count_up(void *context)
     (*(int *)context)++;
 }
 
-TEST(hook_runs_before_the_call)
+TEST(rule_without_a_status_runs_its_hook_and_lets_the_call_proceed)
 {
     int runs = 0;
     struct env_file *file = create("/a");
@@ -149,28 +163,33 @@ TEST(hook_runs_before_the_call)
                               .context = &runs};
     fault_env_set_rule(fault, &rule);
     uint64_t done = crash_env_operations(crash);
+
     for (int i = 0; i < 3; i++)
         ck_assert_int_eq(env_file_sync(file), VARVE_OK);
-    ck_assert_int_eq(runs, 2);
-    ck_assert_uint_eq(crash_env_operations(crash), done + 3);
+
+    ck_assert_int_eq(runs, 2); /* for the second and the third sync */
+    ck_assert_uint_eq(crash_env_operations(crash), done + 3); /* all reached the disk */
     must_ok(env_file_close(file));
 }
 
-TEST(wall_clock_can_be_moved)
+TEST(wall_clock_is_shifted_by_the_offset)
 {
     crash_env_set_wall_ms(crash, 10000);
+
     fault_env_set_wall_offset_ms(fault, -4000);
-    ck_assert_uint_eq(env_wall_ms(env), 6000);
+    ck_assert_uint_eq(env_wall_ms(env), 10000 - 4000);
+
     fault_env_set_wall_offset_ms(fault, 4000);
-    ck_assert_uint_eq(env_wall_ms(env), 14000);
+    ck_assert_uint_eq(env_wall_ms(env), 10000 + 4000);
 }
 
-TEST(handles_are_counted)
+TEST(open_files_and_locks_are_counted_until_they_are_released)
 {
     struct env_file *file = create("/a");
     struct env_lock *lock = NULL;
     ck_assert_int_eq(env_lock_file(env, "/L", &lock), VARVE_OK);
     ck_assert_uint_eq(fault_env_open_handles(fault), 2);
+
     must_ok(env_file_close(file));
     env_unlock_file(env, lock);
     ck_assert_uint_eq(fault_env_open_handles(fault), 0);

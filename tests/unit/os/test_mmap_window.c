@@ -12,7 +12,7 @@
 #include "suite.h"
 #include "tmpdir.h"
 
-#define FILE_BYTES ((size_t)3 << 20)
+#define FILE_BYTES ((size_t)3 << 20) /* three times the mmap append window */
 #define PIECE_BYTES ((size_t)1000)
 #define EXIT_BY_EARLIER_HANDLER 42
 
@@ -43,13 +43,15 @@ static struct env_file *open_file(void)
     return file;
 }
 
+/* The pattern depends on the offset in the file, so a misplaced byte shows. */
 static void piece_fill(uint8_t *piece, uint64_t offset)
 {
     for (size_t i = 0; i < PIECE_BYTES; i++)
         piece[i] = (uint8_t)((offset + i) * 31 + ((offset + i) >> 8) + 1);
 }
 
-static void store_pieces(struct env_file *file, uint64_t begin, uint64_t end)
+/* Writes whole pieces from `begin` on. The last one may reach beyond `end`. */
+static void write_pattern_mapped(struct env_file *file, uint64_t begin, uint64_t end)
 {
     uint8_t piece[PIECE_BYTES];
     for (uint64_t offset = begin; offset < end; offset += PIECE_BYTES) {
@@ -59,7 +61,7 @@ static void store_pieces(struct env_file *file, uint64_t begin, uint64_t end)
     }
 }
 
-static void check_pieces(struct env_file *file, uint64_t begin, uint64_t end)
+static void expect_pattern(struct env_file *file, uint64_t begin, uint64_t end)
 {
     uint8_t piece[PIECE_BYTES], back[PIECE_BYTES];
     size_t size = 0;
@@ -71,23 +73,26 @@ static void check_pieces(struct env_file *file, uint64_t begin, uint64_t end)
     }
 }
 
-TEST(mapped_writes_are_readable)
+TEST(mapped_writes_are_readable_wherever_the_window_has_to_move)
 {
     struct env_file *file = open_file();
-    uint64_t end = FILE_BYTES / PIECE_BYTES * PIECE_BYTES;
-    store_pieces(file, 0, end);
-    check_pieces(file, 0, end);
+    uint64_t end = FILE_BYTES / PIECE_BYTES * PIECE_BYTES; /* whole pieces only */
+
+    write_pattern_mapped(file, 0, end);
+    expect_pattern(file, 0, end);
     must_ok(env_file_sync(file));
-    /* Writes at earlier and later offsets, an ordinary write in between, and data larger than the
-     * mmap append window. */
-    store_pieces(file, PIECE_BYTES, 2 * PIECE_BYTES);
+
+    /* The window moves back and forward again, with an ordinary write in between. */
+    write_pattern_mapped(file, PIECE_BYTES, 2 * PIECE_BYTES);
     uint8_t piece[PIECE_BYTES];
     piece_fill(piece, 2 * PIECE_BYTES);
     must_ok(env_file_write(file, 2 * PIECE_BYTES, varve_slice_of(piece, sizeof piece)));
-    store_pieces(file, end - PIECE_BYTES, end);
+    write_pattern_mapped(file, end - PIECE_BYTES, end);
+    expect_pattern(file, 0, end);
+
+    /* A single write may be larger than the window. */
     uint8_t *large = must_calloc(1, FILE_BYTES);
     memset(large, 'x', FILE_BYTES);
-    check_pieces(file, 0, end);
     ck_assert_int_eq(env_file_store(file, 0, varve_slice_of(large, FILE_BYTES)), VARVE_OK);
     uint8_t last = 0;
     size_t size = 0;
@@ -104,27 +109,37 @@ static int open_raw(int flags)
     return fd;
 }
 
-TEST(writes_beyond_the_end_extend_the_file)
+/* A mapping cannot grow its file, so env_file_store must fall back to an ordinary write. */
+TEST(write_across_the_end_extends_the_file)
 {
+    const uint64_t begin = FILE_BYTES - PIECE_BYTES / 2, end = begin + PIECE_BYTES;
     struct env_file *file = open_file();
-    store_pieces(file, FILE_BYTES - PIECE_BYTES / 2, FILE_BYTES);
-    check_pieces(file, FILE_BYTES - PIECE_BYTES / 2, FILE_BYTES);
+
+    write_pattern_mapped(file, begin, end);
+
+    expect_pattern(file, begin, end);
     uint64_t bytes = 0;
     must_ok(env_file_size(file, &bytes));
-    ck_assert_uint_eq(bytes, FILE_BYTES + PIECE_BYTES / 2);
+    ck_assert_uint_eq(bytes, end);
     must_ok(env_file_close(file));
+}
 
+TEST(window_refuses_a_write_beyond_the_end_of_the_file)
+{
+    const off_t file_bytes = FILE_BYTES + PIECE_BYTES / 2; /* ends within a page */
     struct mmap_window window = {0};
     int fd = open_raw(O_RDWR);
-    ck_assert_int_eq(mmap_window_write(&window, fd, bytes, varve_slice_of("x", 1)),
-                     VARVE_UNSUPPORTED);
+    ck_assert_int_eq(ftruncate(fd, file_bytes), 0);
+
+    ck_status(mmap_window_write(&window, fd, file_bytes, varve_slice_str("x")), VARVE_UNSUPPORTED);
     close(fd);
 }
 
 TEST(unmappable_files_are_unsupported)
 {
     struct mmap_window window = {0};
-    int fd = open_raw(O_RDONLY);
+    int fd = open_raw(O_RDONLY); /* cannot be mapped for writing */
+
     ck_assert_int_eq(mmap_window_write(&window, fd, 0, varve_slice_of("x", 1)), VARVE_UNSUPPORTED);
     ck_assert(window.unsupported);
     mmap_window_close(&window);
@@ -137,9 +152,13 @@ TEST(lost_page_is_an_error_not_a_crash)
     struct mmap_window window = {0};
     int fd = open_raw(O_RDWR);
     ck_assert_int_eq(mmap_window_write(&window, fd, 0, varve_slice_of("abc", 3)), VARVE_OK);
+
+    /* Each write raises SIGBUS. The handler must catch more than the first. */
     ck_assert_int_eq(ftruncate(fd, 0), 0);
     for (int turn = 0; turn < 3; turn++)
         ck_assert_int_eq(mmap_window_write(&window, fd, 10, varve_slice_of("abc", 3)), VARVE_IO);
+
+    /* Once the page is back, the window works again. */
     ck_assert_int_eq(ftruncate(fd, (off_t)FILE_BYTES), 0);
     ck_assert_int_eq(mmap_window_write(&window, fd, 10, varve_slice_of("abc", 3)), VARVE_OK);
     mmap_window_close(&window);
@@ -168,39 +187,51 @@ static int access_lost_page(bool handled)
     return 0;
 }
 
-TEST(unrelated_signals_reach_the_previous_handler)
+/* Runs access_lost_page in a new process, and returns its wait status. */
+static int wait_status_after_unrelated_sigbus(const char *disposition)
 {
-    for (int handled = 0; handled <= 1; handled++) {
-        ck_assert_int_eq(truncate(path, (off_t)FILE_BYTES), 0);
-        pid_t pid = fork();
-        ck_assert_int_ge(pid, 0);
-        if (pid == 0) {
-            execl("/proc/self/exe", "test", path, handled ? "handled" : "default", NULL);
-            _exit(0);
-        }
-        int status = 0;
-        ck_assert_int_eq(waitpid(pid, &status, 0), pid);
-        if (handled)
-            ck_assert(WIFEXITED(status) && WEXITSTATUS(status) == EXIT_BY_EARLIER_HANDLER);
-        else
-            ck_assert(WIFSIGNALED(status) && WTERMSIG(status) == SIGBUS);
-    }
-}
-
-TEST(mapped_writes_survive_the_process)
-{
-    uint64_t end = FILE_BYTES / PIECE_BYTES * PIECE_BYTES;
     pid_t pid = fork();
     ck_assert_int_ge(pid, 0);
     if (pid == 0) {
-        store_pieces(open_file(), 0, end);
+        execl("/proc/self/exe", "test", path, disposition, NULL);
+        _exit(0);
+    }
+    int status = 0;
+    ck_assert_int_eq(waitpid(pid, &status, 0), pid);
+    return status;
+}
+
+/* The library's SIGBUS handler must not swallow the faults of the program that embeds it. */
+TEST(unrelated_sigbus_reaches_the_previous_handler)
+{
+    int status = wait_status_after_unrelated_sigbus("handled");
+
+    ck_assert(WIFEXITED(status) && WEXITSTATUS(status) == EXIT_BY_EARLIER_HANDLER);
+}
+
+TEST(unrelated_sigbus_kills_a_process_that_had_no_handler)
+{
+    int status = wait_status_after_unrelated_sigbus("default");
+
+    ck_assert(WIFSIGNALED(status) && WTERMSIG(status) == SIGBUS);
+}
+
+TEST(unsynced_mapped_writes_survive_a_kill_of_the_process)
+{
+    uint64_t end = FILE_BYTES / PIECE_BYTES * PIECE_BYTES; /* whole pieces only */
+
+    pid_t pid = fork();
+    ck_assert_int_ge(pid, 0);
+    if (pid == 0) {
+        write_pattern_mapped(open_file(), 0, end);
         kill(getpid(), SIGKILL);
     }
     int status = 0;
     ck_assert_int_eq(waitpid(pid, &status, 0), pid);
     ck_assert(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
+
     struct env_file *file = open_file();
-    check_pieces(file, 0, end);
+    expect_pattern(file, 0, end);
     must_ok(env_file_close(file));
 }
 

@@ -16,6 +16,8 @@
 #define HIGH_WORKERS 1
 #define LOW_WORKERS 2
 #define LOW_PRIORITY_JOBS 8
+#define LOW_PRIORITY_NICE 5
+#define NICE_MAX 19 /* of Linux */
 
 /* Shared by the jobs of a test. */
 struct scene {
@@ -30,13 +32,16 @@ struct scene {
 
 struct scene_job {
     struct thread_job job;
-    struct scene *scene;
     char letter;
-    unsigned again;
+    unsigned resubmissions;
 };
 
 static struct scene scene;
-static bool on_demand; /* whether the pool of this test starts its threads on demand */
+
+static const struct thread_start {
+    const char *name;
+    bool on_demand;
+} thread_starts[] = {{"threads start with the pool", false}, {"threads start on demand", true}};
 
 static void setup(void)
 {
@@ -51,14 +56,19 @@ static void teardown(void)
     mutex_deinit(&scene.lock);
 }
 
-static enum varve_status pool_new(size_t high, size_t low, const char *name,
-                                  struct thread_pool **ret_pool)
+struct pool_shape {
+    size_t high, low; /* the number of workers of each priority */
+    bool on_demand;
+    const char *name; /* NULL: "test" */
+};
+
+static enum varve_status pool_new(struct pool_shape shape, struct thread_pool **ret_pool)
 {
-    const struct thread_pool_options options = {.name = name,
-                                                .high_priority_workers = high,
-                                                .low_priority_workers = low,
-                                                .low_priority_nice = 5,
-                                                .on_demand = on_demand};
+    const struct thread_pool_options options = {.name = shape.name != NULL ? shape.name : "test",
+                                                .high_priority_workers = shape.high,
+                                                .low_priority_workers = shape.low,
+                                                .low_priority_nice = LOW_PRIORITY_NICE,
+                                                .on_demand = shape.on_demand};
     return thread_pool_new(&options, ret_pool);
 }
 
@@ -83,10 +93,9 @@ static unsigned threads_named(const char *wanted)
 }
 
 static struct scene_job scene_job(enum thread_job_priority priority,
-                                  void (*run)(struct thread_job *), char letter)
+                                  void (*run)(struct thread_job *))
 {
-    return (struct scene_job){
-        .job = {.run = run, .priority = priority}, .scene = &scene, .letter = letter};
+    return (struct scene_job){.job = {.run = run, .priority = priority}};
 }
 
 static void note_letter(struct thread_job *job)
@@ -97,13 +106,19 @@ static void note_letter(struct thread_job *job)
     mutex_unlock(&scene.lock);
 }
 
+/* Returns a job that appends `letter` to scene.order. */
+static struct scene_job letter_job(enum thread_job_priority priority, char letter)
+{
+    return (struct scene_job){.job = {.run = note_letter, .priority = priority}, .letter = letter};
+}
+
 static void submit_again(struct thread_job *job)
 {
     struct scene_job *self = (struct scene_job *)job;
     mutex_lock(&scene.lock);
     scene.done++;
     mutex_unlock(&scene.lock);
-    if (self->again-- > 0)
+    if (self->resubmissions-- > 0)
         thread_pool_submit(scene.pool, job);
 }
 
@@ -121,7 +136,7 @@ static void wait_at_gate(struct thread_job *job)
     mutex_unlock(&scene.lock);
 }
 
-static void high_priority_runs(struct thread_job *job)
+static void count_high_done(struct thread_job *job)
 {
     mutex_lock(&scene.lock);
     scene.high_done++;
@@ -139,21 +154,23 @@ static bool wait_until_locked(const unsigned *counter, unsigned value)
     return true;
 }
 
+/* A pool without workers runs one job for each step. A job appends its letter to scene.order. */
 TEST(stepped_pool_runs_high_priority_first)
 {
-    on_demand = false;
     struct thread_pool *pool = NULL;
-    ck_assert_int_eq(pool_new(0, 0, "test", &pool), VARVE_OK);
+    ck_ok(pool_new((struct pool_shape){.high = 0, .low = 0}, &pool));
     ck_assert(!thread_pool_step(pool));
-    struct scene_job a = scene_job(THREAD_JOB_LOW, note_letter, 'a');
-    struct scene_job b = scene_job(THREAD_JOB_HIGH, note_letter, 'b');
-    struct scene_job c = scene_job(THREAD_JOB_LOW, note_letter, 'c');
-    struct scene_job d = scene_job(THREAD_JOB_HIGH, note_letter, 'd');
+    struct scene_job a = letter_job(THREAD_JOB_LOW, 'a');
+    struct scene_job b = letter_job(THREAD_JOB_HIGH, 'b');
+    struct scene_job c = letter_job(THREAD_JOB_LOW, 'c');
+    struct scene_job d = letter_job(THREAD_JOB_HIGH, 'd');
+
     thread_pool_submit(pool, &a.job);
     thread_pool_submit(pool, &b.job);
     thread_pool_submit(pool, &c.job);
     thread_pool_submit(pool, &d.job);
     ck_assert_str_eq(scene.order, "");
+
     ck_assert(thread_pool_step(pool));
     ck_assert_str_eq(scene.order, "b");
     ck_assert(thread_pool_step(pool));
@@ -163,46 +180,53 @@ TEST(stepped_pool_runs_high_priority_first)
     ck_assert_str_eq(scene.order, "bdac");
 }
 
-TEST_LOOP(job_may_submit_itself, 0, 2)
+TEST_EACH(job_may_submit_itself, start, thread_starts)
 {
-    on_demand = _i == 1;
     for (size_t workers = 0; workers <= 2; workers++) {
-        ck_assert_int_eq(pool_new(workers, workers, "test", &scene.pool), VARVE_OK);
+        const struct pool_shape shape = {
+            .high = workers, .low = workers, .on_demand = start->on_demand};
+        ck_ok(pool_new(shape, &scene.pool));
         scene.done = 0;
-        struct scene_job high = scene_job(THREAD_JOB_HIGH, submit_again, 'u');
-        struct scene_job low = scene_job(THREAD_JOB_LOW, submit_again, 'p');
-        high.again = low.again = 99;
+        struct scene_job high = scene_job(THREAD_JOB_HIGH, submit_again);
+        struct scene_job low = scene_job(THREAD_JOB_LOW, submit_again);
+        high.resubmissions = low.resubmissions = 99;
+
         thread_pool_submit(scene.pool, &high.job);
         thread_pool_submit(scene.pool, &low.job);
         thread_pool_free(scene.pool);
-        ck_assert_uint_eq(scene.done, 200);
+
+        ck_assert_uint_eq(scene.done,
+                          2 * (1 + 99)); /* each job's first run and its resubmissions */
     }
 }
 
-TEST_LOOP(low_priority_jobs_never_delay_high_priority_jobs, 0, 2)
+TEST_EACH(low_priority_jobs_never_delay_high_priority_jobs, start, thread_starts)
 {
-    on_demand = _i == 1;
     struct thread_pool *pool = NULL;
-    ck_assert_int_eq(pool_new(HIGH_WORKERS, LOW_WORKERS, "test", &pool), VARVE_OK);
+    const struct pool_shape shape = {
+        .high = HIGH_WORKERS, .low = LOW_WORKERS, .on_demand = start->on_demand};
+    ck_ok(pool_new(shape, &pool));
     struct scene_job low[LOW_PRIORITY_JOBS];
     struct scene_job high[3];
     for (int i = 0; i < LOW_PRIORITY_JOBS; i++) {
-        low[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
+        low[i] = scene_job(THREAD_JOB_LOW, wait_at_gate);
         thread_pool_submit(pool, &low[i].job);
     }
     mutex_lock(&scene.lock);
     bool started = wait_until_locked(&scene.low_started, LOW_WORKERS);
     mutex_unlock(&scene.lock);
     ck_assert(started);
+
     /* High-priority jobs run although all low-priority workers are blocked at the gate. */
     for (int i = 0; i < 3; i++) {
-        high[i] = scene_job(THREAD_JOB_HIGH, high_priority_runs, 'u');
+        high[i] = scene_job(THREAD_JOB_HIGH, count_high_done);
         thread_pool_submit(pool, &high[i].job);
         mutex_lock(&scene.lock);
         bool passed = wait_until_locked(&scene.high_done, (unsigned)i + 1);
         mutex_unlock(&scene.lock);
         ck_assert(passed);
     }
+
     mutex_lock(&scene.lock);
     scene.gate_open = true;
     cond_broadcast(&scene.changed);
@@ -212,38 +236,44 @@ TEST_LOOP(low_priority_jobs_never_delay_high_priority_jobs, 0, 2)
     ck_assert_uint_le(scene.low_running_max, LOW_WORKERS);
 }
 
-TEST_LOOP(freeing_runs_queued_jobs, 0, 2)
+/* The pool is freed while its workers may not even have started. That is a race, so it is
+ * repeated. */
+TEST_EACH(freeing_runs_queued_jobs, start, thread_starts)
 {
-    on_demand = _i == 1;
     for (int round = 0; round < 50; round++) {
         struct thread_pool *pool = NULL;
         scene.done = 0;
-        scene.gate_open = true;
-        ck_assert_int_eq(pool_new(0, 2, "test", &pool), VARVE_OK);
+        scene.gate_open = true; /* the jobs do not block */
+        const struct pool_shape shape = {.high = 0, .low = 2, .on_demand = start->on_demand};
+        ck_ok(pool_new(shape, &pool));
         struct scene_job jobs[LOW_PRIORITY_JOBS];
         for (int i = 0; i < LOW_PRIORITY_JOBS; i++) {
-            jobs[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
+            jobs[i] = scene_job(THREAD_JOB_LOW, wait_at_gate);
             thread_pool_submit(pool, &jobs[i].job);
         }
+
         thread_pool_free(pool);
+
         ck_assert_uint_eq(scene.done, LOW_PRIORITY_JOBS);
     }
 }
 
-/* The pause usually lets the workers fall asleep. The pool must stop whether they sleep or not. */
-TEST_LOOP(freeing_wakes_sleeping_workers, 0, 2)
+/* The pause usually lets the workers fall asleep. The pool must stop whether they sleep or not;
+ * otherwise this test hangs. */
+TEST_EACH(freeing_wakes_sleeping_workers, start, thread_starts)
 {
-    on_demand = _i == 1;
     for (int round = 0; round < 20; round++) {
         struct thread_pool *pool = NULL;
-        ck_assert_int_eq(pool_new(HIGH_WORKERS, LOW_WORKERS, "test", &pool), VARVE_OK);
+        const struct pool_shape shape = {
+            .high = HIGH_WORKERS, .low = LOW_WORKERS, .on_demand = start->on_demand};
+        ck_ok(pool_new(shape, &pool));
         usleep(1000);
         thread_pool_free(pool);
     }
 }
 
 /* A job that resubmits itself with the other priority, while the pool is stopping. */
-static void submit_other(struct thread_job *job)
+static void resubmit_with_other_priority(struct thread_job *job)
 {
     struct scene_job *self = (struct scene_job *)job;
     mutex_lock(&scene.lock);
@@ -251,109 +281,129 @@ static void submit_other(struct thread_job *job)
     mutex_unlock(&scene.lock);
     job->priority = job->priority == THREAD_JOB_HIGH ? THREAD_JOB_LOW : THREAD_JOB_HIGH;
     usleep(100);
-    if (self->again-- > 0)
+    if (self->resubmissions-- > 0)
         thread_pool_submit(scene.pool, job);
 }
 
-TEST_LOOP(freeing_waits_for_jobs_submitted_by_jobs, 0, 2)
+/* The job alternates between the priorities, so the workers of one priority must not stop while
+ * those of the other still run. */
+TEST_EACH(freeing_waits_for_jobs_submitted_by_jobs, start, thread_starts)
 {
-    on_demand = _i == 1;
     for (size_t workers = 0; workers <= 2; workers++) {
         for (int priority = 0; priority < THREAD_JOB_PRIORITIES; priority++) {
-            ck_assert_int_eq(pool_new(workers, workers, "test", &scene.pool), VARVE_OK);
+            const struct pool_shape shape = {
+                .high = workers, .low = workers, .on_demand = start->on_demand};
+            ck_ok(pool_new(shape, &scene.pool));
             scene.done = 0;
-            struct scene_job job = scene_job((enum thread_job_priority)priority, submit_other, 'o');
-            job.again = 19;
+            struct scene_job job =
+                scene_job((enum thread_job_priority)priority, resubmit_with_other_priority);
+            job.resubmissions = 19;
+
             thread_pool_submit(scene.pool, &job.job);
             thread_pool_free(scene.pool);
-            ck_assert_uint_eq(scene.done, 20);
+
+            ck_assert_uint_eq(scene.done, 1 + 19); /* the first run and the resubmissions */
         }
     }
 }
 
-static int seen_priority[THREAD_JOB_PRIORITIES];
+static int seen_nice[THREAD_JOB_PRIORITIES];
 
-static void look_at_priority(struct thread_job *job)
+static void record_nice(struct thread_job *job)
 {
-    seen_priority[job->priority] = getpriority(PRIO_PROCESS, 0);
+    seen_nice[job->priority] = getpriority(PRIO_PROCESS, 0);
 }
 
-TEST_LOOP(low_priority_is_set, 0, 2)
+TEST_EACH(only_low_priority_workers_get_a_higher_nice_value, start, thread_starts)
 {
-    on_demand = _i == 1;
     struct thread_pool *pool = NULL;
     const int before = getpriority(PRIO_PROCESS, 0);
-    ck_assert_int_eq(pool_new(1, 1, "test", &pool), VARVE_OK);
-    struct scene_job high = scene_job(THREAD_JOB_HIGH, look_at_priority, 'u');
-    struct scene_job low = scene_job(THREAD_JOB_LOW, look_at_priority, 'p');
+    const struct pool_shape shape = {.high = 1, .low = 1, .on_demand = start->on_demand};
+    ck_ok(pool_new(shape, &pool));
+    struct scene_job high = scene_job(THREAD_JOB_HIGH, record_nice);
+    struct scene_job low = scene_job(THREAD_JOB_LOW, record_nice);
+
     thread_pool_submit(pool, &high.job);
     thread_pool_submit(pool, &low.job);
     thread_pool_free(pool);
+
     ck_assert_int_eq(getpriority(PRIO_PROCESS, 0), before);
-    ck_assert_int_eq(seen_priority[THREAD_JOB_HIGH], before);
-    ck_assert_int_eq(seen_priority[THREAD_JOB_LOW], before + 5 < 19 ? before + 5 : 19);
+    ck_assert_int_eq(seen_nice[THREAD_JOB_HIGH], before);
+    const int lowered = before + LOW_PRIORITY_NICE;
+    ck_assert_int_eq(seen_nice[THREAD_JOB_LOW], lowered < NICE_MAX ? lowered : NICE_MAX);
 }
 
 static char seen_name[16];
 static sigset_t seen_blocked;
 
-static void look_at_thread(struct thread_job *job)
+static void record_name_and_signal_mask(struct thread_job *job)
 {
     pthread_getname_np(pthread_self(), seen_name, sizeof seen_name);
     pthread_sigmask(SIG_SETMASK, NULL, &seen_blocked);
 }
 
-TEST(workers_have_a_name_and_take_no_signals)
+TEST(workers_have_a_name_and_block_signals_except_for_faults)
 {
     struct thread_pool *pool = NULL;
-    ck_assert_int_eq(pool_new(1, 1, "a-name-that-is-too-long", &pool), VARVE_OK);
-    struct scene_job job = scene_job(THREAD_JOB_HIGH, look_at_thread, 'l');
+    const struct pool_shape shape = {.high = 1, .low = 1, .name = "a-name-that-is-too-long"};
+    ck_ok(pool_new(shape, &pool));
+
+    struct scene_job job = scene_job(THREAD_JOB_HIGH, record_name_and_signal_mask);
     thread_pool_submit(pool, &job.job);
     thread_pool_free(pool);
+
+    /* Linux keeps 15 bytes of a thread's name. SIGBUS stays unblocked, because writes through a
+     * mapping handle it. */
     ck_assert_str_eq(seen_name, "a-name-that-is-");
     ck_assert_int_eq(sigismember(&seen_blocked, SIGTERM), 1);
     ck_assert_int_eq(sigismember(&seen_blocked, SIGBUS), 0);
+
+    /* The mask of the thread that created the pool is as before. */
     sigset_t mask;
     pthread_sigmask(SIG_SETMASK, NULL, &mask);
     ck_assert_int_eq(sigismember(&mask, SIGTERM), 0);
 }
 
-TEST(threads_start_for_their_jobs)
+TEST(on_demand_pool_starts_one_thread_and_more_only_for_jobs)
 {
-    on_demand = true;
+    enum { BLOCKING_JOBS = 2 }; /* fewer than the workers that the pool may have */
     /* New threads inherit this name, so they are counted from their start. */
     ck_assert_int_eq(pthread_setname_np(pthread_self(), "counted"), 0);
     const unsigned before = threads_named("counted");
     struct thread_pool *pool = NULL;
-    ck_assert_int_eq(pool_new(3, 3, "counted", &pool), VARVE_OK);
-    ck_assert_uint_eq(threads_named("counted"), before + 1);
-    struct scene_job low[LOW_WORKERS];
-    for (int i = 0; i < LOW_WORKERS; i++) {
-        low[i] = scene_job(THREAD_JOB_LOW, wait_at_gate, 'p');
+    const struct pool_shape shape = {.high = 3, .low = 3, .on_demand = true, .name = "counted"};
+    ck_ok(pool_new(shape, &pool));
+    ck_assert_uint_eq(threads_named("counted"), before + 1); /* the permanent thread */
+
+    struct scene_job low[BLOCKING_JOBS];
+    for (int i = 0; i < BLOCKING_JOBS; i++) {
+        low[i] = scene_job(THREAD_JOB_LOW, wait_at_gate);
         thread_pool_submit(pool, &low[i].job);
     }
     mutex_lock(&scene.lock);
-    bool started = wait_until_locked(&scene.low_started, LOW_WORKERS);
+    bool started = wait_until_locked(&scene.low_started, BLOCKING_JOBS);
     scene.gate_open = true;
     cond_broadcast(&scene.changed);
     mutex_unlock(&scene.lock);
+
     ck_assert(started);
-    ck_assert_uint_eq(threads_named("counted"), before + 1 + LOW_WORKERS);
+    ck_assert_uint_eq(threads_named("counted"), before + 1 + BLOCKING_JOBS);
     thread_pool_free(pool);
 }
 
-TEST(too_many_workers_are_rejected)
+TEST_EACH(too_many_workers_are_rejected, start, thread_starts)
 {
     struct thread_pool *pool = NULL;
-    ck_assert_int_eq(pool_new(SIZE_MAX, 0, "test", &pool), VARVE_NO_MEMORY);
-    ck_assert_int_eq(pool_new(1, SIZE_MAX, "test", &pool), VARVE_NO_MEMORY);
+    ck_status(
+        pool_new((struct pool_shape){.high = SIZE_MAX, .low = 0, .on_demand = start->on_demand},
+                 &pool),
+        VARVE_NO_MEMORY);
+    ck_status(
+        pool_new((struct pool_shape){.high = 1, .low = SIZE_MAX, .on_demand = start->on_demand},
+                 &pool),
+        VARVE_NO_MEMORY);
     ck_assert_ptr_null(pool);
-    thread_pool_free(NULL);
-}
-
-int main(void)
-{
-    return suite_run(setup, teardown);
+    thread_pool_free(NULL); /* is allowed */
 }
 
 static struct thread_job *last_run;
@@ -363,9 +413,11 @@ static void note_last_run(struct thread_job *job)
     last_run = job;
 }
 
+/* The jobs of one owner keep their order, but an owner with many jobs does not delay the others. */
 TEST(owners_take_turns)
 {
     static const uint64_t owners[] = {7, 7, 7, 8, 9, 8};
+    /* Indexes into `owners`. The turns are 7 8 9, then 7 8, then 7. */
     static const size_t order[] = {0, 3, 4, 1, 5, 2};
     struct thread_job jobs[ARRAY_COUNT(owners)];
     struct thread_pool *pool = NULL;
@@ -381,4 +433,9 @@ TEST(owners_take_turns)
     }
     ck_assert(!thread_pool_step(pool));
     thread_pool_free(pool);
+}
+
+int main(void)
+{
+    return suite_run(setup, teardown);
 }
