@@ -42,6 +42,19 @@ void repeat(struct buf *out, const char *text, size_t count)
     ck_ok(status);
 }
 
+size_t split_header_lines(const char *const *lines, struct header *ret_headers, size_t count_max)
+{
+    size_t count = 0;
+    for (; lines[count] != NULL; count++) {
+        ck_assert_uint_lt(count, count_max);
+        const char *mark = strstr(lines[count], ": ");
+        ck_assert_ptr_nonnull(mark);
+        ret_headers[count].name = varve_slice_of(lines[count], (size_t)(mark - lines[count]));
+        ret_headers[count].value = varve_slice_str(mark + strlen(": "));
+    }
+    return count;
+}
+
 struct fields read_fields(const struct header *headers, size_t count)
 {
     struct fields fields = {0};

@@ -32,6 +32,11 @@ uint8_t *exact_copy(struct varve_slice bytes, struct varve_slice *ret_copy);
 /* Appends the text `count` times. Checks the status only once, because assertions are slow. */
 void repeat(struct buf *out, const char *text, size_t count);
 
+/* Splits a NULL-terminated list of "Name: value" lines into `ret_headers`, which has room for
+ * `count_max` and borrows from the lines. Returns their number. */
+size_t split_header_lines(const char *const *lines, struct header *ret_headers, size_t count_max);
+#define LINES(...) ((const char *const[]){__VA_ARGS__, NULL})
+
 /* Returns the fields that fields_read finds in `headers`. Fails the test if it rejects them. */
 struct fields read_fields(const struct header *headers, size_t count);
 

@@ -6,11 +6,11 @@
 
 #include "service/stop_limit.h"
 
-#define LATE_CODE 7
+#define LATE_EXIT_CODE 7 /* the exit code that the stop limit is told to use */
 
 /* Runs a child process that has `limit_ms` to exit. If `hangs` is true, only the stop limit can end
  * it. Returns the child's exit code and stores its log in `text`. */
-static int child_run(uint64_t limit_ms, bool hangs, char text[1024])
+static int run_child_under_stop_limit(uint64_t limit_ms, bool hangs, char text[1024])
 {
     int fds[2], status = 0;
     ck_assert_int_eq(pipe(fds), 0);
@@ -18,7 +18,7 @@ static int child_run(uint64_t limit_ms, bool hangs, char text[1024])
     ck_assert_int_ge(child, 0);
     if (child == 0) {
         struct logger logger = {fds[1], VARVE_LOG_ERROR, CONFIG_LOG_TEXT};
-        struct stop_limit *limit = stop_limit_begin(&logger, "closed", limit_ms, LATE_CODE);
+        struct stop_limit *limit = stop_limit_begin(&logger, "closed", limit_ms, LATE_EXIT_CODE);
         while (hangs)
             pause();
         stop_limit_end(limit);
@@ -34,16 +34,23 @@ static int child_run(uint64_t limit_ms, bool hangs, char text[1024])
     return WEXITSTATUS(status);
 }
 
-TEST(test_hanging_process_exits)
+TEST(process_that_hangs_beyond_the_stop_limit_exits_and_logs_why)
 {
-    char text[1024];
-    ck_assert_int_eq(child_run(20, true, text), LATE_CODE);
-    ck_assert_ptr_nonnull(strstr(text, "the store has not closed"));
+    char log[1024];
+
+    int exit_code = run_child_under_stop_limit(/* limit_ms */ 20, /* hangs */ true, log);
+
+    ck_assert_int_eq(exit_code, LATE_EXIT_CODE);
+    ck_assert_ptr_nonnull(strstr(log, "the store has not closed"));
 }
 
-TEST(test_finished_process_exits_normally)
+TEST(process_that_stops_in_time_exits_normally_and_logs_nothing)
 {
-    char text[1024];
-    ck_assert_int_eq(child_run(3600000, false, text), 0);
-    ck_assert_str_eq(text, "");
+    char log[1024];
+    const uint64_t hour_ms = 3600000;
+
+    int exit_code = run_child_under_stop_limit(hour_ms, /* hangs */ false, log);
+
+    ck_assert_int_eq(exit_code, 0);
+    ck_assert_str_eq(log, "");
 }

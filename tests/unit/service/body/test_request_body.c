@@ -13,13 +13,13 @@
 
 static struct lifetime lifetime; /* that of the last accepted body */
 
-static void ck_put(struct varve_slice body, struct varve_slice value)
+static void ck_put_gives_value(struct varve_slice body, struct varve_slice value)
 {
     struct problem problem = {0};
     struct buf out = {0};
     struct varve_slice copy = {0};
     uint8_t *memory = exact_copy(body, &copy);
-    ck_ok(buf_append(&out, "old", 3));
+    ck_ok(buf_append(&out, "old", strlen("old"))); /* must be replaced */
     enum varve_status status = request_body_parse_put(copy, VALUE_MAX, &out, &lifetime, &problem);
     ck_assert_msg(status == VARVE_OK, "%.*s: %s", (int)body.size, (const char *)body.data,
                   problem.detail);
@@ -48,31 +48,38 @@ static void ck_put_refused(struct varve_slice body, enum problem_code code, cons
     buf_deinit(&out);
 }
 
-TEST(put_bodies)
+TEST(value_of_a_put_is_base64_unless_the_encoding_is_utf8)
 {
-    ck_put(L("{\"value\":\"aGk=\"}"), L("hi"));
-    ck_put(L("{\"value\":\"\"}"), L(""));
-    ck_put(L("{\"value\":\"\",\"encoding\":\"utf8\"}"), L(""));
-    ck_put(L("{\"encoding\":\"base64\",\"value\":\"AP8=\"}"), L("\0\xff"));
-    ck_put(L("{\"value\":\"aGk=\",\"encoding\":\"utf8\"}"), L("aGk="));
-    ck_put(L(" \t\r\n{ \"value\" : \"\\u0061\\ud83d\\ude00\\n\\\\\\\"\", \"encoding\" : \"utf8\" } "
-             "\n"),
-           L("a\xf0\x9f\x98\x80\n\\\""));
-    ck_put(L("{\"\\u0076alue\":\"aGk=\"}"), L("hi"));
-    ck_put(L("{\"value\":\"[[[{{{,,,\",\"encoding\":\"utf8\"}"), L("[[[{{{,,,"));
+    ck_put_gives_value(L("{\"value\":\"aGk=\"}"), L("hi"));
+    ck_put_gives_value(L("{\"value\":\"\"}"), L(""));
+    ck_put_gives_value(L("{\"value\":\"\",\"encoding\":\"utf8\"}"), L(""));
+    ck_put_gives_value(L("{\"encoding\":\"base64\",\"value\":\"AP8=\"}"), L("\0\xff"));
+    ck_put_gives_value(L("{\"value\":\"aGk=\",\"encoding\":\"utf8\"}"), L("aGk="));
+
+    /* JSON escapes are decoded, in values and in names. The surrogate pair is U+1F600. */
+    ck_put_gives_value(
+        L(" \t\r\n{ \"value\" : \"\\u0061\\ud83d\\ude00\\n\\\\\\\"\", \"encoding\" : \"utf8\" } "
+          "\n"),
+        L("a\xf0\x9f\x98\x80\n\\\""));
+    ck_put_gives_value(L("{\"\\u0076alue\":\"aGk=\"}"), L("hi"));
+
+    /* Brackets and commas within a string are plain text. */
+    ck_put_gives_value(L("{\"value\":\"[[[{{{,,,\",\"encoding\":\"utf8\"}"), L("[[[{{{,,,"));
 }
 
-TEST(time_to_live)
+TEST(ttl_is_given_in_seconds_up_to_ten_years_and_is_zero_if_absent)
 {
-    ck_put(L("{\"value\":\"\",\"ttl\":1}"), L(""));
+    ck_put_gives_value(L("{\"value\":\"\",\"ttl\":1}"), L(""));
     ck_assert_uint_eq(lifetime.ttl_ms, 1000);
-    ck_put(L("{\"ttl\":315360000,\"value\":\"\"}"), L(""));
+
+    ck_put_gives_value(L("{\"ttl\":315360000,\"value\":\"\"}"), L(""));
     ck_assert_uint_eq(lifetime.ttl_ms, LIMIT_TTL_MS);
-    ck_put(L("{\"value\":\"\"}"), L(""));
+
+    ck_put_gives_value(L("{\"value\":\"\"}"), L(""));
     ck_assert_uint_eq(lifetime.ttl_ms, 0);
 }
 
-TEST(put_bodies_with_malformed_json)
+TEST(put_body_that_is_not_one_strict_json_object_is_refused)
 {
     static const struct varve_slice bodies[] = {
 #define B(literal) {(const uint8_t *)(literal), sizeof(literal) - 1}
@@ -99,8 +106,10 @@ TEST(put_bodies_with_malformed_json)
         B("{\"value\":NaN}"),
         B("{\"value\":01}"),
         B("\xef\xbb\xbf{\"value\":\"\"}"),
+        /* Duplicate members. */
         B("{\"value\":\"\",\"value\":\"\"}"),
         B("{\"value\":\"\",\"\\u0076alue\":\"\"}"),
+        /* Invalid UTF-8 and invalid escapes. */
         B("{\"value\":\"\xff\",\"encoding\":\"utf8\"}"),
         B("{\"value\":\"\xc0\x80\",\"encoding\":\"utf8\"}"),
         B("{\"value\":\"\xed\xa0\x80\",\"encoding\":\"utf8\"}"),
@@ -110,6 +119,7 @@ TEST(put_bodies_with_malformed_json)
         B("{\"value\":\"\\udc00\",\"encoding\":\"utf8\"}"),
         B("{\"value\":\"\\ud800\\ud800\",\"encoding\":\"utf8\"}"),
         B("{\"value\":\"\\x41\"}"),
+        /* Valid JSON, but not an object. */
         B("[]"),
         B("\"aGk=\""),
         B("null"),
@@ -117,14 +127,15 @@ TEST(put_bodies_with_malformed_json)
         B("[{\"value\":\"\"}]"),
 #undef B
     };
+
     for (size_t i = 0; i < COUNT_OF(bodies); i++)
-        ck_put_refused(bodies[i], PROBLEM_INVALID_JSON, NULL);
+        ck_put_refused(bodies[i], PROBLEM_INVALID_JSON, /* pointer */ NULL);
 }
 
-TEST(invalid_put_bodies_are_rejected)
+TEST(invalid_member_of_a_put_is_refused_with_a_pointer_to_it)
 {
     static const struct {
-        const char *body, *pointer;
+        const char *body, *pointer; /* a JSON pointer; "" is the object itself */
     } cases[] = {
         {"{}", ""},
         {"{\"encoding\":\"utf8\"}", ""},
@@ -134,6 +145,7 @@ TEST(invalid_put_bodies_are_rejected)
         {"{\"value\":[]}", "/value"},
         {"{\"value\":{}}", "/value"},
         {"{\"value\":true,\"encoding\":\"utf8\"}", "/value"},
+        /* Base64 must be padded, canonical, without blanks, and of the standard alphabet. */
         {"{\"value\":\"aGk\"}", "/value"},
         {"{\"value\":\"aGl=\"}", "/value"},
         {"{\"value\":\"aG k=\"}", "/value"},
@@ -145,12 +157,14 @@ TEST(invalid_put_bodies_are_rejected)
         {"{\"value\":\"\",\"encoding\":\"UTF8\"}", "/encoding"},
         {"{\"value\":\"\",\"encoding\":\"utf8\\u0000\"}", "/encoding"},
         {"{\"value\":\"\",\"encoding\":false}", "/encoding"},
+        /* Unknown members. A pointer escapes "/" as "~1" and "~" as "~0". */
         {"{\"value\":\"\",\"colour\":1}", "/colour"},
         {"{\"value\":\"\",\"\":1}", "/"},
         {"{\"value\":\"\",\"a/b~c\":1}", "/a~1b~0c"},
         {"{\"value\":\"\",\"key\":\"a\"}", "/key"},
         {"{\"value\":\"\",\"revision\":1}", "/revision"},
         {"{\"value\":\"\",\"op\":\"put\"}", "/op"},
+        /* A ttl is a whole number of seconds, from 1 to ten years. */
         {"{\"value\":\"\",\"expires_at\":0}", "/expires_at"},
         {"{\"value\":\"\",\"ttl\":1,\"ttl_ms\":99999999999999999999}", "/ttl_ms"},
         {"{\"value\":\"\",\"ttl\":0}", "/ttl"},
@@ -161,6 +175,7 @@ TEST(invalid_put_bodies_are_rejected)
         {"{\"value\":\"\",\"colour\":null}", "/colour"},
         {"{\"value\":\"\",\"ttl\":\"1\"}", "/ttl"},
     };
+
     for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_put_refused(varve_slice_str(cases[i].body), PROBLEM_INVALID_BODY, cases[i].pointer);
 }
@@ -169,32 +184,41 @@ TEST(unknown_member_is_named)
 {
     struct problem problem = {0};
     struct buf out = {0};
-    struct buf body = {0};
+
     ck_status(request_body_parse_put(L("{\"value\":\"\",\"colour\":1}"), VALUE_MAX, &out, &lifetime,
                                      &problem),
               VARVE_INVALID);
+
     ck_problem(&problem, PROBLEM_INVALID_BODY, "colour");
-    /* Long member names are truncated in the error, including names that escaping makes too
-     * long. */
-    ck_ok(buf_append(&body, "{\"", 2));
-    for (int i = 0; i < 5000; i++)
-        ck_ok(buf_append(&body, "~/", 2));
+}
+
+/* Escaping doubles the length of this name in the pointer. */
+TEST(pointer_to_a_very_long_member_name_is_truncated)
+{
+    struct problem problem = {0};
+    struct buf body = {0}, out = {0};
+    ck_ok(buf_append_format(&body, "{\""));
+    repeat(&body, "~/", 5000);
     ck_ok(buf_append_format(&body, "\":1,\"value\":\"\"}"));
+
     ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
               VARVE_INVALID);
+
     ck_assert_uint_lt(strlen(problem.errors[0].pointer), sizeof problem.errors[0].pointer);
     ck_problem(&problem, PROBLEM_INVALID_BODY, NULL);
     buf_deinit(&body);
 }
 
-TEST(value_limit)
+TEST(value_above_the_limit_is_refused_with_the_limit_and_its_size)
 {
     for (size_t size = VALUE_MAX - 1; size <= VALUE_MAX + 2; size++) {
         struct problem problem = {0};
         struct buf body = {0}, out = {0};
         ck_ok(buf_append_format(&body, "{\"encoding\":\"utf8\",\"value\":\"%*s\"}", (int)size, ""));
+
         enum varve_status status =
             request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem);
+
         if (size <= VALUE_MAX) {
             ck_ok(status);
             ck_assert_uint_eq(out.size, size);
@@ -211,10 +235,12 @@ TEST(value_limit)
 }
 
 /* The nesting limit. The object itself is one level. */
-TEST(depth)
+TEST(nesting_may_reach_the_depth_limit_but_not_exceed_it)
 {
     struct problem problem = {0};
     struct buf body = {0}, out = {0};
+
+    /* At the limit the JSON is accepted, and only then is the array refused as a value. */
     ck_ok(buf_append_format(&body, "{\"value\":"));
     repeat(&body, "[", LIMIT_JSON_DEPTH - 1);
     repeat(&body, "]", LIMIT_JSON_DEPTH - 1);
@@ -228,42 +254,65 @@ TEST(depth)
     ck_ok(buf_append_byte(&body, '}'));
     ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
               VARVE_INVALID);
-    ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
+    ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels"); /* LIMIT_JSON_DEPTH */
+    buf_deinit(&body);
+}
 
+TEST(million_nested_openings_are_refused_without_overflowing_the_stack)
+{
+    struct problem problem = {0};
+    struct buf body = {0}, out = {0};
     static const char *const openings[] = {"[", "{\"a\":", "[{\"\\\"[\":"};
+
     for (size_t i = 0; i < COUNT_OF(openings); i++) {
         buf_clear(&body);
         repeat(&body, openings[i], 1000000);
         ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
                   VARVE_INVALID);
-        ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
+        ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels"); /* LIMIT_JSON_DEPTH */
     }
-    /* Brackets within strings do not count, even after an escaped quote. */
-    buf_clear(&body);
+    buf_deinit(&body);
+}
+
+/* The string begins with an escaped backslash and an escaped quote, which do not end it. */
+TEST(brackets_within_a_string_do_not_count_as_nesting)
+{
+    struct problem problem = {0};
+    struct buf body = {0}, out = {0};
     ck_ok(buf_append_format(&body, "{\"encoding\":\"utf8\",\"value\":\"\\\\\\\""));
     repeat(&body, "[", 2 * LIMIT_JSON_DEPTH);
     ck_ok(buf_append_format(&body, "\"}"));
+
     ck_ok(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem));
-    ck_assert_uint_eq(out.size, 2 + 2 * LIMIT_JSON_DEPTH);
+
+    ck_assert_uint_eq(out.size, strlen("\\\"") + 2 * LIMIT_JSON_DEPTH);
     buf_deinit(&out);
-    /* Brackets that have been closed again do not add to the depth. */
-    buf_clear(&body);
+    buf_deinit(&body);
+}
+
+TEST(closed_brackets_do_not_count_as_nesting)
+{
+    struct buf body = {0};
     ck_ok(buf_append_format(&body, "{\"value\":["));
-    repeat(&body, "[],", 1000);
+    repeat(&body, "[],", 1000); /* far more than LIMIT_JSON_DEPTH */
     ck_ok(buf_append_format(&body, "\"\\\\\",\"\\\"[\",\"\"]}"));
+
+    /* The JSON is accepted, and only then is the array refused as a value. */
     ck_put_refused(buf_slice(&body), PROBLEM_INVALID_BODY, "/value");
     buf_deinit(&body);
 }
 
-TEST(number_of_values)
+TEST(body_with_too_many_json_values_is_refused_as_too_large)
 {
     struct problem problem = {0};
     struct buf body = {0}, out = {0};
     ck_ok(buf_append_format(&body, "{\"value\":[0"));
     repeat(&body, ",0", LIMIT_JSON_VALUES);
     ck_ok(buf_append_format(&body, "]}"));
+
     ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
               VARVE_TOO_LARGE);
+
     ck_assert_uint_eq(problem.limit, LIMIT_JSON_VALUES);
     ck_assert_uint_eq(problem.actual, LIMIT_JSON_VALUES + 2); /* counts the commas, '{' and '[' */
     ck_problem(&problem, PROBLEM_BODY_TOO_LARGE, "JSON values");

@@ -4,11 +4,13 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "sizes.h"
 #include "support.h"
 #include "tmpdir.h"
 
 #define ARGS(...) ((char *const[]){"varved", __VA_ARGS__, NULL})
 #define NO_ARGS ((char *const[]){"varved", NULL})
+#define NO_ENV NULL
 #define ENV(...) ((char *const[]){__VA_ARGS__, NULL})
 
 static enum varve_status load(struct service_config *ret_config, char *const *arguments,
@@ -31,7 +33,8 @@ static enum config_action ck_load(struct service_config *ret_config, char *const
     return action;
 }
 
-static void ck_refused(char *const *arguments, char *const *environment, const char *word)
+/* Checks that loading fails with an error that mentions `word`, and leaves the result untouched. */
+static void ck_load_refused(char *const *arguments, char *const *environment, const char *word)
 {
     struct service_config config = {0};
     struct varve_error error = {0};
@@ -46,7 +49,7 @@ static void ck_refused(char *const *arguments, char *const *environment, const c
 
 /* Writes `content` to varved.conf in `dir`. Returns the path, in a buffer that tmpdir_path
  * reuses. */
-static char *make_file(const struct tmpdir *dir, const void *content, size_t size)
+static char *write_config_file(const struct tmpdir *dir, const void *content, size_t size)
 {
     char *path = (char *)tmpdir_path(dir, "varved.conf");
     FILE *file = fopen(path, "w");
@@ -63,7 +66,7 @@ static void ck_file_refused(struct varve_slice content, const char *word)
     struct varve_error error = {0};
     enum config_action action = CONFIG_RUN;
     tmpdir_make(&dir);
-    char *path = make_file(&dir, content.data, content.size);
+    char *path = write_config_file(&dir, content.data, content.size);
     enum varve_status status = load(&config, ARGS("--config", path), NULL, &action, &error);
     ck_assert_msg(status == VARVE_INVALID, "%.*s is accepted", (int)content.size,
                   (const char *)content.data);
@@ -73,32 +76,37 @@ static void ck_file_refused(struct varve_slice content, const char *word)
     tmpdir_remove(&dir);
 }
 
-TEST(defaults)
+/* Users rely on these values, which config/varved.conf lists. Changing one changes what an
+ * existing installation does. */
+TEST(settings_have_their_documented_defaults)
 {
     struct service_config config = {0};
     struct varve_options engine;
     memset(&engine, 0, sizeof engine); /* zeroes the padding too, for memcmp below */
     varve_options_init(&engine);
-    ck_assert_int_eq(ck_load(&config, NO_ARGS, NULL), CONFIG_RUN);
+
+    ck_assert_int_eq(ck_load(&config, NO_ARGS, NO_ENV), CONFIG_RUN);
+
     ck_assert_str_eq(config.listen, "127.0.0.1:7070");
     ck_assert_str_eq(config.listen_host, "127.0.0.1");
     ck_assert_uint_eq(config.listen_port, 7070);
     ck_assert_str_eq(config.data_dir, "data");
     ck_assert(!config.insecure);
-    ck_assert_uint_eq(config.http_threads, 0);
+    ck_assert_uint_eq(config.http_threads, 0); /* auto */
     ck_assert_int_eq(config.log_level, VARVE_LOG_INFO);
     ck_assert_int_eq(config.log_format, CONFIG_LOG_TEXT);
     ck_assert_uint_eq(config.max_connections, 4096);
-    ck_assert_uint_eq(config.max_body_bytes, 32 << 20);
-    ck_assert_uint_eq(config.bodies_in_flight_bytes, 256 << 20);
-    ck_assert_uint_eq(config.responses_in_flight_bytes, 256 << 20);
+    ck_assert_uint_eq(config.max_body_bytes, MIB(32));
+    ck_assert_uint_eq(config.bodies_in_flight_bytes, MIB(256));
+    ck_assert_uint_eq(config.responses_in_flight_bytes, MIB(256));
     ck_assert_uint_eq(config.header_timeout_ms, 10000);
     ck_assert_uint_eq(config.body_min_rate, 1024);
-    ck_assert_uint_eq(config.response_min_rate, 64 << 10);
+    ck_assert_uint_eq(config.response_min_rate, KIB(64));
     ck_assert_uint_eq(config.idle_timeout_ms, 75000);
     ck_assert_uint_eq(config.request_timeout_ms, 60000);
     ck_assert_uint_eq(config.drain_delay_ms, 1000);
     ck_assert_uint_eq(config.drain_timeout_ms, 7000);
+
     /* The library and the service have the same default for each other option. */
     engine.block_cache_bytes = engine.compaction_workers = 0; /* auto */
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
@@ -107,52 +115,60 @@ TEST(defaults)
 /* The struct's members end in _ms, but the settings do not. */
 TEST(a_duration_has_its_unit_in_the_value)
 {
-    ck_refused(ARGS("--idle-timeout=1500"), NULL, "not a duration");
-    ck_refused(ARGS("--idle-timeout-ms=1500"), NULL, "unknown option");
-    ck_refused(ARGS("--sync"), (char *[]){"VARVE_IDLE_TIMEOUT_MS=1500", NULL}, "no such setting");
+    ck_load_refused(ARGS("--idle-timeout=1500"), NO_ENV, "not a duration");
+    ck_load_refused(ARGS("--idle-timeout-ms=1500"), NO_ENV, "unknown option");
+    ck_load_refused(ARGS("--sync"), (char *[]){"VARVE_IDLE_TIMEOUT_MS=1500", NULL},
+                    "no such setting");
     ck_file_refused(varve_slice_str("idle_timeout_ms = 1500\n"), "no such setting");
 }
 
-/* The drop-ins of varve-tool 0.3.0 have this variable. An operator may override it. */
-TEST(only_a_variable_may_name_the_secret_as_0_3_0_does)
+/* The systemd drop-ins that varve-tool 0.3.0 wrote set VARVE_CLUSTER_SECRET_FILE. An operator
+ * may override that with the present name, in either order. */
+TEST(old_name_of_the_secret_file_works_only_as_a_variable_and_yields_to_the_new)
 {
     struct service_config config;
     char old[] = "VARVE_CLUSTER_SECRET_FILE=old", present[] = "VARVE_SECRET_FILE=present";
-    ck_load(&config, ARGS("--sync"), (char *[]){old, NULL});
+    ck_load(&config, NO_ARGS, (char *[]){old, NULL});
     ck_assert_str_eq(config.secret_file, "old");
 
-    ck_load(&config, ARGS("--sync"), (char *[]){old, present, NULL});
+    ck_load(&config, NO_ARGS, (char *[]){old, present, NULL});
     ck_assert_str_eq(config.secret_file, "present");
-    ck_load(&config, ARGS("--sync"), (char *[]){present, old, NULL});
+    ck_load(&config, NO_ARGS, (char *[]){present, old, NULL});
     ck_assert_str_eq(config.secret_file, "present");
 
-    ck_refused(ARGS("--cluster-secret-file=old"), NULL, "unknown option");
+    ck_load_refused(ARGS("--cluster-secret-file=old"), NO_ENV, "unknown option");
     ck_file_refused(varve_slice_str("cluster_secret_file = old\n"), "no such setting");
 }
 
-TEST(other_values)
+TEST(flags_set_numbers_choices_booleans_and_paths)
 {
     struct service_config config;
     ck_load(&config,
             ARGS("--http-threads=3", "--log-format=json", "--recovery-mode=strict", "--sync=false",
                  "--data-dir=/x y"),
-            NULL);
+            NO_ENV);
+
     ck_assert_uint_eq(config.http_threads, 3);
     ck_assert_int_eq(config.log_format, CONFIG_LOG_JSON);
     ck_assert_int_eq(config.engine.recovery_mode, VARVE_RECOVERY_STRICT);
     ck_assert(!config.engine.sync_writes);
     ck_assert_str_eq(config.data_dir, "/x y");
+}
+
+TEST(invalid_value_of_a_flag_is_refused_with_a_helpful_error)
+{
     static const struct {
-        char *flag, *word;
+        char *flag, *word; /* the error must mention `word` */
     } cases[] = {
         {"--http-threads=0", "auto"},
         {"--memory-budget=0", "auto"},
-        {"--memory-budget=400", "size"},
-        {"--memory-budget=100M", "memory_budget_bytes"},
+        {"--memory-budget=400", "size"}, /* the unit is forgotten */
+        {"--memory-budget=100M",
+         "memory_budget_bytes"}, /* too small for the default memtables and cache */
         {"--http-threads=-1", "--http-threads"},
         {"--http-threads=2x", "--http-threads"},
         {"--http-threads=99999999999999999999", "--http-threads"},
-        {"--max-connections=4K", "--max-connections"},
+        {"--max-connections=4K", "--max-connections"}, /* a count has no unit */
         {"--log-level=loud", "error|warning|info|debug"},
         {"--log-level=", "--log-level"},
         {"--log-level=err", "--log-level"},
@@ -166,16 +182,24 @@ TEST(other_values)
         {"--data-dir= a", "blank"},
         {"--data-dir=a ", "blank"},
     };
+
     for (size_t i = 0; i < COUNT_OF(cases); i++)
-        ck_refused(ARGS(cases[i].flag), NULL, cases[i].word);
-    char text[CONFIG_TEXT_BYTES + 16];
-    snprintf(text, sizeof text, "--data-dir=%0*d", (int)CONFIG_TEXT_BYTES - 1, 0);
-    ck_load(&config, ARGS(text), NULL);
-    snprintf(text, sizeof text, "--data-dir=%0*d", (int)CONFIG_TEXT_BYTES, 0);
-    ck_refused(ARGS(text), NULL, "longer");
+        ck_load_refused(ARGS(cases[i].flag), NO_ENV, cases[i].word);
 }
 
-TEST(addresses)
+TEST(text_value_may_fill_its_buffer_except_for_the_terminator)
+{
+    struct service_config config;
+    char text[CONFIG_TEXT_BYTES + sizeof "--data-dir="];
+
+    snprintf(text, sizeof text, "--data-dir=%0*d", (int)CONFIG_TEXT_BYTES - 1, 0);
+    ck_load(&config, ARGS(text), NO_ENV);
+
+    snprintf(text, sizeof text, "--data-dir=%0*d", (int)CONFIG_TEXT_BYTES, 0);
+    ck_load_refused(ARGS(text), NO_ENV, "longer");
+}
+
+TEST(listen_address_is_split_into_host_and_port)
 {
     static const struct {
         char *text, *host;
@@ -187,13 +211,18 @@ TEST(addresses)
         {"localhost:80", "127.0.0.1", 80},
         {"[0:0:0:0:0:0:0:1]:7070", "0:0:0:0:0:0:0:1", 7070},
     };
+
     for (size_t i = 0; i < COUNT_OF(good); i++) {
         struct service_config config;
-        ck_load(&config, ARGS("--listen", good[i].text), NULL);
+        ck_load(&config, ARGS("--listen", good[i].text), NO_ENV);
         ck_assert_str_eq(config.listen, good[i].text);
         ck_assert_str_eq(config.listen_host, good[i].host);
         ck_assert_uint_eq(config.listen_port, good[i].port);
     }
+}
+
+TEST(listen_address_needs_an_ip_address_or_localhost_and_a_valid_port)
+{
     static char *const bad[] = {"",
                                 "x",
                                 ":",
@@ -217,155 +246,213 @@ TEST(addresses)
                                 "[127.0.0.1]:80",
                                 "example.com:80",
                                 "nowhere"};
+
+    /* With --insecure, an address cannot be refused merely because others reach it. */
     for (size_t i = 0; i < COUNT_OF(bad); i++)
-        ck_refused(ARGS("--insecure", "--listen", bad[i]), NULL, "--listen");
+        ck_load_refused(ARGS("--insecure", "--listen", bad[i]), NO_ENV, "--listen");
 }
 
-TEST(addresses_that_others_reach)
+TEST(address_beyond_loopback_needs_both_tls_and_tokens_or_else_insecure)
 {
     static char *const texts[] = {"0.0.0.0:80", "10.0.0.1:80", "128.0.0.1:80",
                                   "[::]:80",    "[::2]:80",    "[::ffff:10.0.0.1]:80"};
+
     for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct service_config config;
-        ck_refused(ARGS("--listen", texts[i]), NULL, "insecure");
-        ck_refused(ARGS("--listen", texts[i], "--insecure=false"), NULL, "insecure");
-        ck_refused(ARGS("--listen", texts[i], "--token-file=t"), NULL, "insecure");
-        ck_refused(ARGS("--listen", texts[i], "--tls-cert-file=c", "--tls-key-file=k"), NULL,
-                   "insecure");
-        ck_load(&config, ARGS("--listen", texts[i], "--insecure"), NULL);
+        ck_load_refused(ARGS("--listen", texts[i]), NO_ENV, "insecure");
+        ck_load_refused(ARGS("--listen", texts[i], "--insecure=false"), NO_ENV, "insecure");
+        ck_load_refused(ARGS("--listen", texts[i], "--token-file=t"), NO_ENV, "insecure");
+        ck_load_refused(ARGS("--listen", texts[i], "--tls-cert-file=c", "--tls-key-file=k"), NO_ENV,
+                        "insecure");
+
+        ck_load(&config, ARGS("--listen", texts[i], "--insecure"), NO_ENV);
         ck_assert_str_eq(config.listen, texts[i]);
         ck_load(
             &config,
             ARGS("--listen", texts[i], "--token-file=t", "--tls-cert-file=c", "--tls-key-file=k"),
-            NULL);
+            NO_ENV);
         ck_assert_str_eq(config.token_file, "t");
     }
 }
 
+/* The last argument is what the error must mention. */
 TEST(contradicting_settings_are_rejected)
 {
-    ck_refused(ARGS("--level0-stop=4"), NULL, "level0_stop");
-    ck_refused(ARGS("--tls-cert-file=c"), NULL, "tls_key_file");
-    ck_refused(ARGS("--tls-key-file=k"), NULL, "tls_cert_file");
-    ck_refused(ARGS("--tls-cert-file=c", "--tls-key-file=none"), NULL, "tls_key_file");
-    ck_refused(ARGS("--bodies-in-flight-bytes=16M"), NULL, "bodies_in_flight_bytes");
-    ck_refused(ARGS("--backup-dir=/a", "--data-dir=/a"), NULL, "backup_dir");
-    ck_refused(ARGS("--backup-dir=data/", "--data-dir=data"), NULL, "backup_dir");
-    ck_refused(ARGS("--backup-dir=./a//b", "--data-dir=a/b/"), NULL, "backup_dir");
-    ck_refused(ARGS("--backup-dir=/proc/self/cwd/a", "--data-dir=a"), NULL, "backup_dir");
-    ck_refused(ARGS("--backup-interval=24h"), NULL, "varve backup to");
+    /* It must be above level0_trigger. */
+    ck_load_refused(ARGS("--level0-stop=4"), NO_ENV, "level0_stop");
+    /* A certificate and its key only work together. */
+    ck_load_refused(ARGS("--tls-cert-file=c"), NO_ENV, "tls_key_file");
+    ck_load_refused(ARGS("--tls-key-file=k"), NO_ENV, "tls_cert_file");
+    ck_load_refused(ARGS("--tls-cert-file=c", "--tls-key-file=none"), NO_ENV, "tls_key_file");
+    /* One body of max_body_bytes (32 MiB) would not fit. */
+    ck_load_refused(ARGS("--bodies-in-flight-bytes=16M"), NO_ENV, "bodies_in_flight_bytes");
+    /* The backup directory is the data directory, however it is spelled. */
+    ck_load_refused(ARGS("--backup-dir=/a", "--data-dir=/a"), NO_ENV, "backup_dir");
+    ck_load_refused(ARGS("--backup-dir=data/", "--data-dir=data"), NO_ENV, "backup_dir");
+    ck_load_refused(ARGS("--backup-dir=./a//b", "--data-dir=a/b/"), NO_ENV, "backup_dir");
+    ck_load_refused(ARGS("--backup-dir=/proc/self/cwd/a", "--data-dir=a"), NO_ENV, "backup_dir");
+    /* This setting is retired. Ignoring it would leave the operator without backups. */
+    ck_load_refused(ARGS("--backup-interval=24h"), NO_ENV, "varve backup to");
 }
 
-TEST(flags)
+TEST(flags_take_their_value_after_a_space_or_an_equals_sign)
 {
     struct service_config config;
     ck_load(&config,
             ARGS("--data-dir", "a", "--log-level=debug", "--insecure", "--max_connections=7"),
-            NULL);
+            NO_ENV);
+
     ck_assert_str_eq(config.data_dir, "a");
     ck_assert_int_eq(config.log_level, VARVE_LOG_DEBUG);
     ck_assert(config.insecure);
     ck_assert_uint_eq(config.max_connections, 7);
-    ck_load(&config, ARGS("--data-dir=a", "--data-dir=b=c", "--insecure=false"), NULL);
-    ck_assert_str_eq(config.data_dir, "b=c"); /* the last flag wins */
-    ck_assert(!config.insecure);
-
-    ck_refused(ARGS("--colour"), NULL, "--colour");
-    ck_refused(ARGS("--colour=blue"), NULL, "--colour");
-    ck_refused(ARGS("--listen"), NULL, "--listen: it needs a value");
-    ck_refused(ARGS("--config"), NULL, "--config: it needs a value");
-    ck_refused(ARGS("--check-config=yes"), NULL, "--check-config: \"yes\" is not true");
-    ck_refused(ARGS("--data-dir", "--sync=false"), NULL, "--data-dir: it needs a value");
-    ck_refused(ARGS("stray"), NULL, "stray");
-    ck_refused(ARGS("--insecure", "false"), NULL, "false");
-    ck_refused(ARGS("-x"), NULL, "-x");
-    ck_refused(ARGS("--"), NULL, "--");
-    ck_refused(ARGS(""), NULL, "not a flag");
-    ck_refused(ARGS("--Listen=127.0.0.1:1"), NULL, "--Listen");
-    ck_refused(ARGS("--log-level-that-is-longer-than-any-name-of-a-setting-can-ever-be-at-all=1"),
-               NULL, "--log-level-that");
 }
 
-TEST(actions)
+TEST(last_of_repeated_flags_wins)
 {
     struct service_config config;
-    ck_assert_int_eq(ck_load(&config, ARGS("--print-config"), NULL), CONFIG_PRINT);
-    ck_assert_int_eq(ck_load(&config, ARGS("--check-config", "--sync"), NULL), CONFIG_CHECK);
-    ck_assert_int_eq(ck_load(&config, ARGS("--version"), NULL), CONFIG_VERSION);
+    ck_load(&config, ARGS("--data-dir=a", "--data-dir=b=c", "--insecure=false"), NO_ENV);
+
+    ck_assert_str_eq(config.data_dir, "b=c"); /* only the first equals sign separates */
+    ck_assert(!config.insecure);
+}
+
+/* The last argument is what the error must mention. */
+TEST(unknown_or_malformed_argument_is_refused_by_name)
+{
+    ck_load_refused(ARGS("--colour"), NO_ENV, "--colour");
+    ck_load_refused(ARGS("--colour=blue"), NO_ENV, "--colour");
+    ck_load_refused(ARGS("--listen"), NO_ENV, "--listen: it needs a value");
+    ck_load_refused(ARGS("--config"), NO_ENV, "--config: it needs a value");
+    ck_load_refused(ARGS("--check-config=yes"), NO_ENV, "--check-config: \"yes\" is not true");
+    ck_load_refused(ARGS("--data-dir", "--sync=false"), NO_ENV, "--data-dir: it needs a value");
+    ck_load_refused(ARGS("stray"), NO_ENV, "stray");
+    ck_load_refused(ARGS("--insecure", "false"), NO_ENV, "false"); /* a boolean needs the "=" */
+    ck_load_refused(ARGS("-x"), NO_ENV, "-x");
+    ck_load_refused(ARGS("--"), NO_ENV, "--");
+    ck_load_refused(ARGS(""), NO_ENV, "not a flag");
+    ck_load_refused(ARGS("--Listen=127.0.0.1:1"), NO_ENV, "--Listen");
+    ck_load_refused(
+        ARGS("--log-level-that-is-longer-than-any-name-of-a-setting-can-ever-be-at-all=1"), NO_ENV,
+        "--log-level-that");
+}
+
+TEST(flags_choose_what_the_program_does_instead_of_running)
+{
+    struct service_config config;
+    ck_assert_int_eq(ck_load(&config, ARGS("--print-config"), NO_ENV), CONFIG_PRINT);
+    ck_assert_int_eq(ck_load(&config, ARGS("--check-config", "--sync"), NO_ENV), CONFIG_CHECK);
+    ck_assert_int_eq(ck_load(&config, ARGS("--version"), NO_ENV), CONFIG_VERSION);
+
+    /* Help is given even if other flags and variables are wrong. */
     ck_assert_int_eq(ck_load(&config, ARGS("--colour", "--help"), ENV("VARVE_X=1")), CONFIG_HELP);
 }
 
-TEST(variables)
+TEST(variables_that_begin_with_varve_underscore_are_settings)
 {
     struct service_config config;
     ck_load(&config, NO_ARGS,
             ENV("PATH=/bin", "VARVE=1", "VARVED=2", "varve_colour=3", "VARVE_LOG_LEVEL=error",
                 "VARVE_MAX_CONNECTIONS=8", "VARVE_DATA_DIR=a=b"));
+
     ck_assert_int_eq(config.log_level, VARVE_LOG_ERROR);
     ck_assert_uint_eq(config.max_connections, 8);
     ck_assert_str_eq(config.data_dir, "a=b");
-    ck_refused(NO_ARGS, ENV("VARVE_COLOUR=1"), "VARVE_COLOUR");
-    ck_refused(NO_ARGS, ENV("VARVE_log_level=debug"), "VARVE_log_level");
-    ck_refused(NO_ARGS, ENV("VARVE_LOG-LEVEL=info"), "VARVE_LOG-LEVEL");
-    ck_refused(NO_ARGS, ENV("VARVE_=1"), "VARVE_");
-    ck_refused(NO_ARGS, ENV("VARVE_LISTEN=nowhere"), "VARVE_LISTEN");
-    ck_refused(NO_ARGS, ENV("VARVE_LISTEN="), "VARVE_LISTEN");
-    ck_refused(NO_ARGS, ENV("VARVE_CONFIG="), "VARVE_CONFIG: it is empty");
+}
 
+TEST(unknown_or_invalid_variable_is_refused_by_name)
+{
+    ck_load_refused(NO_ARGS, ENV("VARVE_COLOUR=1"), "VARVE_COLOUR");
+    ck_load_refused(NO_ARGS, ENV("VARVE_log_level=debug"), "VARVE_log_level");
+    ck_load_refused(NO_ARGS, ENV("VARVE_LOG-LEVEL=info"), "VARVE_LOG-LEVEL");
+    ck_load_refused(NO_ARGS, ENV("VARVE_=1"), "VARVE_");
+    ck_load_refused(NO_ARGS, ENV("VARVE_LISTEN=nowhere"), "VARVE_LISTEN");
+    ck_load_refused(NO_ARGS, ENV("VARVE_LISTEN="), "VARVE_LISTEN");
+    ck_load_refused(NO_ARGS, ENV("VARVE_CONFIG="), "VARVE_CONFIG: it is empty");
+}
+
+TEST(variable_may_have_quotes_but_no_comment)
+{
+    struct service_config config;
     /* Values from an environment file whose quotes were not removed. */
     ck_load(&config, NO_ARGS, ENV("VARVE_DATA_DIR=\"a b\"", "VARVE_MAX_CONNECTIONS='8'"));
     ck_assert_str_eq(config.data_dir, "a b");
     ck_assert_uint_eq(config.max_connections, 8);
-    ck_refused(NO_ARGS, ENV("VARVE_DATA_DIR=a # b"),
-               "VARVE_DATA_DIR: environment variables cannot have comments");
+    ck_load_refused(NO_ARGS, ENV("VARVE_DATA_DIR=a # b"),
+                    "VARVE_DATA_DIR: environment variables cannot have comments");
+}
 
-    /* Variables of the client are ignored. */
+/* The client and the server may run in the same shell. */
+TEST(variables_of_the_client_are_ignored)
+{
+    struct service_config config;
     ck_load(&config, NO_ARGS,
             ENV("VARVE_URL=http://db:7070", "VARVE_CACERT=ca.pem", "VARVE_CLIENT_TOKEN_FILE=t",
                 "VARVE_CLIENT_TOKEN=t", "VARVE_CLIENT_INSECURE=true"));
-
-    /* The variables that Kubernetes sets for a Service called varve are ignored. Real mistakes are
-     * still reported. */
-    ck_load(&config, NO_ARGS,
-            ENV("VARVE_PORT=tcp://10.96.0.17:7070", "VARVE_SERVICE_HOST=10.96.0.17"));
-    ck_assert_str_eq(config.ignored_variables, " VARVE_PORT VARVE_SERVICE_HOST");
-    ck_refused(NO_ARGS, ENV("VARVE_LISTEN=tcp://10.96.0.17:7070"), "VARVE_LISTEN: ");
 }
 
+TEST(variables_that_kubernetes_sets_for_a_service_called_varve_are_ignored)
+{
+    struct service_config config;
+    ck_load(&config, NO_ARGS,
+            ENV("VARVE_PORT=tcp://10.96.0.17:7070", "VARVE_SERVICE_HOST=10.96.0.17"));
+
+    ck_assert_str_eq(config.ignored_variables, " VARVE_PORT VARVE_SERVICE_HOST");
+    /* The same value in a real setting is still a mistake. */
+    ck_load_refused(NO_ARGS, ENV("VARVE_LISTEN=tcp://10.96.0.17:7070"), "VARVE_LISTEN: ");
+}
+
+/* The store's limits must grow with max_body_bytes, or the store would refuse bodies that the
+ * service accepts. */
 TEST(largest_request_fits_into_a_batch_and_the_queue)
 {
     struct service_config config = {0};
-    ck_load(&config, ARGS("--max-body-bytes=512M", "--bodies-in-flight-bytes=1G"), NULL);
+    ck_load(&config, ARGS("--max-body-bytes=512M", "--bodies-in-flight-bytes=1G"), NO_ENV);
+
     ck_assert_uint_gt(config.engine.max_batch_bytes, config.max_body_bytes);
     ck_assert_uint_ge(config.engine.write_queue_bytes, config.engine.max_batch_bytes);
-    ck_load(&config, ARGS("--max-body-bytes=1G", "--bodies-in-flight-bytes=1G"), NULL);
+
+    /* The limits that follow from an even larger body are still valid. */
+    ck_load(&config, ARGS("--max-body-bytes=1G", "--bodies-in-flight-bytes=1G"), NO_ENV);
 }
 
-TEST(precedence)
+TEST(flag_overrides_variable_overrides_file_overrides_default)
 {
     struct tmpdir dir = {0};
     struct service_config config;
     static const char text[] = "max_connections = 1\nlog_level = error\ndata_dir = file\n";
     tmpdir_make(&dir);
-    char *path = make_file(&dir, text, strlen(text));
+    char *path = write_config_file(&dir, text, strlen(text));
     char *const environment[] = {"VARVE_MAX_CONNECTIONS=2", "VARVE_LOG_LEVEL=warning", NULL};
-    ck_load(&config, ARGS("--max-connections=3", "--config", path), environment);
-    ck_assert_uint_eq(config.max_connections, 3);
-    ck_assert_int_eq(config.log_level, VARVE_LOG_WARNING);
-    ck_assert_str_eq(config.data_dir, "file");
-    ck_assert_uint_eq(config.max_body_bytes, 32 << 20);
 
-    /* VARVE_CONFIG also names a file; --config takes precedence. */
-    char variable[TMPDIR_PATH_BYTES + 32];
-    snprintf(variable, sizeof variable, "VARVE_CONFIG=%s", path);
-    ck_load(&config, NO_ARGS, ENV(variable));
-    ck_assert_str_eq(config.data_dir, "file");
-    ck_load(&config, ARGS("--config", "/dev/null"), ENV(variable));
-    ck_assert_str_eq(config.data_dir, "data");
+    ck_load(&config, ARGS("--max-connections=3", "--config", path), environment);
+
+    ck_assert_uint_eq(config.max_connections, 3);          /* the flag */
+    ck_assert_int_eq(config.log_level, VARVE_LOG_WARNING); /* the variable */
+    ck_assert_str_eq(config.data_dir, "file");             /* the file */
+    ck_assert_uint_eq(config.max_body_bytes, MIB(32));     /* the default */
     tmpdir_remove(&dir);
 }
 
-TEST(files)
+TEST(variable_names_the_config_file_unless_the_flag_does)
+{
+    struct tmpdir dir = {0};
+    struct service_config config;
+    static const char text[] = "data_dir = file\n";
+    tmpdir_make(&dir);
+    char *path = write_config_file(&dir, text, strlen(text));
+    char variable[TMPDIR_PATH_BYTES + 32];
+    snprintf(variable, sizeof variable, "VARVE_CONFIG=%s", path);
+
+    ck_load(&config, NO_ARGS, ENV(variable));
+    ck_assert_str_eq(config.data_dir, "file");
+
+    ck_load(&config, ARGS("--config", "/dev/null"), ENV(variable));
+    ck_assert_str_eq(config.data_dir, "data"); /* the default */
+    tmpdir_remove(&dir);
+}
+
+TEST(config_file_may_have_a_bom_comments_blanks_crlf_colons_and_quotes)
 {
     struct tmpdir dir = {0};
     struct service_config config;
@@ -376,8 +463,10 @@ TEST(files)
                                "max_connections: '5'  # each\n"
                                "sync = false";
     tmpdir_make(&dir);
-    char *path = make_file(&dir, text, strlen(text));
-    ck_load(&config, ARGS("--config", path), NULL);
+    char *path = write_config_file(&dir, text, strlen(text));
+
+    ck_load(&config, ARGS("--config", path), NO_ENV);
+
     ck_assert_str_eq(config.data_dir, "a b");
     ck_assert_int_eq(config.log_level, VARVE_LOG_DEBUG);
     ck_assert_str_eq(config.listen_host, "::1");
@@ -386,7 +475,8 @@ TEST(files)
     tmpdir_remove(&dir);
 }
 
-TEST(invalid_files_are_rejected)
+/* Each call has the content of a file, and what the error must mention. */
+TEST(invalid_config_file_is_refused_with_the_line_of_its_first_error)
 {
     ck_file_refused(L("log_level = info\ncolour = blue\n"), "line 2: colour: there is no such");
     ck_file_refused(L("\n\nlog_level = loud\n"), "line 3: log_level: \"loud\"");
@@ -414,18 +504,23 @@ TEST(invalid_files_are_rejected)
     ck_file_refused(L("log_levle = info\n"),
                     "line 1: log_levle: there is no such setting; did you mean");
     ck_file_refused(L("\ndata_dir = \"a ;b\"\n"), "line 2: data_dir: its quote is not closed");
+}
+
+TEST(overlong_line_is_refused_unless_it_is_a_comment)
+{
     struct buf text = {0};
-    ck_ok(buf_append_format(&text, "log_level = info\ndata_dir = %0*d\n", 5000, 0));
+    ck_ok(buf_append_format(&text, "log_level = info\ndata_dir = %0*d\n", /* digits */ 5000, 0));
     ck_file_refused(buf_slice(&text), "line 2: it is longer");
     buf_deinit(&text);
+
     /* A comment may be longer than any value; the following line is still read. */
-    ck_ok(buf_append_format(&text, "  # %0*d\n", 1000, 0));
+    ck_ok(buf_append_format(&text, "  # %0*d\n", /* digits */ 1000, 0));
     ck_ok(buf_append_format(&text, "log_level = loud\n"));
     ck_file_refused(buf_slice(&text), "line 2: log_level: \"loud\"");
     buf_deinit(&text);
 }
 
-TEST(unreadable_files)
+TEST(missing_or_unreadable_config_file_is_reported_with_its_path)
 {
     struct tmpdir dir = {0};
     struct service_config config;
@@ -433,8 +528,11 @@ TEST(unreadable_files)
     enum config_action action = CONFIG_RUN;
     tmpdir_make(&dir);
     char *path = (char *)tmpdir_path(&dir, "absent");
+
     ck_status(load(&config, ARGS("--config", path), NULL, &action, &error), VARVE_NOT_FOUND);
     ck_assert_str_eq(error.path, path);
+
+    /* A directory can be opened, but not read. */
     ck_status(load(&config, ARGS("--config", dir.path), NULL, &action, &error), VARVE_IO);
     ck_assert_str_eq(error.path, dir.path);
     ck_assert_ptr_nonnull(strstr(error.text, strerror(EISDIR)));
@@ -443,7 +541,7 @@ TEST(unreadable_files)
 
 /* Changes settings of various kinds from their defaults, prints the configuration and reads it
  * back. */
-TEST(printed_form)
+TEST(printed_configuration_is_read_back_unchanged)
 {
     struct tmpdir dir = {0};
     struct service_config config, back;
@@ -454,12 +552,16 @@ TEST(printed_form)
                  "--log-level=error", "--log-format=json", "--max-connections=9",
                  "--max-body-bytes=1025", "--idle-timeout=1500ms", "--body-min-rate=0",
                  "--sync=false", "--recovery-mode=strict", "--table-bytes=1G"),
-            NULL);
+            NO_ENV);
+
     ck_ok(config_print(&config, &out));
-    char *path = make_file(&dir, out.data, out.size);
-    ck_load(&back, ARGS("--config", path), NULL);
+    char *path = write_config_file(&dir, out.data, out.size);
+    ck_load(&back, ARGS("--config", path), NO_ENV);
     ck_ok(config_print(&back, &again));
+
     ck_bytes(buf_slice(&again), buf_slice(&out));
+
+    /* Each value is printed in the largest unit that keeps it exact. */
     ck_ok(buf_append_byte(&out, 0));
     ck_assert_ptr_nonnull(strstr((char *)out.data, "\nmax_body_bytes = 1025\n"));
     ck_assert_ptr_nonnull(strstr((char *)out.data, "\nidle_timeout = 1500ms\n"));
@@ -471,7 +573,7 @@ TEST(printed_form)
 }
 
 struct changes {
-    unsigned taken, left;
+    unsigned applied, need_restart;
     char text[1024];
 };
 
@@ -479,8 +581,8 @@ static void count_change(void *context, const struct config_change *change)
 {
     struct changes *changes = context;
     size_t size = strlen(changes->text);
-    changes->taken += !change->needs_restart;
-    changes->left += change->needs_restart;
+    changes->applied += !change->needs_restart;
+    changes->need_restart += change->needs_restart;
     snprintf(changes->text + size, sizeof changes->text - size, "%s:%s>%s ", change->name,
              change->from, change->to);
 }
@@ -491,36 +593,52 @@ TEST(reload_applies_changeable_settings)
 {
     struct service_config running, fresh;
     struct changes changes = {0};
-    ck_load(&running, ARGS("--max-connections=5", "--http-threads=2"), NULL);
+    ck_load(&running, ARGS("--max-connections=5", "--http-threads=2"), NO_ENV);
     ck_load(&fresh,
             ARGS("--max-connections=6", "--http-threads=3", "--log-level=error",
                  "--listen=127.0.0.1:1", "--token-file=t", "--sync=false"),
-            NULL);
+            NO_ENV);
+
     config_apply_reloadable(&running, &fresh, count_change, &changes);
+
     ck_assert_uint_eq(running.max_connections, 6);
     ck_assert_int_eq(running.log_level, VARVE_LOG_ERROR);
     ck_assert_uint_eq(running.http_threads, 2);
     ck_assert_uint_eq(running.listen_port, 7070);
     ck_assert_str_eq(running.token_file, "");
     ck_assert(running.engine.sync_writes);
-    ck_assert_uint_eq(changes.taken, 2);
-    ck_assert_uint_eq(changes.left, 4);
+    ck_assert_uint_eq(changes.applied, 2);      /* max_connections, log_level */
+    ck_assert_uint_eq(changes.need_restart, 4); /* http_threads, listen, token_file, sync */
     ck_assert_ptr_nonnull(strstr(changes.text, "max_connections:5>6 "));
     ck_assert_ptr_nonnull(strstr(changes.text, "token_file:none>t "));
+
+    /* A second reload has nothing to apply, but still reports what needs a restart. */
     struct changes again = {0};
     config_apply_reloadable(&running, &fresh, count_change, &again);
-    ck_assert_uint_eq(again.taken, 0);
-    ck_assert_uint_eq(again.left, 4);
+    ck_assert_uint_eq(again.applied, 0);
+    ck_assert_uint_eq(again.need_restart, 4);
+}
+
+TEST(reload_of_the_same_settings_changes_nothing)
+{
+    struct service_config fresh;
+    ck_load(&fresh,
+            ARGS("--max-connections=6", "--http-threads=3", "--log-level=error",
+                 "--listen=127.0.0.1:1", "--token-file=t", "--sync=false"),
+            NO_ENV);
     struct service_config same = fresh;
-    config_apply_reloadable(&fresh, &same, NULL, NULL);
+
+    config_apply_reloadable(&fresh, &same, /* no callback */ NULL, NULL);
+
     ck_assert(memcmp(&fresh, &same, sizeof same) == 0);
 }
 
-TEST(help)
+TEST(help_lists_the_actions_and_the_settings_with_their_defaults)
 {
     struct buf out = {0};
     ck_ok(config_help(&out));
     ck_ok(buf_append_byte(&out, 0));
+
     static const char *const words[] = {"--config",
                                         "--listen=127.0.0.1:7070",
                                         "--data-dir",
@@ -537,13 +655,15 @@ TEST(help)
 
 /* The shipped configuration file lists each setting exactly once, commented out and with its
  * default. It lists no unknown settings. */
-TEST(shipped_file)
+TEST(shipped_config_file_lists_each_setting_once_with_its_default)
 {
     struct service_config config;
     bool seen[CONFIG_FIELD_COUNT] = {0};
     char line[256], name[64], value[128];
     FILE *file = fopen(VARVED_CONF, "r");
     ck_assert_msg(file != NULL, "%s", VARVED_CONF);
+
+    /* A setting looks like "#name = value". Everything else is a comment or empty. */
     while (fgets(line, sizeof line, file) != NULL) {
         ck_assert_msg(line[0] == '#' || line[0] == '\n', "%s", line);
         if (sscanf(line, "#%63[a-z0-9_] = %127[^\n]", name, value) != 2)
@@ -555,7 +675,8 @@ TEST(shipped_file)
         seen[field - config_fields] = true;
     }
     fclose(file);
+
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++)
         ck_assert_msg(seen[i], "%s is not in the file", config_fields[i].name);
-    ck_load(&config, ARGS("--config=" VARVED_CONF), NULL);
+    ck_load(&config, ARGS("--config=" VARVED_CONF), NO_ENV); /* the file as a whole is valid */
 }

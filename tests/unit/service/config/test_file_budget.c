@@ -5,34 +5,44 @@
 
 #define LOOPS 2u
 
-TEST(test_enough_for_all)
+TEST(ample_descriptors_give_tables_and_connections_all_that_they_ask_for)
 {
-    struct file_budget budget = file_budget_divide(1 << 20, LOOPS, 4096, 4000);
-    ck_assert_uint_eq(budget.tables, 4000);
-    ck_assert_uint_eq(file_budget_served(budget.connections, 4096), 4096);
-    ck_assert_uint_eq(file_budget_served(0, 4096), 4096);
+    const size_t files = 1 << 20, connections = 4096, tables = 4000;
+
+    struct file_budget budget = file_budget_divide(files, LOOPS, connections, tables);
+
+    ck_assert_uint_eq(budget.tables, tables);
+    ck_assert_uint_eq(file_budget_served(budget.connections, connections), connections);
+    ck_assert_uint_eq(file_budget_served(/* no budget */ 0, connections), connections);
 }
 
-TEST(test_few_connections_leave_more_to_tables)
+TEST(tables_get_the_descriptors_that_connections_do_not_need)
 {
-    struct file_budget budget = file_budget_divide(1024, LOOPS, 8, 4000);
-    ck_assert_uint_eq(budget.tables, 1024 - 256 - 8 - FILE_BUDGET_REFUSED);
-    ck_assert_uint_eq(file_budget_served(budget.connections, 8), 8);
+    const size_t files = 1024, connections = 8, tables = 4000;
+    const size_t reserved = files / 4; /* for the WAL, compactions, backups and event loops */
+
+    struct file_budget budget = file_budget_divide(files, LOOPS, connections, tables);
+
+    ck_assert_uint_eq(budget.tables, files - reserved - connections - FILE_BUDGET_REFUSED);
+    ck_assert_uint_eq(file_budget_served(budget.connections, connections), connections);
 }
 
 /* Whatever the descriptor limit is, connections and tables each get some, and the sum stays
  * below the limit. */
-TEST(test_any_limit)
+TEST(tables_and_connections_both_get_some_descriptors_under_any_limit)
 {
-    static const size_t asked[] = {1, 16, 100, 4096, 1000000};
+    enum { TABLES_MIN = 16 }; /* the smallest valid max_open_tables, so asked[0] is skipped */
+    static const size_t asked[] = {1, TABLES_MIN, 100, 4096, 1000000};
+
     for (size_t files = 96; files < 6000; files += 7) {
         for (size_t c = 0; c < COUNT_OF(asked); c++) {
             for (size_t t = 1; t < COUNT_OF(asked); t++) {
                 struct file_budget budget = file_budget_divide(files, LOOPS, asked[c], asked[t]);
                 size_t served = file_budget_served(budget.connections, asked[c]);
+
                 ck_assert_uint_ge(served, 1);
                 ck_assert_uint_le(served, asked[c]);
-                ck_assert_uint_ge(budget.tables, 16);
+                ck_assert_uint_ge(budget.tables, TABLES_MIN);
                 ck_assert_uint_le(budget.tables, asked[t]);
                 ck_assert_uint_lt(budget.connections + budget.tables, files);
             }

@@ -10,10 +10,9 @@
 #include "support.h"
 #include "tmpdir.h"
 
-/* SHA-256 of "one" and of "two". */
-#define ONE "sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed"
-#define TWO "sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3"
-#define DIGEST_TEXT_BYTES (sizeof ONE - 1)
+/* A line of a token file has a name, scopes, and the SHA-256 of the token's text. */
+#define SHA_OF_ONE "sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed"
+#define SHA_OF_TWO "sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3"
 
 static struct token_list *ck_parse(struct varve_slice text)
 {
@@ -27,7 +26,7 @@ static struct token_list *ck_parse(struct varve_slice text)
     return list;
 }
 
-static void ck_refused(struct varve_slice text, const char *word)
+static void ck_parse_refused(struct varve_slice text, const char *word)
 {
     struct token_list *list = NULL;
     struct varve_error error = {0};
@@ -41,29 +40,34 @@ static void ck_refused(struct varve_slice text, const char *word)
     free(copy);
 }
 
+/* The file has a byte order mark, comments, blank lines, extra blanks and a CRLF. */
 TEST(tokens_are_found_by_their_text)
 {
-    struct token_list *list = ck_parse(L("\xef\xbb\xbf# a comment, " ONE
-                                         "\n\n \t \n  a-1._Z \t read,write   " ONE " \r\n\t# more\n"
-                                         "b admin " TWO));
+    struct token_list *list =
+        ck_parse(L("\xef\xbb\xbf# a comment, " SHA_OF_ONE
+                   "\n\n \t \n  a-1._Z \t read,write   " SHA_OF_ONE " \r\n\t# more\n"
+                   "b admin " SHA_OF_TWO));
     ck_assert_uint_eq(token_list_count(list), 2);
+
     const struct token *one = token_list_find(list, L("one")),
                        *two = token_list_find(list, L("two"));
+
     ck_assert_ptr_nonnull(one);
     ck_assert_ptr_nonnull(two);
     ck_assert_str_eq(one->name, "a-1._Z");
     ck_assert_uint_eq(one->scopes, TOKEN_READ | TOKEN_WRITE);
     ck_assert_str_eq(two->name, "b");
     ck_assert_uint_eq(two->scopes, TOKEN_ADMIN);
-    static const struct varve_slice unknown[] = {
-        {(const uint8_t *)"", 0},
-        {(const uint8_t *)"One", 3},
-        {(const uint8_t *)"one ", 4},
-        {(const uint8_t *)"one\n", 4},
-        {(const uint8_t *)"one\0", 4},
-        {(const uint8_t *)"on", 2},
-        {(const uint8_t *)ONE, DIGEST_TEXT_BYTES},
-    };
+    token_list_free(list);
+}
+
+/* In particular, whoever can read the token file must not get in with the digest. */
+TEST(only_the_exact_text_finds_a_token)
+{
+    struct token_list *list = ck_parse(L("a read " SHA_OF_ONE "\nb admin " SHA_OF_TWO));
+    const struct varve_slice unknown[] = {L(""),      L("One"), L("one "),    L("one\n"),
+                                          L("one\0"), L("on"),  L(SHA_OF_ONE)};
+
     for (size_t i = 0; i < COUNT_OF(unknown); i++)
         ck_assert_ptr_null(token_list_find(list, unknown[i]));
     token_list_free(list);
@@ -71,10 +75,12 @@ TEST(tokens_are_found_by_their_text)
 
 TEST(upper_case_digests_are_accepted)
 {
-    char line[] = "a read " ONE;
+    char line[] = "a read " SHA_OF_ONE;
     for (char *at = line + strlen("a read sha256:"); *at != '\0'; at++)
         *at = (char)(*at >= 'a' ? *at - 'a' + 'A' : *at);
+
     struct token_list *list = ck_parse(varve_slice_str(line));
+
     ck_assert_ptr_nonnull(token_list_find(list, L("one")));
     token_list_free(list);
 }
@@ -90,24 +96,24 @@ TEST(an_empty_list_has_no_token)
     }
 }
 
-TEST(bad_lines_are_named)
+TEST(invalid_line_is_refused_with_its_number_or_its_fault)
 {
     static const struct {
-        const char *text, *word;
+        const char *text, *word; /* the error must mention `word` */
     } cases[] = {
         {"a", "line 1: a line must"},
         {"\n#\na read", "line 3: a line must"},
-        {"a read " ONE " x", "line 1: only prefix="},
-        {"a read " ONE " # x", "line 1: a line must"},
-        {"a read " ONE " prefix=a b", "line 1: a line must"},
-        {"a read " ONE " prefix=", "1 to 256 bytes"},
-        {"a read " ONE " prefix=%", "percent escape"},
-        {"a read " ONE " prefix=a%4", "percent escape"},
-        {"a read " ONE " prefix=%4g", "percent escape"},
-        {"a read,admin " ONE " prefix=a", "admin"},
-        {"a read,write" ONE, "line 1: a line must"},
+        {"a read " SHA_OF_ONE " x", "line 1: only prefix="},
+        {"a read " SHA_OF_ONE " # x", "line 1: a line must"},
+        {"a read " SHA_OF_ONE " prefix=a b", "line 1: a line must"},
+        {"a read " SHA_OF_ONE " prefix=", "1 to 256 bytes"},
+        {"a read " SHA_OF_ONE " prefix=%", "percent escape"},
+        {"a read " SHA_OF_ONE " prefix=a%4", "percent escape"},
+        {"a read " SHA_OF_ONE " prefix=%4g", "percent escape"},
+        {"a read,admin " SHA_OF_ONE " prefix=a", "admin"},
+        {"a read,write" SHA_OF_ONE, "line 1: a line must"},
         {"a read one", "64 hexadecimal"},
-        {"a read " ONE "0", "64 hexadecimal"},
+        {"a read " SHA_OF_ONE "0", "64 hexadecimal"},
         {"a read sha256:", "64 hexadecimal"},
         {"a read SHA256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed",
          "64 hexadecimal"},
@@ -117,86 +123,128 @@ TEST(bad_lines_are_named)
          "64 hexadecimal"},
         {"a read sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431e:",
          "64 hexadecimal"},
+        /* The SHA-256 of the empty text. */
         {"a read sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
          "an empty token"},
-        {"a Read " ONE, "scopes"},
-        {"a read, " ONE, "scopes"},
-        {"a ,read " ONE, "scopes"},
-        {"a , " ONE, "scopes"},
-        {"a read,,write " ONE, "scopes"},
-        {"a read,read " ONE, "scopes"},
-        {"a reader " ONE, "scopes"},
-        {"a* read " ONE, "a name must"},
-        {"\xc3\xa9 read " ONE, "a name must"},
-        {"a read " ONE "\na write " TWO, "line 2: an earlier token has the same name"},
-        {"a read " ONE "\nb write " ONE, "line 2: an earlier token has the same digest"},
-        {"a read " ONE "\rb read " TWO, "line 1:"},
+        {"a Read " SHA_OF_ONE, "scopes"},
+        {"a read, " SHA_OF_ONE, "scopes"},
+        {"a ,read " SHA_OF_ONE, "scopes"},
+        {"a , " SHA_OF_ONE, "scopes"},
+        {"a read,,write " SHA_OF_ONE, "scopes"},
+        {"a read,read " SHA_OF_ONE, "scopes"},
+        {"a reader " SHA_OF_ONE, "scopes"},
+        {"a* read " SHA_OF_ONE, "a name must"},
+        {"\xc3\xa9 read " SHA_OF_ONE, "a name must"},
+        {"a read " SHA_OF_ONE "\na write " SHA_OF_TWO,
+         "line 2: an earlier token has the same name"},
+        {"a read " SHA_OF_ONE "\nb write " SHA_OF_ONE,
+         "line 2: an earlier token has the same digest"},
+        {"a read " SHA_OF_ONE "\rb read " SHA_OF_TWO, "line 1:"},
     };
+
     for (size_t i = 0; i < COUNT_OF(cases); i++)
-        ck_refused(varve_slice_str(cases[i].text), cases[i].word);
-    ck_refused(L("a\0 read " ONE), "a name must");
-    ck_refused(L("a re\0ad " ONE), "scopes");
+        ck_parse_refused(varve_slice_str(cases[i].text), cases[i].word);
+    ck_parse_refused(L("a\0 read " SHA_OF_ONE), "a name must");
+    ck_parse_refused(L("a re\0ad " SHA_OF_ONE), "scopes");
 }
 
-static bool covers(const struct token *token, const char *start, const char *end)
+static bool covers_key(const struct token *token, const char *key)
 {
     struct access access = token_access(token);
-    struct varve_slice bound = varve_slice_str(end != NULL ? end : "");
-    return access_covers(&access, varve_slice_str(start), end != NULL ? &bound : NULL);
+    return access_covers(&access, varve_slice_str(key), NULL);
 }
 
-TEST(prefixes)
+/* `end` is exclusive. An empty bound is no bound. */
+static bool covers_range(const struct token *token, const char *start, const char *end)
+{
+    struct access access = token_access(token);
+    struct varve_slice bound = varve_slice_str(end);
+    return access_covers(&access, varve_slice_str(start), &bound);
+}
+
+TEST(token_with_a_prefix_covers_only_keys_and_ranges_within_it)
 {
     struct token_list *list =
-        ck_parse(L("a read " ONE " prefix=b%2f%FF\r\nb read " TWO " prefix=%ff"));
+        ck_parse(L("a read " SHA_OF_ONE " prefix=b%2f%FF\r\nb read " SHA_OF_TWO " prefix=%ff"));
     const struct token *one = token_list_find(list, L("one")),
                        *two = token_list_find(list, L("two"));
-    ck_assert(covers(one, "b/\xff", NULL) && covers(one, "b/\xff\xff", NULL));
-    ck_assert(!covers(one, "b/", NULL) && !covers(one, "b0", NULL) && !covers(one, "", NULL));
-    ck_assert(covers(one, "b/\xff", "b0") && covers(one, "b/\xff!", "b/\xff~"));
-    ck_assert(!covers(one, "b/\xff", "") && !covers(one, "b/\xff", "b0!"));
-    ck_assert(!covers(one, "b/\xfe", "b0") && !covers(one, "", "b0"));
-    ck_assert(covers(two, "\xff", "") && !covers(two, "\xfe", "") && covers(NULL, "", ""));
 
+    /* The first prefix is "b/\xff". The first key after all of its keys is "b0". */
+    ck_assert(covers_key(one, "b/\xff") && covers_key(one, "b/\xff\xff"));
+    ck_assert(!covers_key(one, "b/") && !covers_key(one, "b0") && !covers_key(one, ""));
+
+    /* The end of a range is exclusive, and an empty bound is no bound. */
+    ck_assert(covers_range(one, "b/\xff", "b0") && covers_range(one, "b/\xff!", "b/\xff~"));
+    ck_assert(!covers_range(one, "b/\xff", "") && !covers_range(one, "b/\xff", "b0!"));
+    ck_assert(!covers_range(one, "b/\xfe", "b0") && !covers_range(one, "", "b0"));
+
+    /* No key follows those with the prefix "\xff". Without a token, there is no restriction. */
+    ck_assert(covers_range(two, "\xff", "") && !covers_range(two, "\xfe", "") &&
+              covers_range(NULL, "", ""));
+    token_list_free(list);
+}
+
+TEST(token_whose_prefix_has_changed_is_no_longer_in_the_list)
+{
+    struct token_list *list = ck_parse(L("a read " SHA_OF_ONE " prefix=b%2f%FF"));
+    const struct token *one = token_list_find(list, L("one"));
     struct token changed = *one;
     ck_assert(token_list_has(list, &changed));
+
     changed.prefix.data[0]++;
     ck_assert(!token_list_has(list, &changed));
+
     changed.prefix.size = 0;
     ck_assert(!token_list_has(list, &changed));
     token_list_free(list);
-
-    char text[400];
-    snprintf(text, sizeof text, "a read " ONE " prefix=%0*d", (int)TOKEN_PREFIX_BYTES_MAX, 0);
-    token_list_free(ck_parse(varve_slice_str(text)));
-    snprintf(text, sizeof text, "a read " ONE " prefix=%0*d", (int)TOKEN_PREFIX_BYTES_MAX + 1, 0);
-    ck_refused(varve_slice_str(text), "1 to 256 bytes");
 }
 
-TEST(limits)
+TEST(prefix_may_have_the_maximum_length_but_no_more)
 {
-    static char text[LIMIT_TOKENS * 100 + 200];
+    char text[400];
+    snprintf(text, sizeof text, "a read " SHA_OF_ONE " prefix=%0*d", (int)TOKEN_PREFIX_BYTES_MAX,
+             0);
+    token_list_free(ck_parse(varve_slice_str(text)));
+
+    snprintf(text, sizeof text, "a read " SHA_OF_ONE " prefix=%0*d",
+             (int)TOKEN_PREFIX_BYTES_MAX + 1, 0);
+    ck_parse_refused(varve_slice_str(text), "1 to 256 bytes");
+}
+
+TEST(token_name_may_fill_its_buffer_except_for_the_terminator)
+{
+    char text[TOKEN_NAME_BYTES + sizeof " read " SHA_OF_ONE + 16];
     char name[TOKEN_NAME_BYTES + 8];
     snprintf(name, sizeof name, "%0*d", (int)TOKEN_NAME_BYTES - 1, 0);
-    snprintf(text, sizeof text, "%s read " ONE, name);
-    token_list_free(ck_parse(varve_slice_str(text)));
-    snprintf(text, sizeof text, "0%s read " ONE, name);
-    ck_refused(varve_slice_str(text), "too long");
 
+    snprintf(text, sizeof text, "%s read " SHA_OF_ONE, name);
+    token_list_free(ck_parse(varve_slice_str(text)));
+
+    snprintf(text, sizeof text, "0%s read " SHA_OF_ONE, name);
+    ck_parse_refused(varve_slice_str(text), "too long");
+}
+
+TEST(file_may_have_the_maximum_number_of_tokens_but_no_more)
+{
+    static char text[(LIMIT_TOKENS + 2) * 100]; /* a line has under 100 bytes */
     size_t size = 0;
     for (unsigned i = 0; i < LIMIT_TOKENS; i++)
         size += (size_t)snprintf(text + size, sizeof text - size, "t%u read sha256:%064x\n", i, i);
+
     struct token_list *list = ck_parse(varve_slice_of(text, size));
     ck_assert_uint_eq(token_list_count(list), LIMIT_TOKENS);
     token_list_free(list);
-    snprintf(text + size, sizeof text - size, "more read " ONE);
-    ck_refused(varve_slice_str(text), "too many");
+
+    snprintf(text + size, sizeof text - size, "more read " SHA_OF_ONE);
+    ck_parse_refused(varve_slice_str(text), "too many");
 }
 
-/* Changing any one byte of a token file never crashes the parser or changes a token's scopes. */
-TEST(altered_files)
+/* A file with one changed byte is refused, or loses at most one token. No token gets other
+ * scopes. */
+TEST(changed_byte_in_a_token_file_never_changes_scopes_or_crashes)
 {
-    static const char good[] = "a read,write " ONE "\nb admin " TWO "\n";
+    static const char good[] = "a read,write " SHA_OF_ONE "\nb admin " SHA_OF_TWO "\n";
+
     for (size_t at = 0; at < sizeof good - 1; at++) {
         for (unsigned byte = 0; byte < 256; byte++) {
             char text[sizeof good];
@@ -204,6 +252,7 @@ TEST(altered_files)
             text[at] = (char)byte;
             struct varve_slice exact;
             uint8_t *copy = exact_copy(varve_slice_of(text, sizeof good - 1), &exact);
+
             struct token_list *list = NULL;
             if (token_list_parse(exact, &list, NULL) == VARVE_OK) {
                 const struct token *two = token_list_find(list, L("two"));
@@ -216,6 +265,12 @@ TEST(altered_files)
             free(copy);
         }
     }
+}
+
+TEST(truncated_token_file_is_refused_or_still_has_its_first_token)
+{
+    static const char good[] = "a read,write " SHA_OF_ONE "\nb admin " SHA_OF_TWO "\n";
+
     for (size_t size = 1; size < sizeof good - 1; size++) {
         struct token_list *list = NULL;
         if (token_list_parse(varve_slice_of(good, size), &list, NULL) == VARVE_OK)
@@ -233,7 +288,7 @@ static enum varve_status load(const char *path, struct varve_error *ret_error)
     return status;
 }
 
-static void write_file(const char *path, struct varve_slice content)
+static void write_token_file(const char *path, struct varve_slice content)
 {
     FILE *file = fopen(path, "w");
     ck_assert_ptr_nonnull(file);
@@ -241,61 +296,106 @@ static void write_file(const char *path, struct varve_slice content)
     ck_assert_int_eq(fclose(file), 0);
 }
 
-TEST(files)
+/* Creates `dir` and a token file in it that only its owner may use. Returns the file's path. */
+static const char *create_private_token_file(struct tmpdir *dir, struct varve_slice content)
+{
+    tmpdir_make(dir);
+    const char *path = tmpdir_path(dir, "tokens");
+    write_token_file(path, content);
+    ck_assert_int_eq(chmod(path, 0600), 0);
+    return path;
+}
+
+TEST(token_file_that_others_may_access_is_refused_with_the_right_mode)
 {
     const bool of_root = geteuid() == 0; /* root's files may be group-readable, for Kubernetes */
     const struct {
         unsigned mode;
-        bool is_good;
+        bool is_accepted;
     } modes[] = {{0600, true},  {0400, true},  {0640, of_root}, {0440, of_root}, {0604, false},
                  {0620, false}, {0601, false}, {0644, false},   {0666, false}};
     struct tmpdir dir = {0};
     struct varve_error error = {0};
-    tmpdir_make(&dir);
-    char path[TMPDIR_PATH_BYTES + 16];
-    snprintf(path, sizeof path, "%s", tmpdir_path(&dir, "tokens"));
-    ck_status(load(path, &error), VARVE_NOT_FOUND);
-    ck_assert_str_eq(error.path, path);
-    write_file(path, L("a read " ONE "\n"));
+    const char *path = create_private_token_file(&dir, L("a read " SHA_OF_ONE "\n"));
+
     for (size_t i = 0; i < COUNT_OF(modes); i++) {
         ck_assert_int_eq(chmod(path, modes[i].mode), 0);
-        ck_status(load(path, &error), modes[i].is_good ? VARVE_OK : VARVE_INVALID);
-        ck_assert(modes[i].is_good || strstr(error.text, "0600") != NULL);
+        ck_status(load(path, &error), modes[i].is_accepted ? VARVE_OK : VARVE_INVALID);
+        ck_assert(modes[i].is_accepted || strstr(error.text, "0600") != NULL);
     }
-    ck_assert_int_eq(chmod(path, 0600), 0);
-    write_file(path, L("a read nothing\n"));
-    ck_status(load(path, &error), VARVE_INVALID);
-    ck_assert_str_eq(error.path, path);
-    ck_assert_ptr_nonnull(strstr(error.text, "line 1"));
-    ck_status(load(dir.path, &error), VARVE_INVALID);
-    ck_assert_ptr_nonnull(strstr(error.text, "regular"));
-
-    const char *pipe_path = tmpdir_path(&dir, "pipe");
-    ck_assert_int_eq(mkfifo(pipe_path, 0600), 0);
-    ck_status(load(pipe_path, &error), VARVE_INVALID);
-
-    ck_assert_int_eq(truncate(path, LIMIT_TOKEN_FILE_BYTES + 1), 0);
-    ck_status(load(path, &error), VARVE_INVALID);
-    ck_assert_ptr_nonnull(strstr(error.text, "larger"));
     tmpdir_remove(&dir);
 }
 
-/* A token file owned by another user is rejected. The test needs root to change the owner. */
-TEST(file_of_somebody_else)
+TEST(missing_token_file_is_reported_with_its_path)
 {
     struct tmpdir dir = {0};
     struct varve_error error = {0};
     tmpdir_make(&dir);
     const char *path = tmpdir_path(&dir, "tokens");
-    write_file(path, L("a read " ONE "\n"));
-    ck_assert_int_eq(chmod(path, 0600), 0);
-    if (suite_require(chown(path, 1, 0) == 0 && access(path, R_OK) == 0, "the rights of root")) {
+
+    ck_status(load(path, &error), VARVE_NOT_FOUND);
+
+    ck_assert_str_eq(error.path, path);
+    tmpdir_remove(&dir);
+}
+
+TEST(invalid_token_file_is_reported_with_its_path_and_line)
+{
+    struct tmpdir dir = {0};
+    struct varve_error error = {0};
+    const char *path = create_private_token_file(&dir, L("a read nothing\n"));
+
+    ck_status(load(path, &error), VARVE_INVALID);
+
+    ck_assert_str_eq(error.path, path);
+    ck_assert_ptr_nonnull(strstr(error.text, "line 1"));
+    tmpdir_remove(&dir);
+}
+
+/* Nobody writes to the pipe, so an attempt to read it would hang. */
+TEST(directory_or_pipe_is_refused_as_a_token_file)
+{
+    struct tmpdir dir = {0};
+    struct varve_error error = {0};
+    tmpdir_make(&dir);
+    const char *pipe_path = tmpdir_path(&dir, "pipe");
+    ck_assert_int_eq(mkfifo(pipe_path, 0600), 0);
+
+    ck_status(load(dir.path, &error), VARVE_INVALID);
+    ck_assert_ptr_nonnull(strstr(error.text, "regular"));
+    ck_status(load(pipe_path, &error), VARVE_INVALID);
+    tmpdir_remove(&dir);
+}
+
+TEST(oversized_token_file_is_refused)
+{
+    struct tmpdir dir = {0};
+    struct varve_error error = {0};
+    const char *path = create_private_token_file(&dir, L("a read nothing\n"));
+    ck_assert_int_eq(truncate(path, LIMIT_TOKEN_FILE_BYTES + 1), 0);
+
+    ck_status(load(path, &error), VARVE_INVALID);
+
+    ck_assert_ptr_nonnull(strstr(error.text, "larger"));
+    tmpdir_remove(&dir);
+}
+
+/* That user could add tokens. The test needs root to change the owner. */
+TEST(token_file_of_another_user_is_refused)
+{
+    struct tmpdir dir = {0};
+    struct varve_error error = {0};
+    const char *path = create_private_token_file(&dir, L("a read " SHA_OF_ONE "\n"));
+
+    if (suite_require(chown(path, /* user */ 1, /* group */ 0) == 0 && access(path, R_OK) == 0,
+                      "the rights of root")) {
         ck_status(load(path, &error), VARVE_INVALID);
         ck_assert_ptr_nonnull(strstr(error.text, "belongs to user 1"));
     }
     tmpdir_remove(&dir);
 }
 
+/* Identifies a request with this Authorization field, or without one if that is NULL. */
 static enum varve_status identify(const struct token_list *tokens, const char *authorization,
                                   struct access *ret_access, struct problem *ret_problem)
 {
@@ -312,32 +412,50 @@ static enum varve_status identify(const struct token_list *tokens, const char *a
     return status;
 }
 
-TEST(authorization)
+TEST(bearer_scheme_is_recognized_in_any_case_and_with_extra_blanks)
 {
-    struct token_list *list = ck_parse(L("a read " ONE "\nb write,admin " TWO));
-    static const char *const good[] = {"Bearer one", "bearer one", "BEARER   one", "Bearer one "};
-    static const char *const missing[] = {NULL,        "",    "Basic b25l",        "Bearerone",
-                                          "Beare one", "one", "Digest Bearer one", "Bearer",
-                                          "Bearer "};
-    static const char *const invalid[] = {"Bearer One", "Bearer one two", "Bearer \"one\"",
-                                          ("Bearer\x20" ONE)};
+    static const char *const fields[] = {"Bearer one", "bearer one", "BEARER   one", "Bearer one "};
+    struct token_list *list = ck_parse(L("a read " SHA_OF_ONE "\nb write,admin " SHA_OF_TWO));
     struct problem problem = {0};
-    for (size_t i = 0; i < COUNT_OF(good); i++) {
+
+    for (size_t i = 0; i < COUNT_OF(fields); i++) {
         struct access access = {0};
-        ck_ok(identify(list, good[i], &access, &problem));
+        ck_ok(identify(list, fields[i], &access, &problem));
         ck_assert_str_eq(access.name, "a");
         ck_assert_uint_eq(access.scopes, TOKEN_READ);
     }
-    for (size_t i = 0; i < COUNT_OF(missing); i++) {
+    token_list_free(list);
+}
+
+/* RFC 6750 wants no error code in the challenge if the request has no token at all. */
+TEST(request_without_a_bearer_token_gets_a_plain_challenge)
+{
+    static const char *const fields[] = {NULL,        "",    "Basic b25l",        "Bearerone",
+                                         "Beare one", "one", "Digest Bearer one", "Bearer",
+                                         "Bearer "};
+    struct token_list *list = ck_parse(L("a read " SHA_OF_ONE "\nb write,admin " SHA_OF_TWO));
+    struct problem problem = {0};
+
+    for (size_t i = 0; i < COUNT_OF(fields); i++) {
         struct access access = {0};
-        ck_status(identify(list, missing[i], &access, &problem), VARVE_INVALID);
+        ck_status(identify(list, fields[i], &access, &problem), VARVE_INVALID);
         ck_assert_str_eq(problem.challenge, "Bearer realm=\"varve\"");
         ck_assert_uint_eq(access.scopes, 0);
         ck_problem(&problem, PROBLEM_UNAUTHORIZED, "Bearer");
     }
-    for (size_t i = 0; i < COUNT_OF(invalid); i++) {
+    token_list_free(list);
+}
+
+TEST(unknown_bearer_token_gets_a_challenge_with_invalid_token)
+{
+    static const char *const fields[] = {"Bearer One", "Bearer one two", "Bearer \"one\"",
+                                         ("Bearer\x20" SHA_OF_ONE)};
+    struct token_list *list = ck_parse(L("a read " SHA_OF_ONE "\nb write,admin " SHA_OF_TWO));
+    struct problem problem = {0};
+
+    for (size_t i = 0; i < COUNT_OF(fields); i++) {
         struct access access = {0};
-        ck_status(identify(list, invalid[i], &access, &problem), VARVE_INVALID);
+        ck_status(identify(list, fields[i], &access, &problem), VARVE_INVALID);
         ck_assert_str_eq(problem.challenge, "Bearer realm=\"varve\", error=\"invalid_token\"");
         ck_assert_uint_eq(access.scopes, 0);
         ck_problem(&problem, PROBLEM_INVALID_TOKEN, NULL);
@@ -345,12 +463,14 @@ TEST(authorization)
     token_list_free(list);
 }
 
-TEST(scopes)
+TEST(access_needs_any_one_of_the_wanted_scopes)
 {
     struct problem problem = {0};
-    struct access all = {0};
-    ck_ok(identify(NULL, NULL, &all, &problem));
+    struct access all = {0}; /* a server without tokens gives every client all scopes */
+    ck_ok(identify(/* tokens */ NULL, /* authorization */ NULL, &all, &problem));
     ck_assert_str_eq(all.name, "");
+
+    /* Tries each set of scopes that a token has with each set that a request wants. */
     for (unsigned has = 0; has <= TOKEN_SCOPES_ALL; has++) {
         struct access access = {.scopes = has};
         for (unsigned wanted = 1; wanted <= TOKEN_SCOPES_ALL; wanted++) {
@@ -363,10 +483,17 @@ TEST(scopes)
             }
         }
     }
+}
+
+TEST(refusal_names_the_missing_scopes)
+{
+    struct problem problem = {0};
     struct access none = {0};
+
     ck_status(access_require(&none, TOKEN_ADMIN, &problem), VARVE_INVALID);
     ck_assert_ptr_nonnull(strstr(problem.challenge, "scope=\"admin\""));
     ck_problem(&problem, PROBLEM_INSUFFICIENT_SCOPE, "admin");
+
     ck_status(access_require(&none, TOKEN_READ | TOKEN_WRITE, &problem), VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INSUFFICIENT_SCOPE, "read or write");
 }

@@ -18,6 +18,8 @@ void __wrap_free(void *memory)
     __real_free(memory);
 }
 
+/* An exchange that is put back is kept for reuse, or freed if the pool is full. Either way the
+ * chunks of its stream must be freed. */
 TEST(chunks_are_freed_even_if_the_pool_is_full)
 {
     static struct service service;
@@ -25,13 +27,16 @@ TEST(chunks_are_freed_even_if_the_pool_is_full)
     struct exchange *exchanges[EXCHANGES];
     for (size_t i = 0; i < EXCHANGES; i++)
         ck_assert_ptr_nonnull(exchanges[i] = exchange_take(&http.loop));
+
     for (size_t i = 0; i < EXCHANGES; i++) {
-        struct buf *chunk = &exchanges[i]->stream.chunks[i % 2];
+        struct buf *chunk = &exchanges[i]->stream.chunks[i % 2]; /* a stream has two */
         ck_ok(buf_assign(chunk, L("a line")));
-        watched = chunk->data;
+        watched = chunk->data; /* free() sets `watched` to NULL */
         exchange_put_back(exchanges[i]);
         ck_assert_msg(watched == NULL, "the chunk of exchange %zu leaks", i);
     }
+
+    /* The pool did overflow. */
     ck_assert_uint_lt(http.spare_exchange_count, EXCHANGES);
     exchange_free_spares(&http.loop);
 }

@@ -52,7 +52,9 @@ static bool can_happen(const struct run *run, enum event event)
     return false;
 }
 
-static void follow(struct run *run, enum lifecycle_action action, enum lifecycle_peer before)
+/* Checks that the action is right for the state, and does what it asks for. */
+static void check_and_perform(struct run *run, enum lifecycle_action action,
+                              enum lifecycle_peer before)
 {
     bool is_free = run->life.peer == LIFECYCLE_GONE && !run->life.offloaded;
     ck_assert_uint_eq(run->released, 0);
@@ -70,7 +72,7 @@ static void follow(struct run *run, enum lifecycle_action action, enum lifecycle
     }
 }
 
-static void happen(struct run *run, enum event event)
+static void apply_event(struct run *run, enum event event)
 {
     enum lifecycle_peer before = run->life.peer;
     switch (event) {
@@ -86,10 +88,11 @@ static void happen(struct run *run, enum event event)
     case DELIVER:
     case DELIVER_WITH_ITERATOR:
         run->has_iterator = event == DELIVER_WITH_ITERATOR && run->closings == 0;
-        follow(run, lifecycle_deliver(&run->life, run->has_iterator), before);
+        check_and_perform(run, lifecycle_deliver(&run->life, run->has_iterator), before);
         break;
     case CLOSE:
-        follow(run, lifecycle_close(&run->life, !run->life.offloaded && run->has_iterator), before);
+        check_and_perform(
+            run, lifecycle_close(&run->life, !run->life.offloaded && run->has_iterator), before);
         break;
     case EVENTS:
         break;
@@ -102,13 +105,13 @@ static void finish(struct run run, enum event first, enum event second)
     while (run.released == 0) {
         enum event event = can_happen(&run, first) ? first : second;
         ck_assert(can_happen(&run, event));
-        happen(&run, event);
+        apply_event(&run, event);
     }
     ck_assert_uint_le(run.closings, 1);
     runs_ended++;
 }
 
-static void try_all(const struct run *run, unsigned depth)
+static void check_all_event_sequences(const struct run *run, unsigned depth)
 {
     if (run->released > 0) {
         runs_ended++;
@@ -121,16 +124,22 @@ static void try_all(const struct run *run, unsigned depth)
         struct run next = *run;
         if (!can_happen(run, (enum event)event))
             continue;
-        happen(&next, (enum event)event);
-        try_all(&next, depth - 1);
+        apply_event(&next, (enum event)event);
+        check_all_event_sequences(&next, depth - 1);
     }
 }
 
-TEST(test_all_orders)
+/* The events are handoff to another thread, wait, delivery and close. Every possible sequence of
+ * up to DEPTH of them must release the exchange once, when nobody uses it and its iterator is
+ * closed. */
+TEST(exchange_is_released_exactly_once_in_every_order_of_events)
 {
     struct run run = {0};
     lifecycle_begin(&run.life);
     runs_ended = 0;
-    try_all(&run, DEPTH);
+
+    check_all_event_sequences(&run, DEPTH);
+
+    /* Guards against a search that has tried almost nothing. */
     ck_assert_uint_gt(runs_ended, 1000);
 }

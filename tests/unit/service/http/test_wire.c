@@ -55,7 +55,7 @@ static void parse(struct parsed *parsed, const char *text)
     wire->size = (size_t)(at + 2 - parsed->text);
 }
 
-static void ck_refused(struct parsed *parsed)
+static void ck_bad_framing(struct parsed *parsed)
 {
     struct problem problem = {0};
     ck_status(wire_check(&parsed->wire, &problem), VARVE_INVALID);
@@ -67,17 +67,20 @@ static void ck_refused(struct parsed *parsed)
 static void ck_gap_refused(struct parsed *parsed)
 {
     if (!wire_library_is_strict())
-        ck_refused(parsed);
+        ck_bad_framing(parsed);
 }
 
-static const char good[] = "GET /kv/a?b HTTP/1.1\r\nHost: a\r\nX-Empty:\r\nX-Far:    b c \r\n\r\n";
+static const char valid_request[] =
+    "GET /kv/a?b HTTP/1.1\r\nHost: a\r\nX-Empty:\r\nX-Far:    b c \r\n\r\n";
+enum { HOST_FIELD, EMPTY_FIELD, LAST_FIELD }; /* its fields */
 
-TEST(test_well_formed)
+TEST(well_formed_request_headers_are_accepted)
 {
-    static const char *const texts[] = {good, "PUT / HTTP/1.1\r\nhost:x\r\n\r\n",
+    static const char *const texts[] = {valid_request, "PUT / HTTP/1.1\r\nhost:x\r\n\r\n",
                                         "GET / HTTP/1.0\r\n\r\n",
                                         "M-SEARCH * HTTP/1.1\r\n"
                                         "Host: \r\n\r\n"};
+
     for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct parsed parsed;
         struct problem problem = {0};
@@ -86,74 +89,92 @@ TEST(test_well_formed)
     }
 }
 
-TEST(test_invalid_method)
+TEST(method_that_is_not_an_http_token_is_refused)
 {
     static const char *const texts[] = {"G@T / HTTP/1.1\r\nHost: a\r\n\r\n",
                                         "G\x01T / HTTP/1.1\r\nHost: a\r\n\r\n",
                                         " / HTTP/1.1\r\nHost: a\r\n\r\n"};
+
     for (size_t i = 0; i < COUNT_OF(texts); i++) {
         struct parsed parsed;
         parse(&parsed, texts[i]);
-        ck_refused(&parsed);
+        ck_bad_framing(&parsed);
     }
 }
 
-TEST(test_missing_host)
+TEST(http_1_1_request_without_a_host_is_refused)
 {
     struct parsed parsed;
     parse(&parsed, "GET / HTTP/1.1\r\nHots: a\r\n\r\n");
-    ck_refused(&parsed);
+
+    ck_bad_framing(&parsed);
 }
 
-TEST(test_space_in_target)
+TEST(target_with_a_space_is_refused)
 {
     struct parsed parsed;
-    parse(&parsed, good);
+    parse(&parsed, valid_request);
+
     parsed.wire.target = L("/kv/a b");
-    ck_refused(&parsed);
+
+    ck_bad_framing(&parsed);
 }
 
-TEST(test_nul_in_target)
+/* The library sees only the part before the NUL, which would address another key. */
+TEST(target_that_a_nul_has_cut_short_is_refused)
 {
     struct parsed parsed;
-    parse(&parsed, good);
-    parsed.text[6] = '\0';
+    parse(&parsed, valid_request);
+
+    parsed.text[strlen("GET /k")] = '\0';
     parsed.wire.target = varve_slice_str(parsed.wire.target_at);
+
     ck_gap_refused(&parsed);
 }
 
-TEST(test_nul_in_value)
+TEST(field_value_that_a_nul_has_cut_short_is_refused)
 {
     struct parsed parsed;
-    parse(&parsed, good);
-    parsed.headers[2].value.size--;
+    parse(&parsed, valid_request);
+
+    parsed.headers[LAST_FIELD].value.size--; /* as if its last byte had been a NUL */
+
     ck_gap_refused(&parsed);
 }
 
-TEST(test_dropped_or_folded_line)
+/* Such a line leaves a gap between the parsed fields. A proxy may have understood it
+ * differently, which allows request smuggling. */
+TEST(header_line_that_the_library_has_dropped_or_folded_is_refused)
 {
-    for (size_t dropped = 1; dropped < 3; dropped++) {
+    for (size_t dropped = EMPTY_FIELD; dropped <= LAST_FIELD; dropped++) {
         struct parsed parsed;
-        parse(&parsed, good);
+        parse(&parsed, valid_request);
+
         for (size_t i = dropped; i + 1 < parsed.fields.count; i++)
             parsed.headers[i] = parsed.headers[i + 1];
         parsed.fields.count--;
+
         ck_gap_refused(&parsed);
     }
 }
 
-TEST(test_bare_line_feed)
+TEST(line_that_ends_with_a_bare_line_feed_is_refused)
 {
     struct parsed parsed;
-    parse(&parsed, good);
-    parsed.headers[0].value.size++;
+    parse(&parsed, valid_request);
+
+    parsed.headers[HOST_FIELD].value.size++; /* leaves only one byte for the end of the line */
+
     ck_gap_refused(&parsed);
 }
 
-TEST(test_header_that_ends_early)
+TEST(header_that_the_library_has_ended_early_is_refused)
 {
     struct parsed parsed;
-    parse(&parsed, good);
-    parsed.wire.size += 3; /* as if the nameless field ": 1" had ended the headers early */
+    parse(&parsed, valid_request);
+
+    parsed.wire.size +=
+        strlen(": 1"); /* as if the nameless field ": 1" had ended the headers early */
+
     ck_gap_refused(&parsed);
 }

@@ -7,6 +7,7 @@
 #include "support.h"
 
 #define FIELDS_MAX 6
+#define ACCEPTED 0 /* in place of a problem's code */
 
 struct scene {
     struct service_config config;
@@ -15,6 +16,7 @@ struct scene {
     struct fields fields;
 };
 
+/* A request for "/kv/a" over TCP, to a server with default settings and no tokens. */
 static void scene_init(struct scene *scene)
 {
     memset(scene, 0, sizeof *scene);
@@ -24,42 +26,36 @@ static void scene_init(struct scene *scene)
     scene->request.target = varve_slice_str("/kv/a");
 }
 
-/* Runs browser_check on a NULL-terminated list of "Name: value" lines. Returns 0 if the request is
- * accepted, otherwise the problem code. */
-static int judge(struct scene *scene, const char *const *lines)
+/* Runs browser_check on a NULL-terminated list of "Name: value" lines. Returns ACCEPTED if the
+ * request is accepted, otherwise the problem code. */
+static int check_headers(struct scene *scene, const char *const *lines)
 {
     struct problem problem = {0};
-    size_t count = 0;
-    for (; lines[count] != NULL; count++) {
-        ck_assert_uint_lt(count, FIELDS_MAX);
-        const char *mark = strstr(lines[count], ": ");
-        ck_assert_ptr_nonnull(mark);
-        scene->headers[count].name = varve_slice_of(lines[count], (size_t)(mark - lines[count]));
-        scene->headers[count].value = varve_slice_str(mark + 2);
-    }
+    const size_t count = split_header_lines(lines, scene->headers, FIELDS_MAX);
     ck_ok(fields_read(scene->headers, count, &scene->fields, &problem));
     if (browser_check(&scene->request, &problem) == VARVE_OK)
-        return 0;
+        return ACCEPTED;
     int code = (int)problem.code;
     ck_assert_str_ne(problem.detail, "");
     problem_deinit(&problem);
     return code;
 }
-#define JUDGE(scene, ...) judge(scene, (const char *const[]){__VA_ARGS__, NULL})
+#define CHECK_HEADERS(scene, ...) check_headers(scene, LINES(__VA_ARGS__))
 
-static int judge_host(struct scene *scene, const char *host)
+static int check_host(struct scene *scene, const char *host)
 {
     char line[256];
     snprintf(line, sizeof line, "Host: %s", host);
-    return JUDGE(scene, line);
+    return CHECK_HEADERS(scene, line);
 }
 
-TEST(hosts_of_a_server_without_tokens)
+/* With DNS rebinding, a foreign page reaches the server under the attacker's host name. */
+TEST(server_without_tokens_accepts_only_loopback_hosts)
 {
-    static const char *const good[] = {
+    static const char *const loopback[] = {
         "localhost", "LOCALHOST:7070", "127.0.0.1:9", "[::1]:7070", "127.0.0.2", "localhost.:1",
         ""};
-    static const char *const strange[] = {"evil.example:7070", "localhost.evil.example",
+    static const char *const foreign[] = {"evil.example:7070", "localhost.evil.example",
                                           "127.0.0.1.nip.io",  "0.0.0.0:7070",
                                           "10.0.0.7",          "a.",
                                           "127.0.0.1.",        "db.example"};
@@ -67,33 +63,46 @@ TEST(hosts_of_a_server_without_tokens)
                                             "http://localhost",       "localhost/",  "::1"};
     struct scene scene;
     scene_init(&scene);
-    for (size_t i = 0; i < COUNT_OF(good); i++)
-        ck_assert_int_eq(judge_host(&scene, good[i]), 0);
-    for (size_t i = 0; i < COUNT_OF(strange); i++)
-        ck_assert_int_eq(judge_host(&scene, strange[i]), PROBLEM_UNKNOWN_HOST);
-    for (size_t i = 0; i < COUNT_OF(malformed); i++)
-        ck_assert_int_eq(judge_host(&scene, malformed[i]), PROBLEM_BAD_FRAMING);
-    ck_assert_int_eq(JUDGE(&scene, "User-Agent: of HTTP/1.0"), 0);
 
-    snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example, a");
-    ck_assert_int_eq(judge_host(&scene, "DB.example:80"), 0);
-    ck_assert_int_eq(judge_host(&scene, "a"), 0);
-    ck_assert_int_eq(judge_host(&scene, "b.example"), PROBLEM_UNKNOWN_HOST);
-    ck_assert_int_eq(judge_host(&scene, "localhost"), 0);
+    for (size_t i = 0; i < COUNT_OF(loopback); i++)
+        ck_assert_int_eq(check_host(&scene, loopback[i]), ACCEPTED);
+    for (size_t i = 0; i < COUNT_OF(foreign); i++)
+        ck_assert_int_eq(check_host(&scene, foreign[i]), PROBLEM_UNKNOWN_HOST);
+    for (size_t i = 0; i < COUNT_OF(malformed); i++)
+        ck_assert_int_eq(check_host(&scene, malformed[i]), PROBLEM_BAD_FRAMING);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "User-Agent: of HTTP/1.0"), ACCEPTED); /* no Host */
 }
 
-TEST(names_of_the_local_network)
+TEST(hosts_in_server_names_are_accepted_besides_loopback)
+{
+    struct scene scene;
+    scene_init(&scene);
+    snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example, a");
+
+    ck_assert_int_eq(check_host(&scene, "DB.example:80"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "a"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "b.example"), PROBLEM_UNKNOWN_HOST);
+    ck_assert_int_eq(check_host(&scene, "localhost"), ACCEPTED);
+}
+
+/* Containers reach each other by such names. Only a browser can be misled by DNS rebinding, and
+ * any of these fields reveals one. */
+TEST(unlisted_host_without_a_dot_is_accepted_except_from_browsers)
 {
     static const char *const of_browsers[] = {"Accept-Encoding: gzip, deflate",
                                               "Accept-Language: de", "Origin: http://varve:7070",
                                               "Sec-Fetch-Site: same-origin"};
     struct scene scene;
     scene_init(&scene);
-    ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", "User-Agent: x", "Accept: */*"), 0);
+
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: varve:7070", "User-Agent: x", "Accept: */*"),
+                     ACCEPTED);
     for (size_t i = 0; i < COUNT_OF(of_browsers); i++)
-        ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", of_browsers[i]), PROBLEM_UNKNOWN_HOST);
+        ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: varve:7070", of_browsers[i]),
+                         PROBLEM_UNKNOWN_HOST);
+
     snprintf(scene.config.server_names, sizeof scene.config.server_names, "varve");
-    ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", of_browsers[0]), 0);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: varve:7070", of_browsers[0]), ACCEPTED);
 }
 
 TEST(a_node_accepts_the_name_in_its_peer_url)
@@ -103,56 +112,69 @@ TEST(a_node_accepts_the_name_in_its_peer_url)
         struct scene scene;
         scene_init(&scene);
         snprintf(scene.config.peer_url, sizeof scene.config.peer_url, "%s", urls[i]);
-        ck_assert_int_eq(judge_host(&scene, "a.example:7070"), 0);
 
+        ck_assert_int_eq(check_host(&scene, "a.example:7070"), ACCEPTED);
+
+        /* That also holds if server_names restricts the hosts and does not list it. */
         scene.request.has_tokens = true;
         snprintf(scene.config.server_names, sizeof scene.config.server_names, "balancer.example");
-        ck_assert_int_eq(judge_host(&scene, "a.example:7070"), 0);
-        ck_assert_int_eq(judge_host(&scene, "balancer.example"), 0);
-        ck_assert_int_eq(judge_host(&scene, "a.example.evil.example"), PROBLEM_UNKNOWN_HOST);
+        ck_assert_int_eq(check_host(&scene, "a.example:7070"), ACCEPTED);
+        ck_assert_int_eq(check_host(&scene, "balancer.example"), ACCEPTED);
+        ck_assert_int_eq(check_host(&scene, "a.example.evil.example"), PROBLEM_UNKNOWN_HOST);
     }
 }
 
-TEST(probes_name_an_address)
+TEST(open_route_accepts_any_ip_address_but_no_foreign_name)
 {
     struct scene scene;
     scene_init(&scene);
-    scene.request.is_open = true;
-    ck_assert_int_eq(judge_host(&scene, "10.0.0.7:7070"), 0);
-    ck_assert_int_eq(judge_host(&scene, "[fe80::7]"), 0);
-    ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
+    scene.request.is_open = true; /* needs no token, like the health checks that probes call */
+
+    ck_assert_int_eq(check_host(&scene, "10.0.0.7:7070"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "[fe80::7]"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
 }
 
-TEST(any_host_is_accepted)
+static const struct exposure {
+    const char *name;
+    bool insecure, has_tokens, is_local_socket;
+} exposures[] = {
+    {"insecure", .insecure = true},
+    {"with tokens", .has_tokens = true},
+    {"on a Unix socket", .is_local_socket = true},
+};
+
+TEST_EACH(insecure_or_protected_server_accepts_any_host_but_no_foreign_origin, how, exposures)
 {
     struct scene scene;
-    for (int way = 0; way < 3; way++) {
-        scene_init(&scene);
-        scene.config.insecure = way == 0;
-        scene.request.has_tokens = way == 1;
-        scene.request.is_local_socket = way == 2;
-        ck_assert_int_eq(judge_host(&scene, "db.example"), 0);
-        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0);
-        ck_assert_int_eq(JUDGE(&scene, "Host: db.example", "Origin: http://evil.example"),
-                         PROBLEM_FOREIGN_ORIGIN);
-        if (way == 2)
-            continue;
-        snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example");
-        ck_assert_int_eq(judge_host(&scene, "db.example"), 0);
-        /* An unlisted IP address is accepted, because DNS rebinding needs a host name. */
-        ck_assert_int_eq(judge_host(&scene, "10.0.0.7"), 0);
-        ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
-    }
+    scene_init(&scene);
+    scene.config.insecure = how->insecure;
+    scene.request.has_tokens = how->has_tokens;
+    scene.request.is_local_socket = how->is_local_socket;
+
+    ck_assert_int_eq(check_host(&scene, "db.example"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "10.0.0.7"), ACCEPTED);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: db.example", "Origin: http://evil.example"),
+                     PROBLEM_FOREIGN_ORIGIN);
+
+    /* Over TCP, server_names restricts the names again. An unlisted IP address is still accepted,
+     * because DNS rebinding needs a host name. */
+    if (how->is_local_socket)
+        return;
+    snprintf(scene.config.server_names, sizeof scene.config.server_names, "db.example");
+    ck_assert_int_eq(check_host(&scene, "db.example"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "10.0.0.7"), ACCEPTED);
+    ck_assert_int_eq(check_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
 }
 
-TEST(absolute_targets)
+TEST(host_of_an_absolute_target_must_equal_the_host_field_and_be_known)
 {
     static const struct {
         const char *target;
         int code;
     } cases[] = {
-        {"http://localhost:7070/kv/a", 0},
-        {"HTTP://LocalHost:7070", 0},
+        {"http://localhost:7070/kv/a", ACCEPTED},
+        {"HTTP://LocalHost:7070", ACCEPTED},
         {"http://localhost/kv/a", PROBLEM_BAD_FRAMING},
         {"http://evil.example:7070/kv/a", PROBLEM_BAD_FRAMING},
         {"http://localhost:7070@evil.example/", PROBLEM_BAD_FRAMING},
@@ -161,24 +183,27 @@ TEST(absolute_targets)
     };
     struct scene scene;
     scene_init(&scene);
+
     for (size_t i = 0; i < COUNT_OF(cases); i++) {
         scene.request.target = varve_slice_str(cases[i].target);
-        ck_assert_int_eq(judge_host(&scene, "localhost:7070"), cases[i].code);
+        ck_assert_int_eq(check_host(&scene, "localhost:7070"), cases[i].code);
     }
+
+    /* A foreign host is refused if the field agrees with it, and if there is no field. */
     scene.request.target = varve_slice_str("http://evil.example/");
-    ck_assert_int_eq(judge_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
-    ck_assert_int_eq(JUDGE(&scene, "User-Agent: of HTTP/1.0"), PROBLEM_UNKNOWN_HOST);
+    ck_assert_int_eq(check_host(&scene, "evil.example"), PROBLEM_UNKNOWN_HOST);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "User-Agent: of HTTP/1.0"), PROBLEM_UNKNOWN_HOST);
 }
 
-static int judge_origin(struct scene *scene, const char *host, const char *origin)
+static int check_host_and_origin(struct scene *scene, const char *host, const char *origin)
 {
     char lines[2][256];
     snprintf(lines[0], sizeof lines[0], "Host: %s", host);
     snprintf(lines[1], sizeof lines[1], "Origin: %s", origin);
-    return JUDGE(scene, lines[0], lines[1]);
+    return CHECK_HEADERS(scene, lines[0], lines[1]);
 }
 
-TEST(origins)
+TEST(origin_must_have_the_host_and_port_of_the_request)
 {
     static const char *const foreign[] = {
         "http://evil.example",
@@ -199,51 +224,80 @@ TEST(origins)
     };
     struct scene scene;
     scene_init(&scene);
-    ck_assert_int_eq(judge_origin(&scene, "localhost:7070", "http://localhost:7070"), 0);
-    ck_assert_int_eq(judge_origin(&scene, "localhost:7070", "https://LOCALHOST:7070"), 0);
-    ck_assert_int_eq(judge_origin(&scene, "localhost", "http://localhost"), 0);
-    ck_assert_int_eq(judge_origin(&scene, "localhost:443", "https://localhost"), 0);
-    ck_assert_int_eq(judge_origin(&scene, "localhost:443", "http://localhost"),
+
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost:7070", "http://localhost:7070"),
+                     ACCEPTED);
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost:7070", "https://LOCALHOST:7070"),
+                     ACCEPTED);
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost", "http://localhost"), ACCEPTED);
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost:443", "https://localhost"), ACCEPTED);
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost:443", "http://localhost"),
                      PROBLEM_FOREIGN_ORIGIN);
     for (size_t i = 0; i < COUNT_OF(foreign); i++)
-        ck_assert_msg(judge_origin(&scene, "localhost:7070", foreign[i]) == PROBLEM_FOREIGN_ORIGIN,
+        ck_assert_msg(check_host_and_origin(&scene, "localhost:7070", foreign[i]) ==
+                          PROBLEM_FOREIGN_ORIGIN,
                       "%s", foreign[i]);
-    ck_assert_int_eq(JUDGE(&scene, "Origin: http://localhost"), PROBLEM_FOREIGN_ORIGIN);
-
-    snprintf(scene.config.cors_origins, sizeof scene.config.cors_origins, "http://localhost:3000");
-    ck_assert_int_eq(judge_origin(&scene, "localhost:7070", "http://localhost:3000"), 0);
-    ck_assert_int_eq(judge_origin(&scene, "evil.example", "http://localhost:3000"),
-                     PROBLEM_UNKNOWN_HOST);
-
-    /* A server with TLS must reject its own plain-HTTP origin: anybody who can modify HTTP traffic
-     * could forge a page with that origin. */
-    snprintf(scene.config.tls_cert_file, sizeof scene.config.tls_cert_file, "a");
-    ck_assert_int_eq(judge_origin(&scene, "localhost:7070", "http://localhost:7070"),
-                     PROBLEM_FOREIGN_ORIGIN);
-    ck_assert_int_eq(judge_origin(&scene, "localhost:7070", "https://localhost:7070"), 0);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Origin: http://localhost"),
+                     PROBLEM_FOREIGN_ORIGIN); /* no Host */
 }
 
-TEST(sites)
+TEST(origin_in_cors_origins_is_accepted_but_only_with_a_known_host)
 {
     struct scene scene;
     scene_init(&scene);
-    ck_assert_int_eq(JUDGE(&scene, "Host: localhost", "Sec-Fetch-Site: none"), 0);
-    ck_assert_int_eq(JUDGE(&scene, "Host: localhost", "Sec-Fetch-Site: same-origin"), 0);
-    ck_assert_int_eq(JUDGE(&scene, "Host: localhost", "Sec-Fetch-Site: cross-site"),
+    snprintf(scene.config.cors_origins, sizeof scene.config.cors_origins, "http://localhost:3000");
+
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost:7070", "http://localhost:3000"),
+                     ACCEPTED);
+    ck_assert_int_eq(check_host_and_origin(&scene, "evil.example", "http://localhost:3000"),
+                     PROBLEM_UNKNOWN_HOST);
+}
+
+/* Anybody who can modify HTTP traffic could forge a page with that origin. */
+TEST(server_with_tls_refuses_its_own_origin_in_plain_http)
+{
+    struct scene scene;
+    scene_init(&scene);
+    snprintf(scene.config.tls_cert_file, sizeof scene.config.tls_cert_file, "a");
+
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost:7070", "http://localhost:7070"),
                      PROBLEM_FOREIGN_ORIGIN);
-    ck_assert_int_eq(JUDGE(&scene, "Host: localhost", "Sec-Fetch-Site: same-site"),
+    ck_assert_int_eq(check_host_and_origin(&scene, "localhost:7070", "https://localhost:7070"),
+                     ACCEPTED);
+}
+
+/* Browsers send Sec-Fetch-Site even where they send no Origin, such as for an image. */
+TEST(request_that_the_browser_marks_as_from_another_origin_is_refused)
+{
+    struct scene scene;
+    scene_init(&scene);
+
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: localhost", "Sec-Fetch-Site: none"), ACCEPTED);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: localhost", "Sec-Fetch-Site: same-origin"),
+                     ACCEPTED);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: localhost", "Sec-Fetch-Site: cross-site"),
                      PROBLEM_FOREIGN_ORIGIN);
-    ck_assert_int_eq(
-        JUDGE(&scene, "Host: localhost", "Origin: http://localhost", "Sec-Fetch-Site: cross-site"),
-        PROBLEM_FOREIGN_ORIGIN);
-    snprintf(scene.config.cors_origins, sizeof scene.config.cors_origins, "http://a");
-    ck_assert_int_eq(
-        JUDGE(&scene, "Host: localhost", "Origin: http://a", "Sec-Fetch-Site: cross-site"), 0);
-    ck_assert_int_eq(JUDGE(&scene, "Host: localhost", "Sec-Fetch-Site: cross-site"),
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: localhost", "Sec-Fetch-Site: same-site"),
+                     PROBLEM_FOREIGN_ORIGIN);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: localhost", "Origin: http://localhost",
+                                   "Sec-Fetch-Site: cross-site"),
                      PROBLEM_FOREIGN_ORIGIN);
 }
 
-TEST(settings)
+TEST(cross_site_request_is_accepted_only_with_an_origin_in_cors_origins)
+{
+    struct scene scene;
+    scene_init(&scene);
+    snprintf(scene.config.cors_origins, sizeof scene.config.cors_origins, "http://a");
+
+    ck_assert_int_eq(
+        CHECK_HEADERS(&scene, "Host: localhost", "Origin: http://a", "Sec-Fetch-Site: cross-site"),
+        ACCEPTED);
+    ck_assert_int_eq(CHECK_HEADERS(&scene, "Host: localhost", "Sec-Fetch-Site: cross-site"),
+                     PROBLEM_FOREIGN_ORIGIN);
+}
+
+TEST(server_names_and_cors_origins_are_validated_and_reloadable)
 {
     static const struct {
         const char *name, *text, *kept; /* `kept` is NULL if the text is rejected */
@@ -257,12 +311,15 @@ TEST(settings)
         {"cors_origins", "*", NULL},
         {"cors_origins", "https://a/", NULL},
     };
+
     for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct service_config config;
         char reason[CONFIG_REASON_BYTES] = "";
         const struct config_field *field = config_field_find(cases[i].name);
         config_init(&config);
+
         bool taken = config_field_set(field, &config, cases[i].text, reason);
+
         ck_assert_msg(taken == (cases[i].kept != NULL), "%s: %s", cases[i].text, reason);
         if (taken)
             ck_assert_str_eq((const char *)&config + field->offset, cases[i].kept);

@@ -8,39 +8,30 @@
 
 #define FIELDS_MAX 8
 
-/* Splits "Name: value" lines into a list. */
-static size_t split(const char *const *lines, struct header *ret_headers)
-{
-    size_t count = 0;
-    for (; lines[count] != NULL; count++) {
-        ck_assert_uint_lt(count, FIELDS_MAX);
-        const char *mark = strstr(lines[count], ": ");
-        ck_assert_ptr_nonnull(mark);
-        ret_headers[count].name = varve_slice_of(lines[count], (size_t)(mark - lines[count]));
-        ret_headers[count].value = varve_slice_str(mark + 2);
-    }
-    return count;
-}
-
 /* Checks headers in the service's order: field names and duplicates first, then framing. */
-static enum varve_status check(const struct header *headers, size_t count,
-                               struct framing *ret_framing, struct problem *ret_problem)
+static enum varve_status read_and_check_framing(const struct header *headers, size_t count,
+                                                struct framing *ret_framing,
+                                                struct problem *ret_problem)
 {
     struct fields fields = {0};
     enum varve_status status = fields_read(headers, count, &fields, ret_problem);
     return status == VARVE_OK ? framing_check(&fields, ret_framing, ret_problem) : status;
 }
 
-static void ck_framing(const char *const *lines, bool chunked, bool has_length, uint64_t length)
+#define NO_BODY ((struct framing){0})
+#define CHUNKED ((struct framing){.chunked = true})
+#define OF_LENGTH(bytes) ((struct framing){.has_length = true, .length = (bytes)})
+
+static void ck_framing(const char *const *lines, struct framing expected)
 {
     struct header headers[FIELDS_MAX];
     struct framing framing = {0};
     struct problem problem = {0};
-    size_t count = split(lines, headers);
-    ck_ok(check(headers, count, &framing, &problem));
-    ck_assert_int_eq(framing.chunked, chunked);
-    ck_assert_int_eq(framing.has_length, has_length);
-    ck_assert_uint_eq(framing.length, length);
+    size_t count = split_header_lines(lines, headers, FIELDS_MAX);
+    ck_ok(read_and_check_framing(headers, count, &framing, &problem));
+    ck_assert_int_eq(framing.chunked, expected.chunked);
+    ck_assert_int_eq(framing.has_length, expected.has_length);
+    ck_assert_uint_eq(framing.length, expected.length);
 }
 
 static void ck_framing_refused(const char *const *lines, enum problem_code code)
@@ -48,28 +39,27 @@ static void ck_framing_refused(const char *const *lines, enum problem_code code)
     struct header headers[FIELDS_MAX];
     struct framing framing = {0};
     struct problem problem = {0};
-    size_t count = split(lines, headers);
-    ck_assert_msg(check(headers, count, &framing, &problem) != VARVE_OK, "%s is accepted",
-                  lines[0]);
+    size_t count = split_header_lines(lines, headers, FIELDS_MAX);
+    ck_assert_msg(read_and_check_framing(headers, count, &framing, &problem) != VARVE_OK,
+                  "%s is accepted", lines[0]);
     ck_assert(problem_closes(&problem));
     ck_problem(&problem, code, NULL);
 }
 
-#define LINES(...) ((const char *const[]){__VA_ARGS__, NULL})
-
-TEST(good_framing)
+TEST(body_is_framed_by_content_length_or_chunked_encoding_or_absent)
 {
-    ck_framing(LINES("Host: a"), false, false, 0);
-    ck_framing(LINES("Host: a", "Content-Length: 0"), false, true, 0);
-    ck_framing(LINES("content-length: 1000"), false, true, 1000);
-    ck_framing(LINES("Content-Length:  5\t"), false, true, 5);
-    ck_framing(LINES("Content-Length: 0005"), false, true, 5);
-    ck_framing(LINES("Transfer-Encoding: chunked"), true, false, 0);
-    ck_framing(LINES("transfer-encoding:  CHUNKED"), true, false, 0);
-    ck_framing(LINES("Accept: a", "Accept: b", "X-A!#$%&'*+-.^_`|~9z: 1"), false, false, 0);
+    ck_framing(LINES("Host: a"), NO_BODY);
+    ck_framing(LINES("Host: a", "Content-Length: 0"), OF_LENGTH(0));
+    ck_framing(LINES("content-length: 1000"), OF_LENGTH(1000));
+    ck_framing(LINES("Content-Length:  5\t"), OF_LENGTH(5));
+    ck_framing(LINES("Content-Length: 0005"), OF_LENGTH(5));
+    ck_framing(LINES("Transfer-Encoding: chunked"), CHUNKED);
+    ck_framing(LINES("transfer-encoding:  CHUNKED"), CHUNKED);
+    ck_framing(LINES("Accept: a", "Accept: b", "X-A!#$%&'*+-.^_`|~9z: 1"), NO_BODY);
 }
 
-TEST(bad_framing)
+/* A proxy might find another end of the body than we do, which allows request smuggling. */
+TEST(ambiguous_or_malformed_framing_is_refused_and_closes_the_connection)
 {
     const char *const *const cases[] = {
         LINES("Transfer-Encoding: chunked", "Content-Length: 4"),
@@ -101,62 +91,71 @@ TEST(bad_framing)
         LINES("Content-Length: 4.0"),
         LINES("Content-Length: \xb2"),
     };
+
     for (size_t i = 0; i < COUNT_OF(cases); i++)
         ck_framing_refused(cases[i], PROBLEM_BAD_FRAMING);
 }
 
-TEST(names_are_tokens)
+TEST(field_name_may_have_only_the_token_characters_of_rfc_9110)
 {
     static const char marks[] = "!#$%&'*+-.^_`|~";
+
     for (int c = 0; c < 256; c++) {
         uint8_t name[3] = {'X', (uint8_t)c, 'Y'};
-        struct header header = {varve_slice_of(name, 3), L("1")};
+        struct header header = {varve_slice_of(name, sizeof name), L("1")};
         struct framing ignored = {0};
         struct problem problem = {0};
         bool token = (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') ||
                      (c != 0 && strchr(marks, c) != NULL);
-        ck_assert_msg((check(&header, 1, &ignored, &problem) == VARVE_OK) == token, "%02x", c);
+        ck_assert_msg((read_and_check_framing(&header, 1, &ignored, &problem) == VARVE_OK) == token,
+                      "%02x", c);
         problem_deinit(&problem);
     }
+
     ck_framing_refused(LINES(": 1"), PROBLEM_BAD_FRAMING);
     ck_framing_refused(LINES("Content-Length : 4"), PROBLEM_BAD_FRAMING);
 }
 
-TEST(lengths_beyond_64_bits)
+TEST(content_length_beyond_64_bits_saturates_instead_of_wrapping)
 {
     static const char *const lengths[] = {
         "Content-Length: 18446744073709551615",
         "Content-Length: 18446744073709551616",
         "Content-Length: 99999999999999999999999999999999",
     };
+
     for (size_t i = 0; i < COUNT_OF(lengths); i++)
-        ck_framing(LINES(lengths[i]), false, true, UINT64_MAX);
+        ck_framing(LINES(lengths[i]), OF_LENGTH(UINT64_MAX));
 }
 
-/* Returns the chosen representation, or -1. */
-static int choose(const char *const *lines)
+enum { REFUSED = -1 };
+
+/* Returns the representation that Accept chooses among JSON and raw bytes, or REFUSED. */
+static int choose_by_accept(const char *const *lines)
 {
     struct header headers[FIELDS_MAX];
     struct problem problem = {0};
-    size_t choice = 99, count = split(lines, headers);
+    size_t choice = SIZE_MAX, count = split_header_lines(lines, headers, FIELDS_MAX);
     struct fields fields = read_fields(headers, count);
     enum varve_status status =
         accept_choose(&fields, representation_types, REPRESENTATION_COUNT, &choice, &problem);
     if (status == VARVE_OK)
         return (int)choice;
     ck_problem(&problem, PROBLEM_NOT_ACCEPTABLE, "application/json, application/octet-stream");
-    return -1;
+    return REFUSED;
 }
 
 static void ck_accept(const char *value, int expected)
 {
     char line[256];
     snprintf(line, sizeof line, "Accept: %s", value);
-    int choice = choose(LINES("Host: a", line));
+    int choice = choose_by_accept(LINES("Host: a", line));
     ck_assert_msg(choice == expected, "%s gives %d", line, choice);
 }
 
-TEST(accept_json)
+/* JSON is the default, and wins a tie. Sloppy values of q are tolerated, because real clients
+ * send them. */
+TEST(accept_gives_json_unless_raw_bytes_are_preferred)
 {
     static const char *const values[] = {
         "",
@@ -190,12 +189,13 @@ TEST(accept_json)
         "application/json;q=\"0.5\"",
         "application/json;q=1.1, application/octet-stream;q=7",
     };
+
     for (size_t i = 0; i < COUNT_OF(values); i++)
         ck_accept(values[i], REPRESENTATION_JSON);
-    ck_assert_int_eq(choose(LINES("Host: a")), REPRESENTATION_JSON);
+    ck_assert_int_eq(choose_by_accept(LINES("Host: a")), REPRESENTATION_JSON);
 }
 
-TEST(accept_raw)
+TEST(accept_gives_raw_bytes_if_their_q_is_higher_or_their_match_more_specific)
 {
     static const char *const values[] = {
         "application/octet-stream",
@@ -214,13 +214,16 @@ TEST(accept_raw)
         "application/json;q=.3, application/octet-stream;q=0.30100000001",
         "application/json ; q = 0, */*",
     };
+
     for (size_t i = 0; i < COUNT_OF(values); i++)
         ck_accept(values[i], REPRESENTATION_RAW);
-    ck_assert_int_eq(choose(LINES("Accept: text/plain", "accept: application/octet-stream")),
-                     REPRESENTATION_RAW);
+    ck_assert_int_eq(
+        choose_by_accept(LINES("Accept: text/plain", "accept: application/octet-stream")),
+        REPRESENTATION_RAW);
 }
 
-TEST(accept_none)
+/* A q of zero excludes a type, and so does a q that is not a number. */
+TEST(accept_that_allows_neither_json_nor_raw_bytes_is_refused)
 {
     static const char *const values[] = {
         "text/plain",
@@ -245,22 +248,27 @@ TEST(accept_none)
         "\"application/json\"",
         "application/*;q=0, text/html",
     };
+
     for (size_t i = 0; i < COUNT_OF(values); i++)
-        ck_accept(values[i], -1);
+        ck_accept(values[i], REFUSED);
 }
 
-static void ck_type(const char *value, bool takes_raw, int expected)
+/* What a route accepts as its body. */
+enum route_takes { JSON_ONLY, JSON_OR_RAW };
+
+static void ck_content_type(const char *value, enum route_takes takes, int expected)
 {
     char line[256];
     struct header headers[FIELDS_MAX];
     struct problem problem = {0};
     enum representation representation = REPRESENTATION_COUNT;
     snprintf(line, sizeof line, "Content-Type: %s", value);
-    size_t count = split(LINES("Host: a", line), headers);
+    size_t count = split_header_lines(LINES("Host: a", line), headers, FIELDS_MAX);
     struct fields fields = read_fields(headers, count);
     enum varve_status status = content_type_choose(
-        &fields, takes_raw ? REPRESENTATION_RAW : REPRESENTATION_JSON, &representation, &problem);
-    if (expected < 0) {
+        &fields, takes == JSON_OR_RAW ? REPRESENTATION_RAW : REPRESENTATION_JSON, &representation,
+        &problem);
+    if (expected == REFUSED) {
         ck_assert_msg(status == VARVE_INVALID, "%s", line);
         ck_problem(&problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE, "application/json");
     } else {
@@ -269,7 +277,8 @@ static void ck_type(const char *value, bool takes_raw, int expected)
     }
 }
 
-TEST(content_types)
+/* curl --data sends application/x-www-form-urlencoded unless it is told otherwise. */
+TEST(json_in_utf8_and_the_default_type_of_curl_are_read_as_json)
 {
     static const char *const json[] = {
         "",
@@ -286,15 +295,25 @@ TEST(content_types)
         "application/x-www-form-urlencoded",
         "application/x-www-form-urlencoded; charset=UTF-8",
     };
+
     for (size_t i = 0; i < COUNT_OF(json); i++) {
-        ck_type(json[i], true, REPRESENTATION_JSON);
-        ck_type(json[i], false, REPRESENTATION_JSON);
+        ck_content_type(json[i], JSON_OR_RAW, REPRESENTATION_JSON);
+        ck_content_type(json[i], JSON_ONLY, REPRESENTATION_JSON);
     }
-    ck_type("application/octet-stream", true, REPRESENTATION_RAW);
-    ck_type("APPLICATION/octet-stream; x=y", true, REPRESENTATION_RAW);
-    ck_type("text/plain;charset=UTF-8", true, REPRESENTATION_RAW);
-    ck_type("application/octet-stream", false, -1);
-    ck_type("text/plain", false, -1);
+}
+
+TEST(raw_content_types_are_accepted_only_by_routes_that_take_raw_bytes)
+{
+    ck_content_type("application/octet-stream", JSON_OR_RAW, REPRESENTATION_RAW);
+    ck_content_type("APPLICATION/octet-stream; x=y", JSON_OR_RAW, REPRESENTATION_RAW);
+    ck_content_type("text/plain;charset=UTF-8", JSON_OR_RAW, REPRESENTATION_RAW);
+
+    ck_content_type("application/octet-stream", JSON_ONLY, REFUSED);
+    ck_content_type("text/plain", JSON_ONLY, REFUSED);
+}
+
+TEST(other_content_types_and_charsets_are_refused)
+{
     static const char *const other[] = {"text/html",
                                         "text/json",
                                         "application/jsonx",
@@ -309,56 +328,80 @@ TEST(content_types)
                                         "application/x-www-form-urlencoded; charset=",
                                         "application/json; charset = latin1",
                                         "application/json; charset=utf-8x"};
+
     for (size_t i = 0; i < COUNT_OF(other); i++) {
-        ck_type(other[i], true, -1);
-        ck_type(other[i], false, -1);
+        ck_content_type(other[i], JSON_OR_RAW, REFUSED);
+        ck_content_type(other[i], JSON_ONLY, REFUSED);
     }
+}
+
+TEST(ndjson_is_accepted_only_by_routes_that_take_it)
+{
     enum representation representation = REPRESENTATION_COUNT;
     struct problem problem = {0};
     const struct header lines[] = {{L("Content-Type"), L("Application/X-NDJSON; charset=utf-8")}};
-    struct fields fields = read_fields(lines, 1), none = {0};
+    struct fields fields = read_fields(lines, 1);
+
+    /* The second argument is what the route takes besides JSON. */
     ck_ok(content_type_choose(&fields, REPRESENTATION_NDJSON, &representation, &problem));
     ck_assert_int_eq(representation, REPRESENTATION_NDJSON);
     ck_status(content_type_choose(&fields, REPRESENTATION_RAW, &representation, &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_UNSUPPORTED_MEDIA_TYPE, "application/octet-stream");
+}
+
+TEST(body_without_a_content_type_is_read_as_json)
+{
+    enum representation representation = REPRESENTATION_COUNT;
+    struct problem problem = {0};
+    struct fields none = {0};
+
     ck_ok(content_type_choose(&none, REPRESENTATION_RAW, &representation, &problem));
+
     ck_assert_int_eq(representation, REPRESENTATION_JSON);
 }
 
-TEST(request_ids_of_clients)
+TEST(printable_request_id_of_a_client_is_kept)
 {
     char longest[LIMIT_REQUEST_ID_BYTES + 1];
     memset(longest, '~', LIMIT_REQUEST_ID_BYTES);
     longest[LIMIT_REQUEST_ID_BYTES] = '\0';
     const char *const values[] = {"a", "0189-abc.DEF_~", "a b", "\"\\</script>", longest};
+
     for (size_t i = 0; i < COUNT_OF(values); i++) {
         struct header header = {L("x-request-id"), varve_slice_str(values[i])};
         struct fields fields = read_fields(&header, 1);
         struct request_id id = {0};
-        request_id_choose(&id, &fields, 1, 2);
+        request_id_choose(&id, &fields, /* random */ 1, /* serial */ 2);
         ck_assert_str_eq(id.text, values[i]);
         ck_assert_uint_eq(id.size, strlen(values[i]));
     }
 }
 
-TEST(generated_request_ids)
+TEST(empty_unprintable_or_overlong_request_id_is_replaced_by_a_generated_one)
 {
     char too_long[LIMIT_REQUEST_ID_BYTES + 2];
     memset(too_long, 'x', sizeof too_long - 1);
     too_long[sizeof too_long - 1] = '\0';
     const char *const values[] = {"", "a\x01", "\x7f", "\x80", "\xc3\xa9", "a\tb", too_long};
+
     for (size_t i = 0; i < COUNT_OF(values); i++) {
         struct header header = {L("X-Request-Id"), varve_slice_str(values[i])};
         struct fields fields = read_fields(&header, 1);
         struct request_id id = {0};
-        request_id_choose(&id, &fields, 0xabc, 0xffffffffffffffff);
+        request_id_choose(&id, &fields, /* random */ 0xabc, /* serial */ 0xffffffffffffffff);
         ck_assert_str_eq(id.text, "0000000000000abcffffffffffffffff");
-        ck_assert_uint_eq(id.size, 32);
+        ck_assert_uint_eq(id.size, 2 * 16); /* both numbers have 16 hexadecimal digits */
     }
+}
+
+TEST(generated_request_ids_differ_by_their_serial_number)
+{
     struct request_id first = {0}, second = {0};
     struct fields none = {0};
-    request_id_choose(&first, &none, 1, 1);
-    request_id_choose(&second, &none, 1, 2);
+
+    request_id_choose(&first, &none, /* random */ 1, /* serial */ 1);
+    request_id_choose(&second, &none, /* random */ 1, /* serial */ 2);
+
     ck_assert_str_ne(first.text, second.text);
 }

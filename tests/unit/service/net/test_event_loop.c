@@ -127,8 +127,7 @@ static void service_teardown(void)
     service_deinit(&service);
 }
 
-/* Starts a loop and connects to it. */
-static void start(void)
+static void start_loop_and_connect(void)
 {
     socklen_t size = sizeof address;
     struct timeval patience = {.tv_sec = TIMEOUT_S};
@@ -149,9 +148,15 @@ static void start(void)
     must(connect(client, (struct sockaddr *)&address, sizeof address) == 0);
 }
 
-static void stop(void)
+/* Begins a shutdown whose deadlines have already passed. */
+static void drain_at_once(void)
 {
-    event_loop_drain(loop, 0, 1);
+    event_loop_drain(loop, /* interrupt_at_ms */ 0, /* until_ms */ 1);
+}
+
+static void stop_loop(void)
+{
+    drain_at_once();
     event_loop_join(loop);
     event_loop_free(loop);
     close(client);
@@ -160,22 +165,28 @@ static void stop(void)
 }
 
 /* Sends a request and returns once it waits. */
-static void ask(void)
+static void send_request_that_waits(void)
 {
     must(send(client, "?", 1, MSG_NOSIGNAL) == 1);
     must(sem_wait(&waits) == 0);
 }
 
-static void deliver(void)
+static void deliver_request(void)
 {
     request.next = NULL;
     loop->mailbox.receiver.deliver(&loop->mailbox.receiver, &request);
 }
 
-static void expect_bytes(ssize_t count)
+static void expect_response(void)
 {
     char byte = 0;
-    ck_assert_int_eq(recv(client, &byte, 1, 0), count);
+    ck_assert_int_eq(recv(client, &byte, 1, 0), 1);
+}
+
+static void expect_connection_closed(void)
+{
+    char byte = 0;
+    ck_assert_int_eq(recv(client, &byte, 1, 0), 0);
 }
 
 static void wait_for_more(atomic_uint *counter, unsigned more)
@@ -184,57 +195,70 @@ static void wait_for_more(atomic_uint *counter, unsigned more)
         sleep_us(500);
 }
 
-/* Each delivery must wake the loop: at one for each timeout, this test would take too long. */
-TEST(request_sees_new_settings_and_its_delivery)
+/* If a delivery did not wake the loop, each response would wait for the loop's next timeout, and
+ * this test would run into its time limit. */
+TEST(each_request_sees_the_newest_settings_and_its_delivery_wakes_the_loop)
 {
-    start();
+    start_loop_and_connect();
+
     for (int i = 0; i < REQUESTS; i++) {
         struct settings *settings = NULL;
         must_ok(settings_load(&config, NULL, &settings, NULL));
         service_set_settings(&service, settings);
-        ask();
+
+        send_request_that_waits();
         ck_assert_ptr_eq(request_settings, settings);
-        deliver();
-        expect_bytes(1);
+
+        deliver_request();
+        expect_response();
     }
-    stop();
+    stop_loop();
 }
 
 /* The loop waits for work that still uses the request's memory, even after the drain timeout. */
-TEST(end_cancels_work_and_waits_for_its_delivery)
+TEST(shutdown_cancels_a_waiting_request_but_runs_until_it_is_delivered)
 {
-    start();
-    ask();
-    event_loop_drain(loop, 0, 1);
-    expect_bytes(0);
-    wait_for_more(&iterations, 3);
+    start_loop_and_connect();
+    send_request_that_waits();
+
+    drain_at_once();
+
+    expect_connection_closed();
+    wait_for_more(&iterations, 3); /* the loop is still running */
     ck_assert_int_eq(cancel_get(&request_cancel), CANCEL_DRAINED);
-    deliver();
-    stop();
+
+    deliver_request();
+    stop_loop();
     ck_assert_uint_eq(atomic_load(&deliveries), 1);
 }
 
-/* The listener is readable all the time. An iteration for each failure would be a busy loop. */
+/* Without free descriptors, accept fails and the listener stays readable. Retrying at once would
+ * be a busy loop. */
 TEST(failed_accept_is_not_retried_at_once)
 {
     struct rlimit usual;
-    start();
-    ask();
+    start_loop_and_connect();
+    send_request_that_waits();
     const int second = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+
+    /* Lower the limit of open files to 0, connect, and count iterations during two ticks. */
     must(getrlimit(RLIMIT_NOFILE, &usual) == 0);
     must(setrlimit(RLIMIT_NOFILE, &(struct rlimit){.rlim_max = usual.rlim_max}) == 0);
     must(connect(second, (struct sockaddr *)&address, sizeof address) == 0);
     const unsigned before = atomic_load(&iterations), ticks_before = atomic_load(&ticks);
     wait_for_more(&ticks, 2);
     const unsigned made = atomic_load(&iterations) - before;
-    const unsigned allowed = 10 * (atomic_load(&ticks) - ticks_before);
-    deliver();
-    event_loop_drain(loop, 0, 1);
+    const unsigned allowed =
+        10 * (atomic_load(&ticks) - ticks_before); /* a busy loop makes thousands */
+
+    deliver_request();
+    drain_at_once();
     event_loop_join(loop);
     must(setrlimit(RLIMIT_NOFILE, &usual) == 0);
+
     ck_assert_uint_le(made, allowed);
     close(second);
-    stop();
+    stop_loop();
 }
 
 static int open_file_count(void)
@@ -245,7 +269,7 @@ static int open_file_count(void)
     return count;
 }
 
-static enum varve_status try_loop(const struct protocol *protocol)
+static enum varve_status create_and_free_loop(const struct protocol *protocol)
 {
     char text[LISTENER_ADDRESS_BYTES];
     int fd = -1;
@@ -258,21 +282,29 @@ static enum varve_status try_loop(const struct protocol *protocol)
     return status;
 }
 
+static const struct port {
+    const char *name;
+    const struct protocol *protocol;
+} ports[] = {{"HTTP", &http_protocol}, {"RESP", &resp_protocol}};
+
 /* Raises the file descriptor limit from 0, so that each step of startup fails in turn. */
-TEST_LOOP(failed_start_closes_its_listener, 0, 2)
+TEST_EACH(failed_start_leaks_no_file_descriptor, port, ports)
 {
     struct rlimit usual;
     must(getrlimit(RLIMIT_NOFILE, &usual) == 0);
     enum varve_status status = VARVE_NO_FILES;
+
     for (rlim_t limit = 0; status != VARVE_OK; limit++) {
         ck_assert_uint_lt(limit, FILES_MAX);
         const struct rlimit low = {.rlim_cur = limit, .rlim_max = usual.rlim_max};
         const int before = open_file_count();
         service_setup();
+
         must(setrlimit(RLIMIT_NOFILE, &low) == 0);
-        status = try_loop(_i == 0 ? &http_protocol : &resp_protocol);
+        status = create_and_free_loop(port->protocol);
         must(setrlimit(RLIMIT_NOFILE, &usual) == 0);
         service_teardown();
+
         ck_assert_int_eq(open_file_count(), before);
     }
 }

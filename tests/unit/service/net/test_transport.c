@@ -80,18 +80,21 @@ static void send_some(const uint8_t *reply, size_t *at)
     ck_assert_int_ne(size, TRANSPORT_BROKEN);
 }
 
-TEST(key_update_during_a_blocked_send)
+TEST(key_update_during_a_blocked_send_does_not_damage_the_reply)
 {
     static uint8_t reply[REPLY_BYTES], got[REPLY_BYTES];
     open_both(TLS_1_3);
     shake_hands();
     size_t sent = 0, received = 0;
     for (size_t i = 0; i < REPLY_BYTES; i++)
-        reply[i] = (uint8_t)(i % 251);
+        reply[i] = (uint8_t)(i % 251); /* a prime period shows misplaced blocks */
     send_some(reply, &sent);
-    ck_assert_uint_lt(sent, REPLY_BYTES);
+    ck_assert_uint_lt(sent, REPLY_BYTES); /* the socket is full */
+
+    /* The client asks the server to change its keys too, and the server reads that request. */
     ck_assert_int_eq(gnutls_session_key_update(client, GNUTLS_KU_PEER), 0);
     ck_assert_int_eq(transport_receive(&server, got, 1), TRANSPORT_AGAIN);
+
     while (received < REPLY_BYTES) {
         send_some(reply, &sent);
         ssize_t size = gnutls_record_recv(client, got + received, REPLY_BYTES - received);
@@ -102,25 +105,38 @@ TEST(key_update_during_a_blocked_send)
     close_both();
 }
 
-/* One call must not read alerts for as long as they come, neither in the handshake nor after it. */
-TEST_LOOP(many_warning_alerts_break_the_connection, 0, 2)
+/* Checks that the server tolerates TRANSPORT_WARNINGS_MAX alerts, and breaks off at the next. */
+static void expect_alert_to_be_tolerated_up_to_the_limit(unsigned sent_so_far)
 {
-    static const uint8_t plain_alert[] = {
-        21, 3, 3, 0, 2, GNUTLS_AL_WARNING, GNUTLS_A_NO_RENEGOTIATION};
     uint8_t byte = 0;
+    ck_assert_int_eq(transport_receive(&server, &byte, 1),
+                     sent_so_far <= TRANSPORT_WARNINGS_MAX ? TRANSPORT_AGAIN : TRANSPORT_BROKEN);
+}
+
+/* Otherwise a client could keep an event loop busy for as long as it sends alerts. */
+TEST(too_many_warning_alerts_during_the_handshake_break_the_connection)
+{
+    /* A TLS record: the type "alert", the version 1.2, and the length of what follows. */
+    static const uint8_t alert[] = {21, 3, 3, 0, 2, GNUTLS_AL_WARNING, GNUTLS_A_NO_RENEGOTIATION};
     open_both(TLS_1_2);
-    if (_i == 1)
-        shake_hands();
-    else
-        ck_assert_int_eq(gnutls_handshake(client), GNUTLS_E_AGAIN); /* sends the hello */
+    ck_assert_int_eq(gnutls_handshake(client), GNUTLS_E_AGAIN); /* sends the hello */
+
     for (unsigned sent = 1; sent <= TRANSPORT_WARNINGS_MAX + 1; sent++) {
-        if (_i == 1)
-            ck_assert_int_eq(
-                gnutls_alert_send(client, GNUTLS_AL_WARNING, GNUTLS_A_NO_RENEGOTIATION), 0);
-        else
-            ck_assert_int_eq(send(fds[1], plain_alert, sizeof plain_alert, 0), sizeof plain_alert);
-        ck_assert_int_eq(transport_receive(&server, &byte, 1),
-                         sent <= TRANSPORT_WARNINGS_MAX ? TRANSPORT_AGAIN : TRANSPORT_BROKEN);
+        ck_assert_int_eq(send(fds[1], alert, sizeof alert, 0), sizeof alert);
+        expect_alert_to_be_tolerated_up_to_the_limit(sent);
+    }
+    close_both();
+}
+
+TEST(too_many_warning_alerts_after_the_handshake_break_the_connection)
+{
+    open_both(TLS_1_2);
+    shake_hands();
+
+    for (unsigned sent = 1; sent <= TRANSPORT_WARNINGS_MAX + 1; sent++) {
+        ck_assert_int_eq(gnutls_alert_send(client, GNUTLS_AL_WARNING, GNUTLS_A_NO_RENEGOTIATION),
+                         0);
+        expect_alert_to_be_tolerated_up_to_the_limit(sent);
     }
     close_both();
 }
