@@ -62,7 +62,7 @@ TEST(open_fails_as_on_a_real_file_system)
     /* There is no directory "/e". */
     ck_assert_int_eq(env_open(env, "/e/a", ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file), VARVE_IO);
 
-    create_durable_file("/d/a", 'a', 5);
+    create_durable_file("/d/a", 'a', /* size */ 5);
     ck_assert_int_eq(env_open(env, "/d/a", ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE, &file),
                      VARVE_EXISTS);
 }
@@ -217,7 +217,7 @@ TEST(power_cut_releases_locks)
     env_unlock_file(crash_env_env(image), second);
     crash_env_free(image);
 
-    /* In the original, the lock is held until it is released. */
+    /* Without a power cut, it takes a release to make the lock available. */
     env_unlock_file(env, lock);
     ck_assert_int_eq(env_lock_file(env, "/d/LOCK", &second), VARVE_OK);
     env_unlock_file(env, second);

@@ -195,8 +195,8 @@ TEST_EACH(job_may_submit_itself, start, thread_starts)
         thread_pool_submit(scene.pool, &low.job);
         thread_pool_free(scene.pool);
 
-        ck_assert_uint_eq(scene.done,
-                          2 * (1 + 99)); /* each job's first run and its resubmissions */
+        /* Both jobs have run once, and again for each resubmission. */
+        ck_assert_uint_eq(scene.done, 2 * (1 + 99));
     }
 }
 

@@ -132,8 +132,9 @@ TEST(batch_must_be_an_object_with_only_a_non_empty_array_of_ops)
     ck_batch_refused("{\"ops\":[],\"ops\":[]}", PROBLEM_INVALID_JSON, NO_POINTER);
 }
 
-/* Syntax errors, especially outside the operations, where jansson does not parse the body. */
-TEST(malformed_json_is_rejected)
+/* varve parses the outer object and the array itself, and passes only the operations to jansson.
+ * So it must find these errors too. The error may point to any operation, or to none. */
+TEST(malformed_json_around_or_within_the_operations_is_refused)
 {
     static const char *const bodies[] = {
         " \t\r\n",

@@ -180,18 +180,19 @@ TEST(batch_results_keep_their_order_and_get_the_revision_of_the_batch)
     buf_deinit(&out);
 }
 
-/* Buffers are sized by response_body_item_bytes_max. This change has every member at its
- * longest, with times in the year 9999. */
+/* The bound must allow for the longest possible text around a key and a value. So this change
+ * has the largest revision and times, and a key and a value that need base64. */
 TEST(longest_change_is_within_its_bound)
 {
-    const struct varve_change change = {.kind = VARVE_CHANGE_PUT,
-                                        .revision = UINT64_MAX,
-                                        .more = true,
-                                        .key = L("\xff"),
-                                        .value = L("\xff"),
-                                        .attributes = {.expires_at_ms = 253402300798999,
-                                                       .modified_at_ms = VARVE_MODIFIED_AT_MS_MAX},
-                                        .time_ms = VARVE_MODIFIED_AT_MS_MAX};
+    const struct varve_change change = {
+        .kind = VARVE_CHANGE_PUT,
+        .revision = UINT64_MAX,
+        .more = true,
+        .key = L("\xff"),
+        .value = L("\xff"),
+        .attributes = {.expires_at_ms = 253402300798999 /* in the year 9999 */,
+                       .modified_at_ms = VARVE_MODIFIED_AT_MS_MAX},
+        .time_ms = VARVE_MODIFIED_AT_MS_MAX};
     struct item_parts parts;
     struct buf out = {0};
 

@@ -278,7 +278,7 @@ TEST(address_beyond_loopback_needs_both_tls_and_tokens_or_else_insecure)
 /* The last argument is what the error must mention. */
 TEST(contradicting_settings_are_rejected)
 {
-    /* It must be above level0_trigger. */
+    /* level0_stop must be above level0_trigger. */
     ck_load_refused(ARGS("--level0-stop=4"), NO_ENV, "level0_stop");
     /* A certificate and its key only work together. */
     ck_load_refused(ARGS("--tls-cert-file=c"), NO_ENV, "tls_key_file");
@@ -603,6 +603,7 @@ TEST(reload_applies_changeable_settings)
 
     ck_assert_uint_eq(running.max_connections, 6);
     ck_assert_int_eq(running.log_level, VARVE_LOG_ERROR);
+    /* These need a restart, so they keep their old values or defaults. */
     ck_assert_uint_eq(running.http_threads, 2);
     ck_assert_uint_eq(running.listen_port, 7070);
     ck_assert_str_eq(running.token_file, "");

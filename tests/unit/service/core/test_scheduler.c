@@ -60,6 +60,7 @@ TEST(a_request_restarts_after_its_barrier_and_keeps_the_result)
     ck_assert(!work.has_barrier);
 }
 
+/* A slot is frozen while it is handed to another group. Its requests wait instead of failing. */
 TEST(a_frozen_slot_is_awaited_until_the_deadline)
 {
     init_scheduler();
@@ -72,11 +73,13 @@ TEST(a_frozen_slot_is_awaited_until_the_deadline)
     ck_assert_int_eq(action_after(VARVE_MOVED), SCHEDULER_FINISH);
 }
 
-/* In a Redis pipeline, the refusal may be that of a later command. */
+/* From a handler, VARVE_MOVED means the refusal in `work.routing`. From a commit, it means that
+ * the slot map has changed; in a Redis pipeline, that refusal may belong to a later command. */
 TEST(a_commit_under_an_old_map_restarts_whatever_was_refused_last)
 {
     init_scheduler();
     work.routing.refusal = REFUSAL_CROSS_SLOT;
+
     ck_assert_int_eq(action_after(VARVE_MOVED), SCHEDULER_FINISH);
     ck_assert_int_eq(action_after_commit(VARVE_MOVED, OWN_BATCH), SCHEDULER_RESTART);
 }

@@ -104,7 +104,7 @@ TEST(request_line_with_oversized_fields_is_valid_json_and_keeps_its_numbers)
     struct scene scene;
     scene_init(&scene, CONFIG_LOG_JSON);
 
-    /* Once it is escaped, each text but the id is too long for the line. */
+    /* Once they are escaped, these texts are far too long for one line. */
     char text[LOGGER_LINE_BYTES] = "";
     memset(text, '"', sizeof text - 1);
     const struct varve_slice bytes = varve_slice_of(target, sizeof target);
@@ -169,6 +169,7 @@ TEST(json_audit_line_with_an_oversized_method_keeps_its_other_fields)
     static char long_method[4096];
     memset(long_method, '"', sizeof long_method - 1);
     struct logger_audit audit = refused_audit;
+    audit.access.id = L("id \"1\"");
     audit.access.method = long_method;
     scene_init(&scene, CONFIG_LOG_JSON);
 
@@ -177,8 +178,7 @@ TEST(json_audit_line_with_an_oversized_method_keeps_its_other_fields)
     json_t *line = json_loads(close_and_read_log(&scene), 0, NULL);
     ck_assert_ptr_nonnull(line);
     ck_assert_str_eq(json_string_value(json_object_get(line, "message")), "audit");
-    ck_assert_str_eq(json_string_value(json_object_get(line, "request_id")),
-                     (const char *)audit.access.id.data);
+    ck_assert_str_eq(json_string_value(json_object_get(line, "request_id")), "id \"1\"");
     ck_assert_int_eq(json_integer_value(json_object_get(line, "status")), audit.access.status);
     json_decref(line);
 }

@@ -77,7 +77,7 @@ TEST(each_problem_has_a_unique_code_a_matching_type_a_title_and_an_error_status)
     }
 }
 
-TEST(only_oversized_or_misframed_requests_and_overload_close_the_connection)
+TEST(connection_closes_only_for_size_framing_too_many_connections_or_shutdown)
 {
     for (enum problem_code code = 0; code < PROBLEM_COUNT; code++) {
         struct problem problem = {0};
@@ -108,8 +108,8 @@ TEST(only_problems_that_a_retry_can_safely_solve_have_retry_after)
     }
 }
 
-/* Failures of the store are negative statuses, and other outcomes are positive. The loop covers
- * all of them, so a new one needs an entry in these tables. */
+/* Clients decide by the HTTP status whether to retry: 503 is temporary, and 500 is not. Failures
+ * of the store are negative statuses, and other outcomes are positive. */
 TEST(each_status_of_the_store_has_an_http_status_and_a_detail)
 {
     static const int failures[] = {[-VARVE_INVALID] = 400,
@@ -137,6 +137,7 @@ TEST(each_status_of_the_store_has_an_http_status_and_a_detail)
         [VARVE_NOT_FOUND] = 404, [VARVE_BUSY] = 503,        [VARVE_CONFLICT] = 412,
         [VARVE_EXISTS] = 409,    [VARVE_WOULD_BLOCK] = 503, [VARVE_PAUSED] = 503};
 
+    /* From the lowest status to the highest, except the two that are no problems. */
     for (int status = VARVE_READS_TOO_LARGE; status <= VARVE_PAUSED; status++) {
         struct problem problem = {0};
         if (status == VARVE_OK || status == VARVE_END)

@@ -330,14 +330,14 @@ TEST(decoded_byte_parameters_stay_valid_while_more_are_decoded)
     }
 
     /* In base64url, "QQ" is "A", "QUI" is "AB" and "QUJD" is "ABC". Padding is optional. */
-    ck_text(plain, "A00");
+    ck_text(plain, "A00"); /* "%41" and "00" */
     ck_text(values['b'], "A");
     ck_text(values['c'], "AB");
     ck_text(values['d'], "ABC");
     ck_text(values['e'], "");
     ck_text(values['f'], "A");
     ck_text(values['g'], "A");
-    ck_text(values['h'], "\xfb\xff\xbf");
+    ck_text(values['h'], "\xfb\xff\xbf"); /* "-_-_" */
     for (int c = 'i'; c <= 'p'; c++)
         ck_text(values[c], "A");
 

@@ -65,8 +65,9 @@ TEST(burst_puts_a_slow_client_ahead_by_at_most_the_idle_time)
     ck_assert_int_eq(check_after_ms_and_bytes(IDLE_MS / 2 + 1, 1), CANCEL_SLOW);
 }
 
-/* The client sends 64 KiB and then nothing. That is too slow, but the time in which its bytes
- * wait in the socket is the server's fault. */
+/* The client sends 64 KiB and then nothing. No byte is credited to its body, and there is no
+ * grace time, so any time that counts against it makes it too slow. But the time in which its
+ * bytes wait in the socket is the server's fault. */
 TEST(an_upload_is_not_cut_off_for_what_the_server_has_not_read)
 {
     static char bytes[64u << 10]; /* more than BACKLOG_BYTES in net/connection.c */

@@ -248,8 +248,8 @@ TEST(failed_accept_is_not_retried_at_once)
     const unsigned before = atomic_load(&iterations), ticks_before = atomic_load(&ticks);
     wait_for_more(&ticks, 2);
     const unsigned made = atomic_load(&iterations) - before;
-    const unsigned allowed =
-        10 * (atomic_load(&ticks) - ticks_before); /* a busy loop makes thousands */
+    const unsigned allowed_per_tick = 10; /* generous, but far below a busy loop */
+    const unsigned allowed = allowed_per_tick * (atomic_load(&ticks) - ticks_before);
 
     deliver_request();
     drain_at_once();
