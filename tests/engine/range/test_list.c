@@ -1,4 +1,6 @@
-/* Lists of range tombstones and the iterator that skips them, against a search of all tombstones.
+/*
+ * Lists of range tombstones, and the iterator that skips what they hide. Their results are compared
+ * with a linear search of all tombstones.
  */
 #include <stdio.h>
 
@@ -11,6 +13,7 @@
 
 #define KEYS 60u
 #define TOMBSTONES 24u
+#define SEEDS 300u
 #define NONE varve_slice_of(NULL, 0)
 
 /* Key 0 is the open start, and key KEYS the open end. */
@@ -23,127 +26,183 @@ static struct varve_slice key_of(size_t number)
     return varve_slice_str(keys[number]);
 }
 
-struct scene {
+/* Random tombstones, both as a plain array and in two lists, which take them in turn. */
+struct random_ranges {
     struct prng prng;
     struct {
         size_t start, end;
         bool is_retired;
     } all[TOMBSTONES]; /* tombstone i has the sequence i + 1 */
     struct range_list *lists[2];
-    struct range_view view;
+    struct range_view view; /* of both lists, at a random sequence */
 };
 
-static void list_change(struct scene *s, size_t i, bool adds)
+/* Returns tombstone i as the manifest stores it. The caller frees the buffer. */
+static struct buf encode_tombstone(const struct random_ranges *ranges, size_t i)
 {
-    struct range_list **list = &s->lists[i % 2], *changed = NULL;
-    struct buf one = {0};
-    const struct range_tombstone tombstone = {key_of(s->all[i].start), key_of(s->all[i].end),
-                                              i + 1};
-    ck_ok(range_tombstone_encode(&tombstone, &one));
-    ck_ok(range_list_apply(*list, adds ? buf_slice(&one) : NONE, adds ? NONE : buf_slice(&one),
-                           &changed));
-    range_list_unref(*list);
-    *list = changed;
-    if (!adds)
-        ck_status(range_list_apply(*list, NONE, buf_slice(&one), &changed), VARVE_CORRUPT);
-    buf_deinit(&one);
+    const struct range_tombstone tombstone = {.start = key_of(ranges->all[i].start),
+                                              .end = key_of(ranges->all[i].end),
+                                              .sequence = i + 1};
+    struct buf encoded = {0};
+    ck_ok(range_tombstone_encode(&tombstone, &encoded));
+    return encoded;
 }
 
-static void scene_init(struct scene *s, uint64_t seed)
+static void add_tombstone(struct random_ranges *ranges, size_t i)
 {
-    *s = (struct scene){.prng = prng_make(seed)};
+    struct range_list **list = &ranges->lists[i % 2], *before = *list;
+    struct buf encoded = encode_tombstone(ranges, i);
+    ck_ok(range_list_apply(before, /* added */ buf_slice(&encoded), /* retired */ NONE, list));
+    range_list_unref(before);
+    buf_deinit(&encoded);
+}
+
+/* Retires tombstone i. It must then be gone, even if it was added twice, so a second attempt must
+ * be taken for damage. */
+static void retire_tombstone_and_expect_it_gone(struct random_ranges *ranges, size_t i)
+{
+    struct range_list **list = &ranges->lists[i % 2], *before = *list, *unused = NULL;
+    struct buf encoded = encode_tombstone(ranges, i);
+    ck_ok(range_list_apply(before, /* added */ NONE, /* retired */ buf_slice(&encoded), list));
+    range_list_unref(before);
+    ck_status(range_list_apply(*list, NONE, buf_slice(&encoded), &unused), VARVE_CORRUPT);
+    buf_deinit(&encoded);
+}
+
+static void random_ranges_init(struct random_ranges *ranges, uint64_t seed)
+{
+    *ranges = (struct random_ranges){.prng = prng_make(seed)};
+    struct prng *prng = &ranges->prng;
     for (size_t i = 0; i < TOMBSTONES; i++) {
-        s->all[i].start = prng_below(&s->prng, KEYS);
-        s->all[i].end =
-            s->all[i].start + 1 + prng_below(&s->prng, prng_chance(&s->prng, 10) ? KEYS : 3);
-        s->all[i].end = s->all[i].end < KEYS ? s->all[i].end : KEYS;
-        list_change(s, i, true);
-        list_change(s, i, true); /* is there once */
+        const size_t start = prng_below(prng, KEYS);
+        const size_t width_max = prng_chance(prng, 10) ? KEYS : 3;
+        const size_t end = start + 1 + prng_below(prng, width_max);
+        ranges->all[i].start = start;
+        ranges->all[i].end = end < KEYS ? end : KEYS;
+        add_tombstone(ranges, i);
+        add_tombstone(ranges, i); /* must change nothing */
     }
-    for (size_t i = 2; i < TOMBSTONES; i++) {
-        s->all[i].is_retired = prng_chance(&s->prng, 30);
-        if (s->all[i].is_retired)
-            list_change(s, i, false);
+
+    /* Each list keeps its first tombstone, because a view has no empty lists. */
+    for (size_t i = COUNT_OF(ranges->lists); i < TOMBSTONES; i++) {
+        ranges->all[i].is_retired = prng_chance(prng, 30);
+        if (ranges->all[i].is_retired)
+            retire_tombstone_and_expect_it_gone(ranges, i);
     }
-    s->view = (struct range_view){s->lists, 2, prng_below(&s->prng, TOMBSTONES + 5)};
+
+    /* Some views are newer than all tombstones. */
+    ranges->view = (struct range_view){ranges->lists, COUNT_OF(ranges->lists),
+                                       .sequence = prng_below(prng, TOMBSTONES + 5)};
 }
 
-static void scene_deinit(struct scene *s)
+static void random_ranges_deinit(struct random_ranges *ranges)
 {
-    range_list_unref(s->lists[0]);
-    range_list_unref(s->lists[1]);
+    range_list_unref(ranges->lists[0]);
+    range_list_unref(ranges->lists[1]);
 }
 
-/* The sequence of the newest tombstone over the key; 0 if there is none. */
-static uint64_t newest_over(const struct scene *s, size_t key)
+/* The sequence of the view's newest tombstone; 0 if there is none. */
+static uint64_t linear_search_newest(const struct random_ranges *ranges)
 {
     uint64_t newest = 0;
-    for (size_t i = 0; i < TOMBSTONES && i < s->view.sequence; i++)
-        if (!s->all[i].is_retired && s->all[i].start <= key && key < s->all[i].end)
+    for (size_t i = 0; i < TOMBSTONES && i < ranges->view.sequence; i++)
+        if (!ranges->all[i].is_retired)
             newest = i + 1;
     return newest;
 }
 
-TEST(searches_find_the_newest_tombstone)
+/* The sequence of the view's newest tombstone over the key; 0 if there is none. */
+static uint64_t linear_search_newest_over(const struct random_ranges *ranges, size_t key)
 {
-    for (uint64_t seed = 0; seed < 300; seed++) {
-        struct scene s;
-        uint64_t newest = 0;
-        scene_init(&s, seed);
-        for (size_t i = 0; i < TOMBSTONES && i < s.view.sequence; i++)
-            newest = s.all[i].is_retired ? newest : i + 1;
-        must(range_view_newest(s.view) == newest);
+    uint64_t newest = 0;
+    for (size_t i = 0; i < TOMBSTONES && i < ranges->view.sequence; i++)
+        if (!ranges->all[i].is_retired && ranges->all[i].start <= key && key < ranges->all[i].end)
+            newest = i + 1;
+    return newest;
+}
+
+/* An entry is hidden if the newest tombstone over its key has a greater sequence than the entry. */
+TEST(searches_of_random_lists_agree_with_a_linear_search)
+{
+    for (uint64_t seed = 0; seed < SEEDS; seed++) {
+        struct random_ranges ranges;
+        random_ranges_init(&ranges, seed);
+        const struct range_view view = ranges.view;
+
+        must(range_view_newest(view) == linear_search_newest(&ranges));
         for (size_t key = 1; key < KEYS; key++) {
-            const uint64_t sequence = prng_below(&s.prng, TOMBSTONES), over = newest_over(&s, key);
-            const struct range_tombstone *found = range_view_hiding(s.view, key_of(key), sequence);
-            must((found != NULL ? found->sequence : 0) == (over > sequence ? over : 0));
-            must(range_view_hides(s.view, key_of(key), sequence) == (found != NULL));
-            bool all = true;
+            const uint64_t entry_sequence = prng_below(&ranges.prng, TOMBSTONES);
+            const uint64_t newest = linear_search_newest_over(&ranges, key);
+            const bool is_hidden = newest > entry_sequence;
+
+            const struct range_tombstone *found =
+                range_view_hiding(view, key_of(key), entry_sequence);
+            must(is_hidden ? found != NULL && found->sequence == newest : found == NULL);
+            must(range_view_hides(view, key_of(key), entry_sequence) == is_hidden);
+
+            /* The same for each span of keys that begins here. */
+            bool are_all_hidden = true;
             for (size_t last = key; last < KEYS; last++) {
-                all = all && newest_over(&s, last) > sequence;
-                must(range_view_hides_all(s.view, key_of(key), key_of(last), sequence) == all);
+                are_all_hidden &= linear_search_newest_over(&ranges, last) > entry_sequence;
+                must(range_view_hides_all(view, key_of(key), key_of(last), entry_sequence) ==
+                     are_all_hidden);
             }
         }
-        scene_deinit(&s);
+        random_ranges_deinit(&ranges);
     }
 }
 
-TEST(the_iterator_shows_what_is_not_hidden)
+/* Checks that a backward scan, a forward scan and seeks to all `targets` find exactly `expected`.
+ */
+static void expect_scans_and_seeks_find(struct entry_iterator *it, const struct array *expected,
+                                        const struct array *targets)
 {
-    for (uint64_t seed = 0; seed < 300; seed++) {
-        struct scene s;
-        struct array all = {0}, shown = {0};
-        scene_init(&s, seed);
-        const uint64_t sequence = 1 + prng_below(&s.prng, TOMBSTONES);
+    it->ops->seek_last(it);
+    for (size_t at = expected->count; at-- > 0; it->ops->prev(it))
+        array_expect_at(expected, it, at);
+    ck_assert(!it->valid);
+
+    it->ops->seek_first(it);
+    for (size_t at = 0; at < expected->count; at++, it->ops->next(it))
+        array_expect_at(expected, it, at);
+    ck_assert(!it->valid);
+
+    for (size_t i = 0; i < targets->count; i++) {
+        const struct varve_slice target = buf_slice(&targets->entries[i].key);
+        it->ops->seek(it, target);
+        array_expect_at(expected, it, array_lower_bound(expected, target));
+    }
+}
+
+/* All entries have one random sequence. Those under a newer tombstone must be skipped. */
+TEST(skipping_iterator_shows_exactly_the_entries_that_no_tombstone_hides)
+{
+    for (uint64_t seed = 0; seed < SEEDS; seed++) {
+        struct random_ranges ranges;
+        struct array all = {0}, not_hidden = {0};
+        random_ranges_init(&ranges, seed);
+        const uint64_t sequence = 1 + prng_below(&ranges.prng, TOMBSTONES);
         for (size_t key = 1; key < KEYS; key++) {
-            if (prng_chance(&s.prng, 30))
-                continue;
+            if (prng_chance(&ranges.prng, 30))
+                continue; /* so that some ranges begin or end between entries */
             array_add(&all, key_of(key), entry_tag(sequence, ENTRY_PUT), key_of(key));
-            if (newest_over(&s, key) <= sequence)
-                array_add(&shown, key_of(key), entry_tag(sequence, ENTRY_PUT), key_of(key));
+            if (linear_search_newest_over(&ranges, key) <= sequence)
+                array_add(&not_hidden, key_of(key), entry_tag(sequence, ENTRY_PUT), key_of(key));
         }
+
         struct entry_iterator *it = array_iterator_new(&all, NULL, NULL);
-        ck_ok(range_view_skip(s.view, sequence, &it));
-        it->ops->seek_last(it);
-        for (size_t at = shown.count; at-- > 0; it->ops->prev(it))
-            array_expect_at(&shown, it, at);
-        ck_assert(!it->valid);
-        it->ops->seek_first(it);
-        for (size_t at = 0; at < shown.count; at++, it->ops->next(it))
-            array_expect_at(&shown, it, at);
-        ck_assert(!it->valid);
-        for (size_t i = 0; i < all.count; i++) {
-            it->ops->seek(it, buf_slice(&all.entries[i].key));
-            array_expect_at(&shown, it, array_lower_bound(&shown, buf_slice(&all.entries[i].key)));
-        }
+        ck_ok(range_view_skip(ranges.view, sequence, &it));
+
+        expect_scans_and_seeks_find(it, &not_hidden, /* targets */ &all);
         entry_iterator_free(it);
         array_deinit(&all);
-        array_deinit(&shown);
-        scene_deinit(&s);
+        array_deinit(&not_hidden);
+        random_ranges_deinit(&ranges);
     }
 }
 
-/* Entries that become outdated at their first step back. The newer ones are empty. */
+/* A source of entries that becomes outdated at its first step back. Its renewal has neither entries
+ * nor tombstones, as after a compaction. */
 static struct {
     struct entry_source base;
     struct entry_iterator_ops ops;
@@ -177,33 +236,51 @@ static uint64_t source_horizon(struct entry_source *base)
     return 0;
 }
 
-/* A backward scan copies an entry, and may renew its read state while it leaves the key. By then a
- * compaction may have dropped the entry, and retired the tombstone. */
-TEST(an_entry_is_judged_by_the_tombstones_of_its_own_read_state)
+static struct entry_source *source_that_is_emptied_at_first_step_back(const struct array *entries,
+                                                                      struct range_view ranges)
 {
-    static const uint8_t tombstone[] = {0, 0, 2};
     static const struct entry_source_ops ops = {
         .renew = source_renew, .horizon = source_horizon, .free = source_free};
-    struct range_list *list = NULL;
-    struct array entries = {0};
-    struct varve_iterator *it = NULL;
-    ck_ok(range_list_apply(NULL, varve_slice_of(tombstone, sizeof tombstone), NONE, &list));
-    for (uint64_t sequence = 1; sequence < 40; sequence += 2)
-        array_add(&entries, key_of(1), entry_tag(sequence, ENTRY_PUT), NONE);
-    array_sort(&entries);
-    source.base = (struct entry_source){.merged = array_iterator_new(&entries, NULL, NULL),
-                                        .ranges = range_view_of(&list, 2),
+    source.base = (struct entry_source){.merged = array_iterator_new(entries, NULL, NULL),
+                                        .ranges = ranges,
                                         .outdated = &source.outdated,
                                         .ops = &ops};
     source.ops = *source.base.merged->ops;
     source.prev = source.ops.prev;
     source.ops.prev = outdating_prev;
     source.base.merged->ops = &source.ops;
-    ck_ok(db_iterator_new(&(struct db_iterator_source){.entries = &source.base, .view.sequence = 2},
-                          &it));
-    ck_status(varve_iterator_seek_last(it), VARVE_END);
-    ck_assert_uint_eq(source.base.ranges.count, 0);
+    return &source.base;
+}
+
+/* A backward scan copies an entry, and may renew its read state while it leaves the key. By then a
+ * compaction may have dropped the entry, and retired the tombstone. So the scan must check the
+ * entry against the tombstones of the old read state. */
+TEST(backward_scan_hides_a_deleted_entry_even_if_its_read_state_is_renewed)
+{
+    const struct range_tombstone delete_all = {.start = NONE, .end = NONE, .sequence = 2};
+    struct buf encoded = {0};
+    struct range_list *list = NULL;
+    ck_ok(range_tombstone_encode(&delete_all, &encoded));
+    ck_ok(range_list_apply(NULL, /* added */ buf_slice(&encoded), /* retired */ NONE, &list));
+    /* Entry 1 is deleted, and the others are too new for the scan. They are so many that the scan
+     * leaves the key by a seek, which renews the read state. */
+    struct array entries = {0};
+    for (uint64_t sequence = 1; sequence < 40; sequence += 2)
+        array_add(&entries, key_of(1), entry_tag(sequence, ENTRY_PUT), NONE);
+    array_sort(&entries);
+    const struct db_iterator_source scan = {
+        .entries = source_that_is_emptied_at_first_step_back(
+            &entries, range_view_of(&list, delete_all.sequence)),
+        .view.sequence = delete_all.sequence};
+    struct varve_iterator *it = NULL;
+    ck_ok(db_iterator_new(&scan, &it));
+
+    const enum varve_status status = varve_iterator_seek_last(it);
+
+    ck_status(status, VARVE_END);
+    ck_assert_uint_eq(scan.entries->ranges.count, 0); /* the renewal did happen */
     varve_iterator_free(it);
     array_deinit(&entries);
     range_list_unref(list);
+    buf_deinit(&encoded);
 }
