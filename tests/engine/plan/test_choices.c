@@ -18,32 +18,28 @@
 #include "suite.h"
 
 #define TEXT_BYTES 512
+#define ENTRY_BYTES 1000u
 
-static void internal_key(struct buf *buf, char letter, uint64_t sequence)
+static void append_internal_key(struct buf *buf, char letter, uint64_t sequence)
 {
     must_ok(buf_append_slice(buf, varve_slice_of(&letter, 1)));
     must_ok(buf_append_fixed64(buf, entry_tag(sequence, ENTRY_PUT)));
 }
 
-static void edit_add(struct manifest_edit *edit, uint32_t level, uint64_t run_id, uint64_t file_id,
-                     char smallest, char largest, uint64_t entries, uint64_t tombstones,
-                     uint64_t bytes)
+/* Adds a table with the keys from `smallest` to `largest`. `table` has all else but sequences. */
+static void edit_add_table(struct manifest_edit *edit, char smallest, char largest,
+                           struct manifest_table table)
 {
-    struct manifest_table table = {.level = level,
-                                   .run_id = run_id,
-                                   .file_id = file_id,
-                                   .file_bytes = bytes,
-                                   .entry_count = entries,
-                                   .tombstone_count = tombstones,
-                                   .sequence_min = 1,
-                                   .sequence_max = 2};
-    internal_key(&table.smallest, smallest, 2);
-    internal_key(&table.largest, largest, 1);
+    table.sequence_min = 1;
+    table.sequence_max = 2;
+    append_internal_key(&table.smallest, smallest, table.sequence_max);
+    append_internal_key(&table.largest, largest, table.sequence_min);
     must_ok(manifest_edit_add_table(edit, &table));
     manifest_table_deinit(&table);
 }
 
-static struct version *version_step(struct version *base, struct manifest_edit *edit)
+/* Returns the version after the edit. Releases `base`, and empties `edit`. */
+static struct version *version_apply_and_free(struct version *base, struct manifest_edit *edit)
 {
     struct version *version = NULL;
     struct varve_error error = {0};
@@ -58,7 +54,7 @@ static struct version *version_step(struct version *base, struct manifest_edit *
 /*
  * Builds a version from a list of tables separated by spaces. Each is "level/run/file:a-k", where
  * a-k is its key range. The suffix "*9" gives it 9 entries (default 4), and "!" makes all its
- * entries tombstones.
+ * entries tombstones. Each entry has ENTRY_BYTES.
  */
 static struct version *version_parse(const char *text)
 {
@@ -73,14 +69,22 @@ static struct version *version_parse(const char *text)
         must(sscanf(token, "%u/%u/%u:%c-%c", &level, &run, &file, &smallest, &largest) == 5);
         if (strchr(token, '*') != NULL)
             entries = (unsigned)strtoul(strchr(token, '*') + 1, NULL, 10);
-        edit_add(&edit, level, run, file, smallest, largest, entries,
-                 strchr(token, '!') != NULL ? entries : 0, entries * 1000);
+        edit_add_table(&edit, smallest, largest,
+                       (struct manifest_table){
+                           .level = level,
+                           .run_id = run,
+                           .file_id = file,
+                           .entry_count = entries,
+                           .tombstone_count = strchr(token, '!') != NULL ? entries : 0,
+                           .file_bytes = entries * ENTRY_BYTES,
+                       });
         text += length;
     }
-    return version_step(version, &edit);
+    return version_apply_and_free(version, &edit);
 }
 
-/* Prints "level/run:file,file ..." for each source, then "-> level/run", "move" and the reason. */
+/* Prints "level/run:file,file ..." for each source, then "-> level/run", "move" and the reason. The
+ * output's run is 0 if it is a new one. */
 static void plan_print(const struct compaction_plan *plan, char text[TEXT_BYTES])
 {
     size_t at = 0;
@@ -109,105 +113,138 @@ static struct compaction_policy policy_make(enum varve_compaction style, enum co
         .level0_trigger = 3,
         .max_levels = 4,
         .level_multiplier = 4,
-        .memtable_bytes = 4000,
-        .table_bytes = 6000,
+        .memtable_bytes = 4 * ENTRY_BYTES,
+        .table_bytes = 6 * ENTRY_BYTES,
         .keep = {.sequence = 100, .time_ms = 1000},
     };
 }
 
-enum { TIERED = VARVE_COMPACTION_TIERED, LEVELED = VARVE_COMPACTION_LEVELED };
-enum { DUE = COMPACTION_DUE, IDLE = COMPACTION_WHEN_IDLE, ALL = COMPACTION_ON_REQUEST };
+#define TIERED VARVE_COMPACTION_TIERED
+#define LEVELED VARVE_COMPACTION_LEVELED
+#define DUE COMPACTION_DUE
+#define IDLE COMPACTION_WHEN_IDLE
+#define MANUAL COMPACTION_ON_REQUEST
 
-static const struct {
-    int style, mode;
+/* With the policy of policy_make, three runs trigger a compaction, and level 3 is the last. */
+static const struct script {
+    const char *name;
+    enum varve_compaction style;
+    enum compaction_mode mode;
     const char *version, *plan;
 } scripts[] = {
-    /* an empty store; a store below every trigger */
-    {TIERED, ALL, "", "nothing"},
-    {LEVELED, ALL, "", "nothing"},
-    {TIERED, DUE, "0/2/2:a-k 0/1/1:a-k", "nothing"},
-    {LEVELED, DUE, "0/2/2:a-k 0/1/1:a-k", "nothing"},
-    /* all runs of level 0, newest first, and the tables of level 1 that they overlap */
-    {LEVELED, DUE, "0/3/3:a-k 0/2/2:b-k 0/1/1:c-k 1/9/8:a-b 1/9/9:m-p",
-     "0/3:3 0/2:2 0/1:1 1/9:8 -> 1/9 level0"},
-    {TIERED, DUE, "0/3/3:a-k 0/2/2:b-k 0/1/1:c-k 3/9/9:a-p*90", "0/3:3 0/2:2 0/1:1 -> 1/0 level0"},
-    /* tables that overlap nothing are only moved, unless entries could be dropped */
-    {LEVELED, DUE, "0/3/3:a-c 0/2/2:d-f 0/1/1:g-k 1/9/9:m-p",
-     "0/3:3 0/2:2 0/1:1 -> 1/9 move level0"},
-    {LEVELED, DUE, "0/3/3:a-c! 0/2/2:d-f 0/1/1:g-k 1/9/9:m-p", "0/3:3 0/2:2 0/1:1 -> 1/9 level0"},
-    {TIERED, DUE, "0/3/3:a-c 0/2/2:d-f 0/1/1:g-k", "0/3:3 0/2:2 0/1:1 -> 3/0 move level0"},
-    /* manual: from the top down, until everything is in one level */
-    {LEVELED, ALL, "1/2/2:a-k 2/1/1:f-p", "1/2:2 2/1:1 -> 2/1 manual"},
-    {LEVELED, ALL, "2/1/1:f-p", "nothing"},
-    {LEVELED, ALL, "2/1/1:f-p!", "2/1:1 -> 2/1 manual"},
-    {TIERED, ALL, "1/2/2:a-k 3/1/1:f-p", "1/2:2 3/1:1 -> 3/1 manual"},
-    {TIERED, ALL, "3/1/1:f-p", "nothing"},
-    /* a tier with enough overlapping runs is compacted into a new run of the next tier; older runs
-     * there are left alone */
-    {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 1/2/2:c-f 2/1/1:a-f 3/9/9:a-p*90",
-     "1/4:4 1/3:3 1/2:2 -> 2/0 runs"},
-    {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 2/1/1:a-f 2/1/2:m-p 3/9/9:a-p*90", "nothing"},
-    /* a table that overlaps nothing in the next older run joins it */
-    {TIERED, DUE, "1/4/4:a-f 1/3/3:b-f 1/2/2:m-p 2/1/1:a-f 3/9/9:a-p*90", "1/3:3 -> 1/2 move runs"},
-    /* the tiers are too large relative to the last level: one atomic compaction unit of the deepest
-     * tier is compacted into the last level */
-    {TIERED, DUE, "1/4/4:a-f*20 2/3/3:b-f*9 2/3/5:m-p*9 3/9/8:a-f*40 3/9/9:m-p*20",
-     "2/3:5 3/9:9 -> 3/9 share"},
-    /* an idle store compacts level 0 as soon as it has two runs */
-    {TIERED, IDLE, "0/2/2:a-k 0/1/1:a-k 3/9/9:a-p*900", "0/2:2 0/1:1 -> 1/0 idle"},
-    {TIERED, IDLE, "0/2/2:a-k 3/9/9:a-p*900", "nothing"},
-    /* a level above its target size compacts one table into the next level */
-    {LEVELED, DUE, "1/2/2:a-f*9 1/2/3:g-k*9 2/1/1:e-h*9", "1/2:2 2/1:1 -> 2/1 size"},
+    {"tiered: an empty store needs no manual compaction", TIERED, MANUAL, "", "nothing"},
+    {"leveled: an empty store needs no manual compaction", LEVELED, MANUAL, "", "nothing"},
+    {"tiered: two runs are below the trigger", TIERED, DUE, "0/2/2:a-k 0/1/1:a-k", "nothing"},
+    {"leveled: two runs are below the trigger", LEVELED, DUE, "0/2/2:a-k 0/1/1:a-k", "nothing"},
+
+    {"leveled: all of level 0 is merged with the tables of level 1 that it overlaps", LEVELED, DUE,
+     "0/3/3:a-k 0/2/2:b-k 0/1/1:c-k 1/9/8:a-b 1/9/9:m-p", "0/3:3 0/2:2 0/1:1 1/9:8 -> 1/9 level0"},
+    {"tiered: all of level 0 becomes a new run of level 1", TIERED, DUE,
+     "0/3/3:a-k 0/2/2:b-k 0/1/1:c-k 3/9/9:a-p*90", "0/3:3 0/2:2 0/1:1 -> 1/0 level0"},
+
+    {"leveled: tables that overlap nothing are only moved", LEVELED, DUE,
+     "0/3/3:a-c 0/2/2:d-f 0/1/1:g-k 1/9/9:m-p", "0/3:3 0/2:2 0/1:1 -> 1/9 move level0"},
+    {"leveled: they are rewritten if tombstones can be dropped", LEVELED, DUE,
+     "0/3/3:a-c! 0/2/2:d-f 0/1/1:g-k 1/9/9:m-p", "0/3:3 0/2:2 0/1:1 -> 1/9 level0"},
+    {"tiered: tables that overlap nothing are moved to the last level", TIERED, DUE,
+     "0/3/3:a-c 0/2/2:d-f 0/1/1:g-k", "0/3:3 0/2:2 0/1:1 -> 3/0 move level0"},
+
+    {"leveled: a manual compaction merges downwards", LEVELED, MANUAL, "1/2/2:a-k 2/1/1:f-p",
+     "1/2:2 2/1:1 -> 2/1 manual"},
+    {"leveled: it ends when everything is in one level", LEVELED, MANUAL, "2/1/1:f-p", "nothing"},
+    {"leveled: it rewrites a table with tombstones there", LEVELED, MANUAL, "2/1/1:f-p!",
+     "2/1:1 -> 2/1 manual"},
+    {"tiered: a manual compaction merges into the last level", TIERED, MANUAL,
+     "1/2/2:a-k 3/1/1:f-p", "1/2:2 3/1:1 -> 3/1 manual"},
+    {"tiered: it ends when everything is in the last level", TIERED, MANUAL, "3/1/1:f-p",
+     "nothing"},
+
+    {"three overlapping runs of a tier become a new run of the next tier", TIERED, DUE,
+     "1/4/4:a-f 1/3/3:b-f 1/2/2:c-f 2/1/1:a-f 3/9/9:a-p*90", "1/4:4 1/3:3 1/2:2 -> 2/0 runs"},
+    {"two overlapping runs of a tier stay", TIERED, DUE,
+     "1/4/4:a-f 1/3/3:b-f 2/1/1:a-f 2/1/2:m-p 3/9/9:a-p*90", "nothing"},
+    {"a table that overlaps nothing in the next older run joins it", TIERED, DUE,
+     "1/4/4:a-f 1/3/3:b-f 1/2/2:m-p 2/1/1:a-f 3/9/9:a-p*90", "1/3:3 -> 1/2 move runs"},
+    {"if the tiers are too large, one unit of the deepest goes to the last level", TIERED, DUE,
+     "1/4/4:a-f*20 2/3/3:b-f*9 2/3/5:m-p*9 3/9/8:a-f*40 3/9/9:m-p*20", "2/3:5 3/9:9 -> 3/9 share"},
+
+    {"an idle store compacts two runs of level 0", TIERED, IDLE,
+     "0/2/2:a-k 0/1/1:a-k 3/9/9:a-p*900", "0/2:2 0/1:1 -> 1/0 idle"},
+    {"an idle store leaves a single run", TIERED, IDLE, "0/2/2:a-k 3/9/9:a-p*900", "nothing"},
+    {"a level above its target size compacts one table into the next", LEVELED, DUE,
+     "1/2/2:a-f*9 1/2/3:g-k*9 2/1/1:e-h*9", "1/2:2 2/1:1 -> 2/1 size"},
 };
 
-TEST_LOOP(scripts_of_plans, 0, COUNT_OF(scripts))
+/* Each row of `scripts` names a rule of the planner, and has a set of tables and the plan that the
+ * rule demands for them. version_parse and plan_print explain the notation. */
+TEST_EACH(planner_chooses_the_tables_that_the_named_rule_demands, script, scripts)
 {
-    struct compaction_policy policy = policy_make((enum varve_compaction)scripts[_i].style,
-                                                  (enum compaction_mode)scripts[_i].mode);
-    struct version *version = version_parse(scripts[_i].version);
+    const struct compaction_policy policy = policy_make(script->style, script->mode);
+    struct version *version = version_parse(script->version);
     struct compaction_plan plan = {0};
     char text[TEXT_BYTES];
-    ck_assert_int_eq(compaction_plan_make(version, &policy, &plan), VARVE_OK);
+
+    ck_ok(compaction_plan_make(version, &policy, &plan));
+
     plan_print(&plan, text);
-    ck_assert_msg(strcmp(text, scripts[_i].plan) == 0, "%s: plans %s instead of %s",
-                  scripts[_i].version, text, scripts[_i].plan);
+    ck_assert_msg(strcmp(text, script->plan) == 0, "%s: plans %s instead of %s", script->version,
+                  text, script->plan);
     compaction_plan_deinit(&plan);
     version_unref(version);
 }
 
-/*
- * The expected compaction debt in percent, with the policy of policy_make. Level 0 has debt if it
- * has more than 6 runs. The tiers have debt if their size exceeds 24,000 bytes plus 25 % of the
- * last level; their debt reaches 100 % at twice that size.
- */
-static const struct {
-    int style;
+#define LEVEL0_STOP 10u
+
+/* Sizes are in entries here. The policy of policy_make allows 6 runs in level 0. It allows the
+ * tiers 24 entries, which is 6 memtables, plus 25 % of the last level. */
+static const struct debt_case {
+    const char *name;
+    enum varve_compaction style;
     const char *version;
-    unsigned level0, tiers;
-} debts[] = {
-    {TIERED, "", 0, 0},
-    {TIERED, "0/6/6:a-k 0/5/5:a-k 0/4/4:a-k 0/3/3:a-k 0/2/2:a-k 0/1/1:a-k", 0, 0},
-    {TIERED, "0/7/7:a-k 0/6/6:a-k 0/5/5:a-k 0/4/4:a-k 0/3/3:a-k 0/2/2:a-k 0/1/1:a-k", 25, 0},
-    {TIERED, "1/3/3:a-k*24", 0, 0},
-    {TIERED, "1/3/3:a-k*18 2/2/2:a-k*18", 0, 50},
-    {TIERED, "1/3/3:a-k*49 3/1/1:a-k*100", 0, 0},
-    {TIERED, "1/3/3:a-k*50 2/2/2:a-k*14 3/1/1:a-k*100", 0, 30},
-    {TIERED, "1/3/3:a-k*900 3/1/1:a-k*100", 0, 100},
-    {LEVELED, "1/3/3:a-k*900 3/1/1:a-k*100", 0, 0},
+    struct compaction_debt debt;
+} debt_cases[] = {
+    {"an empty store has no debt", TIERED, "", {0}},
+    {"6 runs in level 0 are allowed",
+     TIERED,
+     "0/6/6:a-k 0/5/5:a-k 0/4/4:a-k 0/3/3:a-k 0/2/2:a-k 0/1/1:a-k",
+     {0}},
+    {"7 runs are a quarter of the way from 6 to 10",
+     TIERED,
+     "0/7/7:a-k 0/6/6:a-k 0/5/5:a-k 0/4/4:a-k 0/3/3:a-k 0/2/2:a-k 0/1/1:a-k",
+     {.level0_percent = 25}},
+    {"tiers of 24 are allowed", TIERED, "1/3/3:a-k*24", {0}},
+    {"tiers of 36 are halfway from 24 to 48",
+     TIERED,
+     "1/3/3:a-k*18 2/2/2:a-k*18",
+     {.tiers_percent = 50}},
+    {"tiers of 24 + 25 are allowed above a last level of 100",
+     TIERED,
+     "1/3/3:a-k*49 3/1/1:a-k*100",
+     {0}},
+    {"tiers of 64 are 30 % of the way from 49 to 98",
+     TIERED,
+     "1/3/3:a-k*50 2/2/2:a-k*14 3/1/1:a-k*100",
+     {.tiers_percent = 30}},
+    {"the debt ends at 100 %", TIERED, "1/3/3:a-k*900 3/1/1:a-k*100", {.tiers_percent = 100}},
+    {"the leveled style has no tiers", LEVELED, "1/3/3:a-k*900 3/1/1:a-k*100", {0}},
 };
 
-TEST_LOOP(compaction_debt_of_versions, 0, COUNT_OF(debts))
+/* The debt decides how much writes are slowed down. That of level 0 rises from 0 at twice the
+ * trigger to 100 % at level0_stop. That of the tiers rises from 0 at their allowed size to 100 % at
+ * twice that size. The name of each row has its arithmetic. */
+TEST_EACH(compaction_debt_rises_linearly_above_what_is_allowed, expected, debt_cases)
 {
-    struct compaction_policy policy =
-        policy_make((enum varve_compaction)debts[_i].style, COMPACTION_DUE);
-    struct version *version = version_parse(debts[_i].version);
-    struct compaction_debt debt = compaction_debt_of(version, &policy, 10);
-    ck_assert_msg(debt.level0_percent == debts[_i].level0 && debt.tiers_percent == debts[_i].tiers,
-                  "%s: %u and %u", debts[_i].version, debt.level0_percent, debt.tiers_percent);
+    const struct compaction_policy policy = policy_make(expected->style, COMPACTION_DUE);
+    struct version *version = version_parse(expected->version);
+
+    const struct compaction_debt debt = compaction_debt_of(version, &policy, LEVEL0_STOP);
+
+    ck_assert_uint_eq(debt.level0_percent, expected->debt.level0_percent);
+    ck_assert_uint_eq(debt.tiers_percent, expected->debt.tiers_percent);
     version_unref(version);
 }
 
-/* The simulated tree. */
+/* The simulated tree. Its keys are the first letters of the alphabet. */
 #define LETTERS 20u
 #define TABLES_MAX 20000u
 
@@ -250,10 +287,16 @@ static void table_add(struct tree *tree, struct manifest_edit *edit, uint32_t le
      * accumulate in the tiers above them.
      */
     uint64_t weight = level > 1 ? prng_between(&tree->prng, 1, 30) : 1;
-    edit_add(edit, level, run, tree->next_file++, (char)('a' + first), (char)('a' + last), entries,
-             tombstones, entries * 1000 * weight);
+    edit_add_table(edit, (char)('a' + first), (char)('a' + last),
+                   (struct manifest_table){.level = level,
+                                           .run_id = run,
+                                           .file_id = tree->next_file++,
+                                           .entry_count = entries,
+                                           .tombstone_count = tombstones,
+                                           .file_bytes = entries * ENTRY_BYTES * weight});
 }
 
+/* Adds a run of random puts and tombstones to level 0. */
 static void tree_flush(struct tree *tree)
 {
     struct content content = {0};
@@ -267,8 +310,8 @@ static void tree_flush(struct tree *tree)
             (struct cell){.sequence = ++tree->sequence, .tombstone = prng_chance(&tree->prng, 30)};
         tree->newest[k] = content.cells[k];
     }
-    table_add(tree, &edit, 0, tree->next_run++, &content);
-    tree->version = version_step(tree->version, &edit);
+    table_add(tree, &edit, /* level */ 0, tree->next_run++, &content);
+    tree->version = version_apply_and_free(tree->version, &edit);
 }
 
 /* The first entry that a lookup finds. */
@@ -285,7 +328,7 @@ static struct cell tree_find(const struct tree *tree, unsigned key)
     return (struct cell){0};
 }
 
-static void tree_verify(const struct tree *tree, const char *what)
+static void expect_lookups_find_newest(const struct tree *tree, const char *what)
 {
     for (unsigned k = 0; k < LETTERS; k++) {
         struct cell found = tree_find(tree, k), newest = tree->newest[k];
@@ -295,8 +338,9 @@ static void tree_verify(const struct tree *tree, const char *what)
     }
 }
 
-static bool passes_cut(const struct compaction_plan *plan, uint64_t bytes, unsigned before,
-                       unsigned key)
+/* True if an output table of `bytes` must end between the keys `before` and `key`. */
+static bool passes_boundary(const struct compaction_plan *plan, uint64_t bytes, unsigned before,
+                            unsigned key)
 {
     char a = (char)('a' + before), b = (char)('a' + key);
     for (size_t c = 0; c < plan->boundary_count; c++)
@@ -332,19 +376,21 @@ static void compaction_apply(struct tree *tree, const struct compaction_plan *pl
         }
         if (best.sequence == 0)
             continue;
-        if (bytes >= plan->output_bytes || (bytes > 0 && passes_cut(plan, bytes, before, k))) {
+        if (bytes >= plan->output_bytes || (bytes > 0 && passes_boundary(plan, bytes, before, k))) {
             table_add(tree, edit, plan->output_level, run, &out);
             out = (struct content){0};
             bytes = 0;
         }
         out.cells[k] = best;
         before = k;
-        bytes += 1000;
+        bytes += ENTRY_BYTES;
     }
     table_add(tree, edit, plan->output_level, run, &out);
 }
 
-static bool tree_compact(struct tree *tree, const struct compaction_policy *policy)
+/* Executes the planner's next plan. Returns false if there is none. */
+static bool compact_once_and_check_lookups(struct tree *tree,
+                                           const struct compaction_policy *policy)
 {
     struct compaction_plan plan = {0};
     struct manifest_edit edit = {0};
@@ -380,11 +426,11 @@ static bool tree_compact(struct tree *tree, const struct compaction_policy *poli
     version_unref(base);
     version_unref(tree->version);
     tree->version = next;
-    tree_verify(tree, text);
+    expect_lookups_find_newest(tree, text);
     return any;
 }
 
-static void tree_policy(struct tree *tree, struct compaction_policy *policy)
+static void choose_random_policy(struct tree *tree, struct compaction_policy *policy)
 {
     *policy = policy_make(prng_chance(&tree->prng, 50) ? VARVE_COMPACTION_TIERED
                                                        : VARVE_COMPACTION_LEVELED,
@@ -392,28 +438,38 @@ static void tree_policy(struct tree *tree, struct compaction_policy *policy)
     policy->max_levels = prng_between(&tree->prng, 2, VARVE_LEVELS_MAX);
     policy->level0_trigger = prng_between(&tree->prng, 2, 4);
     policy->level_multiplier = prng_between(&tree->prng, 2, 4);
-    policy->table_bytes = prng_between(&tree->prng, 1, 8) * 1000;
-    policy->keep.sequence = UINT64_MAX >> 8;
+    policy->table_bytes = prng_between(&tree->prng, 1, 8) * ENTRY_BYTES;
+    policy->keep.sequence = ENTRY_SEQUENCE_MAX; /* no snapshot keeps anything */
 }
 
-static void tree_run(uint64_t seed, bool changes, struct tree *total)
+static const struct policy_history {
+    const char *name;
+    bool changes;
+} policy_histories[] = {
+    {"each tree keeps its policy", false},
+    {"the style and the number of levels change", true},
+};
+
+/* Simulates one tree, and adds its counts to `total`. */
+static void simulate_tree_and_check_lookups(uint64_t seed, const struct policy_history *history,
+                                            struct tree *total)
 {
     struct tree tree = {.seed = seed, .prng = prng_make(seed), .next_file = 1, .next_run = 1};
     struct compaction_policy policy;
     must_ok(version_new_empty(&tree.version));
     tree.tables = must_calloc(TABLES_MAX, sizeof *tree.tables);
-    tree_policy(&tree, &policy);
+    choose_random_policy(&tree, &policy);
     for (unsigned step = 0; step < 150; step++) {
         tree_flush(&tree);
-        tree_verify(&tree, "flush");
+        expect_lookups_find_newest(&tree, "flush");
         uint64_t roll = prng_below(&tree.prng, 100);
         policy.mode = roll < 80   ? COMPACTION_DUE
                       : roll < 95 ? COMPACTION_WHEN_IDLE
                                   : COMPACTION_ON_REQUEST;
-        if (changes && prng_chance(&tree.prng, 3))
-            tree_policy(&tree, &policy);
+        if (history->changes && prng_chance(&tree.prng, 3))
+            choose_random_policy(&tree, &policy);
         unsigned rounds = 0;
-        while (prng_chance(&tree.prng, 90) && tree_compact(&tree, &policy))
+        while (prng_chance(&tree.prng, 90) && compact_once_and_check_lookups(&tree, &policy))
             ck_assert_msg(++rounds < 500, "seed %" PRIu64 ": compactions never end", seed);
     }
     total->merges += tree.merges;
@@ -423,12 +479,19 @@ static void tree_run(uint64_t seed, bool changes, struct tree *total)
     free(tree.tables);
 }
 
-TEST_LOOP(simulated_trees, 0, 2)
+/* Random runs are flushed into a simulated tree, and the planner's plans are executed. After each
+ * step, a lookup must find the newest entry of each key first, or nothing if that is a tombstone.
+ */
+TEST_EACH(planned_compactions_never_put_an_older_entry_above_a_newer_one, history, policy_histories)
 {
-    uint64_t seed = number_from_environment("VARVE_SEED", 1), runs = budget_choose(20, 60, 20000);
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 1);
+    const uint64_t trees = budget_choose(20, 60, 20000);
     struct tree total = {0};
-    for (uint64_t i = 0; i < runs; i++)
-        tree_run(seed + i, _i == 1, &total);
+
+    for (uint64_t i = 0; i < trees; i++)
+        simulate_tree_and_check_lookups(first_seed + i, history, &total);
+
+    /* These loose minimums only show that the simulation has done each kind of work. */
     printf("%" PRIu64 " compactions, %" PRIu64 " moves, %" PRIu64 " tombstones dropped\n",
            total.merges, total.moves, total.dropped);
     ck_assert_uint_gt(total.merges, 1000);

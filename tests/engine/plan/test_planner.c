@@ -19,26 +19,24 @@
 #include "store_rig.h"
 #include "suite.h"
 
+/*
+ * Unless a script's policy says otherwise, the style is tiered, four runs trigger a compaction,
+ * level 6 is the last, and tables and memtables have 64 bytes. The sizes in a plan follow from
+ * that:
+ * - Output tables in a tier have up to 256 bytes (four tables), and end at a boundary from 8 bytes
+ *   on (an eighth of a table).
+ * - A unit that goes to the last level is divided evenly, plus one byte: inputs of 160 bytes need
+ *   three tables, so the size is 160 / 3 + 1 = 54.
+ */
 struct script {
     const char *name, *version, *policy, *plan;
 };
 
-static void script_check(const struct script *script)
+static void expect_plan_text(const struct script *script, const struct buf *text)
 {
-    char *words = must_strdup(script->policy);
-    struct compaction_policy policy = plan_text_policy(words);
-    struct version *version = plan_text_version(script->version);
-    struct compaction_plan plan = {0};
-    struct buf text = {0};
-    ck_assert_int_eq(compaction_plan_make(version, &policy, &plan), VARVE_OK);
-    plan_text_print(&plan, &text);
-    ck_assert_msg(strcmp((const char *)text.data, script->plan) == 0,
-                  "%s: \"%s\" under \"%s\" gives\n  %s\nnot\n  %s", script->name, script->version,
-                  script->policy, (const char *)text.data, script->plan);
-    buf_deinit(&text);
-    compaction_plan_deinit(&plan);
-    version_unref(version);
-    free(words);
+    ck_assert_msg(strcmp((const char *)text->data, script->plan) == 0,
+                  "\"%s\" under \"%s\" gives\n  %s\nnot\n  %s", script->version, script->policy,
+                  (const char *)text->data, script->plan);
 }
 
 static bool sim_is_all_in_one_run(const struct sim *sim)
@@ -83,11 +81,22 @@ static void sim_pick_policy(struct sim *sim)
     sim_pick_range(sim);
 }
 
-enum sim_history { SIM_ORDINARY, SIM_ANY_SHAPE, SIM_DAMAGED };
+static const struct store_history {
+    const char *name;
+    bool begins_with_any_shape; /* with random runs in all levels, instead of empty */
+    bool has_damage;
+} store_histories[] = {
+    {"stores that begin empty", .begins_with_any_shape = false},
+    {"stores of any shape", .begins_with_any_shape = true},
+    {"stores of any shape with damaged tables", .begins_with_any_shape = true, .has_damage = true},
+};
 
-static void sim_whole(uint64_t seed, enum sim_history history, uint64_t *plans, uint64_t *moves)
+/* Flushes runs and compacts them, in several rounds. plan_sim.h checks each plan and its result.
+ * Adds the numbers of plans and of trivial moves to the counters. */
+static void simulate_store_and_check_plans(uint64_t seed, const struct store_history *history,
+                                           uint64_t *plans, uint64_t *moves)
 {
-    bool any_shape = history != SIM_ORDINARY;
+    const bool any_shape = history->begins_with_any_shape;
     struct sim sim;
     sim_init(&sim, seed);
     sim_pick_policy(&sim);
@@ -96,13 +105,14 @@ static void sim_whole(uint64_t seed, enum sim_history history, uint64_t *plans, 
             sim_add_run(&sim, l);
     for (unsigned round = 0; round < 12; round++) {
         for (uint64_t runs = prng_below(&sim.prng, 6); runs > 0; runs--)
-            sim_add_run(&sim, 0);
+            sim_add_run(&sim, /* level */ 0);
         sim.policy.keep.time_ms += 1000 * prng_below(&sim.prng, 8);
         if (prng_chance(&sim.prng, 25))
             sim_pick_policy(&sim);
-        if (history == SIM_DAMAGED && prng_chance(&sim.prng, 25))
+        if (history->has_damage && prng_chance(&sim.prng, 25))
             sim_quarantine_random_table(&sim);
         sim_compact_all(&sim);
+        /* A manual compaction of all keys leaves one run, if the store had only level 0. */
         if (!any_shape && sim.policy.mode == COMPACTION_ON_REQUEST && round == 0 &&
             policy_wants_all(&sim.policy))
             SIM_EXPECT(&sim, NULL, sim_is_all_in_one_run(&sim));
@@ -112,46 +122,38 @@ static void sim_whole(uint64_t seed, enum sim_history history, uint64_t *plans, 
     sim_deinit(&sim);
 }
 
-static void sims(enum sim_history history)
+/* Simulated stores with random policies are compacted until nothing is due. Each plan must keep the
+ * entries of a key in order of age, and afterwards a read must find each key's newest entry. */
+TEST_EACH(compactions_of_random_stores_end_and_keep_the_newest_entries, history, store_histories)
 {
-    uint64_t seed = number_from_environment("VARVE_SEED", 20240229), plans = 0, moves = 0;
-    unsigned count = (unsigned)budget_choose(30, 200, 20000);
-    for (unsigned i = 0; i < count; i++)
-        sim_whole(seed + i, history, &plans, &moves);
-    printf("%u stores from seed %" PRIu64 ", %" PRIu64 " plans, %" PRIu64 " moves\n", count, seed,
-           plans, moves);
-    ck_assert_uint_gt(plans, 10 * count);
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 20240229);
+    const unsigned stores = (unsigned)budget_choose(30, 200, 20000);
+    uint64_t plans = 0, moves = 0;
+
+    for (unsigned i = 0; i < stores; i++)
+        simulate_store_and_check_plans(first_seed + i, history, &plans, &moves);
+
+    /* These loose minimums only show that the stores had work to do. */
+    printf("%u stores from seed %" PRIu64 ", %" PRIu64 " plans, %" PRIu64 " moves\n", stores,
+           first_seed, plans, moves);
+    ck_assert_uint_gt(plans, 10 * stores);
     ck_assert_uint_gt(moves, 0);
-}
-
-TEST(simulated_stores_with_any_history)
-{
-    sims(SIM_ORDINARY);
-}
-
-TEST(simulated_stores_of_any_shape)
-{
-    sims(SIM_ANY_SHAPE);
-}
-
-TEST(simulated_stores_with_damaged_tables)
-{
-    sims(SIM_DAMAGED);
 }
 
 /* The maximum number of simulated compactions that run at the same time. */
 #define SIM_COMPACTIONS 3u
 
+/* A simulated store in which flushes, and the starts and ends of compactions, come in any order. */
 struct walk {
     struct sim sim;
     struct sim_compaction merges[SIM_COMPACTIONS];
     const struct compaction_plan *running[SIM_COMPACTIONS];
     /* Numbers of compactions that started while another was running: in total, and with overlapping
      * key ranges. */
-    uint64_t beside, over_one_another;
+    uint64_t beside, overlapping;
 };
 
-static void walk_begin(struct walk *walk)
+static void walk_begin_compaction(struct walk *walk)
 {
     struct sim *sim = &walk->sim;
     size_t count = sim->policy.running_count;
@@ -169,12 +171,12 @@ static void walk_begin(struct walk *walk)
     for (size_t i = 0; i < count; i++)
         over = over || !key_ranges_are_apart(&walk->merges[i].plan.range, &plan->range);
     walk->beside += count > 0;
-    walk->over_one_another += over;
+    walk->overlapping += over;
     walk->running[count] = plan;
     sim->policy.running_count++;
 }
 
-static void walk_end(struct walk *walk)
+static void walk_end_compaction(struct walk *walk)
 {
     struct sim *sim = &walk->sim;
     size_t count = sim->policy.running_count;
@@ -186,7 +188,18 @@ static void walk_end(struct walk *walk)
     sim->policy.running_count--;
 }
 
-static void walk_run(uint64_t seed, bool damaged, struct walk *total)
+static const struct table_health {
+    const char *name;
+    bool has_damage;
+} table_healths[] = {
+    {"all tables are intact", false},
+    {"some tables are quarantined", true},
+};
+
+/* Simulates one store, and adds its counts to `total`. plan_sim.h checks each plan and its result.
+ */
+static void walk_and_check_plans(uint64_t seed, const struct table_health *health,
+                                 struct walk *total)
 {
     struct walk walk = {0};
     struct sim *sim = &walk.sim;
@@ -195,111 +208,108 @@ static void walk_run(uint64_t seed, bool damaged, struct walk *total)
     for (unsigned step = 0; step < 150; step++) {
         sim->policy.running = walk.running;
         uint64_t roll = prng_below(&sim->prng, 100);
-        if (damaged && sim->policy.running_count == 0 && prng_chance(&sim->prng, 20))
+        if (health->has_damage && sim->policy.running_count == 0 && prng_chance(&sim->prng, 20))
             sim_quarantine_random_table(sim); /* no running compaction can use the damaged table */
         if (roll < 35)
-            sim_add_run(sim, 0);
+            sim_add_run(sim, /* level */ 0);
         else if (roll < 75)
-            walk_begin(&walk);
+            walk_begin_compaction(&walk);
         else
-            walk_end(&walk);
+            walk_end_compaction(&walk);
         sim->policy.keep.time_ms += 100 * prng_below(&sim->prng, 8);
     }
     while (sim->policy.running_count > 0)
-        walk_end(&walk);
+        walk_end_compaction(&walk);
     sim_compact_all(sim);
     total->beside += walk.beside;
-    total->over_one_another += walk.over_one_another;
+    total->overlapping += walk.overlapping;
     sim_deinit(sim);
 }
 
-static void walks(bool damaged)
+/* Up to three simulated compactions run at a time, and end in random order. After each, a read must
+ * find the newest entry of every key. */
+TEST_EACH(concurrent_compactions_keep_the_newest_entries_whichever_ends_first, health,
+          table_healths)
 {
-    uint64_t seed = number_from_environment("VARVE_SEED", 20240301);
-    unsigned count = (unsigned)budget_choose(60, 400, 20000);
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 20240301);
+    const unsigned walks = (unsigned)budget_choose(60, 400, 20000);
     struct walk total = {0};
-    for (unsigned i = 0; i < count; i++)
-        walk_run(seed + i, damaged, &total);
+
+    for (unsigned i = 0; i < walks; i++)
+        walk_and_check_plans(first_seed + i, health, &total);
+
+    /* These loose minimums show that compactions did run together, also over the same keys. */
     printf("%u walks from seed %" PRIu64 ", %" PRIu64 " compactions started beside others, %" PRIu64
            " with overlapping key ranges\n",
-           count, seed, total.beside, total.over_one_another);
-    ck_assert_uint_gt(total.beside, count);
-    ck_assert_uint_gt(total.over_one_another, count / 10);
+           walks, first_seed, total.beside, total.overlapping);
+    ck_assert_uint_gt(total.beside, walks);
+    ck_assert_uint_gt(total.overlapping, walks / 10);
 }
 
-TEST(concurrent_compactions)
-{
-    walks(false);
-}
-
-TEST(concurrent_compactions_with_damage)
-{
-    walks(true);
-}
+/* The id that the first compaction of a script gets for its output, if that is a new run. */
+#define NEW_RUN_ID 100u
 
 /* Each script expects two plans: the first compaction, and the one chosen while the first runs. */
-static const struct script beside[] = {
-    {"level 0 beside a unit below it", "L0 r9 a-f:64 | r8 a-f:64 | L1 r6 a-f:60 | L6 r1 a-f:100",
-     "trigger=2",
+static const struct script scripts_with_two_plans[] = {
+    {"level 0 is compacted beside a unit below it",
+     "L0 r9 a-f:64 | r8 a-f:64 | L1 r6 a-f:60 | L6 r1 a-f:100", "trigger=2",
      "share: L1 r6 a-f | L6 r1 a-f -> L6 r1 54; "
      "level0: L0 r9 a-f | L0 r8 a-f -> L1 new 256 boundaries f 8"},
-    {"two atomic units", "L1 r5 a-b:30 e-f:30 | L6 r1 a-c:50 d-f:60", "",
+    {"two separate units are compacted together", "L1 r5 a-b:30 e-f:30 | L6 r1 a-c:50 d-f:60", "",
      "share: L1 r5 a-b | L6 r1 a-c -> L6 r1 41; share: L1 r5 e-f | L6 r1 d-f -> L6 r1 46"},
-    {"not the same unit twice", "L1 r5 a-b:30 | L6 r1 a-c:50", "",
+    {"a busy unit is not planned again", "L1 r5 a-b:30 | L6 r1 a-c:50", "",
      "share: L1 r5 a-b | L6 r1 a-c -> L6 r1 41; nothing"},
-    {"not level 0 twice", "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 c-d:64", "trigger=2",
-     "level0: L0 r4 a-b | L0 r3 e-f -> L1 new 256 boundaries d 8; nothing"},
-    {"two tables with garbage", "L6 r1 a-c:64(g30) d-f:64(g30)", "",
+    {"level 0 has only one compaction at a time", "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 c-d:64",
+     "trigger=2", "level0: L0 r4 a-b | L0 r3 e-f -> L1 new 256 boundaries d 8; nothing"},
+    {"two tables with garbage are rewritten together", "L6 r1 a-c:64(g30) d-f:64(g30)", "",
      "garbage: L6 r1 a-c -> L6 r1; garbage: L6 r1 d-f -> L6 r1"},
-    {"a tier whose only good unit is busy is not thin",
+    {"a tier whose only large unit is busy waits, and is not filled from above",
      "L1 r6 e-f:200 | L2 r5 a-b:50 e-f:1 | L6 r1 a-c:50 d-f:600", "",
      "share: L2 r5 a-b | L6 r1 a-c -> L6 r1 51; nothing"},
-    {"two compactions with one new output run", "L1 r5 a-b:30 e-f:30", "",
+    {"the second compaction joins the run that the first creates", "L1 r5 a-b:30 e-f:30", "",
      "share move: L1 r5 a-b -> L6 new 31; share move: L1 r5 e-f -> L6 r100 31"},
-    {"leveled: two tables", "L1 r5 a-b:64 c-d:64 | L2 r4 a-b:64 c-d:64", "leveled trigger=2",
+    {"leveled: two separate tables are compacted together",
+     "L1 r5 a-b:64 c-d:64 | L2 r4 a-b:64 c-d:64", "leveled trigger=2",
      "size: L1 r5 a-b | L2 r4 a-b -> L2 r4 64; size: L1 r5 c-d | L2 r4 c-d -> L2 r4 64"},
-    {"leveled: not with the same table below", "L1 r5 a-b:64 c-e:64 | L2 r4 a-d:64",
+    {"leveled: two tables over the same table below are not", "L1 r5 a-b:64 c-e:64 | L2 r4 a-d:64",
      "leveled trigger=2", "size: L1 r5 a-b | L2 r4 a-d -> L2 r4 64; nothing"},
-    {"leveled: two levels at a time", "L1 r5 a-b:260 | L2 r4 a-b:640 c-d:1920 | L3 r3 c-d:64",
-     "leveled trigger=2",
+    {"leveled: two levels are compacted together",
+     "L1 r5 a-b:260 | L2 r4 a-b:640 c-d:1920 | L3 r3 c-d:64", "leveled trigger=2",
      "size: L1 r5 a-b | L2 r4 a-b -> L2 r4 64; size: L2 r4 c-d | L3 r3 c-d -> L3 r3 64"},
 };
 
-static void beside_check(const struct script *script)
+/* Two compactions may run together only if they share no table, and either have disjoint keys or
+ * work one above the other. Each row has a version and both plans, in the notation of plan_text.h.
+ */
+TEST_EACH(second_plan_does_not_conflict_with_the_running_compaction, script, scripts_with_two_plans)
 {
     char *words = must_strdup(script->policy);
     struct compaction_policy policy = plan_text_policy(words);
     struct version *version = plan_text_version(script->version);
     struct compaction_plan first = {0}, second = {0};
-    const struct compaction_plan *running[] = {&first};
-    struct buf text = {0};
-    ck_assert_int_eq(compaction_plan_make(version, &policy, &first), VARVE_OK);
-    plan_text_print(&first, &text);
-    if (first.output_run_id == 0)
-        first.output_run_id = 100;
-    policy.running = running;
+    struct buf both_plans = {0};
+    ck_ok(compaction_plan_make(version, &policy, &first));
+    plan_text_print(&first, &both_plans);
+    if (first.output_run_id == 0) /* a new run gets its id when the compaction starts */
+        first.output_run_id = NEW_RUN_ID;
+    policy.running = (const struct compaction_plan *[]){&first};
     policy.running_count = 1;
-    ck_assert_int_eq(compaction_plan_make(version, &policy, &second), VARVE_OK);
-    must_ok(buf_append_format(&text, "; "));
-    plan_text_print(&second, &text);
-    ck_assert_msg(strcmp((const char *)text.data, script->plan) == 0,
-                  "%s: \"%s\" under \"%s\" gives\n  %s\nnot\n  %s", script->name, script->version,
-                  script->policy, (const char *)text.data, script->plan);
-    buf_deinit(&text);
+
+    ck_ok(compaction_plan_make(version, &policy, &second));
+
+    must_ok(buf_append_format(&both_plans, "; "));
+    plan_text_print(&second, &both_plans);
+    expect_plan_text(script, &both_plans);
+    buf_deinit(&both_plans);
     compaction_plan_deinit(&first);
     compaction_plan_deinit(&second);
     version_unref(version);
     free(words);
 }
 
-TEST(plans_beside_a_running_compaction)
-{
-    for (size_t i = 0; i < sizeof beside / sizeof beside[0]; i++)
-        beside_check(&beside[i]);
-}
-
-/* The merged table would cover the key c. That would put it below the newer table at first, and
- * above that table's entries once they have gone to the last level. */
+/* Level 1 has two tiny tables with the keys a and e. A newer table with the key c is on its way to
+ * the last level. A merge of the tiny ones would span c, and so would lie first below that newer
+ * table and then above it, which breaks the order of age. */
 TEST(merge_in_place_waits_for_a_compaction_from_the_gap_between_its_tables)
 {
     char words[] = "";
@@ -329,9 +339,10 @@ static const struct script scripts[] = {
      "trigger=2", "level0: L0 r4 e-f | L0 r3 e-e -> L6 r1 64"},
     {"disjoint runs of level 0 are only moved", "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 g-h:64",
      "trigger=2", "level0 move: L0 r4 a-b | L0 r3 e-f -> L6 r1 64"},
-    {"not with tombstones", "L0 r4 a-b:64(t1) | r3 e-f:64 | L6 r1 g-h:64", "trigger=2",
-     "level0: L0 r4 a-b | L0 r3 e-f -> L6 r1 64"},
-    {"not around a table of the last level", "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 c-d:64", "trigger=2",
+    {"runs with tombstones are rewritten, not moved", "L0 r4 a-b:64(t1) | r3 e-f:64 | L6 r1 g-h:64",
+     "trigger=2", "level0: L0 r4 a-b | L0 r3 e-f -> L6 r1 64"},
+    {"runs around a table of the last level go to a tier",
+     "L0 r4 a-b:64 | r3 e-f:64 | L6 r1 c-d:64", "trigger=2",
      "level0: L0 r4 a-b | L0 r3 e-f -> L1 new 256 boundaries d 8"},
     {"level 0 into the first tier, with the boundaries of the last level",
      "L0 r4 a-f:64 | r3 a-f:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
@@ -339,9 +350,11 @@ static const struct script scripts[] = {
     {"the output joins the newest run of a tier if they do not overlap",
      "L0 r9 a-b:64 | r8 a-b:64 | L1 r5 e-f:64 | r4 a-e:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
      "level0: L0 r9 a-b | L0 r8 a-b -> L1 r5 256 boundaries c 8"},
-    {"else it is a new run", "L0 r9 a-e:64 | r8 a-b:64 | L1 r5 e-f:64 | L6 r1 a-c:640 d-f:640",
-     "trigger=2", "level0: L0 r9 a-e | L0 r8 a-b -> L1 new 256 boundaries cf 8"},
-    {"two levels only", "L0 r9 b-c:64 | r8 c-c:64 | L1 r5 a-b:64 d-f:64", "trigger=2 levels=2",
+    {"the output is a new run if it overlaps the newest one",
+     "L0 r9 a-e:64 | r8 a-b:64 | L1 r5 e-f:64 | L6 r1 a-c:640 d-f:640", "trigger=2",
+     "level0: L0 r9 a-e | L0 r8 a-b -> L1 new 256 boundaries cf 8"},
+    {"two levels only: level 0 is merged with the tables under it",
+     "L0 r9 b-c:64 | r8 c-c:64 | L1 r5 a-b:64 d-f:64", "trigger=2 levels=2",
      "level0: L0 r9 b-c | L0 r8 c-c | L1 r5 a-b -> L1 r5 64"},
     {"two levels only, several runs in the last one",
      "L0 r9 b-b:64 | r8 b-b:64 | L1 r5 c-d:64 | r4 b-c:64", "trigger=2 levels=2",
@@ -351,8 +364,8 @@ static const struct script scripts[] = {
      "share: L1 r5 a-f | L6 r1 a-f -> L6 r1 63"},
     {"the unit with the most new bytes first", "L1 r5 a-b:10 e-f:40 | L6 r1 a-c:100 d-f:30", "",
      "share: L1 r5 e-f | L6 r1 d-f -> L6 r1 36"},
-    {"then the one with the least old bytes", "L1 r5 a-b:30 e-f:30 | L6 r1 a-c:50 d-f:60", "",
-     "share: L1 r5 a-b | L6 r1 a-c -> L6 r1 41"},
+    {"with equal new bytes, the unit with the least old bytes first",
+     "L1 r5 a-b:30 e-f:30 | L6 r1 a-c:50 d-f:60", "", "share: L1 r5 a-b | L6 r1 a-c -> L6 r1 41"},
     {"a unit contains tables that overlap indirectly",
      "L1 r5 a-c:40 | r4 c-e:40 | L6 r1 a-b:20 d-f:20 g-h:50", "",
      "share: L1 r5 a-c | L1 r4 c-e | L6 r1 a-b d-f -> L6 r1 61"},
@@ -396,14 +409,16 @@ static const struct script scripts[] = {
      "nothing"},
     {"idle: a smaller share of the tiers is enough", "L1 r7 a-b:60 | L6 r1 a-f:600", "idle",
      "idle: L1 r7 a-b | L6 r1 a-f -> L6 r1 61"},
-    {"idle: but not less than a tenth", "L1 r7 a-b:59 | L6 r1 a-f:600", "idle", "nothing"},
+    {"idle: tiers below a tenth of the last level stay", "L1 r7 a-b:59 | L6 r1 a-f:600", "idle",
+     "nothing"},
     {"a thin deepest tier does not have the last level rewritten: the tier above joins it",
      "L1 r8 a-f:200 | L4 r7 a-f:59 | L6 r1 a-f:600", "",
      "share move: L1 r8 a-f -> L4 new 256 boundaries f 8"},
     {"small runs of the deepest tier are merged in place",
      "L5 r8 a-f:10 | r7 a-f:10 | L6 r1 a-f:600", "trigger=2",
      "runs: L5 r8 a-f | L5 r7 a-f -> L5 r8 64"},
-    {"larger ones go to the last level", "L5 r8 a-f:30 | r7 a-f:30 | L6 r1 a-f:600", "trigger=2",
+    {"larger runs of the deepest tier go to the last level",
+     "L5 r8 a-f:30 | r7 a-f:30 | L6 r1 a-f:600", "trigger=2",
      "runs: L5 r8 a-f | L5 r7 a-f | L6 r1 a-f -> L6 r1 61"},
     {"two levels only: small runs of level 0 are merged in place",
      "L0 r8 a-f:10 | r7 a-f:10 | L1 r1 a-f:600", "trigger=2 levels=2",
@@ -431,16 +446,17 @@ static const struct script scripts[] = {
      "manual: L0 r9 d-f | L0 r8 c-d -> L1 new 256 boundaries f 8"},
     {"range: a deeper tier first", "L1 r8 b-e:10 | L3 r5 d-e:10 | L6 r1 a-f:64",
      "manual from=b to=c", "manual: L3 r5 d-e | L6 r1 a-f -> L6 r1 38"},
-    {"range: garbage", "L6 r1 a-c:64(t4) d-f:64(t5)", "manual from=a to=b",
-     "manual: L6 r1 a-c -> L6 r1 128"},
-    {"leveled: range", "L1 r5 a-b:1 d-e:1 | L2 r4 a-e:1 | L3 r3 a-e:1",
-     "leveled manual from=d to=e", "manual: L1 r5 d-e | L2 r4 a-e -> L2 r4 64"},
+    {"range: only the table in it is rewritten for its tombstones", "L6 r1 a-c:64(t4) d-f:64(t5)",
+     "manual from=a to=b", "manual: L6 r1 a-c -> L6 r1 128"},
+    {"leveled: only the table in the range goes down",
+     "L1 r5 a-b:1 d-e:1 | L2 r4 a-e:1 | L3 r3 a-e:1", "leveled manual from=d to=e",
+     "manual: L1 r5 d-e | L2 r4 a-e -> L2 r4 64"},
     {"leveled: range, nothing to do", "L1 r5 a-b:1 | L2 r4 a-c:1 | L3 r3 d-e:1",
      "leveled manual from=d to=e", "nothing"},
     {"a table is not moved to the last level with another compression",
      "L1 r6 a-b:64 | L6 r1 c-f:64(z)", "bottom=lz4", "share: L1 r6 a-b -> L6 r1 65"},
-    {"but with the same", "L1 r6 a-b:64(z) | L6 r1 c-f:64(z)", "bottom=lz4",
-     "share move: L1 r6 a-b -> L6 r1 65"},
+    {"a table is moved to the last level with the same compression",
+     "L1 r6 a-b:64(z) | L6 r1 c-f:64(z)", "bottom=lz4", "share move: L1 r6 a-b -> L6 r1 65"},
     {"another compression than the last level's: manual", "L6 r1 a-c:64 d-f:64(z)",
      "manual bottom=lz4", "manual: L6 r1 a-c -> L6 r1 128"},
     {"another compression than the last level's: range", "L6 r1 a-c:64 d-f:64",
@@ -545,37 +561,61 @@ static const struct script scripts[] = {
      "level0: L0 r9 a-a | L0 r8 p-p | L6 r1 m-n -> L6 r6 64"},
     {"leveled: outputs above a damaged table", "L0 r9 a-f:64 | r8 a-f:64 | L1 r5 a-c:64(q) d-f:64",
      "leveled trigger=2", "level0: L0 r9 a-f | L0 r8 a-f | L1 r5 d-f -> L1 new 64"},
-    {"leveled: garbage", "L2 r1 a-c:64 d-f:64(g30)", "leveled", "garbage: L2 r1 d-f -> L2 r1"},
+    {"leveled: a table with garbage is rewritten in place", "L2 r1 a-c:64 d-f:64(g30)", "leveled",
+     "garbage: L2 r1 d-f -> L2 r1"},
 };
 
-TEST(all_scripts)
+/* Each row of `scripts` names a rule of the planner, and has a version, a policy and the plan that
+ * the rule demands for them. plan_text.h explains the notation. */
+TEST_EACH(planner_makes_the_plan_that_the_named_rule_demands, script, scripts)
 {
-    for (size_t i = 0; i < sizeof scripts / sizeof scripts[0]; i++)
-        script_check(&scripts[i]);
+    char *words = must_strdup(script->policy);
+    const struct compaction_policy policy = plan_text_policy(words);
+    struct version *version = plan_text_version(script->version);
+    struct compaction_plan plan = {0};
+    struct buf text = {0};
+
+    ck_ok(compaction_plan_make(version, &policy, &plan));
+
+    plan_text_print(&plan, &text);
+    expect_plan_text(script, &text);
+    buf_deinit(&text);
+    compaction_plan_deinit(&plan);
+    version_unref(version);
+    free(words);
 }
 
-/* A unit can reach from one shared boundary to the next, and its compaction needs that much
- * temporary space. So they are as dense as the least size of a table, here 8 bytes, allows. */
-TEST(a_compaction_has_a_shared_boundary_for_each_table_that_it_can_fill)
+/* There are 8 boundaries, and an output table should have at least 8 bytes. */
+static const struct boundary_density {
+    const char *name;
+    unsigned level0_bytes, boundaries_per_shared_one;
+} boundary_densities[] = {
+    {"64 bytes fill 8 tables, so all boundaries are shared", 64, 1},
+    {"62 bytes do not fill 8 tables, so every second is shared", 62, 2},
+    {"32 bytes fill 4 tables, so every second is shared", 32, 2},
+    {"16 bytes fill 2 tables, so every fourth is shared", 16, 4},
+};
+
+/* Every compaction ends its output tables at the shared boundaries. A unit can reach from one to
+ * the next, and its compaction needs that much temporary space. So they must be as dense as the
+ * least size of a table allows. */
+TEST_EACH(compaction_has_a_shared_boundary_for_each_table_that_it_can_fill, density,
+          boundary_densities)
 {
-    static const struct {
-        unsigned level0_bytes, boundaries_per_shared_one;
-    } cases[] = {{64, 1}, {62, 2}, {32, 2}, {16, 4}};
+    const unsigned last_level_tables = 8, run_bytes = density->level0_bytes / 2;
     char words[] = "trigger=2", text[256];
     const struct compaction_policy policy = plan_text_policy(words);
+    snprintf(text, sizeof text,
+             "L0 r3 a-p:%u | r2 a-p:%u | "
+             "L6 r1 a-b:64 c-d:64 e-f:64 g-h:64 i-j:64 k-l:64 m-n:64 o-p:64",
+             run_bytes, run_bytes);
+    struct version *version = plan_text_version(text);
+    struct compaction_plan plan = {0};
 
-    for (size_t i = 0; i < COUNT_OF(cases); i++) {
-        const unsigned run_bytes = cases[i].level0_bytes / 2;
-        snprintf(text, sizeof text,
-                 "L0 r3 a-p:%u | r2 a-p:%u | "
-                 "L6 r1 a-b:64 c-d:64 e-f:64 g-h:64 i-j:64 k-l:64 m-n:64 o-p:64",
-                 run_bytes, run_bytes);
-        struct version *version = plan_text_version(text);
-        struct compaction_plan plan = {0};
-        must_ok(compaction_plan_make(version, &policy, &plan));
-        ck_assert_uint_eq(plan.boundary_count, 8);
-        ck_assert_uint_eq(plan.boundary_mask + 1, cases[i].boundaries_per_shared_one);
-        compaction_plan_deinit(&plan);
-        version_unref(version);
-    }
+    must_ok(compaction_plan_make(version, &policy, &plan));
+
+    ck_assert_uint_eq(plan.boundary_count, last_level_tables); /* one at the end of each */
+    ck_assert_uint_eq(plan.boundary_mask + 1, density->boundaries_per_shared_one);
+    compaction_plan_deinit(&plan);
+    version_unref(version);
 }
