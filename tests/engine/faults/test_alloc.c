@@ -87,19 +87,20 @@ struct script {
             ck_assert_msg(status_ == VARVE_NO_MEMORY || (failed_ == 1 && status_ == VARVE_BUSY),   \
                           "allocation %" PRIu64 ": line %d: %s returns %s", allocations.fail_at,   \
                           __LINE__, #call, varve_status_name(status_));                            \
-            settle(script);                                                                        \
+            retry_failed_jobs(script);                                                             \
         }                                                                                          \
     } while (0)
 
 /* Lets failed background jobs retry. */
-static void settle(struct script *script)
+static void retry_failed_jobs(struct script *script)
 {
-    clock_us += 10000000;
+    clock_us += 10 * SECOND_US;
     if (script->db == NULL)
         return;
     rig_run_idle_work(script->db);
 }
 
+/* Puts one of 50 keys. The number selects it, the value, and whether the put is synced. */
 static void script_put(struct script *script, unsigned number)
 {
     char key[32];
@@ -112,6 +113,7 @@ static void script_put(struct script *script, unsigned number)
     model_put(&script->model, k, v, 0);
 }
 
+/* Writes a batch with puts, deletes and a range deletion. Two of its keys occur twice. */
 static void script_batch(struct script *script, unsigned number)
 {
     struct varve_batch *batch = NULL;
@@ -155,7 +157,7 @@ static enum varve_status scan_once(struct script *script, bool backwards)
     return VARVE_OK;
 }
 
-static enum varve_status gets_once(struct script *script)
+static enum varve_status get_all_keys(struct script *script)
 {
     for (size_t i = 0; i < script->model.count; i++) {
         struct varve_value value = {0};
@@ -173,9 +175,9 @@ static void script_read(struct script *script)
 {
     const struct varve_snapshot *snapshot = NULL;
     TRY(varve_snapshot_acquire(script->db, &snapshot));
-    TRY(gets_once(script));
-    TRY(scan_once(script, false));
-    TRY(scan_once(script, true));
+    TRY(get_all_keys(script));
+    TRY(scan_once(script, /* backwards */ false));
+    TRY(scan_once(script, /* backwards */ true));
     varve_snapshot_release(script->db, snapshot);
 }
 
@@ -186,7 +188,7 @@ static enum varve_status script_open(struct script *script)
     rig_options(&options);
     options.wal_segments_spare = 1;
     options.recovery_mode = script->recovery_mode;
-    return db_open(script->path, &options, &script->env, true, &script->db, &error);
+    return db_open(script->path, &options, &script->env, /* stepped */ true, &script->db, &error);
 }
 
 /* Follows from the first commit to the end. From then on, flushed segments are kept. */
@@ -206,7 +208,8 @@ static void script_follow(struct script *script)
     varve_changes_close(changes);
 }
 
-static void script_run(struct script *script)
+/* Writes, reads, follows changes, flushes, compacts, and restarts after a kill and a close. */
+static void script_of_ordinary_work(struct script *script)
 {
     TRY(script_open(script));
     for (unsigned round = 0; round < 4; round++) {
@@ -216,14 +219,14 @@ static void script_run(struct script *script)
         if (round == 0)
             script_follow(script);
         if (round < 3)
-            TRY(varve_flush(script->db, true));
+            TRY(varve_flush(script->db, /* wait */ true));
         script_read(script);
         if (round == 1) { /* a sample, and rewrites for garbage */
-            rig_mark_garbage(script->db, 0);
-            settle(script);
+            rig_mark_garbage(script->db, /* salt */ 0);
+            retry_failed_jobs(script);
         }
     }
-    TRY(varve_compact(script->db, true));
+    TRY(varve_compact(script->db, /* wait */ true));
     script_read(script);
     script_put(script, 49);
     db_abandon(script->db);
@@ -247,7 +250,8 @@ static void script_run(struct script *script)
     ck_assert_int_eq(varve_close(script->db), VARVE_OK);
 }
 
-static void file_damage(struct script *script, enum file_kind kind, uint64_t id, long offset)
+/* Overwrites one byte of a file of the store. */
+static void damage_file(struct script *script, enum file_kind kind, uint64_t id, long offset)
 {
     char path[FILENAME_BYTES_MAX];
     must_ok(filename_path(path, script->path, kind, id));
@@ -259,34 +263,34 @@ static void file_damage(struct script *script, enum file_kind kind, uint64_t id,
 }
 
 /* Runs the pending background jobs, whose allocations can fail like those of any call. */
-static void script_step(struct script *script)
+static void script_run_jobs(struct script *script)
 {
     allocations.armed = true;
     rig_run_jobs(script->db);
     allocations.armed = false;
     if (allocations.failed > 0)
-        settle(script);
+        retry_failed_jobs(script);
 }
 
 /* A damaged table is quarantined, moved down, and skipped by compactions. */
-static void script_run_damaged(struct script *script)
+static void script_with_a_damaged_table(struct script *script)
 {
     TRY(script_open(script));
     for (unsigned round = 0; round < 14; round++) {
         for (unsigned i = 0; i < 10; i++)
             script_put(script, round * 17 + i);
-        TRY(varve_flush(script->db, true));
+        TRY(varve_flush(script->db, /* wait */ true));
         const struct version *version = script->db->versions.manifest.mu.state.version;
         if (round == 3)
-            file_damage(script, FILE_TABLE, version->levels[0].runs[0].tables[0]->meta.file_id,
+            damage_file(script, FILE_TABLE, version->levels[0].runs[0].tables[0]->meta.file_id,
                         SSTABLE_HEADER_BYTES);
         else
-            script_step(script);
+            script_run_jobs(script);
     }
-    script_step(script);
+    script_run_jobs(script);
     const struct version *version = script->db->versions.manifest.mu.state.version;
     ck_assert_uint_eq(version->quarantined_count, 1);
-    ck_assert_uint_lt(version->levels[0].run_count, 3);
+    ck_assert_uint_lt(version->levels[0].run_count, script->db->core.options.level0_trigger);
     for (size_t i = 0; i < script->model.count; i++) {
         struct varve_value value = {0};
         const struct model_entry *entry = script->model.entries[i];
@@ -300,7 +304,7 @@ static void script_run_damaged(struct script *script)
 }
 
 /* A table is missing. The store opens without it, and serves the keys of the other table. */
-static void script_run_without_a_table(struct script *script)
+static void script_with_a_missing_table(struct script *script)
 {
     char path[FILENAME_BYTES_MAX];
     struct varve_value value = {0};
@@ -310,7 +314,7 @@ static void script_run_without_a_table(struct script *script)
         TRY(varve_put(script->db, varve_slice_of(&i, 1), varve_slice_str("v"), VARVE_SYNC_ON,
                       NULL));
         if (i % 10 == 9)
-            TRY(varve_flush(script->db, true));
+            TRY(varve_flush(script->db, /* wait */ true));
     }
     const struct table *oldest = script->db->versions.manifest.mu.state.version->by_id.tables[0];
     must_ok(filename_path(path, script->path, FILE_TABLE, oldest->meta.file_id));
@@ -320,13 +324,13 @@ static void script_run_without_a_table(struct script *script)
 
     script->recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
     TRY(script_open(script));
-    TRY(varve_get(script->db, varve_slice_str("\x13"), NULL, &value));
+    TRY(varve_get(script->db, varve_slice_str("\x13"), NULL, &value)); /* the last key, 19 */
     varve_value_release(&value);
     db_abandon(script->db);
 }
 
 /* The eleventh write in the WAL is damaged. The repair keeps the ten before it. */
-static void script_run_stopped(struct script *script)
+static void script_that_repairs_the_wal(struct script *script)
 {
     const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .stop_at_damage = true};
     struct repair_result result;
@@ -345,20 +349,20 @@ static void script_run_stopped(struct script *script)
     uint64_t segment_id = script->db->wal.writer.segment_id;
     db_abandon(script->db);
     script->db = NULL;
-    file_damage(script, FILE_WAL, segment_id, (long)offset + 50);
+    damage_file(script, FILE_WAL, segment_id, (long)offset + 50); /* in the frame's header */
 
     allocations.calls = 0;
     allocations.fail_at = fail_at;
     TRY(store_repair(&script->env, script->path, &options, &result, NULL));
     TRY(script_open(script));
     allocations.fail_at = 0;
-    rig_expect_value(script->db, "\x09", "v");
-    rig_expect_absent(script->db, "\x13");
+    rig_expect_value(script->db, "\x09", "v"); /* the last key before the damage */
+    rig_expect_absent(script->db, "\x13");     /* the last key, 19 */
     db_abandon(script->db);
 }
 
 /* The manifest's first record and a table's footer are damaged. The repair loses no entry. */
-static void script_run_repaired(struct script *script)
+static void script_that_repairs_metadata(struct script *script)
 {
     const struct repair_options options = {.mode = REPAIR_LOSSLESS};
     struct repair_result result;
@@ -372,8 +376,9 @@ static void script_run_repaired(struct script *script)
     }
     const struct manifest *manifest = &script->db->versions.manifest;
     const struct manifest_table *table = &manifest->mu.state.version->by_id.tables[0]->meta;
-    file_damage(script, FILE_TABLE, table->file_id, (long)table->file_bytes - 1);
-    file_damage(script, FILE_MANIFEST, manifest->mu.writer.manifest_id, MANIFEST_HEADER_BYTES + 8);
+    damage_file(script, FILE_TABLE, table->file_id, (long)table->file_bytes - 1);
+    damage_file(script, FILE_MANIFEST, manifest->mu.writer.manifest_id,
+                MANIFEST_HEADER_BYTES + MANIFEST_RECORD_HEADER_BYTES / 2);
     db_abandon(script->db);
     script->db = NULL;
     allocations.calls = 0;
@@ -384,14 +389,17 @@ static void script_run_repaired(struct script *script)
     must_ok(varve_close(script->db));
 }
 
-/* Executes one run and returns the number of its allocations. */
-static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
+#define NO_ALLOCATION UINT64_MAX
+
+/* Runs a script on a new store, and lets its allocation number `fail_at` fail. The script checks
+ * the results. Returns the number of its allocations. */
+static uint64_t run_script_and_fail(void (*run)(struct script *), uint64_t fail_at)
 {
     struct tmpdir dir = {0};
     struct script script = {0};
     tmpdir_make(&dir);
     script.env.ops = env_posix()->ops;
-    struct env_ops *ops = fake_clock_install(&script.env, 1000);
+    struct env_ops *ops = fake_clock_install(&script.env, /* step_us */ 1000);
     ops->hold_dir = NULL; /* hold_dir would return an env with the real clock */
     snprintf(script.path, sizeof script.path, "%s", tmpdir_path(&dir, "store"));
     allocations.calls = allocations.failed = 0;
@@ -402,18 +410,33 @@ static uint64_t run_once(void (*run)(struct script *), uint64_t fail_at)
     return allocations.calls;
 }
 
-TEST_LOOP(every_allocation_fails_once, 0, 5)
+static const struct scenario {
+    const char *name;
+    void (*script)(struct script *script);
+    bool gets_fewer_runs; /* because most of its allocations are those of ordinary work */
+} scenarios[] = {
+    {"ordinary work", script_of_ordinary_work, .gets_fewer_runs = false},
+    {"compactions around a damaged table", script_with_a_damaged_table, .gets_fewer_runs = true},
+    {"an open with a missing table", script_with_a_missing_table, .gets_fewer_runs = true},
+    {"a repair of the WAL", script_that_repairs_the_wal, .gets_fewer_runs = true},
+    {"a repair of the manifest and a table", script_that_repairs_metadata, .gets_fewer_runs = true},
+};
+
+/* A script runs many times, and each time another of its allocations fails. It checks that the call
+ * returns VARVE_NO_MEMORY and succeeds when it is repeated, and that no data is lost or invented.
+ * Only the long budget tries every allocation. */
+TEST_EACH(failed_allocation_loses_nothing_and_its_call_can_be_repeated, scenario, scenarios)
 {
-    static void (*const scripts[])(struct script *) = {script_run, script_run_damaged,
-                                                       script_run_without_a_table,
-                                                       script_run_stopped, script_run_repaired};
-    uint64_t calls = run_once(scripts[_i], UINT64_MAX);
+    const uint64_t calls = run_script_and_fail(scenario->script, NO_ALLOCATION);
+    ck_assert_uint_gt(calls, 100); /* so the allocator has been replaced */
     uint64_t runs = number_from_environment("VARVE_ALLOC_RUNS", budget_choose(60, 150, UINT64_MAX));
-    if (_i > 0) /* fewer runs: most calls are the same as in the first script */
+    if (scenario->gets_fewer_runs)
         runs = runs / 4 + 1;
-    uint64_t stride = calls / runs + 1, done = 0;
-    for (uint64_t k = 1 + budget_offset(stride); k <= calls; k += stride, done++)
-        run_once(scripts[_i], k);
-    printf("%" PRIu64 " of %" PRIu64 " allocations failed\n", done, calls);
-    ck_assert_uint_gt(calls, 100);
+    const uint64_t stride = calls / runs + 1;
+
+    uint64_t failures = 0;
+    for (uint64_t nth = 1 + budget_offset(stride); nth <= calls; nth += stride, failures++)
+        run_script_and_fail(scenario->script, nth);
+
+    printf("%" PRIu64 " of %" PRIu64 " allocations failed\n", failures, calls);
 }

@@ -18,6 +18,7 @@
 #include "crash_env.h"
 #include "fake_clock.h"
 #include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"
@@ -63,6 +64,7 @@ static void key_make(char key[32], uint32_t number)
     snprintf(key, 32, "key-%03u", number);
 }
 
+/* Makes a value that begins with the number of its operation. Returns its size. */
 static size_t value_make(uint8_t value[VALUE_BYTES_MAX], uint32_t operation)
 {
     struct prng prng = prng_make(operation);
@@ -102,14 +104,14 @@ static bool is_refusal(enum varve_status status)
 }
 
 /* Records that the current state of every key is durable. */
-static void states_durable(struct fault_run *run)
+static void mark_states_durable(struct fault_run *run)
 {
     memcpy(run->cut, run->keys, sizeof run->cut);
 }
 
 /* The value of the key must match one of its first `may` possible states. */
-static void key_expect(struct fault_run *run, struct varve_db *db, uint32_t number,
-                       const struct key_history *state, size_t may)
+static void expect_key_in(struct fault_run *run, struct varve_db *db, uint32_t number,
+                          const struct key_history *state, size_t may)
 {
     uint8_t expected[VALUE_BYTES_MAX];
     char key[32];
@@ -138,24 +140,22 @@ static void key_expect(struct fault_run *run, struct varve_db *db, uint32_t numb
                operation, state->may[0], may);
 }
 
-/*
- * Checks a key against its possible states. `visible` means that the store has not been reopened
- * since the writes, so writes with an unknown outcome must not show.
- */
-static void key_check(struct fault_run *run, struct varve_db *db, uint32_t number, bool visible)
+/* Checks that the key is as its last acknowledged write left it. Until the store is reopened,
+ * writes with an unknown outcome must not show. */
+static void expect_acknowledged_key(struct fault_run *run, uint32_t number)
 {
-    const struct key_history *state = &run->keys[number];
-    key_expect(run, db, number, state, visible ? 1 : state->count);
+    expect_key_in(run, run->db, number, &run->keys[number], /* may */ 1);
 }
 
-static void keys_check(struct fault_run *run, struct varve_db *db, bool visible)
+/* For a store that has just been reopened: writes with an unknown outcome may show too. */
+static void expect_possible_keys(struct fault_run *run)
 {
     for (uint32_t i = 0; i < KEYS; i++)
-        key_check(run, db, i, visible);
+        expect_key_in(run, run->db, i, &run->keys[i], run->keys[i].count);
 }
 
 /* Checks that a scan returns the expected number of keys. It may fail only after a fault. */
-static void scan_check(struct fault_run *run, struct varve_db *db)
+static void expect_scan_finds_all_keys(struct fault_run *run, struct varve_db *db)
 {
     struct model found = {0};
     enum varve_status status = rig_try_read(db, NULL, &found);
@@ -171,8 +171,10 @@ static void scan_check(struct fault_run *run, struct varve_db *db)
     model_deinit(&found);
 }
 
-static void write_account(struct fault_run *run, enum varve_status status, const uint32_t *keys,
-                          size_t count, uint32_t operation, uint32_t deleted_from)
+/* Checks the status of a write, and updates the possible states of its keys. Those from the index
+ * `deleted_from` on were deleted, and the others put. */
+static void record_write(struct fault_run *run, enum varve_status status, const uint32_t *keys,
+                         size_t count, uint32_t operation, uint32_t deleted_from)
 {
     for (size_t i = 0; i < count; i++) {
         struct key_history *state = &run->keys[keys[i]];
@@ -217,17 +219,18 @@ static void do_write(struct fault_run *run, uint32_t operation)
                          VARVE_OK);
     }
     enum varve_status status = varve_write(run->db, batch, sync, &revision);
-    write_account(run, status, keys, count, operation, deleted_from);
+    record_write(run, status, keys, count, operation, deleted_from);
     if (status == VARVE_OK) {
         RUN_ASSERT(run, revision > run->last_revision, "revisions do not increase");
         run->last_revision = revision;
         if (sync == VARVE_SYNC_ON)
-            states_durable(run);
+            mark_states_durable(run);
     }
     varve_batch_free(batch);
 }
 
-static bool store_open(struct fault_run *run, struct env *env)
+/* Returns false if the store does not open, which only an injected fault may cause. */
+static bool try_open(struct fault_run *run, struct env *env)
 {
     struct varve_options options;
     options_make(&options);
@@ -244,7 +247,7 @@ static bool store_open(struct fault_run *run, struct env *env)
  * Reopening resolves all unknown outcomes. Records the state found for each key as its only
  * possible state.
  */
-static void states_settle(struct fault_run *run)
+static void resolve_unknown_outcomes(struct fault_run *run)
 {
     for (uint32_t i = 0; i < KEYS; i++) {
         char key[32];
@@ -259,55 +262,56 @@ static void states_settle(struct fault_run *run)
         if (status == VARVE_OK || status == VARVE_NOT_FOUND)
             state_set(&run->keys[i], operation);
     }
-    states_durable(run); /* an open writes the whole log to tables */
+    mark_states_durable(run); /* an open writes the whole WAL to tables */
 }
 
 /* Removes the fault, reopens the store and checks that it kept all its promises. */
-static bool store_reopen_whole(struct fault_run *run)
+static bool reopen_without_fault_and_check(struct fault_run *run)
 {
     fault_env_set_rule(run->fault, NULL);
     RUN_ASSERT(run, fault_env_open_handles(run->fault) == 0, "handles were not closed");
-    if (!store_open(run, fault_env_env(run->fault)))
+    if (!try_open(run, fault_env_env(run->fault)))
         return false;
-    keys_check(run, run->db, false);
-    states_settle(run);
-    scan_check(run, run->db);
+    expect_possible_keys(run);
+    resolve_unknown_outcomes(run);
+    expect_scan_finds_all_keys(run, run->db);
     struct varve_stats stats = rig_stats(run->db);
     RUN_ASSERT(run, stats.revision >= run->last_revision, "revisions go back");
     return true;
 }
 
-static void script(struct fault_run *run)
+/* Random operations, which are the same in each run. Ends early if a reopening fails. */
+static void run_script(struct fault_run *run)
 {
     for (uint32_t i = 1; i <= OPERATIONS; i++) {
         uint64_t roll = prng_below(&run->prng, 100);
         if (roll < 72)
             do_write(run, i);
         else if (roll < 84)
-            key_check(run, run->db, (uint32_t)prng_below(&run->prng, KEYS), true);
+            expect_acknowledged_key(run, (uint32_t)prng_below(&run->prng, KEYS));
         else if (roll < 88)
             (void)db_step(run->db);
         else if (roll < 91)
             db_idle(run->db);
         else if (roll < 92)
-            (void)!varve_flush(run->db, false);
+            (void)!varve_flush(run->db, /* wait */ false);
         else if (roll < 93) {
-            if (varve_flush(run->db, true) == VARVE_OK)
-                states_durable(run);
+            if (varve_flush(run->db, /* wait */ true) == VARVE_OK)
+                mark_states_durable(run);
             rig_mark_garbage(run->db, i);
         } else if (roll < 97)
-            scan_check(run, run->db);
+            expect_scan_finds_all_keys(run, run->db);
         else if (roll < 98)
-            (void)!varve_compact(run->db, true);
+            (void)!varve_compact(run->db, /* wait */ true);
         else if (i > OPERATIONS / 3 && i % 3 == 0) {
             (void)varve_close(run->db);
             run->db = NULL;
             RUN_ASSERT(run, fault_env_open_handles(run->fault) == 0,
                        "the close leaves handles open");
-            if (!store_open(run, fault_env_env(run->fault)))
+            if (!try_open(run, fault_env_env(run->fault)))
                 return;
-            keys_check(run, run->db, false);
-            states_settle(run);
+            expect_possible_keys(run);
+            resolve_unknown_outcomes(run);
             rig_enable_change_feed(run->db);
         }
     }
@@ -317,7 +321,7 @@ static void script(struct fault_run *run)
  * Removes the fault and checks that reads still work. Persistent I/O errors of syncs must have made
  * the store read-only, and a read-only store must not sync again.
  */
-static void end_check(struct fault_run *run)
+static void remove_fault_and_check_reads(struct fault_run *run)
 {
     if (run->db == NULL)
         return;
@@ -326,8 +330,9 @@ static void end_check(struct fault_run *run)
         run->rule.is_permanent && fault_env_selected_calls(run->fault) > 0)
         RUN_ASSERT(run, stats.state == VARVE_STATE_READ_ONLY, "a failed sync is not reported");
     fault_env_set_rule(run->fault, NULL);
-    keys_check(run, run->db, true);
-    scan_check(run, run->db);
+    for (uint32_t i = 0; i < KEYS; i++)
+        expect_acknowledged_key(run, i);
+    expect_scan_finds_all_keys(run, run->db);
     if (stats.state == VARVE_STATE_READ_ONLY) {
         uint64_t syncs = fault_env_calls(run->fault, FAULT_SYNC);
         ck_assert_int_eq(
@@ -339,7 +344,7 @@ static void end_check(struct fault_run *run)
 }
 
 /* After a power cut at this point everything durable must be there. */
-static void power_cut_check(struct fault_run *run)
+static void expect_power_cut_keeps_durable_writes(struct fault_run *run)
 {
     static const enum crash_loss modes[] = {CRASH_LOSE_UNSYNCED, CRASH_LOSE_SOME_UNSYNCED};
     for (size_t m = 0; m < sizeof modes / sizeof modes[0]; m++) {
@@ -353,19 +358,19 @@ static void power_cut_check(struct fault_run *run)
         RUN_ASSERT(run, status == VARVE_OK, "after a power cut the open returns %s: %s (%s)",
                    varve_status_name(status), error.text, error.path);
         for (uint32_t i = 0; i < KEYS; i++)
-            key_expect(run, db, i, &run->cut[i], run->cut[i].count);
+            expect_key_in(run, db, i, &run->cut[i], run->cut[i].count);
         db_abandon(db);
         crash_env_free(image);
     }
 }
 
 /* Checks that a store that ran out of space accepts writes again once the fault is removed. */
-static void recovers_check(struct fault_run *run)
+static void expect_writes_work_again(struct fault_run *run)
 {
     struct varve_stats stats = rig_stats(run->db);
     if (stats.state == VARVE_STATE_READ_ONLY)
         return;
-    clock_us += 10000000;
+    clock_us += 10 * SECOND_US; /* so that failed jobs are due for a retry */
     rig_run_idle_work(run->db);
     stats = rig_stats(run->db);
     RUN_ASSERT(run, stats.state == VARVE_STATE_OK, "the state of the idle store remains %d (%s)",
@@ -380,7 +385,7 @@ static void recovers_check(struct fault_run *run)
                varve_status_name(status));
     state_set(&run->keys[0], 0);
     run->last_revision = revision;
-    status = varve_flush(run->db, true);
+    status = varve_flush(run->db, /* wait */ true);
     RUN_ASSERT(run, status == VARVE_OK, "after the fault a flush returns %s",
                varve_status_name(status));
 }
@@ -389,34 +394,34 @@ static void recovers_check(struct fault_run *run)
  * Runs the script with this fault rule and checks the store. Returns how many calls matched the
  * rule, including those that failed.
  */
-static uint64_t run_once(const struct fault_rule *rule, const char *kind)
+static uint64_t run_script_and_check(const struct fault_rule *rule, const char *kind)
 {
     struct fault_run run = {.rule = *rule,
                             .prng = prng_make(number_from_environment("VARVE_SEED", 5))};
     snprintf(run.name, sizeof run.name, "%s %s at %" PRIu64 "%s%s", kind,
              varve_status_name(rule->status), rule->nth_call,
              rule->is_permanent ? " permanently" : "", rule->short_write ? " (half written)" : "");
-    run.crash = crash_env_new(3);
+    run.crash = crash_env_new(/* seed */ 3);
     run.fault = fault_env_new(crash_env_env(run.crash));
-    fake_clock_install(fault_env_env(run.fault), 1);
+    fake_clock_install(fault_env_env(run.fault), /* step_us */ 1);
     for (uint32_t i = 0; i < KEYS; i++)
         state_set(&run.keys[i], 0);
-    states_durable(&run);
+    mark_states_durable(&run);
     fault_env_set_rule(run.fault, rule);
-    if (store_open(&run, fault_env_env(run.fault)))
-        script(&run);
+    if (try_open(&run, fault_env_env(run.fault)))
+        run_script(&run);
     uint64_t matched = fault_env_matched_calls(run.fault);
-    power_cut_check(&run);
+    expect_power_cut_keeps_durable_writes(&run);
     if (run.db != NULL) {
-        end_check(&run);
-        recovers_check(&run);
-        if (rule->nth_call % 2 == 0)
+        remove_fault_and_check_reads(&run);
+        expect_writes_work_again(&run);
+        if (rule->nth_call % 2 == 0) /* half of the runs end with a close, and half with a kill */
             (void)varve_close(run.db);
         else
             db_abandon(run.db);
     }
-    if (store_reopen_whole(&run)) {
-        recovers_check(&run);
+    if (reopen_without_fault_and_check(&run)) {
+        expect_writes_work_again(&run);
         ck_assert_int_eq(varve_close(run.db), VARVE_OK);
     } else {
         RUN_ASSERT(&run, false, "the store does not open after the fault");
@@ -428,7 +433,7 @@ static uint64_t run_once(const struct fault_rule *rule, const char *kind)
     return matched;
 }
 
-static const struct {
+static const struct call_kind {
     unsigned operation;
     const char *name;
 } kinds[] = {
@@ -439,62 +444,65 @@ static const struct {
     {FAULT_LOCK, "lock"},     {FAULT_RANDOM, "random"},
 };
 
-static const struct {
+static const struct failure {
+    const char *name;
     enum varve_status status;
     bool short_write;
-} ways[] = {
-    {VARVE_IO, false}, {VARVE_NO_SPACE, false}, {VARVE_NO_SPACE, true}, {VARVE_NO_FILES, false}};
+} failures[] = {
+    {"an I/O error", VARVE_IO, .short_write = false},
+    {"no space", VARVE_NO_SPACE, .short_write = false},
+    {"no space after half of a write", VARVE_NO_SPACE, .short_write = true},
+    {"no file descriptors", VARVE_NO_FILES, .short_write = false},
+};
 
-static void runs_of_way(enum varve_status status, bool short_write)
+/* A script of random operations runs many times, and each time another file system call fails. Each
+ * run checks that acknowledged writes stay, also after a restart, and durable ones after a power
+ * cut. Refused writes must never show, and no read may be wrong. */
+TEST_EACH(failed_file_system_call_loses_no_acknowledged_write, failure, failures)
 {
-    /* Each k gets two runs: in the first only the k-th call fails, in the second all calls from
-     * there on. */
-    uint64_t runs_per_kind =
+    const uint64_t positions_per_kind =
         number_from_environment("VARVE_FAULT_RUNS", budget_choose(1, 8, 100000));
     uint64_t runs = 0;
-    for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
-        struct fault_rule rule = {.operations = kinds[i].operation,
-                                  .nth_call = UINT64_MAX,
-                                  .status = status,
-                                  .short_write = short_write};
-        if (short_write && kinds[i].operation != FAULT_WRITE)
+
+    for (const struct call_kind *kind = kinds; kind < kinds + COUNT_OF(kinds); kind++) {
+        if (failure->short_write && kind->operation != FAULT_WRITE)
             continue;
-        uint64_t calls = run_once(&rule, kinds[i].name);
-        uint64_t stride = calls / runs_per_kind + 1;
-        for (uint64_t k = 1 + budget_offset(stride); k <= calls; k += stride) {
-            rule.nth_call = k;
+        struct fault_rule rule = {.operations = kind->operation,
+                                  .nth_call = UINT64_MAX, /* the first run only counts the calls */
+                                  .status = failure->status,
+                                  .short_write = failure->short_write};
+        const uint64_t calls = run_script_and_check(&rule, kind->name);
+        const uint64_t stride = calls / positions_per_kind + 1;
+
+        for (uint64_t nth = 1 + budget_offset(stride); nth <= calls; nth += stride) {
+            rule.nth_call = nth;
             rule.is_permanent = false;
-            run_once(&rule, kinds[i].name);
+            run_script_and_check(&rule, kind->name);
             rule.is_permanent = true;
-            run_once(&rule, kinds[i].name);
+            run_script_and_check(&rule, kind->name);
             runs += 2;
         }
     }
-    printf("%s%s: %" PRIu64 " runs\n", varve_status_name(status),
-           short_write ? ", half written" : "", runs);
+
+    printf("%s: %" PRIu64 " runs\n", failure->name, runs);
 }
 
-TEST_LOOP(every_file_system_call_fails_once, 0, COUNT_OF(ways))
+/* A WAL segment is extended with zeros before a frame is written. If that fails, no byte of the
+ * frame is on disk, so the put is refused instead of having an unknown outcome. */
+TEST(put_is_refused_as_read_only_if_preallocating_the_wal_fails)
 {
-    runs_of_way(ways[_i].status, ways[_i].short_write);
-}
+    static const uint8_t value[40000]; /* more than a new segment holds: WAL_BYTES_MIN */
+    const struct fault_rule first_write_fails = {
+        .operations = FAULT_WRITE, .nth_call = 1, .status = VARVE_IO};
+    struct fixture f;
+    fixture_prepare_with_seed(&f, 3);
+    fixture_add_faults(&f);
+    fixture_open(&f);
 
-/* WAL preallocation needs its own test: it makes so few calls that the runs above rarely hit
- * one. */
-TEST(failed_preallocation_refuses_the_write)
-{
-    static const uint8_t value[40000];
-    const struct fault_rule rule = {.operations = FAULT_WRITE, .nth_call = 1, .status = VARVE_IO};
-    struct varve_options options;
-    struct crash_env *crash = crash_env_new(3);
-    struct fault_env *fault = fault_env_new(crash_env_env(crash));
-    rig_options(&options);
-    struct varve_db *db = rig_open(fault_env_env(fault), &options);
-    fault_env_set_rule(fault, &rule);
-    ck_assert_int_eq(varve_put(db, varve_slice_str("k"), varve_slice_of(value, sizeof value),
-                               VARVE_SYNC_ON, NULL),
-                     VARVE_READ_ONLY);
-    db_abandon(db);
-    fault_env_free(fault);
-    crash_env_free(crash);
+    fault_env_set_rule(f.fault, &first_write_fails);
+    const enum varve_status status = varve_put(
+        f.db, varve_slice_str("k"), varve_slice_of(value, sizeof value), VARVE_SYNC_ON, NULL);
+
+    ck_status(status, VARVE_READ_ONLY);
+    fixture_deinit(&f);
 }

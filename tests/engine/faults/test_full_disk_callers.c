@@ -11,23 +11,26 @@
 #include "crash_env.h"
 #include "full_disk_rig.h"
 #include "must.h"
+#include "sizes.h"
 #include "suite.h"
 
-#define SMALL_DISK_BYTES ((uint64_t)384 << 10)
+#define SMALL_DISK_BYTES KIB(384) /* less than the callers' keys need */
 
 #define CALLERS 3u
 #define CALLER_KEYS 250u
-#define TURN_REFUSALS 10u
-#define TURN_WRITES 200u
+#define UNLIMITED_CAPACITY 0
+#define REFUSALS_PER_TURN 10u
+#define WRITES_PER_TURN 200u
 
 static atomic_bool stop;
 static atomic_uint refused, written;
 
 struct caller {
     struct varve_db *db;
+    pthread_t thread;
     unsigned number;
-    uint32_t holds[CALLER_KEYS]; /* the operation that wrote the key; 0: absent */
-    bool unsure[CALLER_KEYS];    /* a later operation has an unknown outcome */
+    uint32_t holds[CALLER_KEYS];  /* the operation that wrote the key; 0: absent */
+    bool is_unknown[CALLER_KEYS]; /* a later operation has an unknown outcome */
 };
 
 static void caller_key(char key[32], const struct caller *caller, unsigned at)
@@ -35,6 +38,7 @@ static void caller_key(char key[32], const struct caller *caller, unsigned at)
     snprintf(key, 32, "%u-%06u", caller->number, at);
 }
 
+/* Puts and deletes random keys until `stop` is set, and records what each must hold. */
 static void *caller_run(void *context)
 {
     struct caller *caller = context;
@@ -56,13 +60,14 @@ static void *caller_run(void *context)
         if (status == VARVE_OK)
             caller->holds[at] = now;
         if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN)
-            caller->unsure[at] = status != VARVE_OK;
+            caller->is_unknown[at] = status != VARVE_OK;
         atomic_fetch_add(status == VARVE_OK ? &written : &refused, 1);
     }
     return NULL;
 }
 
-static void caller_check(struct varve_db *db, const struct caller *caller)
+/* Checks that each key is as the caller's last acknowledged write left it. */
+static void expect_callers_keys(struct varve_db *db, const struct caller *caller)
 {
     for (unsigned at = 0; at < CALLER_KEYS; at++) {
         char key[32], value[VALUE_BYTES + 1];
@@ -75,58 +80,62 @@ static void caller_check(struct varve_db *db, const struct caller *caller)
                          ? status == VARVE_NOT_FOUND
                          : status == VARVE_OK &&
                                varve_slice_compare(found.data, varve_slice_str(value)) == 0;
-        ck_assert_msg(right || caller->unsure[at], "%s has a wrong value", key);
+        ck_assert_msg(right || caller->is_unknown[at], "%s has a wrong value", key);
         varve_value_release(&found);
     }
 }
 
 /* Waits until `count` has grown by `more`. If the store hangs, the test times out. */
-static void count_wait(atomic_uint *count, unsigned more)
+static void wait_for_more(atomic_uint *count, unsigned more)
 {
     unsigned until = atomic_load(count) + more;
     while (atomic_load(count) < until)
         sleep_us(1000);
 }
 
-TEST_LOOP(concurrent_callers_on_a_full_disk, 0, 2)
+/* The store must get there by itself. If it does not, the test times out. */
+static void wait_until_state_is_ok(struct varve_db *db)
 {
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_options options;
+    do
+        sleep_us(1000);
+    while (rig_stats(db).state != VARVE_STATE_OK);
+}
+
+/* Threads put and delete their own keys, while the disk is full and has space in turns. Each key
+ * must end as its last acknowledged write left it. A thread that hangs makes the test time out. */
+TEST_EACH(threads_get_true_results_while_the_disk_repeatedly_fills_up, style, compaction_styles)
+{
+    struct fixture f;
     struct caller callers[CALLERS] = {0};
-    pthread_t threads[CALLERS];
-    struct varve_db *db = NULL;
-    struct varve_stats stats = {0};
+    fixture_prepare(&f);
+    crash_env_set_capacity(f.crash, SMALL_DISK_BYTES);
+    f.options.compaction = style->compaction;
+    ck_ok(db_open(RIG_STORE, &f.options, f.env, /* stepped */ false, &f.db, NULL));
     atomic_store(&stop, false);
-    crash_env_set_capacity(crash, SMALL_DISK_BYTES);
-    rig_options(&options);
-    options.compaction = _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
-    ck_assert_int_eq(db_open(RIG_STORE, &options, crash_env_env(crash), false, &db, NULL),
-                     VARVE_OK);
     for (unsigned i = 0; i < CALLERS; i++) {
-        callers[i] = (struct caller){.db = db, .number = i};
-        must(pthread_create(&threads[i], NULL, caller_run, &callers[i]) == 0);
+        callers[i] = (struct caller){.db = f.db, .number = i};
+        must(pthread_create(&callers[i].thread, NULL, caller_run, &callers[i]) == 0);
     }
+
     for (unsigned turn = 0; turn < budget_choose(3, 5, 200); turn++) {
-        crash_env_set_capacity(crash, SMALL_DISK_BYTES);
-        count_wait(&refused, TURN_REFUSALS);
-        crash_env_set_capacity(crash, 0);
-        count_wait(&written, TURN_WRITES);
+        crash_env_set_capacity(f.crash, SMALL_DISK_BYTES);
+        wait_for_more(&refused, REFUSALS_PER_TURN);
+        crash_env_set_capacity(f.crash, UNLIMITED_CAPACITY);
+        wait_for_more(&written, WRITES_PER_TURN);
     }
     atomic_store(&stop, true);
+
     for (unsigned i = 0; i < CALLERS; i++) {
-        must(pthread_join(threads[i], NULL) == 0);
-        caller_check(db, &callers[i]);
+        must(pthread_join(callers[i].thread, NULL) == 0);
+        expect_callers_keys(f.db, &callers[i]);
     }
-    do { /* the store must recover without further writes, or the test times out */
-        sleep_us(1000);
-        varve_stats_read(db, &stats);
-    } while (stats.state != VARVE_STATE_OK);
+    wait_until_state_is_ok(f.db);
+    const struct varve_stats stats = rig_stats(f.db);
     printf("%u writes, %u refused; %" PRIu64 " flushes, %" PRIu64 " compactions\n",
            atomic_load(&written), atomic_load(&refused), stats.flushes, stats.compactions);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    db = rig_open(crash_env_env(crash), &options);
+    fixture_close(&f);
+    fixture_open(&f);
     for (unsigned i = 0; i < CALLERS; i++)
-        caller_check(db, &callers[i]);
-    db_abandon(db);
-    crash_env_free(crash);
+        expect_callers_keys(f.db, &callers[i]);
+    fixture_deinit(&f);
 }

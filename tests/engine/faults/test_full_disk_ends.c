@@ -13,14 +13,16 @@
 #include "fault_env.h"
 #include "must.h"
 #include "os/sync.h"
+#include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"
 
-#define WRITES_UNDER_FAULT 300
+#define WRITES_UNDER_FAULT 300         /* of 1,000 bytes each: more than both memtables hold */
 #define WRITES_UNTIL_RECOVERY_MAX 6000 /* tries are 2 ms apart; guards against a hang */
 #define TRIES_UNTIL_REMOVED_MAX 10000
 
-struct rig {
+/* A store with its own threads, on the real disk. */
+struct threaded_store {
     struct tmpdir dir;
     struct fault_env *fault;
     struct varve_db *db;
@@ -32,57 +34,60 @@ struct rig {
 
 static void deliver(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
-    struct rig *rig = (struct rig *)(void *)((char *)receiver - offsetof(struct rig, receiver));
+    struct threaded_store *store =
+        (struct threaded_store *)(void *)((char *)receiver -
+                                          offsetof(struct threaded_store, receiver));
     must(list->next == NULL);
-    atomic_store(&rig->delivered, 1);
+    atomic_store(&store->delivered, 1);
 }
 
-static void rig_init(struct rig *rig)
+static void open_store_with_threads(struct threaded_store *store)
 {
     struct varve_options options;
     varve_options_init(&options);
-    options.memtable_bytes = 64 << 10;
+    options.memtable_bytes = KIB(64);
     options.max_memtables = 2;
-    *rig = (struct rig){.receiver.deliver = deliver};
-    tmpdir_make(&rig->dir);
-    rig->fault = fault_env_new(env_posix());
-    must_ok(varve_batch_new(&rig->batch));
-    must_ok(db_open(tmpdir_path(&rig->dir, "store"), &options, fault_env_env(rig->fault), false,
-                    &rig->db, NULL));
+    *store = (struct threaded_store){.receiver.deliver = deliver};
+    tmpdir_make(&store->dir);
+    store->fault = fault_env_new(env_posix());
+    must_ok(varve_batch_new(&store->batch));
+    must_ok(db_open(tmpdir_path(&store->dir, "store"), &options, fault_env_env(store->fault),
+                    /* stepped */ false, &store->db, NULL));
 }
 
-static void rig_deinit(struct rig *rig)
+static void close_store_and_expect(struct threaded_store *store, enum varve_status status)
 {
-    ck_assert_int_eq(varve_close(rig->db), VARVE_OK);
-    varve_batch_free(rig->batch);
-    fault_env_free(rig->fault);
-    tmpdir_remove(&rig->dir);
+    ck_status(varve_close(store->db), status);
+    varve_batch_free(store->batch);
+    fault_env_free(store->fault);
+    tmpdir_remove(&store->dir);
 }
 
 /* Submits one put asynchronously, as an event loop does, and waits for its result. */
-static enum varve_status put(struct rig *rig)
+static enum varve_status put_async(struct threaded_store *store)
 {
     static const char value[1000];
     char key[32];
-    struct varve_write_request request = {.batch = rig->batch, .receiver = &rig->receiver};
+    struct varve_write_request request = {.batch = store->batch, .receiver = &store->receiver};
 
-    snprintf(key, sizeof key, "k%08u", rig->next_key++);
-    varve_batch_clear(rig->batch);
-    must_ok(varve_batch_put(rig->batch, varve_slice_str(key), varve_slice_of(value, sizeof value)));
+    snprintf(key, sizeof key, "k%08u", store->next_key++);
+    varve_batch_clear(store->batch);
+    must_ok(
+        varve_batch_put(store->batch, varve_slice_str(key), varve_slice_of(value, sizeof value)));
     request.sync = VARVE_SYNC_OFF;
-    atomic_store(&rig->delivered, 0);
-    enum varve_status status = varve_write_async(rig->db, &request);
+    atomic_store(&store->delivered, 0);
+    enum varve_status status = varve_write_async(store->db, &request);
     if (status != VARVE_OK)
         return status;
-    while (!atomic_load(&rig->delivered))
+    while (!atomic_load(&store->delivered))
         sleep_us(20);
     return request.status;
 }
 
-static size_t files_count(const struct rig *rig, const char *part)
+static size_t count_store_files(const struct threaded_store *store, const char *part)
 {
     size_t count = 0;
-    DIR *dir = opendir(tmpdir_path(&rig->dir, "store"));
+    DIR *dir = opendir(tmpdir_path(&store->dir, "store"));
     must(dir != NULL);
     for (const struct dirent *entry = readdir(dir); entry != NULL; entry = readdir(dir))
         count += strstr(entry->d_name, part) != NULL;
@@ -90,17 +95,17 @@ static size_t files_count(const struct rig *rig, const char *part)
     return count;
 }
 
-static void fill_under(struct rig *rig, const struct fault_rule *rule, enum varve_status expected)
+/* Checks that some puts are refused for lack of space, and that none fails for another reason. */
+static void put_and_expect_refusals_for_lack_of_space(struct threaded_store *store)
 {
     size_t refused = 0;
-    fault_env_set_rule(rig->fault, rule);
     for (unsigned i = 0; i < WRITES_UNDER_FAULT; i++) {
-        enum varve_status status = put(rig);
-        ck_assert_msg(status == VARVE_OK || status == expected, "%s", varve_status_name(status));
-        refused += status == expected;
+        enum varve_status status = put_async(store);
+        ck_assert_msg(status == VARVE_OK || status == VARVE_NO_SPACE, "%s",
+                      varve_status_name(status));
+        refused += status == VARVE_NO_SPACE;
     }
     ck_assert_uint_gt(refused, 0);
-    fault_env_set_rule(rig->fault, NULL);
 }
 
 /*
@@ -108,21 +113,21 @@ static void fill_under(struct rig *rig, const struct fault_rule *rule, enum varv
  * blocking attempt has succeeded. So each of the three calls may be refused once more after another
  * one has succeeded.
  */
-static enum varve_status try_all(struct rig *rig)
+static enum varve_status try_put_flush_and_compaction(struct threaded_store *store)
 {
-    enum varve_status status = put(rig);
+    enum varve_status status = put_async(store);
     if (status == VARVE_OK)
-        status = varve_flush(rig->db, true);
+        status = varve_flush(store->db, /* wait */ true);
     if (status == VARVE_OK)
-        status = varve_compact(rig->db, true);
+        status = varve_compact(store->db, /* wait */ true);
     ck_assert_msg(status == VARVE_OK || status == VARVE_NO_SPACE, "%s", varve_status_name(status));
     return status;
 }
 
-static void write_until_recovery(struct rig *rig)
+static void retry_until_put_flush_and_compaction_succeed(struct threaded_store *store)
 {
     unsigned tries = 0;
-    while (try_all(rig) != VARVE_OK) {
+    while (try_put_flush_and_compaction(store) != VARVE_OK) {
         ck_assert_uint_lt(++tries, WRITES_UNTIL_RECOVERY_MAX);
         sleep_us(2000);
     }
@@ -130,62 +135,61 @@ static void write_until_recovery(struct rig *rig)
 
 /* Checks that only the live tables and one manifest remain. Polls, because a background job removes
  * replaced tables a little later. */
-static void expect_no_leftovers(struct rig *rig)
+static void expect_no_leftovers(struct threaded_store *store)
 {
     struct varve_stats stats = {0};
-    varve_stats_read(rig->db, &stats);
-    for (unsigned tries = 0; files_count(rig, ".sst") != stats.tables; tries++) {
+    varve_stats_read(store->db, &stats);
+    for (unsigned tries = 0; count_store_files(store, ".sst") != stats.tables; tries++) {
         ck_assert_uint_lt(tries, TRIES_UNTIL_REMOVED_MAX);
         sleep_us(2000);
     }
-    ck_assert_uint_eq(files_count(rig, "manifest-"), 1);
+    ck_assert_uint_eq(count_store_files(store, "manifest-"), 1);
 }
 
-TEST(flushes_continue_once_there_is_space)
+static const struct full_disk_symptom {
+    const char *name;
+    enum fault_operation operation;
+    const char *pattern;
+} symptoms[] = {
+    {"no table can be created", FAULT_OPEN, "*.sst"},
+    {"the manifest cannot be written", FAULT_WRITE, "manifest-*"},
+};
+
+/* The store must recover without a restart, and its failed flushes must leave no files behind. */
+TEST_EACH(flushes_and_compactions_continue_once_there_is_space, symptom, symptoms)
 {
-    struct rig rig;
-    const struct fault_rule rule = {.operations = FAULT_OPEN,
-                                    .pattern = "*.sst",
-                                    .nth_call = 1,
-                                    .is_permanent = true,
-                                    .status = VARVE_NO_SPACE};
-    rig_init(&rig);
-    fill_under(&rig, &rule, VARVE_NO_SPACE);
-    write_until_recovery(&rig);
-    expect_no_leftovers(&rig);
-    rig_deinit(&rig);
+    const struct fault_rule no_space = {.operations = symptom->operation,
+                                        .pattern = symptom->pattern,
+                                        .nth_call = 1,
+                                        .is_permanent = true,
+                                        .status = VARVE_NO_SPACE};
+    struct threaded_store store;
+    open_store_with_threads(&store);
+    fault_env_set_rule(store.fault, &no_space);
+    put_and_expect_refusals_for_lack_of_space(&store);
+
+    fault_env_set_rule(store.fault, NULL);
+
+    retry_until_put_flush_and_compaction_succeed(&store);
+    expect_no_leftovers(&store);
+    close_store_and_expect(&store, VARVE_OK);
 }
 
-TEST(manifest_continues_once_there_is_space)
+/* After a failed sync, nobody knows what the WAL holds. Unlike a full disk, that makes the store
+ * read-only until it is opened again. */
+TEST(store_refuses_compactions_after_a_sync_of_the_wal_has_failed)
 {
-    struct rig rig;
-    const struct fault_rule rule = {.operations = FAULT_WRITE,
-                                    .pattern = "manifest-*",
-                                    .nth_call = 1,
-                                    .is_permanent = true,
-                                    .status = VARVE_NO_SPACE};
-    rig_init(&rig);
-    fill_under(&rig, &rule, VARVE_NO_SPACE);
-    write_until_recovery(&rig);
-    expect_no_leftovers(&rig);
-    rig_deinit(&rig);
-}
-
-TEST(read_only_store_refuses_compactions)
-{
-    struct rig rig;
-    const struct fault_rule rule = {
+    const struct fault_rule one_failed_sync = {
         .operations = FAULT_SYNC, .pattern = "*.wal", .nth_call = 1, .status = VARVE_IO};
-    rig_init(&rig);
-    ck_assert_int_eq(put(&rig), VARVE_OK);
-    ck_assert_int_eq(varve_flush(rig.db, true), VARVE_OK);
-    fault_env_set_rule(rig.fault, &rule);
-    ck_assert_int_eq(
-        varve_put(rig.db, varve_slice_str("k"), varve_slice_str("v"), VARVE_SYNC_ON, NULL),
-        VARVE_OUTCOME_UNKNOWN);
-    ck_assert_int_eq(varve_compact(rig.db, true), VARVE_READ_ONLY);
-    ck_assert_int_eq(varve_close(rig.db), VARVE_READ_ONLY);
-    varve_batch_free(rig.batch);
-    fault_env_free(rig.fault);
-    tmpdir_remove(&rig.dir);
+    struct threaded_store store;
+    open_store_with_threads(&store);
+    ck_ok(put_async(&store));
+    ck_ok(varve_flush(store.db, /* wait */ true));
+
+    fault_env_set_rule(store.fault, &one_failed_sync);
+    ck_status(varve_put(store.db, varve_slice_str("k"), varve_slice_str("v"), VARVE_SYNC_ON, NULL),
+              VARVE_OUTCOME_UNKNOWN);
+
+    ck_status(varve_compact(store.db, /* wait */ true), VARVE_READ_ONLY);
+    close_store_and_expect(&store, VARVE_READ_ONLY);
 }

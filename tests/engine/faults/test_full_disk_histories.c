@@ -6,8 +6,8 @@
  * A history fills the disk, lets most keys expire or deletes them, and goes on writing. Meanwhile
  * the process restarts or crashes, readers and checkpoints pin old data, and another program takes
  * the free space. The disk and the clocks are simulated and the jobs are stepped, so a seed replays
- * its history: CK_RUN_CASE=random_histories VARVE_SEED=n VARVE_HISTORIES=1, and VARVE_LOG=1 for the
- * store's log.
+ * its history: set VARVE_SEED=n, VARVE_HISTORIES=1, CK_RUN_CASE to the name of the test, and
+ * VARVE_LOG=1 for the store's log.
  *
  * Each history runs with one compaction worker and with four. With four, other jobs run while a job
  * is about to write a table, as if on another thread.
@@ -25,17 +25,22 @@
 #include "suite.h"
 
 #define TICK_MS 250u
-#define PATIENCE_MS 30000u
+#define REFUSAL_MS_MAX 30000u
 #define KEYS_MAX (1u << 21)
 #define PUT_BATCH_MAX 200u
 #define KEY_BYTES 12u
 /* What an entry counts as live data beside its value: key, sequence, lengths, filter and expiry. */
 #define ENTRY_BYTES (KEY_BYTES + 24u)
-#define NOISE_BYTES ((size_t)2 << 20)
+#define NOISE_BYTES MIB(2)
 #define LIFETIME_S 100000u
-#define NEXT_TO_NOTHING_BYTES ((uint64_t)64 << 10)
+#define NEXT_TO_NOTHING_BYTES KIB(64)
 #define CERTAIN_MISHAP_AT 500u /* deletes; by then the reserve is released */
 #define CHECKPOINT "/checkpoint"
+/* This factor scatters the numbers of keys. Its inverse modulo 2^32 recovers them. */
+#define SCATTER_FACTOR 2654435761u
+#define SCATTER_INVERSE 244002641u
+/* As many keys as may survive and still leave the live data clearly below half of the disk. */
+#define SURVIVOR_PERCENT_MAX 45u
 
 enum mishap { NO_MISHAP, SNAPSHOT, ITERATOR, OTHER_PROGRAM, CHECKPOINT_MADE, RESTART, ANY_MISHAP };
 
@@ -47,7 +52,9 @@ struct habits {
     unsigned workers; /* compaction_workers */
     unsigned put_batch, delete_batch, overwrite_percent;
     unsigned survivor_percent; /* of the keys; the others are deleted or expire */
-    bool leveled, two_levels, compressible, random_keys, scattered, expires, by_range;
+    bool leveled, two_levels, compressible, random_keys, expires;
+    bool scattered;      /* keys are deleted in random order */
+    bool by_range;       /* deletes use range deletions */
     bool client_insists; /* on puts, while the disk is full */
     bool workers_lag;    /* they run only when a write waits or is refused */
     enum mishap mishap;  /* if it is a certain one, it happens once, among the deletes */
@@ -70,12 +77,12 @@ struct history {
     uint32_t key_count;
     uint64_t live_bytes;
     uint64_t disk_bytes;
-    /* What keeps the store from freeing space until obstacles_leave. */
+    /* What keeps the store from freeing space until remove_obstacles. */
     uint64_t others_bytes;
     const struct varve_snapshot *snapshot;
     struct varve_iterator *iterator;
     bool has_checkpoint;
-    unsigned paused_jobs; /* in table_create */
+    unsigned paused_jobs; /* in open_and_run_other_jobs */
 };
 
 #define EXPECT(h, condition, what)                                                                 \
@@ -95,6 +102,7 @@ static void history_fail(struct history *h, const char *what)
                  stats.table_bytes >> 10, stats.tables, stats.state_reason);
 }
 
+/* One of the arguments, at random. */
 #define PICK(prng, ...)                                                                            \
     ((const uint32_t[]){                                                                           \
         __VA_ARGS__}[prng_below(prng, ARRAY_COUNT(((const uint32_t[]){__VA_ARGS__})))])
@@ -111,7 +119,7 @@ static struct habits habits_choose(struct prng *prng)
         habits.put_batch = PICK(prng, 1, PUT_BATCH_MAX);
     habits.delete_batch = PICK(prng, 1, 1, 50, 2000);
     habits.overwrite_percent = PICK(prng, 0, 0, 30);
-    habits.survivor_percent = PICK(prng, 2, 10, 30, 45);
+    habits.survivor_percent = PICK(prng, 2, 10, 30, SURVIVOR_PERCENT_MAX);
     habits.leveled = prng_chance(prng, 50);
     habits.two_levels = prng_chance(prng, 10);
     habits.compressible = prng_chance(prng, 25);
@@ -158,8 +166,8 @@ static enum varve_status (*disk_open)(struct env *env, const char *path, unsigne
 
 /* A job that creates a table has registered its plan and holds no lock. It pauses there while the
  * other workers run. A failed job may be due for its retry meanwhile. */
-static enum varve_status table_create(struct env *env, const char *path, unsigned flags,
-                                      struct env_file **ret_file)
+static enum varve_status open_and_run_other_jobs(struct env *env, const char *path, unsigned flags,
+                                                 struct env_file **ret_file)
 {
     struct history *h = current;
     const bool is_table = (flags & ENV_OPEN_CREATE) != 0 && strstr(path, RIG_STORE) == path &&
@@ -180,10 +188,10 @@ static enum varve_status table_create(struct env *env, const char *path, unsigne
 static void disk_attach(struct history *h)
 {
     h->f.env = crash_env_env(h->f.crash);
-    struct env_ops *ops = fake_clock_install(h->f.env, 1);
+    struct env_ops *ops = fake_clock_install(h->f.env, /* step_us */ 1);
     current = h;
     disk_open = ops->open;
-    ops->open = table_create;
+    ops->open = open_and_run_other_jobs;
     crash_env_set_capacity(h->f.crash, h->disk_bytes - h->others_bytes);
 }
 
@@ -220,7 +228,7 @@ static struct varve_slice key_of(const struct history *h, uint32_t number)
 {
     static char key[KEY_BYTES + 1];
     snprintf(key, sizeof key, "key-%08" PRIx32,
-             h->habits.random_keys ? number * 2654435761u : number);
+             h->habits.random_keys ? number * SCATTER_FACTOR : number);
     return varve_slice_of(key, KEY_BYTES);
 }
 
@@ -236,7 +244,7 @@ static void key_set(struct history *h, uint32_t number, struct key key)
 }
 
 /* Lets time pass, and runs what the commit thread and the workers would. */
-static void time_pass(struct history *h, unsigned ms)
+static void pass_time(struct history *h, unsigned ms)
 {
     for (unsigned passed = 0; passed < ms; passed += TICK_MS) {
         clock_us += TICK_MS * 1000;
@@ -246,7 +254,7 @@ static void time_pass(struct history *h, unsigned ms)
 }
 
 /* Writes the batch. The workers often lag behind the writer. */
-static bool batch_write(struct history *h)
+static bool try_write_batch(struct history *h)
 {
     enum varve_status status = varve_write(h->f.db, h->batch, VARVE_SYNC_OFF, NULL);
     EXPECT(h, status == VARVE_OK || status == VARVE_NO_SPACE || status == VARVE_BUSY,
@@ -257,7 +265,7 @@ static bool batch_write(struct history *h)
 }
 
 /* Tries to put one batch of consecutive keys, new ones or old ones. Returns the bytes accepted. */
-static uint64_t puts_try(struct history *h, bool overwrites)
+static uint64_t try_put_batch(struct history *h, bool overwrites)
 {
     const struct habits *habits = &h->habits;
     struct key keys[PUT_BATCH_MAX];
@@ -280,14 +288,14 @@ static uint64_t puts_try(struct history *h, bool overwrites)
                              : varve_batch_put(h->batch, key_of(h, first + i), value));
         bytes += ENTRY_BYTES + key->size;
     }
-    if (!batch_write(h))
+    if (!try_write_batch(h))
         return 0;
     for (uint32_t i = 0; i < habits->put_batch; i++)
         key_set(h, first + i, keys[i]);
     return bytes;
 }
 
-static void readers_leave(struct history *h)
+static void release_readers(struct history *h)
 {
     varve_snapshot_release(h->f.db, h->snapshot);
     varve_iterator_free(h->iterator);
@@ -318,9 +326,9 @@ static bool may_refuse(const struct history *h)
     return has_obstacles(h) || h->live_bytes > live_bytes_max(h);
 }
 
-static void obstacles_leave(struct history *h)
+static void remove_obstacles(struct history *h)
 {
-    readers_leave(h);
+    release_readers(h);
     if (h->has_checkpoint) {
         must_ok(env_list(h->f.env, CHECKPOINT, checkpoint_file_remove, h->f.env));
         must_ok(env_remove_dir(h->f.env, CHECKPOINT));
@@ -340,7 +348,7 @@ static void other_program_leaves_free(struct history *h, uint64_t bytes)
 /* Closes the store, kills the process, or cuts the power during background work. */
 static void restart(struct history *h)
 {
-    readers_leave(h);
+    release_readers(h);
     switch (prng_below(&h->prng, 3)) {
     case 0:
         (void)varve_close(h->f.db); /* may lack the space to record a clean shutdown */
@@ -354,7 +362,7 @@ static void restart(struct history *h)
         must(wal_seal(&h->f.db->wal) != VARVE_READ_ONLY); /* syncs, even without space to seal */
         crash_env_cut_power_after(h->f.crash,
                                   crash_env_operations(h->f.crash) + prng_below(&h->prng, 60));
-        time_pass(h, 2000);
+        pass_time(h, 2000);
         fixture_kill(&h->f);
         fixture_cut_power(&h->f, CRASH_LOSE_SOME_UNSYNCED);
         disk_attach(h);
@@ -364,7 +372,7 @@ static void restart(struct history *h)
         rig_enable_change_feed(h->f.db);
 }
 
-static void mishap_happen(struct history *h, enum mishap mishap)
+static void cause_mishap(struct history *h, enum mishap mishap)
 {
     if (mishap == SNAPSHOT && h->snapshot == NULL)
         must_ok(varve_snapshot_acquire(h->f.db, &h->snapshot));
@@ -382,27 +390,27 @@ static void mishap_happen(struct history *h, enum mishap mishap)
 }
 
 /* With the given chance, something gets in the store's way. */
-static void mishap(struct history *h, unsigned percent)
+static void maybe_cause_mishap(struct history *h, unsigned percent)
 {
     if (h->habits.mishap == ANY_MISHAP && prng_chance(&h->prng, percent))
-        mishap_happen(h, PICK(&h->prng, SNAPSHOT, ITERATOR, OTHER_PROGRAM, CHECKPOINT_MADE, RESTART,
-                              RESTART));
+        cause_mishap(h, PICK(&h->prng, SNAPSHOT, ITERATOR, OTHER_PROGRAM, CHECKPOINT_MADE, RESTART,
+                             RESTART));
 }
 
 /* Puts until the store has refused for some seconds, for a good reason. */
-static void disk_fill(struct history *h)
+static void put_until_refused_for_a_reason(struct history *h)
 {
     uint64_t written = 0, mishap_at = prng_below(&h->prng, h->disk_bytes);
     for (unsigned refused_ms = 0; refused_ms < 3000 || !may_refuse(h);) {
-        const uint64_t bytes = puts_try(h, prng_chance(&h->prng, h->habits.overwrite_percent));
+        const uint64_t bytes = try_put_batch(h, prng_chance(&h->prng, h->habits.overwrite_percent));
         written += bytes;
         if (written > mishap_at) {
             mishap_at = UINT64_MAX;
-            mishap(h, 60);
+            maybe_cause_mishap(h, /* percent */ 60);
         }
         if (bytes == 0) {
-            EXPECT(h, refused_ms < PATIENCE_MS, "puts are refused too early");
-            time_pass(h, TICK_MS);
+            EXPECT(h, refused_ms < REFUSAL_MS_MAX, "puts are refused too early");
+            pass_time(h, TICK_MS);
             refused_ms += TICK_MS;
         }
     }
@@ -410,15 +418,15 @@ static void disk_fill(struct history *h)
 
 /* Once it has done what it can, the store stops writing, whether or not a client keeps trying. That
  * may take minutes: an idle compaction that does not fit beside others ends the whole round. */
-static void expect_rest(struct history *h)
+static void expect_writing_stops(struct history *h)
 {
     uint64_t written = UINT64_MAX;
     for (unsigned period = 0; period < 10 && written > NEXT_TO_NOTHING_BYTES; period++) {
         const uint64_t before = crash_env_written_bytes(h->f.crash);
-        for (unsigned ms = 0; ms < PATIENCE_MS; ms += 1000) {
-            while (h->habits.client_insists && puts_try(h, false) > 0)
+        for (unsigned ms = 0; ms < REFUSAL_MS_MAX; ms += 1000) {
+            while (h->habits.client_insists && try_put_batch(h, /* overwrites */ false) > 0)
                 period = 0;
-            time_pass(h, 1000);
+            pass_time(h, 1000);
         }
         written = crash_env_written_bytes(h->f.crash) - before;
     }
@@ -426,7 +434,7 @@ static void expect_rest(struct history *h)
 }
 
 /* Adds a range deletion of the keys from number `first` to `last`, inclusive. */
-static void range_add(struct history *h, uint32_t first, uint32_t last)
+static void add_range_deletion(struct history *h, uint32_t first, uint32_t last)
 {
     uint8_t start[KEY_BYTES], end[KEY_BYTES + 1] = {0};
     memcpy(start, key_of(h, first).data, KEY_BYTES);
@@ -436,29 +444,29 @@ static void range_add(struct history *h, uint32_t first, uint32_t last)
 }
 
 /* Deletes are refused only while something is in the way, and at most 30 seconds longer. */
-static void deletes_write(struct history *h, const uint32_t *numbers, size_t count)
+static void delete_and_expect_success(struct history *h, const uint32_t *numbers, size_t count)
 {
     varve_batch_clear(h->batch);
     const size_t in_range = !h->habits.by_range                            ? 0
                             : h->habits.random_keys || h->habits.scattered ? 1
                                                                            : count;
     if (in_range > 0)
-        range_add(h, numbers[0], numbers[in_range - 1]);
+        add_range_deletion(h, numbers[0], numbers[in_range - 1]);
     for (size_t i = in_range; i < count; i++)
         must_ok(varve_batch_delete(h->batch, key_of(h, numbers[i])));
-    for (unsigned ms = 0; !batch_write(h); ms += TICK_MS) {
+    for (unsigned ms = 0; !try_write_batch(h); ms += TICK_MS) {
         if (ms == 2000 && has_obstacles(h)) {
-            obstacles_leave(h);
+            remove_obstacles(h);
             ms = 0;
         }
-        EXPECT(h, ms < PATIENCE_MS, "deletes stay refused");
-        time_pass(h, TICK_MS);
+        EXPECT(h, ms < REFUSAL_MS_MAX, "deletes stay refused");
+        pass_time(h, TICK_MS);
     }
     for (size_t i = 0; i < count; i++)
         key_set(h, numbers[i], (struct key){0});
 }
 
-static void keys_delete(struct history *h, uint64_t live_bytes)
+static void delete_until_live_bytes(struct history *h, uint64_t live_bytes)
 {
     uint32_t *numbers = must_calloc(h->key_count + 1, sizeof *numbers);
     size_t count = 0;
@@ -471,20 +479,20 @@ static void keys_delete(struct history *h, uint64_t live_bytes)
     }
     size_t mishap_at = prng_below(&h->prng, count / 4 + 1);
     for (size_t at = 0; h->live_bytes > live_bytes; at += h->habits.delete_batch) {
-        deletes_write(h, numbers + at, min_u64(h->habits.delete_batch, count - at));
+        delete_and_expect_success(h, numbers + at, min_u64(h->habits.delete_batch, count - at));
         if (at >= mishap_at) {
             mishap_at += 1 + count / 4;
-            mishap(h, 30);
+            maybe_cause_mishap(h, /* percent */ 30);
         }
         if (at == CERTAIN_MISHAP_AT && h->habits.mishap != ANY_MISHAP) {
-            mishap_happen(h, h->habits.mishap);
+            cause_mishap(h, h->habits.mishap);
             h->habits.mishap = NO_MISHAP;
         }
     }
     free(numbers);
 }
 
-static void keys_expire(struct history *h)
+static void let_keys_expire(struct history *h)
 {
     crash_env_pass_ms(h->f.crash, (LIFETIME_S + 1) * (uint64_t)1000);
     for (uint32_t number = 0; number < h->key_count; number++)
@@ -494,19 +502,19 @@ static void keys_expire(struct history *h)
 
 /* Writes `bytes`, and deletes what would lift the live data above half of the disk. All refusals
  * together last less than 30 seconds. */
-static void expect_writes(struct history *h, uint64_t bytes)
+static void expect_puts_succeed(struct history *h, uint64_t bytes)
 {
     const uint64_t live_max = live_bytes_max(h);
     unsigned refused_ms = 0;
     for (uint64_t written = 0; written < bytes;) {
         if (h->live_bytes > live_max)
-            keys_delete(h, live_max / 8 * 7);
-        obstacles_leave(h);
-        const uint64_t accepted = puts_try(h, prng_chance(&h->prng, 70));
+            delete_until_live_bytes(h, live_max / 8 * 7);
+        remove_obstacles(h);
+        const uint64_t accepted = try_put_batch(h, prng_chance(&h->prng, 70));
         written += accepted;
         if (accepted == 0) {
-            EXPECT(h, refused_ms < PATIENCE_MS, "puts stay refused");
-            time_pass(h, TICK_MS);
+            EXPECT(h, refused_ms < REFUSAL_MS_MAX, "puts stay refused");
+            pass_time(h, TICK_MS);
             refused_ms += TICK_MS;
         }
     }
@@ -523,7 +531,7 @@ static void expect_content(struct history *h)
         char digits[9] = {0};
         memcpy(digits, varve_iterator_key(it).data + KEY_BYTES - 8, 8);
         uint32_t number = (uint32_t)strtoul(digits, NULL, 16);
-        number *= h->habits.random_keys ? 244002641u : 1; /* the inverse of key_of's factor */
+        number *= h->habits.random_keys ? SCATTER_INVERSE : 1;
         EXPECT(h, number < h->key_count && h->keys[number].size > 0, "a dead key is back");
         const struct key *key = &h->keys[number];
         const struct varve_slice value = varve_slice_of(h->noise + key->noise_at, key->size);
@@ -534,29 +542,41 @@ static void expect_content(struct history *h)
     EXPECT(h, status == VARVE_END && bytes == h->live_bytes, "a key is lost");
 }
 
-static void history_run(const struct habits *habits, uint64_t seed)
+/* Fills the disk, removes most keys, and checks that the store then accepts puts again. */
+static void run_history_and_expect_recovery(const struct habits *habits, uint64_t seed)
 {
     struct history h;
     history_init(&h, habits, seed);
-    disk_fill(&h);
-    mishap(&h, 50);
-    expect_rest(&h);
+    put_until_refused_for_a_reason(&h);
+    maybe_cause_mishap(&h, /* percent */ 50);
+    expect_writing_stops(&h);
+
     if (h.habits.expires)
-        keys_expire(&h);
-    keys_delete(&h, h.disk_bytes / 100 * (h.habits.expires ? 45 : h.habits.survivor_percent));
-    mishap(&h, 30);
-    time_pass(&h, PICK(&h.prng, 0, 5000));
-    if (prng_chance(&h.prng, 30)) { /* not even the state needs a write to recover */
-        obstacles_leave(&h);
-        time_pass(&h, PATIENCE_MS);
+        let_keys_expire(&h);
+    delete_until_live_bytes(
+        &h,
+        h.disk_bytes / 100 * (h.habits.expires ? SURVIVOR_PERCENT_MAX : h.habits.survivor_percent));
+    maybe_cause_mishap(&h, /* percent */ 30);
+    pass_time(&h, PICK(&h.prng, 0, 5000));
+
+    if (prng_chance(&h.prng, 30)) { /* the reported state must recover even without a write */
+        remove_obstacles(&h);
+        pass_time(&h, REFUSAL_MS_MAX);
         EXPECT(&h, rig_stats(h.f.db).state == VARVE_STATE_OK, "the store reports a full disk");
     }
-    expect_writes(&h, h.disk_bytes / (h.habits.value_max < 1000 ? 4 : 1));
+    /* Small values take long to write, so they get only a quarter of the disk's size. */
+    expect_puts_succeed(&h, h.disk_bytes / (h.habits.value_max < 1000 ? 4 : 1));
     expect_content(&h);
     history_deinit(&h);
 }
 
-static const unsigned worker_counts[] = {1, 4};
+static const struct workers {
+    const char *name;
+    unsigned count;
+} worker_counts[] = {
+    {"one compaction worker", 1},
+    {"four compaction workers", 4},
+};
 
 /* Most histories take a second or two. Those with many keys in random order can take minutes. */
 static bool fits_the_budget(const struct habits *habits)
@@ -565,59 +585,82 @@ static bool fits_the_budget(const struct habits *habits)
     return habits->value_max >= min_bytes;
 }
 
-/* Seeds that are too slow for the budget are passed over, unless VARVE_HISTORIES is set. */
-TEST_LOOP(random_histories, 0, 2)
+/* A random history fills the disk, and removes keys until less than half of it is live. Within 30
+ * seconds the store must accept puts again, and no key may be lost or come back. Seeds that are too
+ * slow for the budget are passed over, unless VARVE_HISTORIES is set. */
+TEST_EACH(store_recovers_from_a_full_disk_after_random_histories, workers, worker_counts)
 {
-    const bool takes_any = number_from_environment("VARVE_HISTORIES", 0) > 0;
+    const bool takes_slow_seeds = number_from_environment("VARVE_HISTORIES", 0) > 0;
     uint64_t left = number_from_environment("VARVE_HISTORIES", budget_choose(1, 4, 2000));
+
     for (uint64_t seed = number_from_environment("VARVE_SEED", 1); left > 0; seed++) {
         struct prng prng = prng_make(seed);
         struct habits habits = habits_choose(&prng);
-        if (!takes_any && !fits_the_budget(&habits))
+        if (!takes_slow_seeds && !fits_the_budget(&habits))
             continue;
-        habits.workers = worker_counts[_i];
-        history_run(&habits, seed);
+        habits.workers = workers->count;
+
+        run_history_and_expect_recovery(&habits, seed);
         left--;
     }
 }
 
-/* Habits that are hard on one rule each, and that chance combines rarely. In all of them a
- * scattered 45 % of the keys survive. A disk of 4 MiB has the same proportions as one of 16, and
- * takes less time to fill. */
-static const struct habits hard_habits[] = {
-    /* Expired values leave no table empty, and no delete releases the reserve. */
-    {.disk_mib = 16, .value_max = 20000, .expires = true},
-    /* The few deletes make no job due, and refused puts are large. */
-    {.disk_mib = 16, .value_max = 1000000},
-    /* The log can fill the disk before anything is flushed. */
-    {.disk_mib = 16, .value_max = 10000, .random_keys = true, .workers_lag = true},
-    /* The last batch fits into the log, but not into a table too. */
-    {.disk_mib = 16, .value_max = 22000, .random_keys = true, .put_batch = PUT_BATCH_MAX},
-    /* Every compaction rewrites the whole store. */
-    {.disk_mib = 4, .value_max = 2000, .random_keys = true, .file_kib = 64, .two_levels = true},
-    /* The tombstones need more space than the reserve has, and free nothing for a while. */
-    {.disk_mib = 4, .value_max = 30, .put_batch = 50, .random_keys = true, .mishap = OTHER_PROGRAM},
-    /* Besides, they free hardly more than they take. */
-    {.disk_mib = 4,
-     .value_max = 8,
-     .put_batch = 50,
-     .random_keys = true,
-     .file_kib = 64,
-     .mishap = SNAPSHOT},
+/* Habits that are hard on one rule each, and that chance combines rarely. A disk of 4 MiB has the
+ * same proportions as one of 16, and takes less time to fill. */
+static const struct hard_history {
+    const char *name;
+    struct habits habits;
+} hard_histories[] = {
+    {"expired values leave no table empty, and no delete releases the reserve",
+     {.disk_mib = 16, .value_max = 20000, .put_batch = 1, .expires = true}},
+    {"the few deletes make no job due, and refused puts are large",
+     {.disk_mib = 16, .value_max = 1000000, .put_batch = 1}},
+    {"the WAL can fill the disk before anything is flushed",
+     {.disk_mib = 16,
+      .value_max = 10000,
+      .put_batch = 1,
+      .random_keys = true,
+      .workers_lag = true}},
+    {"the last batch fits into the WAL, but not into a table too",
+     {.disk_mib = 16, .value_max = 22000, .put_batch = PUT_BATCH_MAX, .random_keys = true}},
+    {"every compaction rewrites the whole store",
+     {.disk_mib = 4,
+      .value_max = 2000,
+      .put_batch = 1,
+      .random_keys = true,
+      .file_kib = 64,
+      .two_levels = true}},
+    {"the tombstones need more space than the reserve has, and free nothing for a while",
+     {.disk_mib = 4,
+      .value_max = 30,
+      .put_batch = 50,
+      .random_keys = true,
+      .mishap = OTHER_PROGRAM}},
+    {"the tombstones exceed the reserve, and free hardly more than they take",
+     {.disk_mib = 4,
+      .value_max = 8,
+      .put_batch = 50,
+      .random_keys = true,
+      .file_kib = 64,
+      .mishap = SNAPSHOT}},
 };
 
-TEST_LOOP(hard_histories, 0, 2 * (int)ARRAY_COUNT(hard_habits))
+/* Each history fills the disk, and removes scattered keys until just under half of it is live. The
+ * name of its row says why freeing space is hard then. Within 30 seconds the store must accept puts
+ * again, and no key may be lost or come back. */
+TEST_EACH(store_recovers_from_a_full_disk_where_freeing_space_is_hard, history, hard_histories)
 {
-    if (!budget_includes(_i))
-        return;
-    struct habits habits = hard_habits[_i / 2];
-    habits.workers = worker_counts[_i % 2];
+    struct habits habits = history->habits;
     if (habits.value_max < budget_choose(10000, 0, 0))
-        return; /* too many keys for a slow build */
-    habits.put_batch += habits.put_batch == 0;
+        return; /* small values mean too many keys for the small budget */
     habits.value_min = habits.value_max;
     habits.delete_batch = 1;
-    habits.survivor_percent = 45;
+    habits.survivor_percent = SURVIVOR_PERCENT_MAX;
     habits.scattered = habits.client_insists = true;
-    history_run(&habits, 1);
+
+    for (size_t i = 0; i < COUNT_OF(worker_counts); i++) {
+        habits.workers = worker_counts[i].count;
+        if (budget_includes_row(&worker_counts[i], worker_counts))
+            run_history_and_expect_recovery(&habits, /* seed */ 1);
+    }
 }

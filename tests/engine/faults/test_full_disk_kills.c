@@ -7,38 +7,37 @@
 #include <string.h>
 
 #include "budget.h"
-#include "fake_clock.h"
+#include "full_disk_rig.h"
 #include "must.h"
-#include "recovery_rig.h"
+#include "sizes.h"
 #include "suite.h"
 
-#define DISK_BYTES ((uint64_t)768 << 10)
 #define KEYS 150u
-#define VALUE_BYTES_MAX 2000u /* limits the live data to 300 KiB */
-#define LIVES 40u
-#define WRITES 400u
+#define VALUE_BYTES_MAX 2000u /* limits the live data to 300 KB, on a disk of 768 KiB */
+#define RESTARTS 40u
+#define WRITES_PER_RESTART_MAX 400u
 
 /* Runs all background jobs, including those that are retried after a delay. */
-static void settle(struct fixture *f)
+static void run_jobs_and_their_retries(struct fixture *f)
 {
     for (int i = 0; i < 4; i++) {
-        clock_us += 11000000;
+        clock_us += 11 * SECOND_US;
         rig_run_idle_work(f->db);
     }
 }
 
 /* Continues with the disk as the killed process left it. */
-static void disk_take_over(struct fixture *f)
+static void reattach_disk(struct fixture *f)
 {
     fixture_cut_power(f, CRASH_KEEP_UNSYNCED);
-    fake_clock_install(f->env, 10);
+    install_ticking_clock(f->env);
     crash_env_set_capacity(f->crash, DISK_BYTES);
 }
 
-static enum varve_status write_any(struct fixture *f, struct prng *prng)
+static enum varve_status put_or_delete_random_key(struct fixture *f, struct prng *prng)
 {
     char key[32], value[VALUE_BYTES_MAX];
-    snprintf(key, sizeof key, "key-%06u", (unsigned)prng_below(prng, KEYS));
+    numbered_key_make(key, (unsigned)prng_below(prng, KEYS));
     if (prng_chance(prng, 20))
         return varve_delete(f->db, varve_slice_str(key), VARVE_SYNC_ON, NULL);
     size_t size = 1 + prng_below(prng, sizeof value);
@@ -46,41 +45,48 @@ static enum varve_status write_any(struct fixture *f, struct prng *prng)
     return varve_put(f->db, varve_slice_str(key), varve_slice_of(value, size), VARVE_SYNC_ON, NULL);
 }
 
-static void live(struct fixture *f, struct prng *prng)
+/* The disk stops at a random operation, as if the process died there. Until then, a write may only
+ * be refused. */
+static void write_until_killed(struct fixture *f, struct prng *prng)
 {
     uint64_t until = crash_env_operations(f->crash) + 1 + prng_below(prng, 3000);
     crash_env_cut_power_after(f->crash, until);
-    for (unsigned i = 0; i < WRITES && !crash_env_has_lost_power(f->crash); i++) {
-        enum varve_status status = write_any(f, prng);
+    for (unsigned i = 0; i < WRITES_PER_RESTART_MAX && !crash_env_has_lost_power(f->crash); i++) {
+        enum varve_status status = put_or_delete_random_key(f, prng);
         if (status == VARVE_BUSY || status == VARVE_NO_SPACE)
-            settle(f);
+            run_jobs_and_their_retries(f);
         else
             ck_assert(status == VARVE_OK || crash_env_has_lost_power(f->crash));
     }
     fixture_kill(f);
 }
 
-TEST_EACH(deletes_always_succeed, style, compaction_styles)
+/* The process is killed again and again, at any write. What it leaves behind must never fill the
+ * small disk so far that the store cannot open, or that the user cannot delete. */
+TEST_EACH(delete_succeeds_after_each_of_many_kills_on_a_small_disk, style, compaction_styles)
 {
-    static const size_t memtables[] = {64 << 10, 256 << 10, 1 << 20};
-    uint64_t seed = number_from_environment("VARVE_SEED", 1), count = budget_choose(2, 7, 1000);
-    for (uint64_t i = 0; i < count; i++) {
+    static const size_t memtable_sizes[] = {KIB(64), KIB(256), MIB(1)}; /* up to above the disk's */
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 1);
+    for (uint64_t seed = first_seed; seed < first_seed + budget_choose(2, 7, 1000); seed++) {
         struct fixture f;
-        struct prng prng = prng_make(seed + i);
+        struct prng prng = prng_make(seed);
         fixture_open_new_store(&f);
         f.options.compaction = style->compaction;
         fixture_kill(&f);
-        for (unsigned life = 0; life < LIVES; life++) {
-            f.options.memtable_bytes = memtables[prng_below(&prng, 3)];
-            disk_take_over(&f);
-            if (rig_try_open(f.env, &f.options, &f.db, NULL) != VARVE_OK)
-                ck_abort_msg("seed %" PRIu64 ", life %u: the store does not open", seed + i, life);
-            settle(&f);
-            enum varve_status status =
+
+        for (unsigned restart = 0; restart < RESTARTS; restart++) {
+            f.options.memtable_bytes = memtable_sizes[prng_below(&prng, COUNT_OF(memtable_sizes))];
+            reattach_disk(&f);
+            ck_assert_msg(rig_try_open(f.env, &f.options, &f.db, NULL) == VARVE_OK,
+                          "seed %" PRIu64 ", restart %u: the store does not open", seed, restart);
+            run_jobs_and_their_retries(&f);
+
+            const enum varve_status status =
                 varve_delete(f.db, varve_slice_str("key-000000"), VARVE_SYNC_ON, NULL);
-            ck_assert_msg(status == VARVE_OK, "seed %" PRIu64 ", life %u: a delete returns %s",
-                          seed + i, life, varve_status_name(status));
-            live(&f, &prng);
+            ck_assert_msg(status == VARVE_OK, "seed %" PRIu64 ", restart %u: a delete returns %s",
+                          seed, restart, varve_status_name(status));
+
+            write_until_killed(&f, &prng);
         }
         fixture_deinit(&f);
     }

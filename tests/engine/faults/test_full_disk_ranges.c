@@ -5,152 +5,202 @@
 #include "fault_env.h"
 #include "full_disk_rig.h"
 #include "must.h"
+#include "sizes.h"
 #include "suite.h"
 
-struct cuts {
-    struct fixture *f;
-    struct model before, after;
-    unsigned images, deleted;
+/* Simulated power cuts of a store in which one range has been deleted. */
+struct power_cuts {
+    const struct fixture *f;
+    struct model before; /* without the deletion; `f` has the model with it */
+    unsigned count, count_with_deletion;
 };
 
-/* An image has all keys of the range, or none. */
-static void cut_check(void *context)
+/* Checks that a power cut at this moment would leave all keys of the range, or none. */
+static void expect_power_cut_leaves_all_or_none(void *context)
 {
-    struct cuts *cuts = context;
+    struct power_cuts *cuts = context;
     struct model found = {0};
     struct fixture image = fixture_copy_after_power_cut(
-        cuts->f, cuts->images++ % 2 == 0 ? CRASH_LOSE_UNSYNCED : CRASH_LOSE_SOME_UNSYNCED);
+        cuts->f, cuts->count++ % 2 == 0 ? CRASH_LOSE_UNSYNCED : CRASH_LOSE_SOME_UNSYNCED);
     fixture_open(&image);
     ck_ok(rig_try_read(image.db, NULL, &found));
-    const bool is_deleted = model_equal(&found, &cuts->after);
+    const bool is_deleted = model_equal(&found, &cuts->f->model);
     ck_assert(is_deleted || model_equal(&found, &cuts->before));
-    cuts->deleted += is_deleted;
+    cuts->count_with_deletion += is_deleted;
     model_deinit(&found);
     fixture_deinit(&image);
 }
 
-/* The disk is full of tables, or of log. The range has 90 keys, or half of all, or all. */
-TEST_LOOP(a_range_deletion_makes_room, 0, 12)
+/* Lets the store idle for twelve seconds, and checks power cuts at its syncs, removals and renames.
+ */
+static void idle_and_expect_atomic_power_cuts(struct fixture *f, struct power_cuts *cuts)
 {
-    struct fixture f;
-    struct cuts cuts = {.f = &f};
-    char start[32], end[32];
-    fixture_open_on_small_disk(&f, compaction_styles[_i % 2].compaction);
-    fixture_kill(&f);
-    if (_i / 2 % 2 == 1)
-        f.options.memtable_bytes = 4 << 20;
-    struct fault_env *fault = fault_env_new(f.env);
-    f.db = rig_open(fault_env_env(fault), &f.options);
-    const unsigned next = put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &cuts.before);
-    ck_assert_uint_gt(next, 200);
-    model_clone(&cuts.before, &cuts.after);
-
-    numbered_key_make(start, 7);
-    numbered_key_make(end, _i / 4 == 0 ? 97 : next / 2);
-    ck_ok(rig_delete_range(f.db, _i / 4 == 2 ? "" : start, _i / 4 == 2 ? "" : end, VARVE_SYNC_OFF,
-                           &cuts.after));
     const struct fault_rule rule = {.operations = FAULT_SYNC | FAULT_REMOVE | FAULT_RENAME,
                                     .nth_call = 1,
                                     .every = budget_choose(3, 1, 1),
                                     .status = VARVE_OK,
-                                    .hook = cut_check,
-                                    .context = &cuts};
-    fault_env_set_rule(fault, &rule);
+                                    .hook = expect_power_cut_leaves_all_or_none,
+                                    .context = cuts};
+    fault_env_set_rule(f->fault, &rule);
     for (int i = 0; i < 3; i++)
-        idle_for_four_seconds(&f);
-    fault_env_set_rule(fault, NULL);
-    ck_assert_uint_gt(cuts.deleted, 0);
-    rig_expect_model(f.db, &cuts.after);
+        idle_for_four_seconds(f);
+    fault_env_set_rule(f->fault, NULL);
+}
 
-    const size_t freed = cuts.before.count - cuts.after.count;
-    ck_assert_uint_gt(put_until_disk_is_full(&f, next, VARVE_SYNC_OFF, &cuts.after) - next,
-                      freed / 3);
-    rig_expect_model(f.db, &cuts.after);
+#define TIERED VARVE_COMPACTION_TIERED
+#define LEVELED VARVE_COMPACTION_LEVELED
+
+/* With small memtables the disk fills with tables. With one above its size, it fills with the WAL.
+ */
+#define SMALL_MEMTABLE_BYTES KIB(64)
+#define HUGE_MEMTABLE_BYTES MIB(4)
+
+enum extent { NINETY_KEYS, HALF_OF_THE_KEYS, ALL_KEYS };
+
+static const struct full_disk_deletion {
+    const char *name;
+    enum varve_compaction style;
+    size_t memtable_bytes;
+    enum extent extent;
+} deletions[] = {
+    {"tiered, full of tables, 90 keys", TIERED, SMALL_MEMTABLE_BYTES, NINETY_KEYS},
+    {"leveled, full of tables, 90 keys", LEVELED, SMALL_MEMTABLE_BYTES, NINETY_KEYS},
+    {"tiered, full of WAL, 90 keys", TIERED, HUGE_MEMTABLE_BYTES, NINETY_KEYS},
+    {"leveled, full of WAL, 90 keys", LEVELED, HUGE_MEMTABLE_BYTES, NINETY_KEYS},
+    {"tiered, full of tables, half of the keys", TIERED, SMALL_MEMTABLE_BYTES, HALF_OF_THE_KEYS},
+    {"leveled, full of tables, half of the keys", LEVELED, SMALL_MEMTABLE_BYTES, HALF_OF_THE_KEYS},
+    {"tiered, full of WAL, half of the keys", TIERED, HUGE_MEMTABLE_BYTES, HALF_OF_THE_KEYS},
+    {"leveled, full of WAL, half of the keys", LEVELED, HUGE_MEMTABLE_BYTES, HALF_OF_THE_KEYS},
+    {"tiered, full of tables, all keys", TIERED, SMALL_MEMTABLE_BYTES, ALL_KEYS},
+    {"leveled, full of tables, all keys", LEVELED, SMALL_MEMTABLE_BYTES, ALL_KEYS},
+    {"tiered, full of WAL, all keys", TIERED, HUGE_MEMTABLE_BYTES, ALL_KEYS},
+    {"leveled, full of WAL, all keys", LEVELED, HUGE_MEMTABLE_BYTES, ALL_KEYS},
+};
+
+/* Deletes that much of the first `keys` numbered keys, in the store and its model. Does not sync.
+ */
+static void delete_one_range(struct fixture *f, enum extent extent, unsigned keys)
+{
+    const unsigned first = 7; /* so that the range begins inside a table */
+    char start[32] = "", end[32] = "";
+    if (extent != ALL_KEYS) {
+        numbered_key_make(start, first);
+        numbered_key_make(end, extent == NINETY_KEYS ? first + 90 : keys / 2);
+    }
+    ck_ok(rig_delete_range(f->db, start, end, VARVE_SYNC_OFF, &f->model));
+}
+
+/* The deletion is not synced, yet the store drops its keys from the files to free space. A power
+ * cut during that work must leave all keys of the range or none. */
+TEST_EACH(range_deletion_makes_room_on_a_full_disk_and_stays_atomic, deletion, deletions)
+{
+    struct fixture f;
+    struct power_cuts cuts = {.f = &f};
+    fixture_open_on_small_disk(&f, deletion->style);
     fixture_kill(&f);
-    fault_env_free(fault);
+    f.options.memtable_bytes = deletion->memtable_bytes;
+    fixture_add_faults(&f);
     fixture_open(&f);
-    rig_expect_model(f.db, &cuts.after);
+    const unsigned next = put_until_disk_is_full(&f, 0, VARVE_SYNC_ON, &f.model);
+    ck_assert_uint_gt(next, 200); /* so that half of the keys are more than 90 */
+    model_clone(&f.model, &cuts.before);
+
+    delete_one_range(&f, deletion->extent, next);
+    idle_and_expect_atomic_power_cuts(&f, &cuts);
+
+    ck_assert_uint_gt(cuts.count_with_deletion, 0); /* it became durable */
+    rig_expect_model(f.db, &f.model);
+    /* A new key needs space in the WAL and in a table, so fewer fit than were deleted. */
+    const size_t deleted_keys = cuts.before.count - f.model.count;
+    const unsigned new_keys = put_until_disk_is_full(&f, next, VARVE_SYNC_OFF, &f.model) - next;
+    ck_assert_uint_gt(new_keys, deleted_keys / 3);
+    rig_expect_model(f.db, &f.model);
+    fixture_kill(&f);
+    fixture_open(&f);
+    rig_expect_model(f.db, &f.model);
     model_deinit(&cuts.before);
-    model_deinit(&cuts.after);
     fixture_deinit(&f);
 }
 
-/* Another program takes what is free, except for less than a table. */
-static void disk_crowd(struct fixture *f, uint64_t *capacity)
+#define TABLE_BYTES KIB(512)
+
+/* Another program takes what is free, except for less than a table. Updates `capacity`. */
+static void leave_less_space_than_a_table(struct fixture *f, uint64_t *capacity)
 {
-    const uint64_t left = 320 << 10, free_bytes = crash_env_free_bytes(f->crash);
+    const uint64_t left = KIB(320), free_bytes = crash_env_free_bytes(f->crash);
     if (free_bytes > left && rig_stats(f->db).state == VARVE_STATE_OK)
         *capacity -= free_bytes - left;
     crash_env_set_capacity(f->crash, *capacity);
 }
 
-/* A crowded disk with a complete reserve, on which no table can be rewritten without that. */
-static void crowded_init(struct fixture *f, struct model *model, uint64_t *capacity)
+/* Opens a store with 18 MiB in tables, on a disk so full that a rewrite of a table needs the
+ * reserve. Returns the disk's capacity. */
+static uint64_t open_store_with_less_free_space_than_a_table(struct fixture *f)
 {
+    uint64_t capacity = MIB(32);
     fixture_prepare(f);
     fixture_add_clock(f);
     fixture_add_faults(f);
-    f->options.table_bytes = f->options.memtable_bytes = 512 << 10;
-    *capacity = 32 << 20;
-    crash_env_set_capacity(f->crash, *capacity);
+    f->options.table_bytes = f->options.memtable_bytes = TABLE_BYTES;
+    crash_env_set_capacity(f->crash, capacity);
     fixture_open(f);
-    for (unsigned i = 0; i < (18u << 20) / VALUE_BYTES; i++)
-        must_ok(put_numbered_key(f, i, VARVE_SYNC_OFF, model));
+    for (unsigned i = 0; i < MIB(18) / VALUE_BYTES; i++)
+        must_ok(put_numbered_key(f, i, VARVE_SYNC_OFF, &f->model));
     rig_flush(f->db);
     for (int i = 0; i < 5; i++)
         idle_for_four_seconds(f);
-    disk_crowd(f, capacity);
-    ck_assert_uint_gt(rig_stats(f->db).reserve_bytes, 1 << 20);
+    leave_less_space_than_a_table(f, &capacity);
+    ck_assert_uint_gt(rig_stats(f->db).reserve_bytes, 2 * TABLE_BYTES);
+    return capacity;
 }
 
-/* All ranges hide the same key, but none covers another. So no rewrite frees space worth naming. */
-TEST(a_full_list_drains_on_a_full_disk)
+/* All ranges hide the same key, but none covers another. So the list of tombstones fills up, and
+ * only a rewrite that frees next to nothing can shorten it. The store must do that even on a full
+ * disk, or range deletions would be refused permanently. */
+TEST(full_list_of_range_tombstones_drains_on_a_full_disk)
 {
+    const int retries_max = 10;
     struct fixture f;
-    struct model model = {0};
-    uint64_t capacity = 0;
     char start[32], end[32];
-    crowded_init(&f, &model, &capacity);
+    uint64_t capacity = open_store_with_less_free_space_than_a_table(&f);
 
     for (unsigned i = 0; i < 3 * RANGE_TOMBSTONES_MAX; i++) {
         snprintf(start, sizeof start, "key-000004/%04u", i);
         snprintf(end, sizeof end, "key-000005/%04u", i);
-        for (int tries = 0; rig_delete_range(f.db, start, end, VARVE_SYNC_OFF, &model) != VARVE_OK;
-             tries++) {
-            ck_assert_msg(tries < 10, "deletion %u stays refused", i);
+        int retries = 0;
+        while (rig_delete_range(f.db, start, end, VARVE_SYNC_OFF, &f.model) != VARVE_OK) {
+            ck_assert_msg(retries++ < retries_max, "deletion %u stays refused", i);
             idle_for_four_seconds(&f);
         }
-        if (i % 50 == 0) {
-            disk_crowd(&f, &capacity);
+        if (i % 50 == 0) { /* another program takes what the store has freed */
+            leave_less_space_than_a_table(&f, &capacity);
             rig_run_jobs(f.db);
         }
     }
-    rig_expect_model(f.db, &model);
-    model_deinit(&model);
+
+    rig_expect_model(f.db, &f.model);
     fixture_deinit(&f);
 }
 
-/* Removing tables needs no space, and no reading. */
-TEST(hidden_tables_are_dropped_on_a_full_disk)
+/* There is no room for a rewrite, but the removal of a table needs none. */
+TEST(tables_under_a_range_deletion_are_removed_unread_on_a_full_disk)
 {
+    const struct fault_rule count_table_reads = {.operations = FAULT_READ,
+                                                 .pattern = "*.sst",
+                                                 .nth_call = 1,
+                                                 .every = 1,
+                                                 .status = VARVE_OK};
     struct fixture f;
-    struct model model = {0};
-    const struct fault_rule reads = {.operations = FAULT_READ,
-                                     .pattern = "*.sst",
-                                     .nth_call = 1,
-                                     .every = 1,
-                                     .status = VARVE_OK};
-    uint64_t capacity = 0;
-    crowded_init(&f, &model, &capacity);
-
-    f.db->core.options.memtable_entries = 1; /* so that the range is not small */
-    ck_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_OFF, &model));
+    (void)open_store_with_less_free_space_than_a_table(&f);
+    f.db->core.options.memtable_entries = 1; /* so that no range becomes point tombstones */
+    ck_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_OFF, &f.model)); /* all keys */
     rig_flush(f.db);
-    must(rig_stats(f.db).tables > 10);
-    fault_env_set_rule(f.fault, &reads);
+    ck_assert_uint_gt(rig_stats(f.db).tables, 10); /* the flush has not removed them yet */
+
+    fault_env_set_rule(f.fault, &count_table_reads);
     rig_run_jobs(f.db);
+
     ck_assert_uint_eq(rig_stats(f.db).tables, 0);
     ck_assert_uint_eq(fault_env_selected_calls(f.fault), 0);
-    model_deinit(&model);
     fixture_deinit(&f);
 }
