@@ -209,7 +209,8 @@ TEST_EACH(two_unsealed_wal_segments_are_recovered_on_a_full_disk, segments, unse
 }
 
 /* Returns a fixture that is not open, with a copy of the disk and the model. The new disk has no
- * limit yet, and continues the old one's count of operations. */
+ * limit yet. It continues the old one's count of operations, so a power cut that is scheduled below
+ * that count happens at its first operation. */
 static struct fixture clone_fixture(const struct fixture *f)
 {
     struct fixture copy = {.crash = crash_env_clone(f->crash), .options = f->options};
@@ -273,20 +274,21 @@ TEST_EACH(power_cut_while_recovering_from_a_full_disk_loses_no_synced_put, style
     const unsigned next = put_until_disk_is_full(&full, 0, VARVE_SYNC_ON, &full.model);
     fixture_kill(&full);
 
-    unsigned runs = 0;
+    unsigned runs_with_later_cut = 0; /* later than the first operation */
     bool was_cut = true;
-    for (uint64_t cut_after = 0; was_cut; cut_after += stride, runs++) {
+    for (uint64_t cut_after = 0; was_cut; cut_after += stride) {
         struct fixture f = clone_fixture(&full);
         crash_env_cut_power_after(f.crash, cut_after);
         try_to_open_on_a_full_disk_and_recover(&f, next);
         was_cut = crash_env_has_lost_power(f.crash);
+        runs_with_later_cut += cut_after > crash_env_operations(full.crash);
 
         expect_power_cut_keeps_model(&f, /* seed */ cut_after, CRASH_LOSE_UNSYNCED);
         expect_power_cut_keeps_model(&f, /* seed */ cut_after + 1, CRASH_LOSE_SOME_UNSYNCED);
         fixture_deinit(&f);
     }
 
-    ck_assert_uint_gt(runs, 2); /* the loop did cut the power */
+    ck_assert_uint_gt(runs_with_later_cut, 2); /* so the cuts did reach into the recovery */
     fixture_deinit(&full);
 }
 
@@ -406,20 +408,21 @@ TEST_EACH(power_cut_while_deletes_free_space_loses_only_the_last_deletes, style,
     fixture_kill(&full);
     const uint64_t used_bytes = DISK_BYTES - crash_env_free_bytes(full.crash);
 
-    unsigned runs = 0;
+    unsigned runs_with_later_cut = 0; /* later than the first operation */
     bool was_cut = true;
-    for (uint64_t cut_after = 3; was_cut; cut_after += stride, runs++) {
+    for (uint64_t cut_after = 3; was_cut; cut_after += stride) {
         struct fixture f = clone_fixture(&full);
         crash_env_set_capacity(f.crash, used_bytes);
         crash_env_cut_power_after(f.crash, cut_after);
         const size_t deleted = open_and_delete_half_until_power_cut(&f);
         was_cut = crash_env_has_lost_power(f.crash);
+        runs_with_later_cut += cut_after > crash_env_operations(full.crash);
 
         expect_power_cut_leaves_the_undeleted_keys(&f, /* seed */ cut_after, deleted);
         fixture_deinit(&f);
     }
 
-    ck_assert_uint_gt(runs, 4); /* the loop did cut the power */
+    ck_assert_uint_gt(runs_with_later_cut, 4); /* so the cuts did reach into the deletes */
     fixture_deinit(&full);
 }
 
