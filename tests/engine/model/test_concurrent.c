@@ -14,27 +14,30 @@
 #include <string.h>
 
 #include "budget.h"
-#include "crash_env.h"
+#include "fixture.h"
 #include "must.h"
 #include "os/sync.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 
+/* The numbers of writer threads. */
 #define BLOCKING 3u
 #define ASYNC 2u
 #define WRITERS (BLOCKING + ASYNC)
-#define KEYS 40u /* per writer; the first two keys are always written together */
-#define WINDOW 16u
+#define KEYS 40u        /* per writer; the first two keys are always written together */
+#define WINDOW 16u      /* requests that an asynchronous writer has in flight */
 #define WIPED_KEYS 150u /* too many to become point tombstones */
 #define PADDING_BYTES 180u
-#define HOUR_MS 3600001u
+#define LIFETIME_MS 3600001u /* of keys that expire; the simulated clock never gets there */
 
 struct value_form {
     uint64_t writer, count;
     uint8_t padding[PADDING_BYTES];
 };
 
-struct storm {
+/* What the threads share. */
+struct shared {
     struct varve_db *db;
     uint64_t writes; /* per writer */
     uint64_t *revisions[WRITERS];
@@ -46,7 +49,7 @@ struct storm {
 };
 
 struct task {
-    struct storm *storm;
+    struct shared *shared;
     unsigned number;
     pthread_t thread;
 };
@@ -63,7 +66,7 @@ static struct value_form value_make(unsigned writer, uint64_t count)
     return value;
 }
 
-static uint64_t value_count(struct varve_slice data, unsigned writer)
+static uint64_t check_and_decode_count(struct varve_slice data, unsigned writer)
 {
     struct value_form value;
     must(data.size == sizeof value);
@@ -77,7 +80,7 @@ static uint64_t value_count(struct varve_slice data, unsigned writer)
 /* Builds the writer's batch number `count`. It writes keys 0 and 1 together, or one other key. Some
  * batches first delete a range, and write all its keys again. No reader may then miss one of them.
  */
-static void batch_fill(struct storm *storm, struct varve_batch *batch, unsigned writer,
+static void fill_batch(struct shared *shared, struct varve_batch *batch, unsigned writer,
                        uint64_t count)
 {
     char key[32];
@@ -85,7 +88,7 @@ static void batch_fill(struct storm *storm, struct varve_batch *batch, unsigned 
     unsigned number = count % 3 == 0 ? 0 : 2 + (unsigned)(count * 7 % (KEYS - 2));
     unsigned keys = number == 0 ? 2 : 1;
     varve_batch_clear(batch);
-    if (count % 15 == 0) {
+    if (count % 15 == 0) { /* a multiple of 3, so the batch begins at key 0 */
         char end[32];
         keys = count % 300 == 0 ? KEYS : 2;
         must_ok(
@@ -94,37 +97,36 @@ static void batch_fill(struct storm *storm, struct varve_batch *batch, unsigned 
     for (unsigned i = 0; i < keys; i++) {
         const struct varve_slice name = key_make(key, writer, number + i),
                                  bytes = varve_slice_of(&value, sizeof value);
-        must_ok(count % 5 == 1
-                    ? varve_batch_put_with(
-                          batch, name, bytes,
-                          &(struct varve_attributes){.expires_at_ms =
-                                                         varve_expiry_after_ms(storm->db, HOUR_MS)})
-                    : varve_batch_put(batch, name, bytes));
-        storm->last[writer][number + i] = count;
+        must_ok(count % 5 == 1 ? varve_batch_put_with(batch, name, bytes,
+                                                      &(struct varve_attributes){
+                                                          .expires_at_ms = varve_expiry_after_ms(
+                                                              shared->db, LIFETIME_MS)})
+                               : varve_batch_put(batch, name, bytes));
+        shared->last[writer][number + i] = count;
     }
 }
 
 static void *blocking_writer(void *context)
 {
     struct task *task = context;
-    struct storm *storm = task->storm;
+    struct shared *shared = task->shared;
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
-    for (uint64_t count = 1; count <= storm->writes; count++) {
-        uint64_t *revision = &storm->revisions[task->number][count];
+    for (uint64_t count = 1; count <= shared->writes; count++) {
+        uint64_t *revision = &shared->revisions[task->number][count];
         enum varve_status status = VARVE_OK;
-        batch_fill(storm, batch, task->number, count);
+        fill_batch(shared, batch, task->number, count);
         do
-            status = varve_write(storm->db, batch, count % 4 == 0 ? VARVE_SYNC_ON : VARVE_SYNC_OFF,
+            status = varve_write(shared->db, batch, count % 4 == 0 ? VARVE_SYNC_ON : VARVE_SYNC_OFF,
                                  revision);
         while (status == VARVE_BUSY);
         must_ok(status);
-        must(*revision > storm->revisions[task->number][count - 1]);
+        must(*revision > shared->revisions[task->number][count - 1]);
         if (count % 3 == 0)
-            atomic_store(&storm->acknowledged[task->number], count);
+            atomic_store(&shared->acknowledged[task->number], count);
     }
     varve_batch_free(batch);
-    atomic_fetch_sub(&storm->writers_left, 1);
+    atomic_fetch_sub(&shared->writers_left, 1);
     return NULL;
 }
 
@@ -139,7 +141,7 @@ struct async_slot {
 };
 struct async_writer {
     struct varve_write_receiver receiver; /* must be the first member */
-    struct storm *storm;
+    struct shared *shared;
     unsigned number;
     struct async_slot slots[WINDOW];
     struct {
@@ -163,7 +165,7 @@ static void async_deliver(struct varve_write_receiver *receiver, struct varve_wr
         must_ok(list->status);
         must(list->revision > before);
         before = list->revision;
-        writer->storm->revisions[writer->number][slot->count] = list->revision;
+        writer->shared->revisions[writer->number][slot->count] = list->revision;
         writer->mu.free++;
         writer->mu.delivered_count++;
         list = next;
@@ -190,61 +192,61 @@ static struct async_slot *slot_take(struct async_writer *writer)
 static void *async_writer(void *context)
 {
     struct task *task = context;
-    struct storm *storm = task->storm;
+    struct shared *shared = task->shared;
     struct async_writer writer = {.receiver = {.deliver = async_deliver},
-                                  .storm = storm,
+                                  .shared = shared,
                                   .number = task->number,
                                   .mu = {.free = WINDOW}};
     mutex_init(&writer.mu.lock);
     cond_init(&writer.mu.delivered);
     for (size_t i = 0; i < WINDOW; i++)
         must_ok(varve_batch_new(&writer.slots[i].request.batch));
-    for (uint64_t count = 1; count <= storm->writes; count++) {
+    for (uint64_t count = 1; count <= shared->writes; count++) {
         struct async_slot *slot = slot_take(&writer);
-        batch_fill(storm, slot->request.batch, task->number, count);
+        fill_batch(shared, slot->request.batch, task->number, count);
         slot->count = count;
         slot->request.receiver = &writer.receiver;
         slot->request.sync = count % 8 == 0 ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
         enum varve_status status = VARVE_OK;
         do
-            status = varve_write_async(storm->db, &slot->request);
+            status = varve_write_async(shared->db, &slot->request);
         while (status == VARVE_BUSY);
         must_ok(status);
     }
     mutex_lock(&writer.mu.lock);
     while (writer.mu.free < WINDOW)
         cond_wait(&writer.mu.delivered, &writer.mu.lock);
-    must(writer.mu.delivered_count == storm->writes);
+    must(writer.mu.delivered_count == shared->writes);
     mutex_unlock(&writer.mu.lock);
-    for (uint64_t count = 1; count <= storm->writes; count++)
-        must(storm->revisions[task->number][count] > storm->revisions[task->number][count - 1]);
+    for (uint64_t count = 1; count <= shared->writes; count++)
+        must(shared->revisions[task->number][count] > shared->revisions[task->number][count - 1]);
     for (size_t i = 0; i < WINDOW; i++)
         varve_batch_free(writer.slots[i].request.batch);
     cond_deinit(&writer.mu.delivered);
     mutex_deinit(&writer.mu.lock);
-    atomic_fetch_sub(&storm->writers_left, 1);
+    atomic_fetch_sub(&shared->writers_left, 1);
     return NULL;
 }
 
 /* On a busy machine the writers may be done before another thread has had its turn. */
-static bool goes_on(struct storm *storm)
+static bool should_continue(struct shared *shared)
 {
-    return atomic_load(&storm->writers_left) > 0 || atomic_load(&storm->scans) == 0 ||
-           atomic_load(&storm->snapshots) == 0;
+    return atomic_load(&shared->writers_left) > 0 || atomic_load(&shared->scans) == 0 ||
+           atomic_load(&shared->snapshots) == 0;
 }
 
 /* Returns the number stored in the key's value, or 0 if the key is absent. */
-static uint64_t count_get(struct storm *storm, unsigned writer, unsigned number,
+static uint64_t get_count(struct shared *shared, unsigned writer, unsigned number,
                           const struct varve_snapshot *snapshot)
 {
     char key[32];
     struct varve_value value = {0};
     enum varve_status status =
-        varve_get(storm->db, key_make(key, writer, number), snapshot, &value);
+        varve_get(shared->db, key_make(key, writer, number), snapshot, &value);
     if (status == VARVE_NOT_FOUND)
         return 0;
     must_ok(status);
-    uint64_t count = value_count(value.data, writer);
+    uint64_t count = check_and_decode_count(value.data, writer);
     varve_value_release(&value);
     return count;
 }
@@ -253,26 +255,26 @@ static uint64_t count_get(struct storm *storm, unsigned writer, unsigned number,
 static void *reader(void *context)
 {
     struct task *task = context;
-    struct storm *storm = task->storm;
+    struct shared *shared = task->shared;
     struct prng prng = prng_make(task->number);
     uint64_t seen[WRITERS][KEYS] = {{0}};
-    while (goes_on(storm)) {
+    while (should_continue(shared)) {
         unsigned writer = (unsigned)prng_below(&prng, WRITERS);
         unsigned number = prng_chance(&prng, 30) ? 0 : (unsigned)prng_below(&prng, KEYS);
         uint64_t acknowledged =
-            number == 0 && writer < BLOCKING ? atomic_load(&storm->acknowledged[writer]) : 0;
-        uint64_t count = count_get(storm, writer, number, NULL);
+            number == 0 && writer < BLOCKING ? atomic_load(&shared->acknowledged[writer]) : 0;
+        uint64_t count = get_count(shared, writer, number, NULL);
         must(count >= seen[writer][number]);
         must(count >= acknowledged);
         seen[writer][number] = count;
-        atomic_fetch_add(&storm->reads, 1);
+        atomic_fetch_add(&shared->reads, 1);
     }
     return NULL;
 }
 
 /* Scans the store and returns the number of keys. The keys must be in order, each writer's keys 0
  * and 1 must come from the same batch, and no entry may be newer than the iterator. */
-static unsigned scan_once(struct varve_iterator *it, bool backwards)
+static unsigned scan_and_check(struct varve_iterator *it, bool backwards)
 {
     uint64_t pair[WRITERS][2] = {{0}};
     char before[32] = {0};
@@ -289,7 +291,8 @@ static unsigned scan_once(struct varve_iterator *it, bool backwards)
              (writer < WRITERS ? number < KEYS : writer == WRITERS));
         must(keys == 0 || (backwards ? strcmp(key, before) < 0 : strcmp(key, before) > 0));
         memcpy(before, key, sizeof key);
-        uint64_t count = writer < WRITERS ? value_count(varve_iterator_value(it), writer) : 0;
+        uint64_t count =
+            writer < WRITERS ? check_and_decode_count(varve_iterator_value(it), writer) : 0;
         wiped += writer == WRITERS;
         if (writer < WRITERS && number < 2)
             pair[writer][number] = count;
@@ -308,21 +311,22 @@ static unsigned scan_once(struct varve_iterator *it, bool backwards)
     return keys;
 }
 
+/* An iterator shows the same keys in both directions, and a renewed one is up to date. */
 static void *scanner(void *context)
 {
     struct task *task = context;
-    while (goes_on(task->storm)) {
+    while (should_continue(task->shared)) {
         const struct varve_iterator_options options = {.fill_cache = task->number % 2 == 0};
         struct varve_iterator *it = NULL;
-        must_ok(varve_iterator_new(task->storm->db, &options, &it));
-        unsigned forwards = scan_once(it, false);
-        must(scan_once(it, true) == forwards);
-        const uint64_t revision = rig_stats(task->storm->db).revision;
+        must_ok(varve_iterator_new(task->shared->db, &options, &it));
+        unsigned forwards = scan_and_check(it, /* backwards */ false);
+        must(scan_and_check(it, /* backwards */ true) == forwards);
+        const uint64_t revision = rig_stats(task->shared->db).revision;
         must_ok(varve_iterator_renew(it));
         must(varve_iterator_view_revision(it) >= revision);
-        (void)scan_once(it, false);
+        (void)scan_and_check(it, /* backwards */ false);
         varve_iterator_free(it);
-        atomic_fetch_add(&task->storm->scans, 1);
+        atomic_fetch_add(&task->shared->scans, 1);
     }
     return NULL;
 }
@@ -331,99 +335,101 @@ static void *scanner(void *context)
 static void *snapshotter(void *context)
 {
     struct task *task = context;
-    struct storm *storm = task->storm;
-    while (goes_on(storm)) {
+    struct shared *shared = task->shared;
+    while (should_continue(shared)) {
         const struct varve_snapshot *snapshot = NULL;
         uint64_t first[WRITERS][KEYS];
-        must_ok(varve_snapshot_acquire(storm->db, &snapshot));
+        must_ok(varve_snapshot_acquire(shared->db, &snapshot));
         for (unsigned w = 0; w < WRITERS; w++) {
             for (unsigned k = 0; k < KEYS; k++)
-                first[w][k] = count_get(storm, w, k, snapshot);
+                first[w][k] = get_count(shared, w, k, snapshot);
             must(first[w][0] == first[w][1]);
         }
         for (unsigned round = 0; round < 3; round++)
             for (unsigned w = 0; w < WRITERS; w++)
                 for (unsigned k = 0; k < KEYS; k++)
-                    must(count_get(storm, w, k, snapshot) == first[w][k]);
-        varve_snapshot_release(storm->db, snapshot);
-        atomic_fetch_add(&storm->snapshots, 1);
+                    must(get_count(shared, w, k, snapshot) == first[w][k]);
+        varve_snapshot_release(shared->db, snapshot);
+        atomic_fetch_add(&shared->snapshots, 1);
     }
     return NULL;
 }
 
-static void *keeper(void *context)
+/* Flushes, compacts and marks garbage in turn, with and without waiting. Checks the statistics. */
+static void *maintainer(void *context)
 {
     struct task *task = context;
-    struct storm *storm = task->storm;
+    struct shared *shared = task->shared;
     uint64_t revision = 0;
-    for (unsigned round = 0; goes_on(storm); round++) {
+    for (unsigned round = 0; should_continue(shared); round++) {
         struct varve_stats stats = {0};
         struct varve_latency_stats latency = {0};
-        enum varve_status status = round % 3 == 0 ? varve_compact(storm->db, round % 2 == 0)
-                                                  : varve_flush(storm->db, round % 2 == 0);
+        const bool waits = round % 2 == 0;
+        enum varve_status status =
+            round % 3 == 0 ? varve_compact(shared->db, waits) : varve_flush(shared->db, waits);
         must(status == VARVE_OK || status == VARVE_BUSY);
         if (round % 3 == 2)
-            rig_mark_garbage(storm->db, round);
-        varve_stats_read(storm->db, &stats);
+            rig_mark_garbage(shared->db, round);
+        varve_stats_read(shared->db, &stats);
         must(stats.state == VARVE_STATE_OK);
         must(stats.revision >= revision);
         revision = stats.revision;
-        varve_latency_read(storm->db, VARVE_LATENCY_GROUP, &latency);
+        varve_latency_read(shared->db, VARVE_LATENCY_GROUP, &latency);
         must(latency.p50_us <= latency.max_us);
-        atomic_fetch_add(&storm->flushes, 1);
+        atomic_fetch_add(&shared->flushes, 1);
     }
     return NULL;
 }
 
-static void write_until_taken(struct storm *storm, struct varve_batch *batch)
+static void write_until_accepted(struct shared *shared, struct varve_batch *batch)
 {
     enum varve_status status = VARVE_BUSY;
     while (status == VARVE_BUSY)
-        status = varve_write(storm->db, batch, VARVE_SYNC_OFF, NULL);
+        status = varve_write(shared->db, batch, VARVE_SYNC_OFF, NULL);
     must_ok(status);
-    storm->wiper_writes++;
+    shared->wiper_writes++;
 }
 
 /* Fills a range of keys that no other thread uses, and deletes it. Scans see all of it or nothing.
  */
 static void *wiper(void *context)
 {
-    struct storm *storm = ((struct task *)context)->storm;
+    struct shared *shared = ((struct task *)context)->shared;
     struct varve_batch *batch = NULL;
     struct varve_value value = {0};
     char key[32];
     must_ok(varve_batch_new(&batch));
-    for (unsigned round = 0; goes_on(storm); round++) {
+    for (unsigned round = 0; should_continue(shared); round++) {
         varve_batch_clear(batch);
         for (unsigned i = 0; i < WIPED_KEYS; i++)
             must_ok(varve_batch_put(batch, key_make(key, WRITERS, i), varve_slice_str("wiped")));
-        write_until_taken(storm, batch);
+        write_until_accepted(shared, batch);
         if (round % 2 == 0) {
-            enum varve_status status = varve_flush(storm->db, true);
+            enum varve_status status = varve_flush(shared->db, /* wait */ true);
             must(status == VARVE_OK || status == VARVE_BUSY);
         }
         varve_batch_clear(batch);
         must_ok(
             varve_batch_delete_range(batch, key_make(key, WRITERS, 0), varve_slice_of(NULL, 0)));
-        write_until_taken(storm, batch);
-        must(varve_get(storm->db, key_make(key, WRITERS, round % WIPED_KEYS), NULL, &value) ==
+        write_until_accepted(shared, batch);
+        must(varve_get(shared->db, key_make(key, WRITERS, round % WIPED_KEYS), NULL, &value) ==
              VARVE_NOT_FOUND);
     }
     varve_batch_free(batch);
     return NULL;
 }
 
-static void storm_verify(struct storm *storm)
+static void expect_last_write_of_each_key(struct shared *shared)
 {
     uint64_t present = 0, found = 0;
     for (unsigned w = 0; w < WRITERS; w++)
         for (unsigned k = 0; k < KEYS; k++) {
-            ck_assert_uint_eq(count_get(storm, w, k, NULL), storm->last[w][k]);
-            present += storm->last[w][k] != 0;
+            ck_assert_uint_eq(get_count(shared, w, k, NULL), shared->last[w][k]);
+            present += shared->last[w][k] != 0;
         }
     struct varve_iterator *it = NULL;
-    ck_assert_int_eq(varve_iterator_new(storm->db, NULL, &it), VARVE_OK);
-    found = scan_once(it, false);
+    ck_assert_int_eq(varve_iterator_new(shared->db, NULL, &it), VARVE_OK);
+    found = scan_and_check(it, /* backwards */ false);
     ck_assert_uint_eq(found, present);
     varve_iterator_free(it);
 }
@@ -435,43 +441,30 @@ static int number_compare(const void *a, const void *b)
 }
 
 /* Each write has its own revision, and the only gaps are the writes of the wiper. */
-static void revisions_verify(struct storm *storm)
+static void expect_distinct_revisions(struct shared *shared)
 {
-    uint64_t *all = must_calloc(WRITERS * storm->writes, sizeof *all);
+    uint64_t *all = must_calloc(WRITERS * shared->writes, sizeof *all);
     for (unsigned w = 0; w < WRITERS; w++)
-        memcpy(all + w * storm->writes, storm->revisions[w] + 1, storm->writes * sizeof *all);
-    qsort(all, WRITERS * storm->writes, sizeof *all, number_compare);
-    for (uint64_t i = 1; i < WRITERS * storm->writes; i++)
+        memcpy(all + w * shared->writes, shared->revisions[w] + 1, shared->writes * sizeof *all);
+    qsort(all, WRITERS * shared->writes, sizeof *all, number_compare);
+    for (uint64_t i = 1; i < WRITERS * shared->writes; i++)
         ck_assert_uint_gt(all[i], all[i - 1]);
-    ck_assert_uint_eq(rig_stats(storm->db).revision, WRITERS * storm->writes + storm->wiper_writes);
+    ck_assert_uint_eq(rig_stats(shared->db).revision,
+                      WRITERS * shared->writes + shared->wiper_writes);
     free(all);
 }
 
-static void *(*const roles[])(void *) = {reader,      reader, scanner, scanner,
-                                         snapshotter, keeper, wiper};
+static void *(*const roles[])(void *) = {reader,      reader,     scanner, scanner,
+                                         snapshotter, maintainer, wiper};
 #define ROLES (sizeof roles / sizeof roles[0])
 
-static void storm_run(uint64_t writes, enum varve_compaction style, bool is_cramped)
+/* Starts the writers and a thread for each role, and waits until all have ended. */
+static void run_all_threads(struct shared *shared)
 {
-    struct storm *storm = must_calloc(1, sizeof *storm);
     struct task tasks[WRITERS + ROLES];
-    struct crash_env *crash = crash_env_new(writes);
-    struct varve_options options;
-    rig_options(&options);
-    if (is_cramped)
-        rig_options_shrink_caches(&options);
-    options.compaction = style;
-    options.max_memtables = 2;
-    options.group_bytes = 4 << 10;
-    options.compaction_workers = 3;
-    storm->writes = writes;
-    atomic_store(&storm->writers_left, WRITERS);
-    ck_assert_int_eq(db_open(RIG_STORE, &options, crash_env_env(crash), false, &storm->db, NULL),
-                     VARVE_OK);
+    atomic_store(&shared->writers_left, WRITERS);
     for (unsigned i = 0; i < WRITERS + ROLES; i++) {
-        tasks[i] = (struct task){.storm = storm, .number = i};
-        if (i < WRITERS)
-            storm->revisions[i] = must_calloc(writes + 1, sizeof(uint64_t));
+        tasks[i] = (struct task){.shared = shared, .number = i};
         must(pthread_create(&tasks[i].thread, NULL,
                             i < BLOCKING  ? blocking_writer
                             : i < WRITERS ? async_writer
@@ -481,32 +474,51 @@ static void storm_run(uint64_t writes, enum varve_compaction style, bool is_cram
     for (unsigned i = 0; i < WRITERS + ROLES; i++)
         must(pthread_join(tasks[i].thread, NULL) == 0);
 
-    struct varve_stats stats = rig_stats(storm->db);
+    const struct varve_stats stats = rig_stats(shared->db);
     printf("%" PRIu64 " writes in %" PRIu64 " groups, %" PRIu64 " reads, %" PRIu64
            " scans, %" PRIu64 " snapshots; %" PRIu64 " flushes, %" PRIu64 " compactions, %" PRIu64
            " waits\n",
-           stats.batches, stats.wal_groups, storm->reads, storm->scans, storm->snapshots,
+           stats.batches, stats.wal_groups, shared->reads, shared->scans, shared->snapshots,
            stats.flushes, stats.compactions, stats.stalls);
-    ck_assert_uint_eq(stats.batches, WRITERS * writes + storm->wiper_writes);
-    ck_assert_uint_gt(stats.flushes, 3);
-    ck_assert_uint_gt(storm->scans, 0);
-    ck_assert_uint_gt(storm->snapshots, 0);
-    revisions_verify(storm);
-    storm_verify(storm);
-    ck_assert_int_eq(varve_close(storm->db), VARVE_OK);
-    storm->db = rig_open(crash_env_env(crash), &options);
-    storm_verify(storm);
-    ck_assert_int_eq(varve_close(storm->db), VARVE_OK);
-    for (unsigned i = 0; i < WRITERS; i++)
-        free(storm->revisions[i]);
-    ck_assert_uint_eq(crash_env_open_handles(crash), 0);
-    crash_env_free(crash);
-    free(storm);
 }
 
-TEST_LOOP(concurrent_operations, 0, 2)
+/* Opens a store with threads. Its limits are low, so that writers often wait. */
+static void open_small_store_with_threads(struct fixture *f)
 {
-    storm_run(budget_choose(1500, 5000, 200000),
-              _i == 1 ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED,
-              (uint64_t)_i == budget_offset(2));
+    f->options.max_memtables = 2;
+    f->options.group_bytes = KIB(4);
+    f->options.compaction_workers = 3;
+    ck_ok(db_open(RIG_STORE, &f->options, f->env, /* stepped */ false, &f->db, NULL));
+}
+
+/* Writers, readers, scans, snapshots and compactions run at the same time. Each thread checks what
+ * it reads: no value is stale, no batch is partly visible, and no snapshot changes. */
+TEST_EACH(concurrent_readers_see_whole_batches_and_no_write_is_lost, style, compaction_styles)
+{
+    const uint64_t writes = budget_choose(1500, 5000, 200000);
+    struct fixture f;
+    fixture_prepare_with_seed(&f, writes);
+    f.options.compaction = style->compaction;
+    if (style == &compaction_styles[budget_offset(COUNT_OF(compaction_styles))])
+        rig_options_shrink_caches(&f.options); /* for one style, which VARVE_SEED selects */
+    open_small_store_with_threads(&f);
+    struct shared shared = {.db = f.db, .writes = writes};
+    for (unsigned i = 0; i < WRITERS; i++)
+        shared.revisions[i] = must_calloc(writes + 1, sizeof(uint64_t));
+
+    run_all_threads(&shared);
+
+    ck_assert_uint_eq(rig_stats(f.db).batches, WRITERS * writes + shared.wiper_writes);
+    ck_assert_uint_gt(rig_stats(f.db).flushes, 3); /* so the readers did meet several flushes */
+    ck_assert_uint_gt(shared.scans, 0);
+    ck_assert_uint_gt(shared.snapshots, 0);
+    expect_distinct_revisions(&shared);
+    expect_last_write_of_each_key(&shared);
+    fixture_close(&f);
+    fixture_open(&f);
+    shared.db = f.db;
+    expect_last_write_of_each_key(&shared);
+    for (unsigned i = 0; i < WRITERS; i++)
+        free(shared.revisions[i]);
+    fixture_close_and_deinit(&f);
 }

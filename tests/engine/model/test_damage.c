@@ -24,6 +24,9 @@
 #define KEYS 300u
 #define STEPS 90u
 #define GOOD_FILES 4u
+#define KEY_DIGITS 4u
+#define DELETE_PERCENT 40u /* of the writes of a table that has deletes */
+#define DAMAGE_MASK 4u     /* the bit that is flipped in a damaged byte */
 
 /* The revision of each key; 0 if it is absent. */
 struct state {
@@ -84,7 +87,7 @@ static const struct version *version_now(const struct history *h)
     return h->db->versions.manifest.mu.state.version;
 }
 
-static void caches_empty(struct history *h)
+static void empty_caches(struct history *h)
 {
     for (size_t i = 0; i < version_now(h)->by_id.count; i++)
         table_cache_drop(h->db->tables, version_now(h)->by_id.tables[i]->meta.file_id);
@@ -100,7 +103,7 @@ static void store_open(struct history *h)
     EXPECT(h, replica_attach(&h->replica, h->db) == VARVE_OK);
 }
 
-static void replica_leave(struct history *h)
+static void check_and_detach_replica(struct history *h)
 {
     char text[8];
     EXPECT(h, replica_follow(&h->replica, UINT64_MAX) == VARVE_END);
@@ -113,7 +116,7 @@ static void replica_leave(struct history *h)
     }
 }
 
-static void store_leave(struct history *h)
+static void check_and_kill_store(struct history *h)
 {
     const struct varve_stats stats = rig_stats(h->db);
     EXPECT(h, stats.state == VARVE_STATE_OK);
@@ -122,7 +125,7 @@ static void store_leave(struct history *h)
         h->totals->idle += stats.compactions_by_level[l][COMPACTION_IDLE].count;
     varve_snapshot_release(h->db, h->snapshot);
     h->snapshot = NULL;
-    replica_leave(h);
+    check_and_detach_replica(h);
     db_abandon(h->db);
 }
 
@@ -133,17 +136,18 @@ static void store_leave(struct history *h)
 static bool value_fits_key(struct varve_slice value, unsigned k)
 {
     return (value.size == SMALL_VALUE_BYTES || value.size == LARGE_VALUE_BYTES) &&
-           number_of(varve_slice_of(value.data, 4)) == k;
+           number_of(varve_slice_of(value.data, KEY_DIGITS)) == k;
 }
 
 /* Writes and flushes some of the `width` keys from `first` on. */
-static void keys_write(struct history *h, unsigned first, unsigned width, unsigned deletes)
+static void write_and_flush_keys(struct history *h, unsigned first, unsigned width,
+                                 unsigned delete_percent)
 {
     uint8_t value[LARGE_VALUE_BYTES];
     char text[8];
     for (unsigned i = 1 + pick(h, width); i > 0; i--) {
         const unsigned k = first + pick(h, width);
-        const bool is_delete = prng_chance(&h->prng, deletes);
+        const bool is_delete = prng_chance(&h->prng, delete_percent);
         const size_t bytes = prng_chance(&h->prng, 2) ? LARGE_VALUE_BYTES : SMALL_VALUE_BYTES;
         prng_bytes(&h->prng, value, bytes);
         slice_copy(value, key_of(k, text));
@@ -155,19 +159,21 @@ static void keys_write(struct history *h, unsigned first, unsigned width, unsign
         if (is_delete)
             h->now.revisions[k] = 0;
     }
-    EXPECT(h, varve_flush(h->db, true) == VARVE_OK);
+    EXPECT(h, varve_flush(h->db, /* wait */ true) == VARVE_OK);
 }
 
 static void do_write_wide(struct history *h)
 {
     const unsigned width = 1 + pick(h, KEYS);
-    keys_write(h, pick(h, KEYS - width + 1), width, prng_chance(&h->prng, 50) ? 40 : 0);
+    write_and_flush_keys(h, pick(h, KEYS - width + 1), width,
+                         prng_chance(&h->prng, 50) ? DELETE_PERCENT : 0);
 }
 
 /* A small table, which often overlaps no other and can be moved. */
 static void do_write_narrow(struct history *h)
 {
-    keys_write(h, pick(h, KEYS - 2), 3, prng_chance(&h->prng, 15) ? 40 : 0);
+    write_and_flush_keys(h, pick(h, KEYS - 2), /* width */ 3,
+                         prng_chance(&h->prng, 15) ? DELETE_PERCENT : 0);
 }
 
 /* Deletes a few keys or many. The tombstone often stays in the memtable. */
@@ -183,8 +189,8 @@ static void do_delete_range(struct history *h)
         h->now.revisions[k] = 0;
 }
 
-/* Returns false if the key cannot be read. */
-static bool get_check(struct history *h, struct varve_db *db, const struct varve_snapshot *snapshot,
+/* Checks that a get finds the key's newest state, or damage. Returns false if it finds damage. */
+static bool check_get(struct history *h, struct varve_db *db, const struct varve_snapshot *snapshot,
                       unsigned k)
 {
     struct varve_value value = {0};
@@ -201,7 +207,7 @@ static bool get_check(struct history *h, struct varve_db *db, const struct varve
 }
 
 /* A condition on any other revision than the newest must not hold. */
-static void condition_check(struct history *h, unsigned k)
+static void check_condition(struct history *h, unsigned k)
 {
     struct varve_batch *batch = NULL;
     char text[8];
@@ -223,22 +229,23 @@ struct scan {
     bool is_steady; /* all reads of a sector give the same result */
 };
 
-/* The scan has not shown the keys from `first` to before `end`. */
-static void omission_check(struct history *h, const struct scan *scan,
-                           const struct varve_iterator *it, unsigned first, unsigned end)
+/* Checks that the keys from `first` to before `end`, which a scan omitted, are absent or damaged.
+ */
+static void check_omitted_keys(struct history *h, const struct scan *scan,
+                               const struct varve_iterator *it, unsigned first, unsigned end)
 {
     const struct state *state = scan->snapshot != NULL ? &h->then : &h->now;
     for (unsigned k = first; k < end; k++) {
         if (state->revisions[k] == 0 || h->may_be_lost[k])
             continue;
         EXPECT(h, varve_iterator_skipped(it) > 0);
-        EXPECT(h, !scan->is_steady || !get_check(h, scan->db, scan->snapshot, k));
+        EXPECT(h, !scan->is_steady || !check_get(h, scan->db, scan->snapshot, k));
         h->totals->skipped++;
     }
 }
 
 /* Scans a random range in a random direction, with pauses. */
-static void scan_check(struct history *h, const struct scan *scan)
+static void check_scan(struct history *h, const struct scan *scan)
 {
     const struct state *state = scan->snapshot != NULL ? &h->then : &h->now;
     const bool backward = prng_chance(&h->prng, 50), bounded = prng_chance(&h->prng, 50);
@@ -261,13 +268,13 @@ static void scan_check(struct history *h, const struct scan *scan)
         EXPECT(h, k >= first && k < end);
         EXPECT(h, varve_iterator_revision(it) == state->revisions[k]);
         EXPECT(h, value_fits_key(varve_iterator_value(it), k));
-        omission_check(h, scan, it, backward ? k + 1 : first, backward ? end : k);
+        check_omitted_keys(h, scan, it, backward ? k + 1 : first, backward ? end : k);
         *(backward ? &end : &first) = backward ? k : k + 1;
         if (prng_chance(&h->prng, scan->is_steady ? 2 : 10)) {
             varve_iterator_pause(it);
-            iterators_reclaim(&scan->db->iterators, true);
+            iterators_reclaim(&scan->db->iterators, /* all */ true);
             if (!scan->is_steady)
-                caches_empty(h);
+                empty_caches(h);
             status = varve_iterator_resume(it);
             *(backward ? &end : &first) = backward ? k + 1 : k; /* it shows the key again */
         } else {
@@ -276,30 +283,30 @@ static void scan_check(struct history *h, const struct scan *scan)
     }
     EXPECT(h, status == VARVE_END || (!scan->skips && status_is_damage(status)));
     if (status == VARVE_END)
-        omission_check(h, scan, it, first, end);
+        check_omitted_keys(h, scan, it, first, end);
     varve_iterator_free(it);
 }
 
-static void reads_check(struct history *h, bool is_steady)
+static void check_reads(struct history *h, bool is_steady)
 {
     const struct varve_snapshot *snapshot = prng_chance(&h->prng, 30) ? h->snapshot : NULL;
     struct scan scan = {.db = h->db, .snapshot = snapshot, .skips = true, .is_steady = is_steady};
-    scan_check(h, &scan);
+    check_scan(h, &scan);
     scan.skips = false;
-    scan_check(h, &scan);
+    check_scan(h, &scan);
     for (unsigned k = 0; k < KEYS; k++)
-        h->totals->unreadable += !get_check(h, h->db, snapshot, k);
+        h->totals->unreadable += !check_get(h, h->db, snapshot, k);
     for (unsigned i = 0; i < 5; i++)
-        condition_check(h, pick(h, KEYS));
+        check_condition(h, pick(h, KEYS));
 }
 
 static void do_read(struct history *h)
 {
-    reads_check(h, true);
+    check_reads(h, /* is_steady */ true);
 }
 
 /* Every n-th read from a table fails or has a changed byte, while reads and jobs run. */
-static void do_read_unsteadily(struct history *h)
+static void do_flaky_reads(struct history *h)
 {
     const struct fault_rule rule = {.operations = FAULT_READ,
                                     .pattern = "*.sst",
@@ -307,9 +314,9 @@ static void do_read_unsteadily(struct history *h)
                                     .every = 2 + pick(h, 9),
                                     .status = prng_chance(&h->prng, 50) ? VARVE_IO : VARVE_OK,
                                     .read = FAULT_READ_DAMAGED};
-    caches_empty(h);
+    empty_caches(h);
     fault_env_set_rule(h->fault, &rule);
-    reads_check(h, false);
+    check_reads(h, /* is_steady */ false);
     for (unsigned jobs = pick(h, 3); jobs > 0; jobs--)
         (void)db_step(h->db);
     fault_env_set_rule(h->fault, NULL);
@@ -338,7 +345,7 @@ static void do_damage(struct history *h)
         prng_chance(&h->prng, 50) ? tables->count - 1 : pick(h, (unsigned)tables->count);
     const struct manifest_table *meta = &tables->tables[at]->meta;
     for (unsigned gets = pick(h, 20); gets > 0; gets--)
-        (void)get_check(h, h->db, NULL, pick(h, KEYS));
+        (void)check_get(h, h->db, NULL, pick(h, KEYS));
     table_path(meta->file_id, path);
     buf_clear(&good->content);
     good->id =
@@ -346,13 +353,14 @@ static void do_damage(struct history *h)
     if (prng_chance(&h->prng, 10))
         (void)!env_remove(env, path); /* it may be gone already */
     for (unsigned places = 1 + pick(h, 3); places > 0; places--)
-        (void)crash_env_flip_byte(h->crash, path, prng_below(&h->prng, meta->file_bytes), 4);
+        (void)crash_env_flip_byte(h->crash, path, prng_below(&h->prng, meta->file_bytes),
+                                  DAMAGE_MASK);
     if (prng_chance(&h->prng, 50))
         table_cache_suspect(h->db->tables, tables->tables[at], VARVE_CORRUPT);
 }
 
 /* Replaces a table's file by its copy, with a rename. */
-static void do_put_back(struct history *h)
+static void do_restore_file(struct history *h)
 {
     const struct good_file *good = &h->good[pick(h, GOOD_FILES)];
     char path[FILENAME_BYTES_MAX];
@@ -375,7 +383,7 @@ static void do_idle(struct history *h)
     atomic_store(&h->db->core.figures.last_commit_us, 0);
     background_request_idle_compactions(&h->db->background);
     for (unsigned jobs = 0; db_step(h->db); jobs++)
-        EXPECT(h, jobs < 2000);
+        EXPECT(h, jobs < 2000); /* far more than so few tables can need */
 }
 
 static void do_compact(struct history *h)
@@ -383,9 +391,9 @@ static void do_compact(struct history *h)
     const unsigned first = pick(h, KEYS), end = first + 1 + pick(h, KEYS - first);
     char start_text[8], end_text[8];
     const enum varve_status status =
-        prng_chance(&h->prng, 50)
-            ? varve_compact(h->db, true)
-            : varve_compact_range(h->db, key_of(first, start_text), key_of(end, end_text), true);
+        prng_chance(&h->prng, 50) ? varve_compact(h->db, /* wait */ true)
+                                  : varve_compact_range(h->db, key_of(first, start_text),
+                                                        key_of(end, end_text), /* wait */ true);
     EXPECT(h, status == VARVE_OK || status == VARVE_CORRUPT);
 }
 
@@ -400,7 +408,7 @@ static void do_snapshot(struct history *h)
 
 static void do_reopen(struct history *h)
 {
-    store_leave(h);
+    check_and_kill_store(h);
     store_open(h);
 }
 
@@ -418,11 +426,11 @@ static void do_backup(struct history *h)
     if (status != VARVE_OK)
         return;
     EXPECT(h, backup_restore(backup, restored, env, NULL, NULL) == VARVE_OK);
-    EXPECT(h, db_open(restored, &h->options, env, true, &scan.db, NULL) == VARVE_OK);
-    (void)!varve_compact(scan.db, true);
-    scan_check(h, &scan);
+    EXPECT(h, db_open(restored, &h->options, env, /* stepped */ true, &scan.db, NULL) == VARVE_OK);
+    (void)!varve_compact(scan.db, /* wait */ true);
+    check_scan(h, &scan);
     for (unsigned k = 0; k < KEYS; k++)
-        (void)get_check(h, scan.db, NULL, k);
+        (void)check_get(h, scan.db, NULL, k);
     db_abandon(scan.db);
     h->totals->backups++;
 }
@@ -432,7 +440,7 @@ struct losses {
     bool covers[KEYS];
 };
 
-static void loss_note(void *context, const struct varve_loss *loss)
+static void record_loss(void *context, const struct varve_loss *loss)
 {
     struct losses *losses = context;
     EXPECT(losses->h, number_of(loss->first_key) <= number_of(loss->last_key));
@@ -441,7 +449,7 @@ static void loss_note(void *context, const struct varve_loss *loss)
 }
 
 /* Keys within the reported bounds may be absent from now on. */
-static void losses_apply(struct history *h, const struct losses *losses,
+static void apply_losses(struct history *h, const struct losses *losses,
                          const struct varve_snapshot *snapshot, struct state *state)
 {
     char text[8];
@@ -462,12 +470,14 @@ static void losses_apply(struct history *h, const struct losses *losses,
 static void do_discard(struct history *h)
 {
     struct losses losses = {.h = h}, preview = {.h = h};
-    EXPECT(h, varve_discard_damaged(h->db, false, loss_note, &preview) == VARVE_OK);
-    const enum varve_status status = varve_discard_damaged(h->db, true, loss_note, &losses);
+    EXPECT(h, varve_discard_damaged(h->db, /* accept_data_loss */ false, record_loss, &preview) ==
+                  VARVE_OK);
+    const enum varve_status status =
+        varve_discard_damaged(h->db, /* accept_data_loss */ true, record_loss, &losses);
     EXPECT(h, status == VARVE_OK || status == VARVE_CORRUPT);
-    losses_apply(h, &losses, NULL, &h->now);
+    apply_losses(h, &losses, NULL, &h->now);
     if (h->snapshot != NULL)
-        losses_apply(h, &losses, h->snapshot, &h->then);
+        apply_losses(h, &losses, h->snapshot, &h->then);
     do_read(h);
 }
 
@@ -475,13 +485,13 @@ static const struct action {
     void (*run)(struct history *h);
     unsigned weight;
 } actions[] = {
-    {do_write_wide, 15},  {do_write_narrow, 30}, {do_jobs, 10},    {do_idle, 12},
-    {do_compact, 7},      {do_damage, 7},        {do_put_back, 3}, {do_read, 6},
-    {do_snapshot, 3},     {do_reopen, 2},        {do_backup, 1},   {do_read_unsteadily, 4},
+    {do_write_wide, 15},  {do_write_narrow, 30}, {do_jobs, 10},        {do_idle, 12},
+    {do_compact, 7},      {do_damage, 7},        {do_restore_file, 3}, {do_read, 6},
+    {do_snapshot, 3},     {do_reopen, 2},        {do_backup, 1},       {do_flaky_reads, 4},
     {do_delete_range, 5}, {do_discard, 2},
 };
 
-static void action_run(struct history *h)
+static void run_random_action(struct history *h)
 {
     unsigned weights = 0;
     for (size_t i = 0; i < ARRAY_COUNT(actions); i++)
@@ -494,19 +504,19 @@ static void action_run(struct history *h)
 
 /* Begins with few tables, so that trivial moves are likely: a quarantined one above older entries
  * of its keys, and small ones around them. */
-static void sparse_begin(struct history *h)
+static void begin_with_few_tables(struct history *h)
 {
     const unsigned first = KEYS / 4 + pick(h, KEYS / 4), width = 1 + pick(h, KEYS / 8);
     char path[FILENAME_BYTES_MAX];
-    keys_write(h, first, width, 0);
-    EXPECT(h, varve_compact(h->db, true) == VARVE_OK);
-    keys_write(h, first, KEYS - first, 40);
+    write_and_flush_keys(h, first, width, /* delete_percent */ 0);
+    EXPECT(h, varve_compact(h->db, /* wait */ true) == VARVE_OK);
+    write_and_flush_keys(h, first, KEYS - first, DELETE_PERCENT);
     const struct table *newest = version_now(h)->levels[0].runs[0].tables[0];
     table_path(newest->meta.file_id, path);
-    EXPECT(h, crash_env_flip_byte(h->crash, path, SSTABLE_HEADER_BYTES + 1, 4));
+    EXPECT(h, crash_env_flip_byte(h->crash, path, SSTABLE_HEADER_BYTES + 1, DAMAGE_MASK));
     table_cache_suspect(h->db->tables, newest, VARVE_CORRUPT);
-    keys_write(h, KEYS - 20, 3, 0);
-    (void)!varve_compact(h->db, true);
+    write_and_flush_keys(h, KEYS - 20, /* width */ 3, /* delete_percent */ 0);
+    (void)!varve_compact(h->db, /* wait */ true);
     for (unsigned rounds = 0; rounds < 3; rounds++) {
         for (unsigned tables = 1 + pick(h, 2); tables > 0; tables--)
             do_write_narrow(h);
@@ -515,7 +525,8 @@ static void sparse_begin(struct history *h)
     do_read(h);
 }
 
-static void history_run(uint64_t seed, enum varve_compaction style, struct totals *totals)
+static void run_history_and_check_reads(uint64_t seed, enum varve_compaction style,
+                                        struct totals *totals)
 {
     struct history h = {
         .seed = seed, .prng = prng_make(seed), .crash = crash_env_new(seed), .totals = totals};
@@ -533,15 +544,15 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
     h.options.bloom_bits_per_key = prng_chance(&h.prng, 20) ? pick(&h, 3) : 10;
     store_open(&h);
     if (prng_chance(&h.prng, 50))
-        sparse_begin(&h);
+        begin_with_few_tables(&h);
     bool had_quarantine = false;
     for (; h.step < STEPS; h.step++) {
-        action_run(&h);
+        run_random_action(&h);
         EXPECT(&h, core_state(&h.db->core) == VARVE_STATE_OK);
         had_quarantine = had_quarantine || version_now(&h)->quarantined_count > 0;
     }
     do_read(&h);
-    store_leave(&h);
+    check_and_kill_store(&h);
     totals->quarantined += had_quarantine;
     EXPECT(&h, fault_env_open_handles(h.fault) == 0);
     for (size_t i = 0; i < GOOD_FILES; i++)
@@ -551,22 +562,31 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
     crash_env_free(h.crash);
 }
 
-TEST_LOOP(histories_with_damage, 0, 2)
+/* Tables are damaged at random, among writes, compactions, backups and restarts. Every read must
+ * give the key's newest state or an error, and no write may be refused. */
+TEST_EACH(damaged_tables_never_uncover_an_older_value_or_a_deleted_key, style, compaction_styles)
 {
-    const enum varve_compaction style =
-        _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
-    const uint64_t seed = number_from_environment("VARVE_SEED", 1);
-    const uint64_t count =
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 1);
+    const uint64_t histories =
         number_from_environment("VARVE_HISTORIES", budget_choose(20, 100, 20000));
     struct totals totals = {0};
-    for (uint64_t i = 0; i < count; i++)
-        history_run(seed + i, style, &totals);
+
+    for (uint64_t i = 0; i < histories; i++)
+        run_history_and_check_reads(first_seed + i, style->compaction, &totals);
+
     printf("%s: %" PRIu64 " histories, %" PRIu64 " with quarantine, %" PRIu64 " moves, %" PRIu64
            " idle compactions, %" PRIu64 " salvage backups; %" PRIu64 " gets failed, scans skipped "
            "%" PRIu64 " keys, %" PRIu64 " were discarded; no older value, no deleted key\n",
-           _i == 0 ? "tiered" : "leveled", count, totals.quarantined, totals.moves, totals.idle,
-           totals.backups, totals.unreadable, totals.skipped, totals.discarded);
-    ck_assert(count < 20 ||
-              (totals.quarantined > count / 2 && totals.moves > count && totals.idle > count &&
-               totals.skipped > count && totals.backups > 0 && totals.discarded > 0));
+           style->name, histories, totals.quarantined, totals.moves, totals.idle, totals.backups,
+           totals.unreadable, totals.skipped, totals.discarded);
+    /* These loose minimums show that the histories have reached each risky situation. A replay of a
+     * few seeds need not. */
+    if (histories >= 20) {
+        ck_assert_uint_gt(totals.quarantined, histories / 2);
+        ck_assert_uint_gt(totals.moves, histories);
+        ck_assert_uint_gt(totals.idle, histories);
+        ck_assert_uint_gt(totals.skipped, histories);
+        ck_assert_uint_gt(totals.backups, 0);
+        ck_assert_uint_gt(totals.discarded, 0);
+    }
 }

@@ -35,7 +35,7 @@
 #define KEYS 2
 #define START_MS 1700000000000u
 #define TTL_S 5u
-#define ADVANCE_MS 10000u
+#define ADVANCE_MS 10000u /* more than TTL_S, so one step lets all keys with a TTL expire */
 
 static const char *const key_names[KEYS] = {"a", "b"};
 
@@ -44,12 +44,12 @@ enum step_kind {
     STEP_PUT_TTL,
     STEP_DELETE,
     STEP_FLUSH,
-    STEP_SNAPSHOT, /* does nothing if SNAPSHOTS_MAX snapshots exist */
-    STEP_RELEASE,  /* releases the oldest snapshot */
-    STEP_MERGE,    /* runs one compaction that is due */
-    STEP_COMPACT,  /* compacts the whole store */
-    STEP_REOPEN,   /* also releases all snapshots */
-    STEP_DIE,
+    STEP_SNAPSHOT,     /* does nothing if SNAPSHOTS_MAX snapshots exist */
+    STEP_RELEASE,      /* releases the oldest snapshot */
+    STEP_COMPACT_ONCE, /* runs one compaction that is due */
+    STEP_COMPACT,      /* compacts the whole store */
+    STEP_REOPEN,       /* also releases all snapshots */
+    STEP_KILL,
     STEP_ADVANCE,
 };
 struct step {
@@ -58,25 +58,15 @@ struct step {
     const char *name;
 };
 static const struct step steps[] = {
-    {STEP_PUT, 0, "pa"},     {STEP_PUT, 1, "pb"},     {STEP_PUT_TTL, 0, "ta"},
-    {STEP_PUT_TTL, 1, "tb"}, {STEP_DELETE, 0, "da"},  {STEP_DELETE, 1, "db"},
-    {STEP_FLUSH, 0, "f"},    {STEP_SNAPSHOT, 0, "s"}, {STEP_RELEASE, 0, "r"},
-    {STEP_MERGE, 0, "m"},    {STEP_COMPACT, 0, "c"},  {STEP_REOPEN, 0, "o"},
-    {STEP_DIE, 0, "x"},      {STEP_ADVANCE, 0, "+"},
+    {STEP_PUT, 0, "pa"},         {STEP_PUT, 1, "pb"},     {STEP_PUT_TTL, 0, "ta"},
+    {STEP_PUT_TTL, 1, "tb"},     {STEP_DELETE, 0, "da"},  {STEP_DELETE, 1, "db"},
+    {STEP_FLUSH, 0, "f"},        {STEP_SNAPSHOT, 0, "s"}, {STEP_RELEASE, 0, "r"},
+    {STEP_COMPACT_ONCE, 0, "m"}, {STEP_COMPACT, 0, "c"},  {STEP_REOPEN, 0, "o"},
+    {STEP_KILL, 0, "x"},         {STEP_ADVANCE, 0, "+"},
 };
 #define STEPS (sizeof steps / sizeof steps[0])
 
-struct style {
-    const char *name;
-    enum varve_compaction compaction;
-    size_t max_levels;
-};
-static const struct style styles[] = {
-    {"tiered", VARVE_COMPACTION_TIERED, 3},
-    {"leveled", VARVE_COMPACTION_LEVELED, 3},
-};
-#define STYLES (sizeof styles / sizeof styles[0])
-
+/* A sequence of steps. */
 struct order {
     uint8_t steps[STEPS_MAX]; /* indices into `steps` */
     uint8_t count;
@@ -84,29 +74,31 @@ struct order {
 
 /* The expected state of a key in one snapshot. */
 struct model_key {
-    bool there;
+    bool is_present;
     uint64_t number; /* number of the put, from which the value is derived */
     uint64_t revision, expires_at_ms;
 };
-struct moment {
+/* What the store, or one of its snapshots, must show. */
+struct expected_view {
     const struct varve_snapshot *snapshot; /* NULL: the current state */
     uint64_t time_ms;
     struct model_key keys[KEYS];
 };
 
 struct world {
-    const struct style *style;
+    const struct compaction_style *style;
     const struct order *order;
     struct crash_env *crash;
     struct varve_db *db;
     struct varve_batch *batch;
-    struct moment now;
-    struct moment held[SNAPSHOTS_MAX]; /* oldest first */
+    struct expected_view now;
+    struct expected_view held[SNAPSHOTS_MAX]; /* oldest first */
     size_t held_count;
     uint64_t puts;
 };
 
-static void order_print(const struct style *style, const struct order *order, char text[64])
+static void order_print(const struct compaction_style *style, const struct order *order,
+                        char text[64])
 {
     size_t size = (size_t)snprintf(text, 64, "%s", style->name);
     for (size_t i = 0; i < order->count; i++)
@@ -129,9 +121,10 @@ static void world_open(struct world *world)
     struct varve_options options;
     rig_options(&options);
     options.compaction = world->style->compaction;
-    options.max_levels = world->style->max_levels;
+    options.max_levels = 3; /* so that a few steps reach the last level */
     options.level_multiplier = 2;
-    options.compression_bottom = VARVE_COMPRESSION_NONE; /* so that tables can be moved there */
+    options.compression_bottom =
+        VARVE_COMPRESSION_NONE; /* so that tables can be moved is_present */
     options.level0_trigger = 2;
     options.wal_segments_spare = 0;
     world->db = rig_open(crash_env_env(world->crash), &options);
@@ -148,17 +141,17 @@ static void step_write(struct world *world, const struct step *step)
     struct varve_slice key = varve_slice_str(key_names[step->key]);
     struct model_key *model = &world->now.keys[step->key];
 
-    *model = (struct model_key){.there = step->kind != STEP_DELETE};
+    *model = (struct model_key){.is_present = step->kind != STEP_DELETE};
     varve_batch_clear(world->batch);
-    if (model->there)
+    if (model->is_present)
         model->number = ++world->puts;
     if (step->kind == STEP_PUT_TTL)
         model->expires_at_ms = world->now.time_ms + TTL_S * 1000;
     enum varve_status status =
-        !model->there ? varve_batch_delete(world->batch, key)
-                      : varve_batch_put_with(
-                            world->batch, key, value_make(value, model->number),
-                            &(struct varve_attributes){.expires_at_ms = model->expires_at_ms});
+        !model->is_present ? varve_batch_delete(world->batch, key)
+                           : varve_batch_put_with(
+                                 world->batch, key, value_make(value, model->number),
+                                 &(struct varve_attributes){.expires_at_ms = model->expires_at_ms});
     EXPECT(world, status == VARVE_OK);
     EXPECT(world,
            varve_write(world->db, world->batch, VARVE_SYNC_OFF, &model->revision) == VARVE_OK);
@@ -168,9 +161,9 @@ static void step_snapshot(struct world *world)
 {
     if (world->held_count == SNAPSHOTS_MAX)
         return;
-    struct moment *moment = &world->held[world->held_count++];
-    *moment = world->now;
-    EXPECT(world, varve_snapshot_acquire(world->db, &moment->snapshot) == VARVE_OK);
+    struct expected_view *view = &world->held[world->held_count++];
+    *view = world->now;
+    EXPECT(world, varve_snapshot_acquire(world->db, &view->snapshot) == VARVE_OK);
 }
 
 static void step_release(struct world *world)
@@ -187,7 +180,7 @@ static void step_release(struct world *world)
  * Runs jobs until one of them changes the tables. For the leveled style, temporarily shrinks the
  * target sizes so that all levels but the last exceed them, as if there were more data.
  */
-static void step_merge(struct world *world)
+static void step_compact_once(struct world *world)
 {
     struct varve_db *db = world->db;
     const struct version *before = db->versions.read_state.rw.read_state->version;
@@ -226,7 +219,7 @@ static void step_do(struct world *world, const struct step *step)
         step_write(world, step);
         break;
     case STEP_FLUSH:
-        EXPECT(world, varve_flush(world->db, true) == VARVE_OK);
+        EXPECT(world, varve_flush(world->db, /* wait */ true) == VARVE_OK);
         break;
     case STEP_SNAPSHOT:
         step_snapshot(world);
@@ -234,17 +227,17 @@ static void step_do(struct world *world, const struct step *step)
     case STEP_RELEASE:
         step_release(world);
         break;
-    case STEP_MERGE:
-        step_merge(world);
+    case STEP_COMPACT_ONCE:
+        step_compact_once(world);
         break;
     case STEP_COMPACT:
-        EXPECT(world, varve_compact(world->db, true) == VARVE_OK);
+        EXPECT(world, varve_compact(world->db, /* wait */ true) == VARVE_OK);
         break;
     case STEP_REOPEN:
         world_close(world);
         world_open(world);
         break;
-    case STEP_DIE:
+    case STEP_KILL:
         world_abandon(world);
         world_open(world);
         break;
@@ -255,20 +248,20 @@ static void step_do(struct world *world, const struct step *step)
     }
 }
 
-static bool model_sees(const struct moment *moment, unsigned key)
+static bool model_sees(const struct expected_view *view, unsigned key)
 {
-    const struct model_key *model = &moment->keys[key];
-    return model->there && (model->expires_at_ms == 0 || model->expires_at_ms > moment->time_ms);
+    const struct model_key *model = &view->keys[key];
+    return model->is_present && (model->expires_at_ms == 0 || model->expires_at_ms > view->time_ms);
 }
 
-static void check_get(const struct world *world, const struct moment *moment, unsigned key)
+static void check_get(const struct world *world, const struct expected_view *view, unsigned key)
 {
     char text[16];
     struct varve_value value = {0};
-    const struct model_key *model = &moment->keys[key];
+    const struct model_key *model = &view->keys[key];
     enum varve_status status =
-        varve_get(world->db, varve_slice_str(key_names[key]), moment->snapshot, &value);
-    EXPECT(world, status == (model_sees(moment, key) ? VARVE_OK : VARVE_NOT_FOUND));
+        varve_get(world->db, varve_slice_str(key_names[key]), view->snapshot, &value);
+    EXPECT(world, status == (model_sees(view, key) ? VARVE_OK : VARVE_NOT_FOUND));
     if (status != VARVE_OK)
         return;
     EXPECT(world, varve_slice_compare(value.data, value_make(text, model->number)) == 0);
@@ -277,11 +270,11 @@ static void check_get(const struct world *world, const struct moment *moment, un
     varve_value_release(&value);
 }
 
-static void check_stands_on(const struct world *world, const struct moment *moment, unsigned key,
-                            const struct varve_iterator *it)
+static void check_iterator_at(const struct world *world, const struct expected_view *view,
+                              unsigned key, const struct varve_iterator *it)
 {
     char text[16];
-    const struct model_key *model = &moment->keys[key];
+    const struct model_key *model = &view->keys[key];
     EXPECT(world,
            varve_slice_compare(varve_iterator_key(it), varve_slice_str(key_names[key])) == 0);
     EXPECT(world,
@@ -290,24 +283,24 @@ static void check_stands_on(const struct world *world, const struct moment *mome
     EXPECT(world, varve_iterator_attributes(it).expires_at_ms == model->expires_at_ms);
 }
 
-static void check_scans(const struct world *world, const struct moment *moment)
+static void check_scans(const struct world *world, const struct expected_view *view)
 {
-    const struct varve_iterator_options options = {.snapshot = moment->snapshot};
+    const struct varve_iterator_options options = {.snapshot = view->snapshot};
     struct varve_iterator *it = NULL;
     EXPECT(world, varve_iterator_new(world->db, &options, &it) == VARVE_OK);
     enum varve_status status = varve_iterator_seek_first(it);
     for (unsigned key = 0; key < KEYS; key++)
-        if (model_sees(moment, key)) {
+        if (model_sees(view, key)) {
             EXPECT(world, status == VARVE_OK);
-            check_stands_on(world, moment, key, it);
+            check_iterator_at(world, view, key, it);
             status = varve_iterator_next(it);
         }
     EXPECT(world, status == VARVE_END);
     status = varve_iterator_seek_last(it);
     for (unsigned key = KEYS; key-- > 0;)
-        if (model_sees(moment, key)) {
+        if (model_sees(view, key)) {
             EXPECT(world, status == VARVE_OK);
-            check_stands_on(world, moment, key, it);
+            check_iterator_at(world, view, key, it);
             status = varve_iterator_prev(it);
         }
     EXPECT(world, status == VARVE_END);
@@ -317,10 +310,10 @@ static void check_scans(const struct world *world, const struct moment *moment)
 static void world_check(const struct world *world)
 {
     for (size_t i = 0; i <= world->held_count; i++) {
-        const struct moment *moment = i < world->held_count ? &world->held[i] : &world->now;
+        const struct expected_view *view = i < world->held_count ? &world->held[i] : &world->now;
         for (unsigned key = 0; key < KEYS; key++)
-            check_get(world, moment, key);
-        check_scans(world, moment);
+            check_get(world, view, key);
+        check_scans(world, view);
     }
 }
 
@@ -358,8 +351,8 @@ static uint64_t world_shape(const struct world *world, struct buf *shape)
     shape_number(shape, world->held_count);
     for (size_t i = 0; i < world->held_count; i++)
         shape_number(shape, world->now.time_ms - world->held[i].time_ms);
-    bool looks = db->background.mu.compactions[0].state != COMPACTION_SLOT_IDLE;
-    shape_number(shape, db->background.mu.flush.queued * 2u + looks);
+    bool compaction_is_scheduled = db->background.mu.compactions[0].state != COMPACTION_SLOT_IDLE;
+    shape_number(shape, db->background.mu.flush.queued * 2u + compaction_is_scheduled);
     shape_number(shape, read_state->waiting_count);
     for (size_t i = 0; i <= read_state->waiting_count; i++) {
         must_ok(
@@ -372,7 +365,7 @@ static uint64_t world_shape(const struct world *world, struct buf *shape)
             shape_number(shape, l);
             for (size_t t = 0; t < run->table_count; t++)
                 shape_number(shape, run->tables[t]->meta.entry_count);
-            must_ok(run_iterator_new(db->tables, run, false, &it));
+            must_ok(run_iterator_new(db->tables, run, /* fill */ false, &it));
             shape_entries(world, it, shape);
         }
     return hash_slice(buf_slice(shape));
@@ -380,13 +373,14 @@ static uint64_t world_shape(const struct world *world, struct buf *shape)
 
 /* Executes a sequence on an empty store, with checks after the last step or after each one. Returns
  * a hash of the resulting structure. */
-static uint64_t order_run(const struct style *style, const struct order *order, bool check_all,
-                          struct buf *shape, struct varve_stats *stats)
+static uint64_t run_and_check_sequence(const struct compaction_style *style,
+                                       const struct order *order, bool check_all, struct buf *shape,
+                                       struct varve_stats *stats)
 {
     struct world world = {
         .style = style,
         .order = order,
-        .crash = crash_env_new(1),
+        .crash = crash_env_new(/* seed */ 1),
         .now = {.time_ms = START_MS},
     };
     struct varve_stats some = {0};
@@ -454,7 +448,10 @@ static void order_list_add(struct order_list *list, const struct order *order)
     list->orders[list->count++] = *order;
 }
 
-static void orders_all(const struct style *style, size_t length, bool merge_equal)
+/* Runs the sequences of up to `length` steps. With `merge_equal`, it extends only one of those that
+ * lead to the same structure. */
+static void run_and_check_all_sequences(const struct compaction_style *style, size_t length,
+                                        bool merge_equal)
 {
     struct shape_set seen = {0};
     struct order_list from = {0};
@@ -472,7 +469,8 @@ static void orders_all(const struct style *style, size_t length, bool merge_equa
                     continue;
                 struct order order = from.orders[i];
                 order.steps[order.count++] = s;
-                uint64_t hash = order_run(style, &order, false, &shape, &stats);
+                uint64_t hash =
+                    run_and_check_sequence(style, &order, /* check_all */ false, &shape, &stats);
                 ran++;
                 if (n < length && (!merge_equal || shape_set_add(&seen, hash)))
                     order_list_add(&to, &order);
@@ -492,15 +490,16 @@ static void orders_all(const struct style *style, size_t length, bool merge_equa
 }
 
 /* Parses `text`, the value of VARVE_ORDER. Returns false if it is NULL or blank. */
-static bool order_parse(const char *text, const struct style **ret_style, struct order *ret_order)
+static bool order_parse(const char *text, const struct compaction_style **ret_style,
+                        struct order *ret_order)
 {
     char *copy = must_strdup(text != NULL ? text : "");
     char *rest = NULL;
     const char *word = strtok_r(copy, " ", &rest);
     *ret_style = NULL;
-    for (size_t i = 0; word != NULL && i < STYLES; i++)
-        if (strcmp(styles[i].name, word) == 0)
-            *ret_style = &styles[i];
+    for (size_t i = 0; word != NULL && i < COUNT_OF(compaction_styles); i++)
+        if (strcmp(compaction_styles[i].name, word) == 0)
+            *ret_style = &compaction_styles[i];
     ck_assert_msg(word == NULL || *ret_style != NULL, "VARVE_ORDER: no style %s", word);
     while (word != NULL && (word = strtok_r(NULL, " ", &rest)) != NULL) {
         uint8_t s = 0;
@@ -513,30 +512,31 @@ static bool order_parse(const char *text, const struct style **ret_style, struct
     return *ret_style != NULL;
 }
 
-static void orders_of(const struct style *style)
+/* If VARVE_ORDER is set, runs its sequence if that is for this style, and returns true. */
+static bool replay_requested_sequence(const struct compaction_style *style)
 {
-    const struct style *selected_style = NULL;
-    struct order asked = {0};
-    if (order_parse(getenv("VARVE_ORDER"), &selected_style, &asked)) {
-        struct buf shape = {0};
-        struct varve_stats stats = {0};
-        if (selected_style == style)
-            (void)order_run(style, &asked, true, &shape, &stats);
-        buf_deinit(&shape);
+    const struct compaction_style *requested_style = NULL;
+    struct order order = {0};
+    struct buf shape = {0};
+    struct varve_stats stats = {0};
+    if (!order_parse(getenv("VARVE_ORDER"), &requested_style, &order))
+        return false;
+    if (requested_style == style)
+        (void)run_and_check_sequence(style, &order, /* check_all */ true, &shape, &stats);
+    buf_deinit(&shape);
+    return true;
+}
+
+/* A step is a write to one of two keys, a flush, a snapshot, a compaction, a restart or the passing
+ * of time. After each sequence, gets and scans must agree with a model, also in every snapshot. A
+ * failure prints the VARVE_ORDER that replays it. */
+TEST_EACH(reads_match_the_model_after_every_short_sequence_of_steps, style, compaction_styles)
+{
+    const size_t length = number_from_environment("VARVE_STEPS", budget_choose(4, 5, 7));
+    if (replay_requested_sequence(style))
         return;
-    }
-    bool is_long = budget_is_long();
-    orders_all(style, number_from_environment("VARVE_STEPS", budget_choose(4, 5, 7)), true);
-    if (is_long)
-        orders_all(style, STEPS_LONG_UNMERGED, false);
-}
 
-TEST(tiered)
-{
-    orders_of(&styles[0]);
-}
-
-TEST(leveled)
-{
-    orders_of(&styles[1]);
+    run_and_check_all_sequences(style, length, /* merge_equal */ true);
+    if (budget_is_long())
+        run_and_check_all_sequences(style, STEPS_LONG_UNMERGED, /* merge_equal */ false);
 }

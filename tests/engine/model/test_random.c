@@ -14,6 +14,7 @@
 #include "crash_env.h"
 #include "must.h"
 #include "replica.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
@@ -25,11 +26,14 @@
 #define REPLICAS 3
 #define VALUE_BYTES_MAX 70000u
 #define BATCH_OPS_MAX 12u
+/* What indexes and filters may use on top of the block cache; see engine/core/options.c. */
+#define TABLES_BEYOND_BYTES MIB(64)
 
 struct held_snapshot {
     const struct varve_snapshot *snapshot;
     struct model model;
 };
+/* An iterator, with a model of what it must show and of where it must be. */
 struct cursor {
     bool keys_only;
     struct varve_iterator *it;
@@ -38,7 +42,7 @@ struct cursor {
     struct varve_slice start, end;
     size_t low, high; /* the model's entries [low, high) are within the iterator's bounds */
     size_t at;
-    bool stands;
+    bool has_position;
     bool is_paused; /* paused on the entry `at` */
 };
 
@@ -151,20 +155,21 @@ static void options_pick(struct walk *walk, struct varve_options *options)
 {
     struct prng *prng = &walk->prng;
     varve_options_init(options);
-    options->memtable_bytes = prng_between(prng, 64 << 10, 200 << 10);
+    options->memtable_bytes = prng_between(prng, KIB(64), KIB(200));
     options->memtable_entries = prng_between(prng, 1000, 3000);
     options->max_memtables = prng_between(prng, 2, 4);
-    options->group_bytes = prng_between(prng, 4 << 10, 64 << 10);
+    options->group_bytes = prng_between(prng, KIB(4), KIB(64));
     options->wal_segments_spare = prng_below(prng, 4);
     if (prng_chance(prng, 30))
-        options->changes_keep_bytes = prng_below(prng, 1 << 20);
+        options->changes_keep_bytes = prng_below(prng, MIB(1));
     options->block_bytes = 1024u << prng_below(prng, 4);
     options->block_restart_interval = prng_between(prng, 1, 32);
     options->bloom_bits_per_key = prng_below(prng, 13);
-    options->compression = (enum varve_compression)prng_below(prng, 3);
-    options->compression_bottom = (enum varve_compression)prng_below(prng, 3);
-    options->table_bytes = prng_between(prng, 64 << 10, 128 << 10);
-    options->block_cache_bytes = 1 << 20;
+    options->compression = (enum varve_compression)prng_below(prng, VARVE_COMPRESSION_ZSTD + 1);
+    options->compression_bottom =
+        (enum varve_compression)prng_below(prng, VARVE_COMPRESSION_ZSTD + 1);
+    options->table_bytes = prng_between(prng, KIB(64), KIB(128));
+    options->block_cache_bytes = MIB(1);
     options->max_open_tables = 16;
     if (walk->crash != NULL && prng_chance(prng, 50))
         rig_options_shrink_caches(options);
@@ -187,7 +192,7 @@ static void walk_open(struct walk *walk)
                   varve_status_name(status), error.text, error.path);
 }
 
-static void revision_check(struct walk *walk, uint64_t revision)
+static void check_next_revision(struct walk *walk, uint64_t revision)
 {
     if (walk->revision_may_skip)
         WALK_ASSERT(walk, revision > walk->revision);
@@ -203,7 +208,7 @@ static void do_put(struct walk *walk)
     struct varve_slice key = key_pick(walk, bytes), value = value_pick(walk);
     uint64_t revision = 0;
     WALK_STATUS(walk, varve_put(walk->db, key, value, sync_pick(walk), &revision), VARVE_OK);
-    revision_check(walk, revision);
+    check_next_revision(walk, revision);
     model_put_with(&walk->model, key, value, revision, plain_attributes(walk));
 }
 
@@ -213,7 +218,7 @@ static void do_delete(struct walk *walk)
     struct varve_slice key = key_pick(walk, bytes);
     uint64_t revision = 0;
     WALK_STATUS(walk, varve_delete(walk->db, key, sync_pick(walk), &revision), VARVE_OK);
-    revision_check(walk, revision);
+    check_next_revision(walk, revision);
     (void)model_delete(&walk->model, key);
 }
 
@@ -287,7 +292,8 @@ static void do_batch(struct walk *walk)
     const struct varve_slice checked = key_pick(walk, bytes);
     const struct model_entry *entry = model_get(&walk->model, checked);
     uint64_t revision = entry != NULL ? entry->revision : 0;
-    const struct varve_check check = {checked, VARVE_CHECK_IS, &revision, 1};
+    const struct varve_check check = {
+        .key = checked, .kind = VARVE_CHECK_IS, .revisions = &revision, .revision_count = 1};
     varve_batch_clear(walk->batch);
     WALK_STATUS(walk, varve_batch_check(walk->batch, &check), VARVE_OK);
     for (size_t i = 0; i < count; i++)
@@ -298,7 +304,7 @@ static void do_batch(struct walk *walk)
         WALK_ASSERT(walk, walk->revision_may_skip || revision == walk->revision);
         return;
     }
-    revision_check(walk, revision);
+    check_next_revision(walk, revision);
     for (size_t i = 0; i < walk->model.count; i++)
         if (walk->model.entries[i]->revision == 0)
             walk->model.entries[i]->revision = revision;
@@ -357,20 +363,20 @@ static void cursor_drop(struct cursor *cursor)
     *cursor = (struct cursor){0};
 }
 
-static void cursor_view(struct walk *walk, struct cursor *cursor)
+static void cursor_copy_model(struct walk *walk, struct cursor *cursor)
 {
     model_clone(&walk->model, &cursor->model);
     cursor->low = model_seek(&cursor->model, cursor->start);
     cursor->high =
         cursor->end.size > 0 ? model_seek(&cursor->model, cursor->end) : cursor->model.count;
-    cursor->stands = cursor->is_paused = false;
+    cursor->has_position = cursor->is_paused = false;
 }
 
 static void cursor_renew(struct walk *walk, struct cursor *cursor)
 {
     WALK_STATUS(walk, varve_iterator_renew(cursor->it), VARVE_OK);
     model_deinit(&cursor->model);
-    cursor_view(walk, cursor);
+    cursor_copy_model(walk, cursor);
 }
 
 static void cursor_open(struct walk *walk, struct cursor *cursor)
@@ -389,7 +395,7 @@ static void cursor_open(struct walk *walk, struct cursor *cursor)
     WALK_STATUS(walk, varve_iterator_new(walk->db, &options, &cursor->it), VARVE_OK);
     cursor->start = options.start;
     cursor->end = options.end;
-    cursor_view(walk, cursor);
+    cursor_copy_model(walk, cursor);
 }
 
 /*
@@ -398,9 +404,9 @@ static void cursor_open(struct walk *walk, struct cursor *cursor)
  */
 static enum varve_status cursor_place(struct cursor *cursor, size_t at, bool there)
 {
-    cursor->stands = there && at >= cursor->low && at < cursor->high;
+    cursor->has_position = there && at >= cursor->low && at < cursor->high;
     cursor->at = at;
-    return cursor->stands ? VARVE_OK : VARVE_END;
+    return cursor->has_position ? VARVE_OK : VARVE_END;
 }
 
 static enum varve_status cursor_seek_model(struct cursor *cursor, struct varve_slice target,
@@ -408,13 +414,13 @@ static enum varve_status cursor_seek_model(struct cursor *cursor, struct varve_s
 {
     size_t at = model_seek(&cursor->model, target);
     if (!backwards)
-        return cursor_place(cursor, at < cursor->low ? cursor->low : at, true);
+        return cursor_place(cursor, at < cursor->low ? cursor->low : at, /* there */ true);
     bool exact = at < cursor->model.count &&
                  varve_slice_compare(cursor->model.entries[at]->key, target) == 0;
-    size_t behind = exact ? at + 1 : at; /* one past the last entry <= target */
-    if (behind > cursor->high)
-        behind = cursor->high;
-    return cursor_place(cursor, behind - 1, behind > 0);
+    size_t after = exact ? at + 1 : at; /* one past the last entry <= target */
+    if (after > cursor->high)
+        after = cursor->high;
+    return cursor_place(cursor, after - 1, after > 0);
 }
 
 /*
@@ -453,8 +459,8 @@ static void cursor_compare(struct walk *walk, const struct cursor *cursor)
 static void cursor_resume(struct walk *walk, struct cursor *cursor)
 {
     cursor->is_paused = false;
-    cursor->stands = prng_chance(&walk->prng, 80);
-    if (!cursor->stands)
+    cursor->has_position = prng_chance(&walk->prng, 80);
+    if (!cursor->has_position)
         return;
     WALK_STATUS(walk, varve_iterator_resume(cursor->it), VARVE_OK);
     cursor_compare(walk, cursor);
@@ -467,11 +473,11 @@ static void cursor_move(struct walk *walk, struct cursor *cursor)
     uint8_t bytes[VARVE_KEY_BYTES_MAX];
     struct varve_slice target = key_pick(walk, bytes);
     enum varve_status expected = VARVE_INVALID;
-    bool stood = cursor->stands;
+    bool had_position = cursor->has_position;
 
     switch (prng_below(&walk->prng, 12)) {
     case 0:
-        expected = cursor_place(cursor, cursor->low, true);
+        expected = cursor_place(cursor, cursor->low, /* there */ true);
         WALK_STATUS(walk, cursor_end_move(cursor, varve_iterator_seek_first(cursor->it)), expected);
         break;
     case 1:
@@ -480,30 +486,30 @@ static void cursor_move(struct walk *walk, struct cursor *cursor)
         break;
     case 2:
     case 3:
-        expected = cursor_seek_model(cursor, target, false);
+        expected = cursor_seek_model(cursor, target, /* backwards */ false);
         WALK_STATUS(walk, cursor_end_move(cursor, varve_iterator_seek(cursor->it, target)),
                     expected);
         break;
     case 4:
     case 5:
-        expected = cursor_seek_model(cursor, target, true);
+        expected = cursor_seek_model(cursor, target, /* backwards */ true);
         WALK_STATUS(walk, cursor_end_move(cursor, varve_iterator_seek_for_prev(cursor->it, target)),
                     expected);
         break;
     case 6:
     case 7:
     case 8:
-        if (stood)
-            expected = cursor_place(cursor, cursor->at + 1, true);
+        if (had_position)
+            expected = cursor_place(cursor, cursor->at + 1, /* there */ true);
         WALK_STATUS(walk, cursor_end_move(cursor, varve_iterator_next(cursor->it)), expected);
         break;
     default:
-        if (stood)
+        if (had_position)
             expected = cursor_place(cursor, cursor->at - 1, cursor->at > 0);
         WALK_STATUS(walk, cursor_end_move(cursor, varve_iterator_prev(cursor->it)), expected);
         break;
     }
-    if (!cursor->stands)
+    if (!cursor->has_position)
         return;
     cursor_compare(walk, cursor);
     cursor->is_paused = prng_chance(&walk->prng, 20);
@@ -536,6 +542,7 @@ static void do_follow(struct walk *walk)
         replica_detach(replica);
     } else if (replica->is_armed && !replica->is_woken && walk->stepped &&
                prng_chance(&walk->prng, 20)) {
+        /* A replica that waits for changes must be woken if there are any. */
         const uint64_t commits = replica->commits;
         rig_run_jobs(walk->db);
         const bool is_woken = replica->is_woken;
@@ -546,7 +553,7 @@ static void do_follow(struct walk *walk)
     }
 }
 
-static void replicas_finish(struct walk *walk)
+static void expect_replicas_catch_up(struct walk *walk)
 {
     for (struct replica *replica = walk->replicas; replica < walk->replicas + REPLICAS; replica++) {
         if (replica->db == NULL)
@@ -567,13 +574,14 @@ static void walk_release(struct walk *walk)
         snapshot_drop(walk, &walk->snapshots[i]);
 }
 
-static void stats_gather(struct walk *walk)
+static void check_and_add_stats(struct walk *walk)
 {
     struct varve_stats now = {0};
     varve_stats_read(walk->db, &now);
     WALK_ASSERT(walk, now.snapshots == 0 && now.iterators == 0);
     WALK_ASSERT(walk, now.state == VARVE_STATE_OK);
-    WALK_ASSERT(walk, now.cache_bytes_max == walk->db->core.options.block_cache_bytes + (64 << 20));
+    WALK_ASSERT(walk, now.cache_bytes_max ==
+                          walk->db->core.options.block_cache_bytes + TABLES_BEYOND_BYTES);
     walk->stats.flushes += now.flushes;
     walk->stats.compactions += now.compactions;
     walk->stats.trivial_moves += now.trivial_moves;
@@ -588,7 +596,7 @@ static void do_reopen(struct walk *walk)
 {
     walk_release(walk);
     rig_expect_model(walk->db, &walk->model);
-    stats_gather(walk);
+    check_and_add_stats(walk);
     bool clean = prng_chance(&walk->prng, 50);
     if (clean)
         WALK_STATUS(walk, varve_close(walk->db), VARVE_OK);
@@ -596,11 +604,11 @@ static void do_reopen(struct walk *walk)
         db_abandon(walk->db);
     walk->revision_may_skip = walk->revision_may_skip || !clean;
     walk_open(walk);
-    stats_gather(walk);
+    check_and_add_stats(walk);
     rig_expect_model(walk->db, &walk->model);
 }
 
-static void do_rarely(struct walk *walk)
+static void do_rare_operation(struct walk *walk)
 {
     switch (prng_below(&walk->prng, 40)) {
     case 0:
@@ -657,11 +665,13 @@ static void walk_step(struct walk *walk)
     else if (roll < 980)
         do_cursor(walk);
     else
-        do_rarely(walk);
+        do_rare_operation(walk);
 }
 
-static void walk_run(uint64_t seed, struct crash_env *crash, const char *path, bool stepped,
-                     size_t operations)
+/* Runs random operations on a new store at `path`, and compares each result with the model. `crash`
+ * is NULL for the real file system. A `stepped` store has no threads. */
+static void walk_and_compare_with_model(uint64_t seed, struct crash_env *crash, const char *path,
+                                        bool stepped, size_t operations)
 {
     struct walk walk = {.seed = seed,
                         .prng = prng_make(seed),
@@ -678,16 +688,17 @@ static void walk_run(uint64_t seed, struct crash_env *crash, const char *path, b
     walk_open(&walk);
     for (size_t i = 0; i < operations; i++)
         walk_step(&walk);
-    replicas_finish(&walk);
+    expect_replicas_catch_up(&walk);
     walk_release(&walk);
     rig_expect_model(walk.db, &walk.model);
-    stats_gather(&walk);
+    check_and_add_stats(&walk);
     WALK_STATUS(&walk, varve_close(walk.db), VARVE_OK);
     printf("seed %" PRIu64 ": %zu operations, %" PRIu64 " flushes, %" PRIu64
            " compactions, %" PRIu64 " moves, %" PRIu64 " recycled segments, %" PRIu64
            " replayed frames, %" PRIu64 " waits\n",
            seed, operations, walk.stats.flushes, walk.stats.compactions, walk.stats.trivial_moves,
            walk.stats.wal_segments_recycled, walk.stats.recovery_frames, walk.stats.stalls);
+    /* These loose minimums show that a long walk has made the store do each kind of work. */
     WALK_ASSERT(&walk, operations < 10000 ||
                            (walk.stats.flushes > 3 && walk.stats.compactions > 1 &&
                             walk.stats.bloom_useful > 0 && walk.stats.range_deletes > 50));
@@ -696,39 +707,54 @@ static void walk_run(uint64_t seed, struct crash_env *crash, const char *path, b
     free(walk.value);
 }
 
-static void walk_in_memory(uint64_t seed, bool stepped, size_t operations)
+static void walk_in_memory_and_compare_with_model(uint64_t seed, bool stepped, size_t operations)
 {
     struct crash_env *crash = crash_env_new(seed);
-    crash_env_set_wall_ms(crash, 1700000000123);
-    walk_run(seed, crash, RIG_STORE, stepped, operations);
+    crash_env_set_wall_ms(crash, 1700000000123); /* any time that is not a whole second */
+    walk_and_compare_with_model(seed, crash, RIG_STORE, stepped, operations);
     ck_assert_uint_eq(crash_env_open_handles(crash), 0);
     crash_env_free(crash);
 }
 
-static uint64_t seed_first(void)
+static uint64_t first_seed(void)
 {
     return number_from_environment("VARVE_SEED", 20240701);
 }
 
-SERIAL_TEST(random_walks_without_threads)
+/* The tests add these to the seed, so that each makes other walks. */
+#define SEED_OFFSET_WITH_THREADS 1000u
+#define SEED_OFFSET_ON_REAL_FILES 2000u
+
+/* Writes, reads, iterators, snapshots, compactions and restarts are mixed at random, and each
+ * result is compared with a sorted map. The walk runs the jobs itself, so its seed replays it
+ * exactly. */
+SERIAL_TEST(random_operations_match_the_model_without_threads)
 {
-    uint64_t walks = budget_choose(1, 2, 60), operations = budget_choose(10000, 20000, 30000);
+    const uint64_t walks = budget_choose(1, 2, 60), operations = budget_choose(10000, 20000, 30000);
     for (uint64_t i = 0; i < walks; i++)
-        walk_in_memory(seed_first() + i, true, operations);
+        walk_in_memory_and_compare_with_model(first_seed() + i, /* stepped */ true, operations);
 }
 
-TEST(random_walks_with_threads)
+/* Each result of random operations is compared with a sorted map, while the store's own threads
+ * flush and compact. */
+TEST(random_operations_match_the_model_with_background_threads)
 {
-    uint64_t walks = budget_choose(1, 2, 30);
+    const uint64_t walks = budget_choose(1, 2, 30), operations = budget_choose(10000, 10000, 15000);
     for (uint64_t i = 0; i < walks; i++)
-        walk_in_memory(seed_first() + 1000 + i, false, budget_choose(10000, 10000, 15000));
+        walk_in_memory_and_compare_with_model(first_seed() + SEED_OFFSET_WITH_THREADS + i,
+                                              /* stepped */ false, operations);
 }
 
-TEST(random_walk_on_a_real_file_system)
+/* Each result of random operations is compared with a sorted map. Unlike the simulated disk, a real
+ * one also exercises the store's system calls. */
+TEST(random_operations_match_the_model_on_a_real_file_system)
 {
+    const uint64_t operations = budget_choose(2000, 4000, 50000);
     struct tmpdir dir = {0};
     tmpdir_make(&dir);
-    walk_run(seed_first() + 2000, NULL, tmpdir_path(&dir, "store"), false,
-             budget_choose(2000, 4000, 50000));
+
+    walk_and_compare_with_model(first_seed() + SEED_OFFSET_ON_REAL_FILES, /* crash */ NULL,
+                                tmpdir_path(&dir, "store"), /* stepped */ false, operations);
+
     tmpdir_remove(&dir);
 }

@@ -24,17 +24,20 @@
 #define BATCHES_MAX 4u
 #define NODES 4u
 #define VALUE_BYTES_MAX 5000u
+#define ACTIONS_PER_SEED 700u
 #define BEGIN_MS ((uint64_t)1800000000000)
 
-/* Allocations fail: the next one when this is 1. */
-static unsigned countdown;
+/* When this is 1, the next allocation fails. When it is 0, none does. */
+static unsigned allocations_until_failure;
 
 #define WRAP(function, parameters, arguments)                                                      \
     void *__real_##function parameters;                                                            \
     void *__wrap_##function parameters;                                                            \
     void *__wrap_##function parameters                                                             \
     {                                                                                              \
-        return countdown > 0 && --countdown == 0 ? NULL : __real_##function arguments;             \
+        return allocations_until_failure > 0 && --allocations_until_failure == 0                   \
+                   ? NULL                                                                          \
+                   : __real_##function arguments;                                                  \
     }
 WRAP(malloc, (size_t size), (size))
 WRAP(calloc, (size_t count, size_t size), (count, size))
@@ -42,19 +45,21 @@ WRAP(realloc, (void *memory, size_t size), (memory, size))
 
 /* The log, and its model */
 
+/* The state of one key. */
 struct cell {
     uint64_t revision, value, expires_ms; /* `value` is a seed; revision 0: absent */
     uint64_t modified_ms;
 };
 
+/* An entry of the log, and what it must yield. */
 struct step {
     uint64_t entry_ms, log_ms, revision;
     int64_t clock_offset_ms;
     size_t count;
     struct buf batches[BATCHES_MAX];
-    uint64_t revisions[BATCHES_MAX];
-    struct cell cells[KEYS]; /* after the entry */
-    uint64_t running_hash;   /* as the first replica to get here found it */
+    uint64_t revisions[BATCHES_MAX]; /* 0: a condition of the batch fails */
+    struct cell cells[KEYS];         /* after the entry */
+    uint64_t running_hash;           /* as the first replica to get here found it */
 };
 
 struct node {
@@ -104,6 +109,7 @@ static bool condition_add(struct varve_batch *batch, const struct step *step)
     return (revision_at(&step->cells[key], step->log_ms) == revision) != negated;
 }
 
+/* Adds a put, a delete or a range deletion to the batch, and applies it to `cells`. */
 static void operation_add(struct varve_batch *batch, const struct step *step, struct cell *cells)
 {
     const uint64_t key = below(KEYS), kind = below(40), end = key + 1 + below(KEYS - key);
@@ -129,6 +135,7 @@ static void operation_add(struct varve_batch *batch, const struct step *step, st
     }
 }
 
+/* Makes the entry after step[-1]. Its time may be missing, or earlier than the one before. */
 static void step_make(struct varve_db *db, struct step *step)
 {
     struct varve_proposal proposal = {0};
@@ -166,12 +173,13 @@ static struct varve_position position_of(const struct node *node)
     return position;
 }
 
-static bool is_cut(const struct node *node)
+static bool has_lost_power(const struct node *node)
 {
     return node->crash != NULL && crash_env_has_lost_power(node->crash);
 }
 
-static void hash_expect(const struct varve_position *position)
+/* Checks that all replicas have the same running hash at this position. */
+static void expect_common_hash(const struct varve_position *position)
 {
     struct step *step = &world.steps[position->version];
     if (step->running_hash == 0)
@@ -179,7 +187,7 @@ static void hash_expect(const struct varve_position *position)
     ck_assert_uint_eq(position->running_hash, step->running_hash);
 }
 
-static void node_expect(const struct node *node)
+static void expect_node_matches_model(const struct node *node)
 {
     const struct varve_position position = position_of(node);
     const struct step *step = &world.steps[position.version];
@@ -190,8 +198,8 @@ static void node_expect(const struct node *node)
     ck_assert_uint_eq(stats.history, world.history);
     ck_assert_uint_eq(stats.revision, step->revision);
     ck_assert_uint_eq(position.time_ms, step->log_ms);
-    hash_expect(&position);
-    ck_assert_uint_eq(position.log_revision, 2 * position.version);
+    expect_common_hash(&position);
+    ck_assert_uint_eq(position.log_revision, 2 * position.version); /* as node_apply sets it */
     for (unsigned key = 0; key < KEYS; key++) {
         const struct cell *cell = &step->cells[key];
         struct varve_value value = {0};
@@ -227,20 +235,22 @@ static void node_open(struct node *node)
         options.max_value_bytes = 1024;
         options.group_bytes = 4096;
     }
-    enum varve_status status = db_open(node->path, &options, node->env, true, &node->db, &error);
+    enum varve_status status =
+        db_open(node->path, &options, node->env, /* stepped */ true, &node->db, &error);
     ck_assert_msg(status == VARVE_OK, "%s: %s", error.path, error.text);
 }
 
-static void disk_take(struct node *node, struct crash_env *crash)
+static void replace_disk(struct node *node, struct crash_env *crash)
 {
     crash_env_free(node->crash);
     node->crash = crash;
     node->env = crash_env_env(crash);
-    fake_clock_install(node->env, 10);
-    crash_env_set_wall_ms(crash, BEGIN_MS + below(200000000) - 100000000);
+    fake_clock_install(node->env, /* step_us */ 10);
+    crash_env_set_wall_ms(crash,
+                          BEGIN_MS + below(200000000) - 100000000); /* off by up to 28 hours */
 }
 
-static void disk_fill(struct node *node, uint64_t free_bytes)
+static void leave_free_bytes(struct node *node, uint64_t free_bytes)
 {
     const uint64_t large = (uint64_t)1 << 30;
     crash_env_set_capacity(node->crash, large);
@@ -257,41 +267,45 @@ static void node_crash(struct node *node)
             : NULL;
     db_abandon(node->db);
     if (image != NULL)
-        disk_take(node, image);
+        replace_disk(node, image);
     if (image != NULL && below(3) == 0) /* too little for a recovery to write tables */
-        disk_fill(node, 1);
+        leave_free_bytes(node, 1);
     node_open(node);
     ck_assert_uint_ge(position_of(node).version, synced.version);
 }
 
 /* For a call that a full disk, a lack of memory or a power cut may have failed. */
-static void status_expect(const struct node *node, enum varve_status status)
+static void expect_success_or_injected_failure(const struct node *node, enum varve_status status)
 {
-    ck_assert_msg(status == VARVE_OK || is_cut(node) || status == VARVE_BUSY ||
+    ck_assert_msg(status == VARVE_OK || has_lost_power(node) || status == VARVE_BUSY ||
                       status == (node->crash != NULL ? VARVE_NO_SPACE : VARVE_NO_MEMORY),
                   "%s", varve_status_name(status));
 }
 
+/* Tries to apply the next entry, and checks its results. Returns whether it was applied. */
 static bool node_apply(struct node *node)
 {
     const uint64_t version = position_of(node).version + 1;
     if (version > ENTRIES)
         return false;
     struct step *step = &world.steps[version];
-    struct varve_position position = {version, 2 * version, step->entry_ms, hash_mix(version),
+    struct varve_position position = {.version = version,
+                                      .log_revision = 2 * version, /* opaque to the store */
+                                      .time_ms = step->entry_ms,
+                                      .entry_hash = hash_mix(version),
                                       .clock_offset_ms = step->clock_offset_ms};
     struct varve_applied applied[BATCHES_MAX] = {0};
     enum varve_status status = VARVE_OK;
 
     for (size_t i = 0; i < step->count; i++)
         ck_ok(varve_batch_new(&applied[i].batch));
-    countdown = node->crash == NULL && below(2) ? 1 + (unsigned)below(30) : 0;
+    allocations_until_failure = node->crash == NULL && below(2) ? 1 + (unsigned)below(30) : 0;
     for (size_t i = 0; status == VARVE_OK && i < step->count; i++)
         status = varve_batch_decode(applied[i].batch, buf_slice(&step->batches[i]));
     if (status == VARVE_OK)
         status = varve_apply(node->db, &position, applied, step->count);
-    countdown = 0;
-    status_expect(node, status);
+    allocations_until_failure = 0;
+    expect_success_or_injected_failure(node, status);
     for (size_t i = 0; i < step->count; i++) {
         if (status == VARVE_OK) {
             ck_assert_uint_eq(applied[i].revision, step->revisions[i]);
@@ -300,7 +314,7 @@ static bool node_apply(struct node *node)
         varve_batch_free(applied[i].batch);
     }
     if (status == VARVE_OK)
-        hash_expect(&position);
+        expect_common_hash(&position);
     ck_assert_uint_eq(position_of(node).version, version - (status != VARVE_OK));
     return status == VARVE_OK;
 }
@@ -312,7 +326,7 @@ static void files_copy(struct node *node, const struct node *peer, const char *f
     char path[FILENAME_BYTES_MAX];
     ck_ok(backup_read_list(peer->env, from, &list, NULL));
     if (node != &world.nodes[NODES - 1])
-        disk_take(node, crash_env_new(below(1000)));
+        replace_disk(node, crash_env_new(below(1000)));
     snprintf(node->path, sizeof node->path, "%s/%" PRIu64,
              node->crash != NULL ? "" : world.dir.path, ++world.copies);
     ck_ok(env_make_dir(node->env, node->path));
@@ -329,13 +343,13 @@ static void files_copy(struct node *node, const struct node *peer, const char *f
     backup_list_deinit(&list);
 }
 
-static void node_fetch(struct node *node, struct node *peer)
+static void node_copy_from_peer(struct node *node, struct node *peer)
 {
     char from[sizeof peer->path + 32];
     snprintf(from, sizeof from, "%s-%" PRIu64, peer->path, ++world.copies);
     enum varve_status status = varve_replica_copy(peer->db, from, NULL, NULL);
-    status_expect(peer, status);
-    if (status != VARVE_OK || is_cut(peer))
+    expect_success_or_injected_failure(peer, status);
+    if (status != VARVE_OK || has_lost_power(peer))
         return;
     if (peer->crash != NULL)
         crash_env_cut_power_after(peer->crash, CRASH_NEVER);
@@ -347,7 +361,7 @@ static void node_fetch(struct node *node, struct node *peer)
     ck_assert_uint_eq(position_of(node).version, position_of(peer).version);
 }
 
-static void node_work(struct node *node)
+static void node_run_jobs(struct node *node)
 {
     clock_us += below(8000000);
     db_idle(node->db);
@@ -356,12 +370,12 @@ static void node_work(struct node *node)
         ;
 }
 
-static void node_disturb(struct node *node)
+static void node_disturb_disk_or_clock(struct node *node)
 {
     int64_t clock_offset_ms = 0;
     switch (below(6)) {
     case 0:
-        disk_fill(node, 1 + below(60000));
+        leave_free_bytes(node, 1 + below(60000));
         break;
     case 1:
         crash_env_cut_power_after(node->crash, crash_env_operations(node->crash) + below(30));
@@ -377,7 +391,7 @@ static void node_disturb(struct node *node)
     }
 }
 
-static void node_act(struct node *node)
+static void take_random_action_and_check(struct node *node)
 {
     struct node *peer = &world.nodes[below(NODES)];
     const uint64_t action = below(100);
@@ -385,59 +399,60 @@ static void node_act(struct node *node)
         for (uint64_t n = 1 + below(6); n > 0 && node_apply(node); n--)
             ;
     } else if (action < 60) {
-        node_work(node);
+        node_run_jobs(node);
     } else if (action < 65) {
-        status_expect(node, varve_replica_sync(node->db));
+        expect_success_or_injected_failure(node, varve_replica_sync(node->db));
     } else if (action < 72) {
-        status_expect(node, varve_flush(node->db, false));
+        expect_success_or_injected_failure(node, varve_flush(node->db, /* wait */ false));
     } else if (action < 78) {
-        status_expect(node, varve_compact(node->db, false));
+        expect_success_or_injected_failure(node, varve_compact(node->db, /* wait */ false));
     } else if (action < 85) {
         node_crash(node);
     } else if (action < 86 && peer != node) {
-        node_fetch(node, peer);
+        node_copy_from_peer(node, peer);
     } else if (action < 88) {
         const uint64_t version = position_of(node).version;
         const bool must_rotate = node->db->wal.must_rotate; /* then the close seals nothing */
         const enum varve_status status = varve_close(node->db);
         if (node->crash != NULL)
-            disk_take(node, crash_env_copy_after_power_cut(node->crash, 1, CRASH_KEEP_UNSYNCED));
+            replace_disk(node, crash_env_copy_after_power_cut(node->crash, 1, CRASH_KEEP_UNSYNCED));
         node_open(node);
         ck_assert(status != VARVE_OK || must_rotate || position_of(node).version == version);
     } else if (node->crash != NULL) {
-        node_disturb(node);
+        node_disturb_disk_or_clock(node);
     }
     for (struct node *each = world.nodes; each < world.nodes + NODES; each++)
-        if (is_cut(each))
+        if (has_lost_power(each))
             node_crash(each);
-    node_expect(node);
+    expect_node_matches_model(node);
 }
 
-static void world_init(uint64_t seed)
+static void make_log_and_replicas(uint64_t seed)
 {
+    const uint64_t first_value = 7; /* any seed */
     struct node *first = &world.nodes[0];
     memset(&world, 0, sizeof world);
     world.prng = prng_make(seed);
     tmpdir_make(&world.dir);
     world.nodes[NODES - 1].env = env_posix();
-    disk_take(first, crash_env_new(seed));
+    replace_disk(first, crash_env_new(seed));
     strcpy(first->path, RIG_STORE);
     node_open(first);
-    ck_ok(varve_put(first->db, rig_letter_key(0), value_of(7), VARVE_SYNC_OFF,
+    ck_ok(varve_put(first->db, rig_letter_key(0), value_of(first_value), VARVE_SYNC_OFF,
                     &world.steps[0].revision));
     ck_ok(varve_replica_begin(first->db));
     world.history = rig_stats(first->db).history;
     world.steps[0].log_ms = position_of(first).time_ms;
-    world.steps[0].cells[0] =
-        (struct cell){world.steps[0].revision, 7, .modified_ms = varve_store_time_ms(first->db)};
+    world.steps[0].cells[0] = (struct cell){world.steps[0].revision, first_value,
+                                            .modified_ms = varve_store_time_ms(first->db)};
     for (size_t i = 1; i <= ENTRIES; i++)
         step_make(first->db, &world.steps[i]);
     for (size_t i = 1; i < NODES; i++)
-        node_fetch(&world.nodes[i], first);
+        node_copy_from_peer(&world.nodes[i], first);
 }
 
-/* With space again, every replica reaches the end. */
-static void world_finish(void)
+/* Gives each replica space and power again, checks that it applies the whole log, and frees it. */
+static void expect_all_replicas_reach_the_end(void)
 {
     for (struct node *node = world.nodes; node < world.nodes + NODES; node++) {
         if (node->crash != NULL) {
@@ -447,32 +462,41 @@ static void world_finish(void)
             node_crash(node); /* its failed jobs would be retried in real time */
         }
         for (unsigned tries = 0; position_of(node).version < ENTRIES; tries++) {
-            ck_assert_uint_lt(tries, 20 * ENTRIES);
+            ck_assert_uint_lt(tries, 20 * ENTRIES); /* guards against an endless loop */
             if (node_apply(node))
                 continue;
             if (node->crash == NULL && tries % 8 == 0)
                 node_crash(node);
-            node_work(node);
+            node_run_jobs(node);
         }
-        node_expect(node);
+        expect_node_matches_model(node);
         db_abandon(node->db);
         crash_env_free(node->crash);
     }
+}
+
+static void free_log(void)
+{
     for (size_t i = 0; i < (ENTRIES + 1) * BATCHES_MAX; i++)
         buf_deinit(&world.steps[i / BATCHES_MAX].batches[i % BATCHES_MAX]);
     tmpdir_remove(&world.dir);
 }
 
-TEST(replicas_stay_equal)
+/* Replicas with different options and clocks apply one random log, through power cuts, full disks
+ * and failed allocations. At each position, a replica must have what a model of the log says. */
+TEST(replicas_of_one_log_stay_equal_despite_different_faults)
 {
-    const uint64_t count = budget_choose(3, 12, 3000),
-                   first = number_from_environment("VARVE_SEED", 0) * count;
-    for (uint64_t seed = first; seed < first + count; seed++) {
+    const uint64_t seeds = budget_choose(3, 12, 3000);
+    const uint64_t first_seed = number_from_environment("VARVE_SEED", 0) * seeds;
+    for (uint64_t seed = first_seed; seed < first_seed + seeds; seed++) {
         printf("seed %" PRIu64 "\n", seed);
         fflush(stdout);
-        world_init(seed);
-        for (unsigned i = 0; i < 700; i++)
-            node_act(&world.nodes[below(NODES)]);
-        world_finish();
+        make_log_and_replicas(seed);
+
+        for (unsigned i = 0; i < ACTIONS_PER_SEED; i++)
+            take_random_action_and_check(&world.nodes[below(NODES)]);
+
+        expect_all_replicas_reach_the_end();
+        free_log();
     }
 }
