@@ -6,11 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-static void need(bool condition)
-{
-    if (!condition)
-        abort();
-}
+#include "must.h"
 
 void array_deinit(struct array *array)
 {
@@ -27,14 +23,13 @@ void array_add(struct array *array, struct varve_slice user_key, uint64_t tag,
 {
     if (array->count == array->capacity) {
         array->capacity = array->capacity == 0 ? 16 : 2 * array->capacity;
-        array->entries = realloc(array->entries, array->capacity * sizeof *array->entries);
-        need(array->entries != NULL);
+        array->entries = must_realloc(array->entries, array->capacity, sizeof *array->entries);
     }
     struct array_entry *entry = &array->entries[array->count++];
     *entry = (struct array_entry){0};
-    need(buf_append_slice(&entry->key, user_key) == VARVE_OK);
-    need(buf_append_fixed64(&entry->key, tag) == VARVE_OK);
-    need(buf_append_slice(&entry->value, value) == VARVE_OK);
+    must(buf_append_slice(&entry->key, user_key) == VARVE_OK);
+    must(buf_append_fixed64(&entry->key, tag) == VARVE_OK);
+    must(buf_append_slice(&entry->value, value) == VARVE_OK);
 }
 
 static int compare_entries(const void *a, const void *b)
@@ -62,10 +57,11 @@ size_t array_lower_bound(const struct array *array, struct varve_slice internal_
     return low;
 }
 
-static uint8_t *copy(const struct buf *from)
+/* Each move frees the copies, so that AddressSanitizer notices a caller that keeps a slice. */
+static uint8_t *copy_bytes(const struct buf *from)
 {
     uint8_t *bytes = malloc(from->size + 1);
-    need(bytes != NULL);
+    must(bytes != NULL);
     if (from->size > 0)
         memcpy(bytes, from->data, from->size);
     return bytes;
@@ -90,8 +86,8 @@ static void set_position(struct array_iterator *it, size_t at)
     if (!it->base.valid)
         return;
     const struct array_entry *entry = &it->array->entries[at];
-    it->key = copy(&entry->key);
-    it->value = copy(&entry->value);
+    it->key = copy_bytes(&entry->key);
+    it->value = copy_bytes(&entry->value);
     it->base.key = varve_slice_of(it->key, entry->key.size);
     it->base.value = varve_slice_of(it->value, entry->value.size);
 }
@@ -116,14 +112,14 @@ static void array_seek(struct entry_iterator *base, struct varve_slice internal_
 static void array_next(struct entry_iterator *base)
 {
     struct array_iterator *it = (struct array_iterator *)base;
-    need(base->valid);
+    must(base->valid);
     set_position(it, it->at + 1);
 }
 
 static void array_prev(struct entry_iterator *base)
 {
     struct array_iterator *it = (struct array_iterator *)base;
-    need(base->valid);
+    must(base->valid);
     set_position(it, it->at - 1);
 }
 
@@ -147,8 +143,7 @@ static const struct entry_iterator_ops array_ops = {
 struct entry_iterator *array_iterator_new(const struct array *array, uint64_t *moves,
                                           uint64_t *fail_after)
 {
-    struct array_iterator *it = calloc(1, sizeof *it);
-    need(it != NULL);
+    struct array_iterator *it = must_calloc(1, sizeof *it);
     it->base.ops = &array_ops;
     it->array = array;
     it->moves = moves;

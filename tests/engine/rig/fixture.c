@@ -5,7 +5,7 @@
 
 void fixture_prepare(struct fixture *f)
 {
-    fixture_prepare_with_seed(f, 1);
+    fixture_prepare_with_seed(f, /* seed */ 1);
 }
 
 void fixture_prepare_with_seed(struct fixture *f, uint64_t seed)
@@ -23,7 +23,7 @@ void fixture_add_faults(struct fixture *f)
 
 void fixture_add_clock(struct fixture *f)
 {
-    f->ops = fake_clock_install(crash_env_env(f->crash), 0);
+    f->ops = fake_clock_install(crash_env_env(f->crash), /* step_us */ 0);
     clock_us = SECOND_US;
 }
 
@@ -81,7 +81,7 @@ void fixture_kill(struct fixture *f)
 
 struct fixture fixture_copy_after_power_cut(const struct fixture *f, enum crash_loss loss)
 {
-    struct crash_env *image = crash_env_copy_after_power_cut(f->crash, 1, loss);
+    struct crash_env *image = crash_env_copy_after_power_cut(f->crash, /* seed */ 1, loss);
     return (struct fixture){.crash = image, .env = crash_env_env(image), .options = f->options};
 }
 

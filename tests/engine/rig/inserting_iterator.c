@@ -22,24 +22,26 @@ static void memtable_put(struct memtable *memtable, struct varve_slice key, uint
     struct put put;
     must_ok(entry_decode(tag, value, &put));
     struct batch_op op = {entry_tag_kind(tag), key, put.value, put.attributes};
-    must_ok(memtable_reserve(memtable, 1, key.size + value.size));
+    must_ok(memtable_reserve(memtable, /* entries */ 1, key.size + value.size));
     memtable_add(memtable, entry_tag_sequence(tag), &op);
 }
 
-static struct entry_iterator *inserting_begin(struct entry_iterator *base)
+/* Adds a put or a tombstone with the next sequence. Returns the iterator that is to be moved. */
+static struct entry_iterator *insert_random_entry(struct entry_iterator *base)
 {
     struct inserting *it = (struct inserting *)base;
     uint8_t bytes[KEY_BYTES_MAX];
     size_t size = prng_between(&it->prng, 1, KEY_BYTES_MAX);
     for (size_t i = 0; i < size; i++)
         bytes[i] = (uint8_t)(prng_below(&it->prng, 2) * 'k');
-    uint64_t tag = entry_tag(++it->sequence, (enum entry_kind)prng_below(&it->prng, 2));
+    uint64_t tag =
+        entry_tag(++it->sequence, (enum entry_kind)prng_below(&it->prng, ENTRY_KIND_MAX + 1));
     memtable_put(it->memtable, varve_slice_of(bytes, size), tag,
                  varve_slice_of("", PUT_FLAGS_BYTES));
     return it->child;
 }
 
-static void inserting_end(struct entry_iterator *base)
+static void copy_position_of_child(struct entry_iterator *base)
 {
     struct inserting *it = (struct inserting *)base;
     base->valid = it->child->valid;
@@ -48,23 +50,23 @@ static void inserting_end(struct entry_iterator *base)
     base->value = it->child->value;
 }
 
-#define UNSTEADY_MOVE(name)                                                                        \
+#define INSERTING_MOVE(name)                                                                       \
     static void inserting_##name(struct entry_iterator *base)                                      \
     {                                                                                              \
-        struct entry_iterator *child = inserting_begin(base);                                      \
+        struct entry_iterator *child = insert_random_entry(base);                                  \
         child->ops->name(child);                                                                   \
-        inserting_end(base);                                                                       \
+        copy_position_of_child(base);                                                              \
     }
-UNSTEADY_MOVE(seek_first)
-UNSTEADY_MOVE(seek_last)
-UNSTEADY_MOVE(next)
-UNSTEADY_MOVE(prev)
+INSERTING_MOVE(seek_first)
+INSERTING_MOVE(seek_last)
+INSERTING_MOVE(next)
+INSERTING_MOVE(prev)
 
 static void inserting_seek(struct entry_iterator *base, struct varve_slice internal_key)
 {
-    struct entry_iterator *child = inserting_begin(base);
+    struct entry_iterator *child = insert_random_entry(base);
     child->ops->seek(child, internal_key);
-    inserting_end(base);
+    copy_position_of_child(base);
 }
 
 static void inserting_free(struct entry_iterator *base)
@@ -91,7 +93,7 @@ struct entry_iterator *inserting_iterator_new(struct memtable_pool *pool, const 
     it->base.ops = &inserting_ops;
     it->prng = prng_make(prng_next(seeds));
     it->sequence = sequence;
-    must_ok(memtable_new(pool, 1, varve_slice_of(NULL, 0), &it->memtable));
+    must_ok(memtable_new(pool, /* segment_id */ 1, varve_slice_of(NULL, 0), &it->memtable));
     for (uint64_t s = 1; s <= sequence; s++)
         for (size_t i = 0; i < array->count; i++) {
             struct varve_slice key = buf_slice(&array->entries[i].key);

@@ -38,13 +38,14 @@ struct varve_slice sim_key(unsigned number)
     return varve_slice_of(&sim_keys[number], 1);
 }
 
+/* True if a read that finds this entry reports the key as absent. */
 static bool sim_is_gone(const struct sim *sim, const struct sim_entry *entry)
 {
     return entry->sequence == 0 || entry->kind == ENTRY_DELETE ||
            expiry_has_passed(entry->expires_ms, sim->policy.keep.time_ms);
 }
 
-static void meta_count(struct manifest_table *meta, const struct sim_entry *entry)
+static void count_entry(struct manifest_table *meta, const struct sim_entry *entry)
 {
     meta->entry_count++;
     meta->file_bytes += SIM_ENTRY_BYTES;
@@ -75,7 +76,7 @@ static void sim_add_table(struct sim *sim, struct manifest_edit *edit, uint32_t 
         if (entries[k].sequence == 0)
             continue;
         table.entries[k] = entries[k];
-        meta_count(&meta, &entries[k]);
+        count_entry(&meta, &entries[k]);
         if (meta.smallest.size == 0)
             plan_text_key(&meta.smallest, sim_keys[k]);
         buf_clear(&meta.largest);
@@ -100,7 +101,7 @@ static void sim_apply(struct sim *sim, const struct manifest_edit *edit,
     sim->version = version;
 }
 
-/* Adds a run of random entries to `level`. Like the output of a flush, it has the newest data. */
+/* Like the output of a flush, the run has the newest data. Below level 0 it may be split up. */
 void sim_add_run(struct sim *sim, uint32_t level)
 {
     struct sim_entry entries[SIM_KEYS] = {{0}};
@@ -145,7 +146,7 @@ void sim_quarantine_random_table(struct sim *sim)
         return;
     const struct run *run = &from->runs[prng_below(&sim->prng, from->run_count)];
     struct manifest_table meta = run->tables[prng_below(&sim->prng, run->table_count)]->meta;
-    meta.entry_count = meta.tombstone_count = meta.expiring_count = 0;
+    meta.entry_count = meta.tombstone_count = meta.expiring_count = 0; /* marks the quarantine */
     meta.expiry_min_ms = meta.expiry_max_ms = 0;
     must_ok(manifest_edit_remove_table(&edit, level, meta.file_id));
     must_ok(manifest_edit_add_table(&edit, &meta)); /* copies the keys */
@@ -153,7 +154,7 @@ void sim_quarantine_random_table(struct sim *sim)
     manifest_edit_deinit(&edit);
 }
 
-/* Like a Bloom filter: sometimes true for a key that the table does not contain. */
+/* Like a Bloom filter: also true for a fifth of the keys that the table does not contain. */
 static bool sim_may_hold(const struct sim *sim, const struct table *table, unsigned k)
 {
     uint64_t file_id = table->meta.file_id;
@@ -179,7 +180,7 @@ static bool sim_quarantine_may_hold(const struct sim *sim, const struct compacti
     return false;
 }
 
-static bool plan_holds(const struct compaction_plan *plan, const struct table *table)
+static bool plan_has_input(const struct compaction_plan *plan, const struct table *table)
 {
     for (size_t s = 0; s < plan->source_count; s++)
         for (size_t t = 0; t < plan->sources[s].run.table_count; t++)
@@ -205,11 +206,11 @@ static void check_age(const struct sim *sim, const struct compaction_plan *plan,
             if (table_is_quarantined(table) && l == plan->output_level && !plan->move)
                 continue; /* sim_check_reads verifies that no older entry moves above this table */
             SIM_EXPECT(sim, plan,
-                       plan->move || !table_is_quarantined(table) || !plan_holds(plan, table));
+                       plan->move || !table_is_quarantined(table) || !plan_has_input(plan, table));
             bool above =
                 l < plan->output_level || (l == plan->output_level && plan->output_run_id != 0 &&
                                            run->id > plan->output_run_id);
-            if (plan_holds(plan, table)) {
+            if (plan_has_input(plan, table)) {
                 SIM_EXPECT(sim, plan, !stayed_below);
                 merged = true;
             } else if (merged) {
@@ -233,7 +234,7 @@ static void check_output_run(const struct sim *sim, const struct compaction_plan
         found = true;
         for (size_t t = 0; !plan->move && t < level->runs[r].table_count; t++)
             SIM_EXPECT(sim, plan,
-                       plan_holds(plan, level->runs[r].tables[t]) ||
+                       plan_has_input(plan, level->runs[r].tables[t]) ||
                            !key_range_overlaps(&range, level->runs[r].tables[t]));
     }
     SIM_EXPECT(sim, plan, found);
@@ -283,24 +284,27 @@ static struct sim_entry sim_merge_key(const struct sim *sim, const struct compac
     return entry;
 }
 
+/* Adds the compaction's output to the edit, in tables that end where the plan says. */
 static void sim_merge_entries(struct sim *sim, const struct compaction_plan *plan,
                               struct manifest_edit *edit, uint64_t run_id)
 {
     struct sim_entry entries[SIM_KEYS];
     unsigned first = 0;
-    size_t cut = 0;
+    size_t boundary = 0;
     uint64_t bytes = 0;
     for (unsigned k = 0; k < SIM_KEYS; k++) {
-        bool passed_boundary = false, always = false;
+        bool passed_boundary = false, passed_shared_boundary = false;
         entries[k] = sim_merge_key(sim, plan, k);
-        for (; cut < plan->boundary_count &&
-               varve_slice_compare(sim_key(k), plan->boundaries[cut]) > 0;
-             cut++) {
+        for (; boundary < plan->boundary_count &&
+               varve_slice_compare(sim_key(k), plan->boundaries[boundary]) > 0;
+             boundary++) {
             passed_boundary = true;
-            always = always || merge_boundary_is_shared(plan->boundaries[cut], plan->boundary_mask);
+            passed_shared_boundary =
+                passed_shared_boundary ||
+                merge_boundary_is_shared(plan->boundaries[boundary], plan->boundary_mask);
         }
         if (bytes >= plan->output_bytes || (passed_boundary && bytes >= plan->boundary_bytes) ||
-            (always && bytes > 0)) {
+            (passed_shared_boundary && bytes > 0)) {
             if (k > 0)
                 sim_add_table(sim, edit, plan->output_level, run_id, entries, first, k - 1);
             first = k;
@@ -315,8 +319,8 @@ static void sim_merge_entries(struct sim *sim, const struct compaction_plan *pla
  * Keeps the entries that must not move above a quarantined table. They stay in their source run, in
  * one new table per input table.
  */
-static void sim_keep_rest(struct sim *sim, const struct compaction_plan *plan,
-                          struct manifest_edit *edit)
+static void sim_keep_entries_below_quarantine(struct sim *sim, const struct compaction_plan *plan,
+                                              struct manifest_edit *edit)
 {
     for (size_t s = 0; s < plan->source_count; s++) {
         const struct compaction_source *source = &plan->sources[s];
@@ -348,7 +352,7 @@ static void sim_edit_make(struct sim *sim, const struct compaction_plan *plan,
     if (plan->move)
         return;
     sim_merge_entries(sim, plan, edit, plan->output_run_id);
-    sim_keep_rest(sim, plan, edit);
+    sim_keep_entries_below_quarantine(sim, plan, edit);
 }
 
 /* Checks that every key has the expected value. */
@@ -445,7 +449,7 @@ void sim_init(struct sim *sim, uint64_t seed)
 {
     *sim = (struct sim){.seed = seed, .prng = prng_make(seed)};
     must_ok(version_new_empty(&sim->version));
-    sim->policy.keep.time_ms = 100000;
+    sim->policy.keep.time_ms = 100000; /* an arbitrary start */
 }
 
 void sim_deinit(struct sim *sim)

@@ -10,7 +10,8 @@
 
 #include "must.h"
 
-#define ENTRIES 10u /* default number of entries of a table in a script */
+#define DEFAULT_ENTRIES 10u /* of a table in a script */
+#define WORDS_MAX 64u       /* of a version; a table's file id is the position of its word */
 
 void plan_text_key(struct buf *key, char user_key)
 {
@@ -42,7 +43,7 @@ static void policy_parse_word(struct compaction_policy *policy, const char *word
         policy->mode = word[0] == 'i' ? COMPACTION_WHEN_IDLE : COMPACTION_ON_REQUEST;
         return;
     }
-    if (strncmp(word, "from=", 5) == 0 || strncmp(word, "to=", 3) == 0) {
+    if (strncmp(word, "from=", strlen("from=")) == 0 || strncmp(word, "to=", strlen("to=")) == 0) {
         struct varve_slice key = varve_slice_str(strchr(word, '=') + 1);
         *(word[0] == 'f' ? &policy->start : &policy->end) = key;
         return;
@@ -81,7 +82,7 @@ static void table_parse(struct manifest_table *table, const char *word, uint64_t
 {
     char smallest = 0, largest = 0;
     int used = 0;
-    table->entry_count = ENTRIES;
+    table->entry_count = DEFAULT_ENTRIES;
     table->sequence_min = table->sequence_max = 1;
     must(sscanf(word, "%c-%c:%" SCNu64 "%n", &smallest, &largest, &table->file_bytes, &used) == 3);
     plan_text_key(&table->smallest, smallest);
@@ -91,7 +92,7 @@ static void table_parse(struct manifest_table *table, const char *word, uint64_t
     for (const char *more = word + used; *more != '\0' && *more != ')';
          more += strcspn(more, ",)")) {
         more++;
-        if (more[0] == 'q')
+        if (more[0] == 'q') /* the manifest marks a quarantined table by its lack of entries */
             table->entry_count = 0;
         if (more[0] == 'z')
             table->compression = more[1] == 's' ? COMPRESSION_ZSTD : COMPRESSION_LZ4;
@@ -123,7 +124,7 @@ struct version *plan_text_version(const char *text)
     struct manifest_edit edit = {0};
     char *copy = must_strdup(text), *rest = NULL;
     uint32_t level = 0;
-    uint64_t run_id = 0, file_id = 0, garbage_bytes[64] = {0}; /* by file id */
+    uint64_t run_id = 0, file_id = 0, garbage_bytes[WORDS_MAX] = {0}; /* by file id */
     for (char *word = strtok_r(copy, " |", &rest); word != NULL;
          word = strtok_r(NULL, " |", &rest)) {
         struct manifest_table table = {.level = level, .run_id = run_id, .file_id = ++file_id};

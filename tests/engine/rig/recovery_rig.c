@@ -10,11 +10,12 @@
 #include "must.h"
 
 #define PATH_BYTES 64
+#define PATHS_AT_ONCE 4
 
 void expect_open_fails(struct fixture *f, enum varve_status status, const char *name,
                        uint64_t offset)
 {
-    for (int i = 0; i < 2; i++) {
+    for (int attempt = 0; attempt < 2; attempt++) {
         struct varve_error error = {0};
         enum varve_status got = rig_try_open(f->env, &f->options, &f->db, &error);
         ck_assert_msg(got == status, "the open returns %s (%s, %s)", varve_status_name(got),
@@ -35,9 +36,9 @@ uint64_t active_wal_segment(struct fixture *f)
 
 const char *wal_segment_path(uint64_t id)
 {
-    static char path[4][PATH_BYTES];
+    static char path[PATHS_AT_ONCE][PATH_BYTES];
     static unsigned turn;
-    char *at = path[turn++ % 4];
+    char *at = path[turn++ % PATHS_AT_ONCE];
     snprintf(at, PATH_BYTES, RIG_STORE "/%06" PRIu64 ".wal", id);
     return at;
 }
@@ -46,7 +47,8 @@ struct wal_frame find_wal_frame(struct fixture *f, uint64_t segment, size_t n)
 {
     struct wal_reader reader = {0};
     struct wal_frame frame = {0};
-    ck_assert_int_eq(wal_reader_open(&reader, f->env, wal_segment_path(segment), segment, 0, NULL),
+    ck_assert_int_eq(wal_reader_open(&reader, f->env, wal_segment_path(segment), segment,
+                                     /* sealed_length */ 0, NULL),
                      VARVE_OK);
     for (size_t i = 0; i <= n; i++)
         ck_assert_int_eq(wal_reader_next(&reader, &frame), VARVE_OK);
@@ -56,11 +58,12 @@ struct wal_frame find_wal_frame(struct fixture *f, uint64_t segment, size_t n)
 
 void damage_wal_frame(struct fixture *f, uint64_t segment, size_t n)
 {
-    uint64_t offset = find_wal_frame(f, segment, n).offset;
-    ck_assert(crash_env_flip_byte(f->crash, wal_segment_path(segment), offset + 50, 1));
+    /* Any byte of the frame would do. This one is in its header, which has 56. */
+    const uint64_t offset = find_wal_frame(f, segment, n).offset + 50;
+    ck_assert(crash_env_flip_byte(f->crash, wal_segment_path(segment), offset, /* mask */ 1));
 }
 
-static void search_each(void *context, const char *path, struct varve_slice content)
+static void count_if_matching(void *context, const char *path, struct varve_slice content)
 {
     struct found_files *search = context;
     if (strncmp(path, search->prefix, strlen(search->prefix)) != 0 ||
@@ -75,7 +78,7 @@ static void search_each(void *context, const char *path, struct varve_slice cont
 size_t find_files(struct fixture *f, const char *prefix, const char *part, struct found_files *ret)
 {
     struct found_files search = {.prefix = prefix, .part = part};
-    crash_env_each_file(f->crash, search_each, &search);
+    crash_env_each_file(f->crash, count_if_matching, &search);
     *ret = search;
     return search.count;
 }
@@ -110,9 +113,9 @@ uint64_t fixture_open_with_three_segments(struct fixture *f)
     fixture_open_new_store(f);
     uint64_t first = active_wal_segment(f);
     rig_put(f->db, "a", "1", VARVE_SYNC_OFF);
-    ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
+    ck_assert_int_eq(varve_flush(f->db, /* wait */ false), VARVE_OK);
     rig_put(f->db, "b", "2", VARVE_SYNC_OFF);
-    ck_assert_int_eq(varve_flush(f->db, false), VARVE_OK);
+    ck_assert_int_eq(varve_flush(f->db, /* wait */ false), VARVE_OK);
     rig_put(f->db, "c", "3", VARVE_SYNC_ON);
     ck_assert_uint_eq(active_wal_segment(f), first + 2);
     return first;

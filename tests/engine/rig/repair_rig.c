@@ -16,6 +16,13 @@
 #include "stored.h"
 
 #define FILE_BYTES_MAX ((size_t)16 << 20)
+#define FAR_FUTURE_MS 4000000000000u /* in the year 2096 */
+
+/* A store is written in rounds, with a flush between them. The last two seldom wait for it and run
+ * no other jobs, so several WAL segments may stay live. */
+#define ROUNDS 10u
+#define ROUNDS_WITH_JOBS 8u
+#define ROUND_MS 10000u
 
 struct varve_slice recorded_key(unsigned key)
 {
@@ -28,6 +35,7 @@ struct varve_slice recorded_value(unsigned key, uint64_t revision)
 {
     static uint8_t bytes[RECORDED_VALUE_BYTES];
     struct prng prng = prng_make(revision * RECORDED_KEYS + key);
+    /* One value in a hundred may be large. Only half of each is random, so that it compresses. */
     size_t size = (size_t)prng_below(&prng, prng_below(&prng, 100) == 0 ? sizeof bytes : 150);
     memset(bytes, (int)(key % 3), size);
     prng_bytes(&prng, bytes, size / 2);
@@ -44,13 +52,13 @@ const char *recorded_path(struct recorded_file file)
 struct varve_attributes recorded_attributes(uint64_t revision)
 {
     return (struct varve_attributes){.expires_at_ms =
-                                         revision % 5 == 0 ? 4000000000000u + revision % 1000 : 0,
+                                         revision % 5 == 0 ? FAR_FUTURE_MS + revision % 1000 : 0,
                                      .modified_at_ms = revision % 2 == 0 ? revision : 0};
 }
 
 /*
  * Puts or deletes the key, and records the write in the recorded store. A third of the deletes are
- * written as puts that expire before the next round of writes_run.
+ * written as puts that expire before the next round of write_in_rounds.
  */
 static void write_one(struct recorded_store *recorded, struct varve_db *db, unsigned key,
                       bool deletes)
@@ -61,7 +69,7 @@ static void write_one(struct recorded_store *recorded, struct varve_db *db, unsi
     varve_snapshot_release(db, now);
     struct varve_attributes attributes = recorded_attributes(revision);
     if (deletes)
-        attributes.expires_at_ms = varve_expiry_after_ms(db, 5000);
+        attributes.expires_at_ms = varve_expiry_after_ms(db, ROUND_MS / 2);
     struct varve_batch *batch = NULL;
     must_ok(varve_batch_new(&batch));
     if (deletes && revision % 3 != 0)
@@ -76,26 +84,28 @@ static void write_one(struct recorded_store *recorded, struct varve_db *db, unsi
     db_idle(db);
 }
 
-static struct varve_db *writes_run(struct recorded_store *recorded, struct env *env,
-                                   struct prng *prng)
+/* Opens a store with random options, and records random writes to it. Returns it still open. */
+static struct varve_db *write_in_rounds(struct recorded_store *recorded, struct env *env,
+                                        struct prng *prng)
 {
     struct varve_options options;
     rig_options(&options);
-    options.compaction = (enum varve_compaction)prng_below(prng, 2);
-    options.compression = (enum varve_compression)prng_below(prng, 3);
-    options.compression_bottom = (enum varve_compression)prng_below(prng, 3);
+    options.compaction = (enum varve_compaction)prng_below(prng, VARVE_COMPACTION_LEVELED + 1);
+    options.compression = (enum varve_compression)prng_below(prng, VARVE_COMPRESSION_ZSTD + 1);
+    options.compression_bottom =
+        (enum varve_compression)prng_below(prng, VARVE_COMPRESSION_ZSTD + 1);
     options.bloom_bits_per_key = prng_chance(prng, 20) ? 0 : 10;
     options.block_restart_interval = (size_t)prng_between(prng, 1, 16);
     struct varve_db *db = rig_open(env, &options);
     const struct varve_snapshot *snapshot = NULL;
     if (prng_chance(prng, 50))
         rig_enable_change_feed(db);
-    for (unsigned round = 0; round < 10; round++) {
+    for (unsigned round = 0; round < ROUNDS; round++) {
         if (round > 0)
-            must_ok(varve_flush(db, round < 8 || prng_chance(prng, 30)));
-        if (round < 8 && prng_chance(prng, 25))
-            must_ok(varve_compact(db, true));
-        while (round < 8 && db_step(db))
+            must_ok(varve_flush(db, /* wait */ round < ROUNDS_WITH_JOBS || prng_chance(prng, 30)));
+        if (round < ROUNDS_WITH_JOBS && prng_chance(prng, 25))
+            must_ok(varve_compact(db, /* wait */ true));
+        while (round < ROUNDS_WITH_JOBS && db_step(db))
             continue;
         if (round == 3 && prng_chance(prng, 30)) {
             db_abandon(db);
@@ -104,16 +114,17 @@ static struct varve_db *writes_run(struct recorded_store *recorded, struct env *
         if (round == 6)
             must_ok(varve_snapshot_acquire(db, &snapshot));
         unsigned first = (unsigned)prng_below(prng, RECORDED_KEYS / 2);
-        for (uint64_t i = prng_between(prng, 20, RECORDED_WRITES / 10); i > 0; i--)
+        for (uint64_t i = prng_between(prng, 20, RECORDED_WRITES / ROUNDS); i > 0; i--)
             write_one(recorded, db, first + (unsigned)prng_below(prng, RECORDED_KEYS / 2),
                       prng_chance(prng, 30));
-        crash_env_pass_ms(recorded->disk, 10000);
+        crash_env_pass_ms(recorded->disk, ROUND_MS);
     }
     varve_snapshot_release(db, snapshot);
     return db;
 }
 
-static struct crash_env *disk_write(struct recorded_store *recorded, uint64_t seed)
+/* Returns the disk of a store that has ended in a way which the seed selects. */
+static struct crash_env *write_store_and_copy_disk(struct recorded_store *recorded, uint64_t seed)
 {
     struct prng prng = prng_make(seed);
     struct crash_env *disk = recorded->disk = crash_env_new(seed);
@@ -121,23 +132,25 @@ static struct crash_env *disk_write(struct recorded_store *recorded, uint64_t se
     const struct fault_rule obsolete_files_stay = {
         .operations = FAULT_REMOVE, .pattern = "0*", .nth_call = 1, .every = 3, .status = VARVE_IO};
     fault_env_set_rule(fault, prng_chance(&prng, 70) ? &obsolete_files_stay : NULL);
-    struct varve_db *db = writes_run(recorded, fault_env_env(fault), &prng);
-    if (seed % 3 == 0) {
+    struct varve_db *db = write_in_rounds(recorded, fault_env_env(fault), &prng);
+    enum { KILLED_IN_COMPACTION, CLOSED, KILLED, ENDINGS };
+    const uint64_t ending = seed % ENDINGS;
+    if (ending == KILLED_IN_COMPACTION) {
         crash_env_cut_power_after(disk, crash_env_operations(disk) + prng_below(&prng, 70));
-        must(varve_compact(db, true) == VARVE_OK || crash_env_has_lost_power(disk));
+        must(varve_compact(db, /* wait */ true) == VARVE_OK || crash_env_has_lost_power(disk));
     }
-    if (seed % 3 == 1)
+    if (ending == CLOSED)
         must_ok(varve_close(db));
     struct crash_env *image = crash_env_copy_after_power_cut(disk, seed, CRASH_KEEP_UNSYNCED);
-    if (seed % 3 != 1)
+    if (ending != CLOSED)
         db_abandon(db);
     fault_env_free(fault);
     crash_env_free(disk);
     return image;
 }
 
-static void entry_add(struct recorded_store *recorded, uint64_t revision, struct recorded_file file,
-                      uint64_t offset, uint64_t end_offset)
+static void record_entry(struct recorded_store *recorded, uint64_t revision,
+                         struct recorded_file file, uint64_t offset, uint64_t end_offset)
 {
     size_t i = 0;
     while (recorded->writes[i].revision != revision)
@@ -149,7 +162,7 @@ static void entry_add(struct recorded_store *recorded, uint64_t revision, struct
     entry->end_offset = end_offset;
 }
 
-static void table_list(struct recorded_store *recorded, const struct manifest_table *meta)
+static void record_table_entries(struct recorded_store *recorded, const struct manifest_table *meta)
 {
     struct sstable_reader *reader = NULL;
     struct block_iterator it = {0};
@@ -161,9 +174,9 @@ static void table_list(struct recorded_store *recorded, const struct manifest_ta
         must_ok(sstable_reader_read_block(reader, at, &data, &size));
         must_ok(block_iterator_init(&it, varve_slice_of(data, size)));
         for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it)) {
-            entry_add(recorded, entry_tag_sequence(entry_key_tag(it.base.key)),
-                      (struct recorded_file){FILE_TABLE, meta->file_id}, at.offset,
-                      block_handle_end(at));
+            record_entry(recorded, entry_tag_sequence(entry_key_tag(it.base.key)),
+                         (struct recorded_file){FILE_TABLE, meta->file_id}, at.offset,
+                         block_handle_end(at));
             const struct put put = stored_put_decode(it.base.key, it.base.value);
             recorded->entries[recorded->entry_count - 1].value_block =
                 value_block_handle(&put.reference);
@@ -174,15 +187,16 @@ static void table_list(struct recorded_store *recorded, const struct manifest_ta
     sstable_reader_free(reader);
 }
 
-static void segment_list(struct recorded_store *recorded, uint64_t id)
+static void record_segment_entries(struct recorded_store *recorded, uint64_t id)
 {
     const struct recorded_file file = {FILE_WAL, id};
     struct wal_reader reader = {0};
     struct wal_frame frame = {0};
-    must_ok(wal_reader_open(&reader, recorded->files.env, recorded_path(file), id, 0, NULL));
+    must_ok(wal_reader_open(&reader, recorded->files.env, recorded_path(file), id,
+                            /* sealed_length */ 0, NULL));
     while (wal_reader_next(&reader, &frame) == VARVE_OK)
         if (frame.batch_count > 0)
-            entry_add(recorded, frame.first_sequence, file, frame.offset, frame.end_offset);
+            record_entry(recorded, frame.first_sequence, file, frame.offset, frame.end_offset);
     wal_reader_close(&reader);
 }
 
@@ -191,7 +205,7 @@ struct recorded_store *recorded_store_new(uint64_t seed)
     struct recorded_store *recorded = must_calloc(1, sizeof *recorded);
     struct manifest_replay replay = {.state = &recorded->state};
     uint64_t manifest_id = 0, torn_offset = 0;
-    recorded->disk = disk_write(recorded, seed);
+    recorded->disk = write_store_and_copy_disk(recorded, seed);
     recorded->files = (struct store_files){.env = crash_env_env(recorded->disk), .dir = RIG_STORE};
     must_ok(store_scan_read(recorded->files.env, RIG_STORE, &recorded->files.scan));
     must_ok(manifest_state_init(&recorded->state));
@@ -199,9 +213,9 @@ struct recorded_store *recorded_store_new(uint64_t seed)
     must_ok(store_check_manifest(&recorded->files, manifest_id, &replay, &torn_offset, NULL));
     manifest_replay_deinit(&replay);
     for (size_t i = 0; i < recorded->state.version->by_id.count; i++)
-        table_list(recorded, &recorded->state.version->by_id.tables[i]->meta);
+        record_table_entries(recorded, &recorded->state.version->by_id.tables[i]->meta);
     for (uint64_t id = recorded->state.first_live_segment; id <= recorded->state.last_segment; id++)
-        segment_list(recorded, id);
+        record_segment_entries(recorded, id);
     return recorded;
 }
 
@@ -242,10 +256,11 @@ static struct recorded_file file_choose(const struct recorded_store *recorded, e
  */
 static size_t offset_choose(size_t size, struct prng *prng)
 {
-    if (size < 500 || prng_chance(prng, 60))
+    const size_t head_bytes = 48, tail_bytes = 500;
+    if (size < tail_bytes || prng_chance(prng, 60))
         return (size_t)prng_below(prng, size);
-    return (size_t)(prng_chance(prng, 40) ? prng_below(prng, 48)
-                                          : size - 1 - prng_below(prng, 500));
+    return (size_t)(prng_chance(prng, 40) ? prng_below(prng, head_bytes)
+                                          : size - 1 - prng_below(prng, tail_bytes));
 }
 
 struct recorded_file recorded_store_damage_file(const struct recorded_store *recorded,
@@ -267,7 +282,7 @@ struct recorded_file recorded_store_damage_file(const struct recorded_store *rec
         else if (damage == DAMAGE_TRUNCATE)
             bytes.size = at;
         else if (damage == DAMAGE_DUPLICATE && file.id != 0)
-            file.id += 100;
+            file.id += 100; /* an id that so small a store has not used yet */
         else if (damage == DAMAGE_DUPLICATE)
             file.kind = kind == FILE_LIVE ? FILE_LIVE_TEMPORARY : FILE_CURRENT_TEMPORARY;
         must_ok(damage == DAMAGE_REMOVE
@@ -288,7 +303,7 @@ static enum varve_status edit_search(void *context, const struct manifest_edit *
     return VARVE_OK;
 }
 
-static void gap_skip(void *context, uint64_t offset, uint64_t size)
+static void ignore_gap(void *context, uint64_t offset, uint64_t size)
 {
     (void)context;
     (void)offset;
@@ -306,8 +321,8 @@ bool recorded_table_is_referenced(const struct recorded_store *recorded, struct 
                      table_id < live.next_file_id;
     buf_deinit(&bytes);
     must_ok(store_check_current(&recorded->files, &file.id, NULL));
-    enum varve_status status = manifest_read_around_damage(env, recorded_path(file), file.id,
-                                                           edit_search, gap_skip, &table_id, NULL);
+    enum varve_status status = manifest_read_around_damage(
+        env, recorded_path(file), file.id, edit_search, ignore_gap, &table_id, NULL);
     must(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_NOT_FOUND);
     return is_listed || table_id == 0;
 }

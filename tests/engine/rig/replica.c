@@ -12,7 +12,7 @@ static void wake(void *context)
     replica->is_woken = true;
 }
 
-static void range_read(struct replica *replica, const struct varve_snapshot *snapshot,
+static void read_range(struct replica *replica, const struct varve_snapshot *snapshot,
                        struct model *model)
 {
     const struct varve_iterator_options options = {
@@ -28,7 +28,7 @@ static void range_read(struct replica *replica, const struct varve_snapshot *sna
     varve_iterator_free(it);
 }
 
-static enum varve_status subscriber_open(struct replica *replica, bool resumes)
+static enum varve_status open_subscriber(struct replica *replica, bool resumes)
 {
     const struct varve_changes_options options = {
         .interest = {.start = replica->start,
@@ -43,14 +43,14 @@ static enum varve_status subscriber_open(struct replica *replica, bool resumes)
     return varve_changes_open(replica->db, &options, &replica->changes);
 }
 
-static void begin_again(struct replica *replica)
+static void restart_from_snapshot(struct replica *replica)
 {
     const struct varve_snapshot *snapshot = NULL;
 
     replica->resets += replica->history != 0;
     model_deinit(&replica->model);
     must_ok(varve_changes_snapshot(replica->changes, &snapshot));
-    range_read(replica, snapshot, &replica->model);
+    read_range(replica, snapshot, &replica->model);
     replica->history = rig_stats(replica->db).history;
     replica->position = varve_snapshot_revision(snapshot);
     varve_snapshot_release(replica->db, snapshot);
@@ -60,12 +60,12 @@ enum varve_status replica_attach(struct replica *replica, struct varve_db *db)
 {
     replica->db = db;
     const enum varve_status status =
-        replica->history != 0 ? subscriber_open(replica, true) : VARVE_OK;
+        replica->history != 0 ? open_subscriber(replica, /* resumes */ true) : VARVE_OK;
     if (replica->changes != NULL)
         return status;
     must(status == VARVE_OK || status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED);
-    must_ok(subscriber_open(replica, false));
-    begin_again(replica);
+    must_ok(open_subscriber(replica, /* resumes */ false));
+    restart_from_snapshot(replica);
     return status;
 }
 
@@ -91,7 +91,7 @@ void replica_clone(const struct replica *replica, struct replica *ret_copy)
     model_clone(&replica->model, &ret_copy->model);
 }
 
-static void change_apply(struct replica *replica, const struct varve_change *change)
+static void check_and_apply_change(struct replica *replica, const struct varve_change *change)
 {
     const bool is_range = change->kind == VARVE_CHANGE_DELETE_RANGE;
 
@@ -108,23 +108,25 @@ static void change_apply(struct replica *replica, const struct varve_change *cha
                        change->attributes);
 }
 
-static enum varve_status follow(struct replica *replica, uint64_t commits, bool to_the_end)
+/* Like replica_follow. With `skips_cache`, it does not first try to read from memory only. */
+static enum varve_status follow(struct replica *replica, uint64_t commits, bool skips_cache)
 {
     struct varve_change change = {0};
 
     replica->is_armed = false;
     replica->is_woken = false;
     while (commits > 0) {
-        const uint64_t inside = change.more ? change.revision : 0;
+        /* The revision of a commit of which only a part has been read, or 0. */
+        const uint64_t open_commit = change.more ? change.revision : 0;
         enum varve_status status =
-            to_the_end ? VARVE_WOULD_BLOCK : varve_changes_next_cached(replica->changes, &change);
+            skips_cache ? VARVE_WOULD_BLOCK : varve_changes_next_cached(replica->changes, &change);
         if (status == VARVE_WOULD_BLOCK)
             status = varve_changes_next(replica->changes, &change);
-        if (status == VARVE_HISTORY_GONE && inside == 0) {
-            begin_again(replica);
+        if (status == VARVE_HISTORY_GONE && open_commit == 0) {
+            restart_from_snapshot(replica);
             return status;
         }
-        if (status == VARVE_END && inside == 0) {
+        if (status == VARVE_END && open_commit == 0) {
             must(varve_changes_position(replica->changes) >= replica->position);
             replica->position = varve_changes_position(replica->changes);
             replica->is_armed = true;
@@ -134,9 +136,9 @@ static enum varve_status follow(struct replica *replica, uint64_t commits, bool 
             ck_abort_msg("after %" PRIu64 ": %s", replica->position, varve_status_name(status));
         const bool is_progress = change.kind == VARVE_CHANGE_PROGRESS;
         must(change.revision >= replica->position + !is_progress);
-        must(inside == 0 || (change.revision == inside && !is_progress));
+        must(open_commit == 0 || (change.revision == open_commit && !is_progress));
         if (!is_progress)
-            change_apply(replica, &change);
+            check_and_apply_change(replica, &change);
         if (!change.more) {
             replica->position = change.revision;
             replica->commits += !is_progress;
@@ -150,17 +152,17 @@ static enum varve_status follow(struct replica *replica, uint64_t commits, bool 
 
 enum varve_status replica_follow(struct replica *replica, uint64_t commits)
 {
-    return follow(replica, commits, false);
+    return follow(replica, commits, /* skips_cache */ false);
 }
 
 void replica_catch_up_and_expect_equal(struct replica *replica)
 {
     struct model store = {0};
 
-    while (follow(replica, UINT64_MAX, true) != VARVE_END)
+    while (follow(replica, UINT64_MAX, /* skips_cache */ true) != VARVE_END)
         continue;
     ck_assert_uint_eq(replica->position, rig_stats(replica->db).revision);
-    range_read(replica, NULL, &store);
+    read_range(replica, NULL, &store);
     model_expire(&replica->model, varve_store_time_ms(replica->db));
     ck_assert_msg(model_equal(&replica->model, &store), "the replica differs at %" PRIu64,
                   replica->position);

@@ -122,7 +122,7 @@ void simulation_check_writes(struct simulation *sim)
 }
 
 /* Starts to count from this moment too, allowing for one rewrite of the store. */
-static void writes_note_rest(struct simulation *sim)
+static void count_writes_from_this_rest(struct simulation *sim)
 {
     const struct varve_stats stats = rig_stats(sim->f.db);
     const struct writes now = writes_of(sim);
@@ -173,7 +173,7 @@ static uint64_t live_bytes(struct simulation *sim)
     struct fixture copy = fixture_copy_after_power_cut(&sim->f, CRASH_KEEP_UNSYNCED);
     copy.options.log = NULL; /* its compactions do not count */
     fixture_open(&copy);
-    must_ok(varve_compact(copy.db, true));
+    must_ok(varve_compact(copy.db, /* wait */ true));
     const uint64_t bytes = rig_stats(copy.db).table_bytes;
     fixture_deinit(&copy);
     return bytes;
@@ -181,6 +181,7 @@ static uint64_t live_bytes(struct simulation *sim)
 
 double simulation_space_used(struct simulation *sim)
 {
+    /* Under load, the design allows 2.5 times the live data, plus four memtables. */
     const uint64_t allowed = live_bytes(sim) * 5 / 2 + 4 * sim->f.options.memtable_bytes;
     return (double)rig_stats(sim->f.db).table_bytes / (double)allowed;
 }
@@ -216,6 +217,7 @@ void simulation_rest_and_check(struct simulation *sim)
     sim->phase = "at rest";
     simulation_pass_time(sim, LIFETIME_US_MAX + MINUTE_US);
     const struct varve_stats stats = rig_stats(sim->f.db);
+    /* At rest, the design allows 1.3 times the live data. */
     const uint64_t overhead = (1 + stats.tables) * FILE_OVERHEAD_BYTES;
     const uint64_t live = live_bytes(sim), allowed = live * 13 / 10 + overhead;
     EXPECT(sim, stats.table_bytes <= allowed,
@@ -224,14 +226,14 @@ void simulation_rest_and_check(struct simulation *sim)
         fmax(sim->used->space_at_rest, (double)stats.table_bytes / (double)allowed);
     sim->excess_since_us = 0;
 
-    /* The estimate is of the tables, while `live` also has what is in the memtable. */
+    /* The estimate may be off by 15 %. It is of the tables, while `live` also has the memtable. */
     const uint64_t estimate = stats.live_bytes_estimate;
     EXPECT(sim,
            estimate <= live * 115 / 100 + overhead &&
                estimate + stats.memtable_bytes + overhead >= live * 85 / 100,
            "estimate: %" PRIu64 " live bytes instead of %" PRIu64, estimate, live);
     simulation_check_writes(sim);
-    writes_note_rest(sim);
+    count_writes_from_this_rest(sim);
     simulation_check_shape(sim);
 
     /* Rewriting has ended. The first restart flushes the WAL, which may make a compaction due. */
@@ -249,7 +251,7 @@ void simulation_rest_and_check(struct simulation *sim)
 }
 
 /* Gives each key an expiry, or else deletes it. Lets time pass as for a busy client. */
-static void each_key_remove(struct simulation *sim, bool by_expiry)
+static void remove_each_key(struct simulation *sim, bool by_expiry)
 {
     struct varve_iterator *it = NULL;
     must_ok(varve_iterator_new(sim->f.db, NULL, &it));
@@ -260,7 +262,7 @@ static void each_key_remove(struct simulation *sim, bool by_expiry)
                          LIFETIME_US_MAX / 1000);
         else
             workload_delete(&sim->client, varve_iterator_key(it));
-        simulation_pass_time(sim, 1000);
+        simulation_pass_time(sim, /* us */ 1000);
     }
     must(status == VARVE_END);
     varve_iterator_free(it);
@@ -276,11 +278,11 @@ void simulation_empty_and_check(struct simulation *sim)
         break;
     case KEY_BY_KEY:
         sim->phase = "emptied key by key";
-        each_key_remove(sim, /* by_expiry */ false);
+        remove_each_key(sim, /* by_expiry */ false);
         break;
     default:
         sim->phase = "emptied by expiry";
-        each_key_remove(sim, /* by_expiry */ true);
+        remove_each_key(sim, /* by_expiry */ true);
         simulation_pass_time(sim, LIFETIME_US_MAX);
     }
 

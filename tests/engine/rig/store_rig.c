@@ -6,24 +6,27 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "sizes.h"
+
+#define KEYS_AT_ONCE 4 /* see rig_key */
 
 void rig_options(struct varve_options *options)
 {
     varve_options_init(options);
-    options->memtable_bytes = 64 << 10;
+    options->memtable_bytes = KIB(64);
     options->memtable_entries = 1000;
     options->max_memtables = 3;
     options->wal_segments_spare = 2;
-    options->table_bytes = 64 << 10;
+    options->table_bytes = KIB(64);
     options->block_bytes = 1024;
     options->level0_trigger = 3;
     options->compression = VARVE_COMPRESSION_NONE; /* so that tests know the size of a flush */
-    options->block_cache_bytes = 1 << 20;
+    options->block_cache_bytes = MIB(1);
 }
 
 void rig_options_shrink_caches(struct varve_options *options)
 {
-    options->block_cache_bytes = (32 << 10) + 24 * options->block_bytes;
+    options->block_cache_bytes = KIB(32) + 24 * options->block_bytes;
     options->max_open_tables = 2;
 }
 
@@ -32,7 +35,8 @@ enum varve_status rig_try_open(struct env *env, const struct varve_options *opti
 {
     struct varve_options small;
     rig_options(&small);
-    return db_open(RIG_STORE, options != NULL ? options : &small, env, true, ret_db, ret_error);
+    return db_open(RIG_STORE, options != NULL ? options : &small, env, /* stepped */ true, ret_db,
+                   ret_error);
 }
 
 struct varve_db *rig_open(struct env *env, const struct varve_options *options)
@@ -48,9 +52,9 @@ struct varve_db *rig_open(struct env *env, const struct varve_options *options)
 
 const char *rig_key(unsigned number)
 {
-    static _Thread_local char keys[4][16];
+    static _Thread_local char keys[KEYS_AT_ONCE][16];
     static _Thread_local unsigned turn;
-    char *key = keys[turn++ % 4];
+    char *key = keys[turn++ % KEYS_AT_ONCE];
     snprintf(key, sizeof keys[0], "k%06u", number);
     return key;
 }
@@ -179,7 +183,7 @@ struct file_counter {
     unsigned count;
 };
 
-static enum varve_status file_count(void *context, const char *name)
+static enum varve_status count_if_ending_matches(void *context, const char *name)
 {
     struct file_counter *counter = context;
     size_t size = strlen(name), ending = strlen(counter->ending);
@@ -190,7 +194,7 @@ static enum varve_status file_count(void *context, const char *name)
 unsigned rig_count_files(struct env *env, const char *dir, const char *ending)
 {
     struct file_counter counter = {.ending = ending};
-    ck_assert_int_eq(env_list(env, dir, file_count, &counter), VARVE_OK);
+    ck_assert_int_eq(env_list(env, dir, count_if_ending_matches, &counter), VARVE_OK);
     return counter.count;
 }
 
@@ -206,8 +210,10 @@ void rig_run_idle_work(struct varve_db *db)
     rig_run_jobs(db);
 }
 
-static enum varve_status get_check(struct varve_db *db, const struct varve_snapshot *snapshot,
-                                   const struct varve_iterator *it)
+/* Checks that a get finds what the iterator shows. Returns the status of the get. */
+static enum varve_status expect_get_agrees(struct varve_db *db,
+                                           const struct varve_snapshot *snapshot,
+                                           const struct varve_iterator *it)
 {
     struct varve_value value = {0};
     enum varve_status status = varve_get(db, varve_iterator_key(it), snapshot, &value);
@@ -235,7 +241,7 @@ enum varve_status rig_try_read(struct varve_db *db, const struct varve_snapshot 
                           varve_slice_compare(model->entries[model->count - 1]->key, key) < 0,
                       "keys do not ascend");
         model_put(model, key, varve_iterator_value(it), varve_iterator_revision(it));
-        status = get_check(db, snapshot, it);
+        status = expect_get_agrees(db, snapshot, it);
         if (status == VARVE_OK)
             status = varve_iterator_next(it);
     }

@@ -18,8 +18,8 @@ void table_files_fill(struct array *array, size_t count, size_t value_bytes)
     for (size_t i = 0; i < count; i++) {
         char key[16];
         int size = snprintf(key, sizeof key, "k%06u", (unsigned)i);
-        memset(value, (int)(i % 251), value_bytes);
-        value[0] = 0; /* the flags of a put without attributes */
+        memset(value, (int)(i % 251), value_bytes); /* so that neighbors have different values */
+        value[0] = 0;                               /* the flags of a put without attributes */
         array_add(array, varve_slice_of(key, (size_t)size), entry_tag(1, ENTRY_PUT),
                   varve_slice_of(value, value_bytes));
     }
@@ -56,16 +56,17 @@ struct table *table_files_write(const struct tmpdir *dir, uint64_t file_id,
     return table;
 }
 
-struct noting_fetcher {
+struct recording_fetcher {
     struct block_fetcher base;
     struct block_handle *handles;
     size_t count;
 };
 
-static enum varve_status note_fetch(struct block_fetcher *base, struct sstable_reader *reader,
-                                    struct block_handle handle, bool fill, struct block_ref *ret)
+static enum varve_status fetch_and_record(struct block_fetcher *base, struct sstable_reader *reader,
+                                          struct block_handle handle, bool fill,
+                                          struct block_ref *ret)
 {
-    struct noting_fetcher *fetcher = (struct noting_fetcher *)base;
+    struct recording_fetcher *fetcher = (struct recording_fetcher *)base;
     fetcher->handles = must_realloc(fetcher->handles, fetcher->count + 1, sizeof *fetcher->handles);
     fetcher->handles[fetcher->count++] = handle;
     uint8_t *data = NULL;
@@ -76,7 +77,7 @@ static enum varve_status note_fetch(struct block_fetcher *base, struct sstable_r
     return status;
 }
 
-static void note_release(struct block_fetcher *base, struct block_ref *ref)
+static void release_block(struct block_fetcher *base, struct block_ref *ref)
 {
     buffer_free(ref->pin);
     *ref = (struct block_ref){0};
@@ -84,9 +85,10 @@ static void note_release(struct block_fetcher *base, struct block_ref *ref)
 
 struct block_handle *table_files_blocks(struct sstable_reader *reader, size_t *ret_count)
 {
-    struct noting_fetcher fetcher = {.base = {.fetch = note_fetch, .release = note_release}};
+    struct recording_fetcher fetcher = {
+        .base = {.fetch = fetch_and_record, .release = release_block}};
     struct entry_iterator *it = NULL;
-    must_ok(sstable_iterator_new(reader, &fetcher.base, false, &it));
+    must_ok(sstable_iterator_new(reader, &fetcher.base, /* fill */ false, &it));
     for (it->ops->seek_first(it); it->valid; it->ops->next(it))
         ;
     must_ok(it->status);

@@ -52,8 +52,9 @@ void workload_delete(struct workload_client *client, struct varve_slice key)
     commit(client, batch, key.size);
 }
 
-static void put(const struct workload *workload, struct workload_client *client, uint64_t number,
-                size_t value_bytes)
+/* Puts a random value. If it is to be compressible, only every 16th word is random. */
+static void put_key(const struct workload *workload, struct workload_client *client,
+                    uint64_t number, size_t value_bytes)
 {
     static uint64_t words[WORKLOAD_VALUE_BYTES_MAX / sizeof(uint64_t)];
     for (size_t i = 0; i * sizeof *words < value_bytes; i++)
@@ -64,8 +65,8 @@ static void put(const struct workload *workload, struct workload_client *client,
                  workload->kind == WORKLOAD_SESSIONS ? workload->lifetime_ms : 0);
 }
 
-static void delete (const struct workload *workload, struct workload_client *client,
-                    uint64_t number)
+static void delete_key(const struct workload *workload, struct workload_client *client,
+                       uint64_t number)
 {
     const struct key key = key_of(workload, number);
     workload_delete(client, varve_slice_str(key.text));
@@ -103,13 +104,13 @@ static void trim(struct workload *workload, struct workload_client *client)
         delete_until(workload, client, workload->oldest + tenth);
     } else if (workload->kind == WORKLOAD_CACHE) {
         for (uint64_t i = 0; i < tenth; i++)
-            delete (workload, client, workload->oldest++);
+            delete_key(workload, client, workload->oldest++);
     } else if (workload->kind == WORKLOAD_SPARSE_LOG && workload->oldest % 100 == 0) {
         workload->oldest++;
     } else {
         if (workload->kind == WORKLOAD_QUEUE && workload->oldest % 20 == 0)
             seek_oldest(workload, client);
-        delete (workload, client, workload->oldest++);
+        delete_key(workload, client, workload->oldest++);
     }
 }
 
@@ -117,37 +118,37 @@ void workload_step(struct workload *workload, struct workload_client *client)
 {
     switch (workload->kind) {
     case WORKLOAD_LOCK:
-        put(workload, client, 0, workload->value_bytes);
-        delete (workload, client, 0);
+        put_key(workload, client, 0, workload->value_bytes);
+        delete_key(workload, client, 0);
         break;
     case WORKLOAD_UPDATES: {
         const uint64_t number = prng_below(&client->prng, workload->capacity);
-        put(workload, client, number, prng_below(&client->prng, workload->value_bytes + 1));
+        put_key(workload, client, number, prng_below(&client->prng, workload->value_bytes + 1));
         break;
     }
     case WORKLOAD_SESSIONS:
-        put(workload, client, workload->next++, workload->value_bytes);
+        put_key(workload, client, workload->next++, workload->value_bytes);
         break;
     default:
-        put(workload, client, workload->next++, workload->value_bytes);
+        put_key(workload, client, workload->next++, workload->value_bytes);
         trim(workload, client);
     }
 }
 
 void workload_delete_oldest(struct workload *workload, struct workload_client *client)
 {
-    delete (workload, client, workload->oldest++);
+    delete_key(workload, client, workload->oldest++);
 }
 
 void workload_load(struct workload *workload, struct workload_client *client)
 {
     for (uint64_t number = 0; number < workload->capacity; number++)
-        put(workload, client, number, workload->value_bytes);
+        put_key(workload, client, number, workload->value_bytes);
 }
 
 void workload_purge(struct workload *workload, struct workload_client *client, unsigned percent)
 {
     for (uint64_t number = 0; number < workload->capacity; number++)
         if (prng_chance(&client->prng, percent))
-            delete (workload, client, number);
+            delete_key(workload, client, number);
 }

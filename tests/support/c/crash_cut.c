@@ -63,7 +63,7 @@ static void choose_names(struct copier *copier)
 {
     static const unsigned percents[] = {20, 50, 80};
     const struct crash_fs *fs = copier->fs;
-    unsigned percent = percents[prng_below(copier->prng, 3)];
+    unsigned percent = percents[prng_below(copier->prng, sizeof percents / sizeof percents[0])];
     copier->kept = must_calloc(fs->pending_count + 1, sizeof copier->kept[0]);
     for (size_t i = 0; i < fs->pending_count; i++) {
         bool keep =
@@ -83,6 +83,7 @@ struct data_choice {
     size_t sector_count;
 };
 
+/* The number of sectors up to the last one with a pending write. */
 static size_t sectors_touched(const struct crash_inode *inode)
 {
     uint64_t end = 0;
@@ -118,6 +119,8 @@ static size_t choose_some(struct prng *prng, size_t count)
     }
 }
 
+/* Chooses which pending changes of a file survive. If only some do, they are either the oldest
+ * ones, or are chosen for each sector and for the size separately. */
 static void choose_data(struct copier *copier, const struct crash_inode *inode,
                         struct data_choice *choice)
 {

@@ -14,9 +14,9 @@
 #include "os/sync.h"
 #include "prng.h"
 
-#define SPACE_BYTES (1ull << 40) /* the free space reported if no capacity is set */
-#define START_WALL_MS 1700000000000ull
-#define BLOCK_BYTES 4096u /* files occupy whole blocks */
+#define SPACE_BYTES (1ull << 40)       /* the free space reported if no capacity is set */
+#define START_WALL_MS 1700000000000ull /* in November 2023 */
+#define BLOCK_BYTES 4096u              /* files occupy whole blocks */
 
 struct crash_env {
     struct env base;
@@ -63,6 +63,7 @@ static enum varve_status crash_begin(struct crash_env *crash)
     return VARVE_IO;
 }
 
+/* Releases the lock, and returns `status`. */
 static enum varve_status crash_end(struct crash_env *crash, enum varve_status status)
 {
     mutex_unlock(&crash->mu.lock);
@@ -80,16 +81,16 @@ static enum varve_status crash_count_locked(struct crash_env *crash)
     return VARVE_OK;
 }
 
-static uint64_t blocks_bytes(uint64_t bytes)
+static uint64_t round_up_to_blocks(uint64_t bytes)
 {
     return (bytes + BLOCK_BYTES - 1) / BLOCK_BYTES * BLOCK_BYTES;
 }
 
-static void file_account(void *context, const char *path, struct varve_slice content)
+static void add_allocated_bytes(void *context, const char *path, struct varve_slice content)
 {
     (void)path;
     uint64_t *bytes = context;
-    *bytes += blocks_bytes(content.size);
+    *bytes += round_up_to_blocks(content.size);
 }
 
 /* Returns the free disk space. A file with two hard links is counted twice. */
@@ -98,14 +99,15 @@ static uint64_t free_bytes_locked(struct crash_env *crash)
     uint64_t used = 0;
     if (crash->mu.capacity_bytes == 0)
         return SPACE_BYTES;
-    crash_fs_walk(&crash->mu.fs, &(struct crash_walk){.each_file = file_account, .context = &used});
+    crash_fs_walk(&crash->mu.fs,
+                  &(struct crash_walk){.each_file = add_allocated_bytes, .context = &used});
     return used < crash->mu.capacity_bytes ? crash->mu.capacity_bytes - used : 0;
 }
 
 /* True if there is space for the file to grow to `end`. */
 static bool has_room_locked(struct crash_env *crash, const struct crash_inode *inode, uint64_t end)
 {
-    uint64_t more = blocks_bytes(end) - blocks_bytes(inode->now.size);
+    uint64_t more = round_up_to_blocks(end) - round_up_to_blocks(inode->now.size);
     return end <= inode->now.size || more == 0 || more <= free_bytes_locked(crash);
 }
 
@@ -211,7 +213,7 @@ static enum varve_status open_inode_locked(struct crash_env *crash, const char *
     if (inode == NULL) {
         if ((flags & ENV_OPEN_CREATE) == 0)
             return VARVE_NOT_FOUND;
-        inode = crash_inode_new(false);
+        inode = crash_inode_new(/* is_directory */ false);
         crash_fs_set_name(&crash->mu.fs, dir, name, inode);
         crash_inode_unref(inode); /* the directory entry has a reference */
         *ret_inode = inode;
@@ -278,7 +280,7 @@ static enum varve_status crash_make_dir(struct env *env, const char *path)
         return crash_end(crash, VARVE_EXISTS);
     if (!crash_fs_resolve(&crash->mu.fs, path, &dir, name))
         return crash_end(crash, VARVE_NOT_FOUND);
-    struct crash_inode *inode = crash_inode_new(true);
+    struct crash_inode *inode = crash_inode_new(/* is_directory */ true);
     crash_fs_set_name(&crash->mu.fs, dir, name, inode);
     crash_inode_unref(inode);
     return crash_end(crash, crash_count_locked(crash));
@@ -307,12 +309,12 @@ static enum varve_status remove_name(struct env *env, const char *path, bool is_
 
 static enum varve_status crash_remove_dir(struct env *env, const char *path)
 {
-    return remove_name(env, path, true);
+    return remove_name(env, path, /* is_directory */ true);
 }
 
 static enum varve_status crash_remove(struct env *env, const char *path)
 {
-    return remove_name(env, path, false);
+    return remove_name(env, path, /* is_directory */ false);
 }
 
 static enum varve_status crash_sync_dir(struct env *env, const char *path)
@@ -393,7 +395,7 @@ static enum varve_status crash_info(struct env *env, const char *path,
         return crash_end(crash, VARVE_NOT_FOUND);
     *ret_info = (struct env_file_info){
         .size_bytes = inode->now.size,
-        .allocated_bytes = blocks_bytes(inode->now.size),
+        .allocated_bytes = round_up_to_blocks(inode->now.size),
         .link_count = inode->link_count,
         .born_ns = inode->born_ns,
         .is_directory = inode->is_directory,

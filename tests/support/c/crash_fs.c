@@ -107,7 +107,7 @@ static void content_resize(struct buf *content, uint64_t bytes)
     content->size = (size_t)bytes;
 }
 
-static void inode_note(struct crash_inode *inode, struct crash_data_op op)
+static void add_pending_change(struct crash_inode *inode, struct crash_data_op op)
 {
     if (!inode->synced_apart) {
         must_ok(buf_assign(&inode->synced, buf_slice(&inode->now)));
@@ -122,7 +122,7 @@ void crash_inode_resize(struct crash_inode *inode, uint64_t bytes)
 {
     if (bytes == inode->now.size)
         return;
-    inode_note(inode, (struct crash_data_op){.is_size = true, .offset = bytes});
+    add_pending_change(inode, (struct crash_data_op){.is_size = true, .offset = bytes});
     content_resize(&inode->now, bytes);
 }
 
@@ -137,8 +137,9 @@ void crash_inode_write(struct crash_inode *inode, uint64_t offset, struct varve_
         size_t size = CRASH_SECTOR_BYTES - (size_t)(at % CRASH_SECTOR_BYTES);
         if (size > data.size - done)
             size = data.size - done;
-        inode_note(inode, (struct crash_data_op){
-                              .offset = at, .size = size, .bytes_at = inode->pending_bytes.size});
+        add_pending_change(inode, (struct crash_data_op){.offset = at,
+                                                         .size = size,
+                                                         .bytes_at = inode->pending_bytes.size});
         must_ok(buf_append(&inode->pending_bytes, data.data + done, size));
         memcpy(inode->now.data + at, data.data + done, size);
         done += size;
@@ -211,7 +212,7 @@ struct crash_inode *crash_fs_find(const struct crash_fs *fs, const char *path)
 
 void crash_fs_init(struct crash_fs *fs)
 {
-    *fs = (struct crash_fs){.root = crash_inode_new(true)};
+    *fs = (struct crash_fs){.root = crash_inode_new(/* is_directory */ true)};
 }
 
 static void name_op_deinit(struct crash_name_op *op)
@@ -297,12 +298,13 @@ static bool name_op_in_dir(const struct crash_name_op *op, const struct crash_in
 
 /* Marks the pending changes that a sync of `dir` makes durable: those in `dir`, and earlier changes
  * of any name that a marked change touches. Scans from newest to oldest. */
-static void mark_wanted(const struct crash_fs *fs, const struct crash_inode *dir, bool *wanted)
+static void mark_synced_changes(const struct crash_fs *fs, const struct crash_inode *dir,
+                                bool *is_synced)
 {
     for (size_t i = fs->pending_count; i-- > 0;) {
-        wanted[i] = name_op_in_dir(&fs->pending[i], dir);
-        for (size_t k = i + 1; !wanted[i] && k < fs->pending_count; k++)
-            wanted[i] = wanted[k] && crash_name_op_touches(&fs->pending[i], &fs->pending[k]);
+        is_synced[i] = name_op_in_dir(&fs->pending[i], dir);
+        for (size_t k = i + 1; !is_synced[i] && k < fs->pending_count; k++)
+            is_synced[i] = is_synced[k] && crash_name_op_touches(&fs->pending[i], &fs->pending[k]);
     }
 }
 
@@ -310,12 +312,12 @@ void crash_fs_sync_dir(struct crash_fs *fs, struct crash_inode *dir)
 {
     if (fs->pending_count == 0)
         return;
-    bool *wanted = must_calloc(fs->pending_count, sizeof wanted[0]);
-    mark_wanted(fs, dir, wanted);
+    bool *is_synced = must_calloc(fs->pending_count, sizeof is_synced[0]);
+    mark_synced_changes(fs, dir, is_synced);
     size_t left = 0;
     for (size_t i = 0; i < fs->pending_count; i++) {
         struct crash_name_op op = fs->pending[i];
-        if (!wanted[i]) {
+        if (!is_synced[i]) {
             fs->pending[left++] = op;
             continue;
         }
@@ -325,7 +327,7 @@ void crash_fs_sync_dir(struct crash_fs *fs, struct crash_inode *dir)
         name_op_deinit(&op);
     }
     fs->pending_count = left;
-    free(wanted);
+    free(is_synced);
 }
 
 static int entry_order(const void *a, const void *b)

@@ -19,11 +19,11 @@ struct fault_env {
     struct {
         struct mutex lock;
         struct fault_rule rule; /* no rule if `operations` is 0 */
-        uint64_t matched, chosen;
-        uint64_t calls[FAULT_KINDS + 1];
+        uint64_t matched, selected;
+        uint64_t calls[FAULT_KINDS + 1]; /* by kind; the last is FAULT_READ_CACHED */
         int64_t wall_offset_ms;
         size_t handles;
-        uint64_t advices, advised_bytes, announced_bytes, read_bytes;
+        uint64_t prefetches, prefetched_bytes, writeback_bytes, read_bytes;
     } mu;
 };
 
@@ -55,24 +55,24 @@ static bool path_matches(const char *pattern, const char *path)
 }
 
 /* Counts the call and copies the current rule to `ret_rule`. True if the rule selects the call. */
-static bool rule_chooses(struct fault_env *fault, enum fault_operation operation, const char *path,
+static bool rule_selects(struct fault_env *fault, enum fault_operation operation, const char *path,
                          const char *other_path, struct fault_rule *ret_rule)
 {
     mutex_lock(&fault->mu.lock);
     fault->mu.calls[__builtin_ctz(operation)]++;
     const struct fault_rule *rule = &fault->mu.rule;
-    bool chosen = false;
+    bool selected = false;
     if ((rule->operations & operation) != 0 &&
         (path_matches(rule->pattern, path) || path_matches(rule->pattern, other_path))) {
         uint64_t call = ++fault->mu.matched;
         bool again =
             rule->is_permanent || (rule->every > 0 && (call - rule->nth_call) % rule->every == 0);
-        chosen = call == rule->nth_call || (call > rule->nth_call && again);
+        selected = call == rule->nth_call || (call > rule->nth_call && again);
     }
-    fault->mu.chosen += chosen;
+    fault->mu.selected += selected;
     *ret_rule = *rule;
     mutex_unlock(&fault->mu.lock);
-    return chosen;
+    return selected;
 }
 
 /* Returns the error to inject instead of making the call, or VARVE_OK. If the rule selects the
@@ -83,7 +83,7 @@ static enum varve_status fault_check_two(struct fault_env *fault, enum fault_ope
                                          struct fault_rule *ret_rule)
 {
     struct fault_rule rule = {0};
-    if (!rule_chooses(fault, operation, path, other_path, &rule))
+    if (!rule_selects(fault, operation, path, other_path, &rule))
         return VARVE_OK;
     if (rule.hook != NULL)
         rule.hook(rule.context);
@@ -111,7 +111,7 @@ static void read_corrupt(const struct fault_rule *rule, uint8_t *data, size_t *r
     if (rule->read == FAULT_READ_SHORT)
         *ret_size /= 2;
     else if (rule->read == FAULT_READ_DAMAGED && *ret_size > 0)
-        data[*ret_size / 2] ^= 0x10;
+        data[*ret_size / 2] ^= 0x10; /* any one bit */
 }
 
 static enum varve_status file_read(struct env_file *file, uint64_t offset, void *data, size_t size,
@@ -150,8 +150,8 @@ static void file_will_read(struct env_file *file, uint64_t offset, uint64_t size
 {
     struct fault_file *self = file_of(file);
     mutex_lock(&self->fault->mu.lock);
-    self->fault->mu.advices++;
-    self->fault->mu.advised_bytes += size;
+    self->fault->mu.prefetches++;
+    self->fault->mu.prefetched_bytes += size;
     mutex_unlock(&self->fault->mu.lock);
     env_file_will_read(self->base, offset, size);
 }
@@ -174,7 +174,7 @@ static void file_will_sync(struct env_file *file, uint64_t offset, uint64_t size
 {
     struct fault_file *self = file_of(file);
     mutex_lock(&self->fault->mu.lock);
-    self->fault->mu.announced_bytes += size;
+    self->fault->mu.writeback_bytes += size;
     mutex_unlock(&self->fault->mu.lock);
     env_file_will_sync(self->base, offset, size);
 }
@@ -419,7 +419,7 @@ void fault_env_set_rule(struct fault_env *fault, const struct fault_rule *rule)
     mutex_lock(&fault->mu.lock);
     fault->mu.rule = rule != NULL ? *rule : (struct fault_rule){0};
     fault->mu.matched = 0;
-    fault->mu.chosen = 0;
+    fault->mu.selected = 0;
     mutex_unlock(&fault->mu.lock);
 }
 
@@ -434,9 +434,9 @@ uint64_t fault_env_matched_calls(struct fault_env *fault)
 uint64_t fault_env_selected_calls(struct fault_env *fault)
 {
     mutex_lock(&fault->mu.lock);
-    uint64_t chosen = fault->mu.chosen;
+    uint64_t selected = fault->mu.selected;
     mutex_unlock(&fault->mu.lock);
-    return chosen;
+    return selected;
 }
 
 uint64_t fault_env_calls(struct fault_env *fault, unsigned operations)
@@ -461,8 +461,8 @@ void fault_env_set_wall_offset_ms(struct fault_env *fault, int64_t offset_ms)
 void fault_env_prefetches(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes)
 {
     mutex_lock(&fault->mu.lock);
-    *ret_count = fault->mu.advices;
-    *ret_bytes = fault->mu.advised_bytes;
+    *ret_count = fault->mu.prefetches;
+    *ret_bytes = fault->mu.prefetched_bytes;
     mutex_unlock(&fault->mu.lock);
 }
 
@@ -477,7 +477,7 @@ uint64_t fault_env_read_bytes(struct fault_env *fault)
 uint64_t fault_env_writeback_bytes(struct fault_env *fault)
 {
     mutex_lock(&fault->mu.lock);
-    uint64_t bytes = fault->mu.announced_bytes;
+    uint64_t bytes = fault->mu.writeback_bytes;
     mutex_unlock(&fault->mu.lock);
     return bytes;
 }

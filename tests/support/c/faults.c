@@ -57,7 +57,9 @@ enum kind {
 
 #define READ_SLOW_NS 20000000L
 #define SYNC_SLOW_NS 100000000L
-#define ALWAYS 1000000u
+#define HANG_POLL_NS 20000000L /* how often a blocked call looks at its switch */
+#define MILLION 1000000u
+#define NO_FD (-1) /* for a call that concerns no open file */
 
 struct fault_switch {
     _Atomic uint32_t per_million; /* probability per call; 0: off */
@@ -85,7 +87,8 @@ __attribute__((constructor)) static void map_switches(void)
     if (next == NULL)                                                                              \
     next = (__typeof__(name) *)dlsym(RTLD_NEXT, #name)
 
-static uint32_t draw(void)
+/* Uses the generator xorshift64, with a seed of its own for each thread. */
+static uint32_t random_below_million(void)
 {
     static _Thread_local uint64_t state;
     if (state == 0)
@@ -93,7 +96,7 @@ static uint32_t draw(void)
     state ^= state << 13;
     state ^= state >> 7;
     state ^= state << 17;
-    return (uint32_t)(state >> 20) % ALWAYS;
+    return (uint32_t)(state >> 20) % MILLION;
 }
 
 static bool is_table(int fd)
@@ -101,16 +104,17 @@ static bool is_table(int fd)
     char link[64], path[4096];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t size = readlink(link, path, sizeof path);
-    return size > 4 && memcmp(path + size - 4, ".sst", 4) == 0;
+    const ssize_t ending = sizeof ".sst" - 1;
+    return size > ending && memcmp(path + size - ending, ".sst", (size_t)ending) == 0;
 }
 
 /* Whether to inject a fault into this call; counts it if so. */
-static bool strikes(enum kind kind, int fd)
+static bool injects(enum kind kind, int fd)
 {
     uint32_t rate = atomic_load_explicit(&switches[kind].per_million, memory_order_relaxed);
-    if (rate == 0 || draw() >= rate)
+    if (rate == 0 || random_below_million() >= rate)
         return false;
-    if (kind <= READ_HANGS && !is_table(fd))
+    if (kind <= READ_HANGS && !is_table(fd)) /* the kinds up to that one are read faults */
         return false;
     atomic_fetch_add(&switches[kind].count, 1);
     return true;
@@ -124,14 +128,15 @@ static int fail(int number)
 
 static void delay(enum kind kind, int fd, long nanoseconds)
 {
-    if (strikes(kind, fd))
+    if (injects(kind, fd))
         nanosleep(&(struct timespec){.tv_nsec = nanoseconds}, NULL);
 }
 
 static void damage(int fd, void *data, ssize_t size)
 {
-    if (size > 0 && strikes(READ_DAMAGED, fd))
-        ((uint8_t *)data)[draw() % (size_t)size] ^= (uint8_t)(1u << draw() % 8);
+    if (size > 0 && injects(READ_DAMAGED, fd))
+        ((uint8_t *)data)[random_below_million() % (size_t)size] ^=
+            (uint8_t)(1u << random_below_million() % 8);
 }
 
 int openat64(int dir, const char *path, int flags, ...)
@@ -142,14 +147,14 @@ int openat64(int dir, const char *path, int flags, ...)
     bool creates = (flags & O_CREAT) != 0 || (flags & O_TMPFILE) == O_TMPFILE;
     mode_t mode = creates ? va_arg(args, mode_t) : 0;
     va_end(args);
-    return strikes(OPEN_FAILS, -1) ? fail(EMFILE) : next(dir, path, flags, mode);
+    return injects(OPEN_FAILS, NO_FD) ? fail(EMFILE) : next(dir, path, flags, mode);
 }
 
 DIR *fdopendir(int fd)
 {
     NEXT(fdopendir);
-    while (strikes(LIST_HANGS, fd))
-        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
+    while (injects(LIST_HANGS, fd))
+        nanosleep(&(struct timespec){.tv_nsec = HANG_POLL_NS}, NULL);
     return next(fd);
 }
 
@@ -165,9 +170,9 @@ ssize_t pread64(int fd, void *data, size_t size, off64_t offset)
 {
     NEXT(pread64);
     delay(READ_SLOW, fd, READ_SLOW_NS);
-    while (!is_background_thread() && strikes(READ_HANGS, fd))
-        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
-    if (strikes(READ_FAILS, fd))
+    while (!is_background_thread() && injects(READ_HANGS, fd))
+        nanosleep(&(struct timespec){.tv_nsec = HANG_POLL_NS}, NULL);
+    if (injects(READ_FAILS, fd))
         return fail(EIO);
     ssize_t got = next(fd, data, size, offset);
     damage(fd, data, got);
@@ -177,9 +182,9 @@ ssize_t pread64(int fd, void *data, size_t size, off64_t offset)
 ssize_t preadv64v2(int fd, const struct iovec *pieces, int count, off64_t offset, int flags)
 {
     NEXT(preadv64v2);
-    if ((flags & RWF_NOWAIT) != 0 && (strikes(READ_SLOW, fd) || strikes(READ_HANGS, fd)))
+    if ((flags & RWF_NOWAIT) != 0 && (injects(READ_SLOW, fd) || injects(READ_HANGS, fd)))
         return fail(EAGAIN);
-    if (strikes(READ_FAILS, fd))
+    if (injects(READ_FAILS, fd))
         return fail(EIO);
     ssize_t got = next(fd, pieces, count, offset, flags);
     if (got > 0)
@@ -191,9 +196,9 @@ ssize_t preadv64v2(int fd, const struct iovec *pieces, int count, off64_t offset
 ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset)
 {
     NEXT(pwrite64);
-    if (strikes(DISK_FULL, fd))
+    if (injects(DISK_FULL, fd))
         return fail(ENOSPC);
-    if (strikes(WRITE_FAILS, fd))
+    if (injects(WRITE_FAILS, fd))
         return fail(EIO);
     return next(fd, data, size, offset);
 }
@@ -201,9 +206,9 @@ ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset)
 static int after_sync(int fd, int result)
 {
     delay(SYNC_SLOW, fd, SYNC_SLOW_NS);
-    while (strikes(SYNC_HANGS, fd))
-        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
-    return result == 0 && strikes(SYNC_FAILS, fd) ? fail(EIO) : result;
+    while (injects(SYNC_HANGS, fd))
+        nanosleep(&(struct timespec){.tv_nsec = HANG_POLL_NS}, NULL);
+    return result == 0 && injects(SYNC_FAILS, fd) ? fail(EIO) : result;
 }
 
 int fdatasync(int fd)
@@ -218,9 +223,9 @@ int fsync(int fd)
     return after_sync(fd, next(fd));
 }
 
-static int without_blocks(int result, struct statvfs64 *fs)
+static int adjust_free_blocks(int result, struct statvfs64 *fs)
 {
-    if (result == 0 && strikes(DISK_FULL, -1))
+    if (result == 0 && injects(DISK_FULL, NO_FD))
         fs->f_bfree = fs->f_bavail = 0;
     const uint64_t free_mib = atomic_load(&switches[FREE_MIB].per_million);
     if (result == 0 && free_mib != 0)
@@ -231,29 +236,29 @@ static int without_blocks(int result, struct statvfs64 *fs)
 int statvfs64(const char *path, struct statvfs64 *fs)
 {
     NEXT(statvfs64);
-    while (strikes(SPACE_HANGS, -1))
-        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
-    return without_blocks(next(path, fs), fs);
+    while (injects(SPACE_HANGS, NO_FD))
+        nanosleep(&(struct timespec){.tv_nsec = HANG_POLL_NS}, NULL);
+    return adjust_free_blocks(next(path, fs), fs);
 }
 
 int fstatvfs64(int fd, struct statvfs64 *fs)
 {
     NEXT(fstatvfs64);
-    return without_blocks(next(fd, fs), fs);
+    return adjust_free_blocks(next(fd, fs), fs);
 }
 
 int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints,
                 struct addrinfo **ret_found)
 {
     NEXT(getaddrinfo);
-    return strikes(NAME_FAILS, -1) ? EAI_AGAIN : next(name, port, hints, ret_found);
+    return injects(NAME_FAILS, NO_FD) ? EAI_AGAIN : next(name, port, hints, ret_found);
 }
 
 /* Runs after a fork, where dlsym is not safe. */
 int execve(const char *path, char *const arguments[], char *const variables[])
 {
-    while (strikes(EXEC_HANGS, -1))
-        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
+    while (injects(EXEC_HANGS, NO_FD))
+        nanosleep(&(struct timespec){.tv_nsec = HANG_POLL_NS}, NULL);
     return (int)syscall(SYS_execve, path, arguments, variables);
 }
 
@@ -261,7 +266,7 @@ int clock_gettime(clockid_t id, struct timespec *now)
 {
     NEXT(clock_gettime);
     int result = next(id, now);
-    if (result == 0 && id == CLOCK_REALTIME && strikes(CLOCK_JUMPS, -1))
+    if (result == 0 && id == CLOCK_REALTIME && injects(CLOCK_JUMPS, NO_FD))
         now->tv_sec += 60 * (time_t)atomic_load(&switches[CLOCK_JUMPS].count);
     if (result == 0 && id == CLOCK_REALTIME)
         now->tv_sec += (int32_t)atomic_load(&switches[CLOCK_SET].per_million);

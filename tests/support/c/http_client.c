@@ -22,6 +22,7 @@
 #define HEAD_BYTES_MAX 65536u
 #define RESPONSE_TIMEOUT_S 60
 #define ADDRESS_BYTES_MAX 64u
+#define NUMBER_DIGITS_MAX 19u /* so many always fit into 64 bits */
 
 static void text_reserve(struct text *text, size_t bytes)
 {
@@ -104,7 +105,7 @@ void text_append_request(struct text *text, const char *method, const char *targ
 static bool parse_number(const char *data, size_t bytes, uint64_t *ret_number)
 {
     uint64_t number = 0;
-    if (bytes == 0 || bytes > 19)
+    if (bytes == 0 || bytes > NUMBER_DIGITS_MAX)
         return false;
     for (size_t i = 0; i < bytes; i++) {
         if (data[i] < '0' || data[i] > '9')
@@ -153,6 +154,7 @@ enum http_parse http_response_parse(const char *data, size_t bytes,
         return bytes > HEAD_BYTES_MAX ? HTTP_MALFORMED : HTTP_MORE;
     struct http_response response = {0};
     uint64_t status = 0;
+    /* The status line begins like "HTTP/1.1 200": nine bytes, and three digits. */
     if (end - data < 12 || memcmp(data, "HTTP/1.1 ", 9) != 0 || !parse_number(data + 9, 3, &status))
         return HTTP_MALFORMED;
     response.status = (int)status;
@@ -166,6 +168,7 @@ enum http_parse http_response_parse(const char *data, size_t bytes,
             return HTTP_MALFORMED;
         line = next;
     }
+    /* "No Content" and "Not Modified" have no body. Interim responses (1xx) are not supported. */
     bool bodiless = response.status == 204 || response.status == 304;
     if (response.status < 200 || (!has_length && !bodiless))
         return HTTP_MALFORMED;
@@ -293,6 +296,7 @@ bool http_client_request(struct http_client *client, const char *method, const c
     return done;
 }
 
+/* The constants are those of the generator SplitMix64. */
 uint64_t http_mix64(uint64_t number)
 {
     number += 0x9e3779b97f4a7c15u;

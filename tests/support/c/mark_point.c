@@ -10,16 +10,16 @@
 void __wrap__mark_point(const char *file, int line);
 void __real__mark_point(const char *file, int line);
 
-static bool is_read = true;
+static bool marks_are_read = true;
 
-__attribute__((constructor)) static void choose(void)
+__attribute__((constructor)) static void read_fork_mode(void)
 {
     const char *forks = getenv("CK_FORK");
-    is_read = forks == NULL || strcmp(forks, "no") != 0;
+    marks_are_read = forks == NULL || strcmp(forks, "no") != 0;
 }
 
 void __wrap__mark_point(const char *file, int line)
 {
-    if (is_read)
+    if (marks_are_read)
         __real__mark_point(file, line);
 }

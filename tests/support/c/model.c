@@ -48,7 +48,7 @@ size_t model_seek(const struct model *model, struct varve_slice key)
     return low;
 }
 
-static bool stands_at(const struct model *model, size_t i, struct varve_slice key)
+static bool has_key_at(const struct model *model, size_t i, struct varve_slice key)
 {
     return i < model->count && varve_slice_compare(model->entries[i]->key, key) == 0;
 }
@@ -58,7 +58,7 @@ void model_put(struct model *model, struct varve_slice key, struct varve_slice v
 {
     struct model_entry *entry = entry_new(key, value, revision);
     size_t i = model_seek(model, key);
-    if (stands_at(model, i, key)) {
+    if (has_key_at(model, i, key)) {
         free(model->entries[i]);
         model->entries[i] = entry;
         return;
@@ -107,7 +107,7 @@ void model_delete_range(struct model *model, struct varve_slice start, struct va
 bool model_delete(struct model *model, struct varve_slice key)
 {
     size_t i = model_seek(model, key);
-    if (!stands_at(model, i, key))
+    if (!has_key_at(model, i, key))
         return false;
     free(model->entries[i]);
     model->count--;
@@ -118,7 +118,7 @@ bool model_delete(struct model *model, struct varve_slice key)
 const struct model_entry *model_get(const struct model *model, struct varve_slice key)
 {
     size_t i = model_seek(model, key);
-    return stands_at(model, i, key) ? model->entries[i] : NULL;
+    return has_key_at(model, i, key) ? model->entries[i] : NULL;
 }
 
 void model_clone(const struct model *model, struct model *ret)
