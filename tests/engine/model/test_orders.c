@@ -123,8 +123,7 @@ static void world_open(struct world *world)
     options.compaction = world->style->compaction;
     options.max_levels = 3; /* so that a few steps reach the last level */
     options.level_multiplier = 2;
-    options.compression_bottom =
-        VARVE_COMPRESSION_NONE; /* so that tables can be moved is_present */
+    options.compression_bottom = VARVE_COMPRESSION_NONE; /* so that tables can be moved there */
     options.level0_trigger = 2;
     options.wal_segments_spare = 0;
     world->db = rig_open(crash_env_env(world->crash), &options);
