@@ -178,7 +178,7 @@ class Place(SlipCase):
     def test_a_store_and_all_places_within_it_are_refused(self):
         # The store that is compared is closed: an open one adds and removes files by itself.
         monday, store = self.make_monday(), self.dir / "store"
-        self.assertEqual(tool("restore", monday, store).returncode, 0)
+        self.assertEqual(run_varve_tool("restore", monday, store).returncode, 0)
         (self.dir / "link").symlink_to(store)
         before = tree_of(store), tree_of(monday)
 
@@ -188,7 +188,7 @@ class Place(SlipCase):
         self.assertEqual((tree_of(store), tree_of(monday)), before)
 
     def test_the_folders_of_another_backup_are_refused(self):
-        self.encrypt()  # so that the name of its mark cannot be guessed
+        self.use_encryption()  # so that the name of its mark cannot be guessed
         self.back_up_until(0).stop()
         history = self.spans()[0]["history"]
         self.serve_as_s3(FolderAsS3(self.dir))
