@@ -34,6 +34,14 @@ def write_private(path, text, mode=0o600):
     os.chmod(path, mode)
 
 
+def use_token_file(daemon, text):
+    """Gives a daemon that has not started yet a token file with this text. Returns its path."""
+    path = os.path.join(daemon.dir, "tokens")
+    write_private(path, text)
+    daemon.args += ["--token-file", path]
+    return path
+
+
 def bearer_token(token):
     """The header fields that send this token."""
     return [("Authorization", "Bearer " + token)]
@@ -52,9 +60,7 @@ class AccessCase(ProcessCase):
     def setUp(self):
         self.daemon = Daemon(self.args, self.env)
         self.addCleanup(self.daemon.remove)
-        self.token_path = os.path.join(self.daemon.dir, "tokens")
-        write_private(self.token_path, token_lines(self.tokens))
-        self.daemon.args += ["--token-file", self.token_path]
+        self.token_path = use_token_file(self.daemon, token_lines(self.tokens))
         self.daemon.start()
 
     def request(self, name, method, target, body=None, headers=()):
