@@ -471,7 +471,8 @@ BUGS = [
      "server/routes/test_caches.py::Eviction::test_writes_of_other_keys_hold_up_no_put"),
     ("tombstones-are-nobodys", "service/core/work.c",
      "status == VARVE_OK && ranges->amount > 0", "status == VARVE_OK && ranges->amount > 100",
-     "server/http/test_quotas.py::OneNode::test_range_tombstones"),
+     "server/http/test_quotas.py::OneNode::"
+     "test_range_deletions_beyond_a_tokens_share_wait_while_others_are_served"),
     ("many-tombstones-stay", "engine/jobs/housekeeping.c",
      "has_more = range_tombstones_reduce(self);",
      "has_more = false && range_tombstones_reduce(self);",

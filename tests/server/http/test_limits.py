@@ -2,279 +2,305 @@
 
 import contextlib
 import json
-import os
 import random
 import re
 import socket
-import struct
 import time
 
-from harness import RAW, ProcessCase, b64, chunked, free_port, make_request, run_varved
+from constants import KIB, MIB, UNCHARGED_BYTES
+from exit_status import VarvedExit
+from harness import (CHUNKED, RAW, Daemon, ProcessCase, b64, chunked, free_port, make_request,
+                     run_varved)
 from nemesis import ALWAYS, Switches
+from probes import metric, metrics_text, reset_on_close, server_stats
+
+
+def base64_length(size):
+    return (size + 2) // 3 * 4
 
 
 class HeaderDeadline(ProcessCase):
     env = {"VARVE_HEADER_TIMEOUT": "2s"}
 
-    def test_connections_with_an_incomplete_header_are_closed(self):
-        starts = (b"", b"\r\n", b"\0" * 100, b"G", b"GET /health",
-                  b"GET /health HTTP/1.1\r\nHost: localhost\r\n")
-        held = [self.daemon.connect() for _ in starts]
-        for conn, start in zip(held, starts):
-            conn.send(start)
-        for conn, start in zip(held, starts):
-            self.assertNotIn(b" 200 ", conn.read_to_end(), start)
-            conn.close()
+    def test_connections_with_an_incomplete_header_are_closed_after_header_timeout(self):
+        beginnings = (b"", b"\r\n", b"\0" * 100, b"G", b"GET /health",
+                      b"GET /health HTTP/1.1\r\nHost: localhost\r\n")
+        conns = [self.enterContext(self.daemon.connect()) for _ in beginnings]
+
+        for conn, beginning in zip(conns, beginnings):
+            conn.send(beginning)
+
+        for conn, beginning in zip(conns, beginnings):
+            self.assertNotIn(b" 200 ", conn.read_to_end(), beginning)  # waits for the close
         self.assertEqual(self.daemon.request("GET", "/health").status, 200)
-        server = self.daemon.request("GET", "/stats").json()["server"]
-        # libmicrohttpd 1.0 rejects NULs at once.
-        self.assertIn(server["connections_timed_out"], (len(starts) - 1, len(starts)))
+        # libmicrohttpd 1.0 rejects the NULs at once, and then one connection fewer times out.
+        self.assertIn(server_stats(self.daemon)["connections_timed_out"],
+                      (len(conns) - 1, len(conns)))
 
 
 class ClientsThatLeave(ProcessCase):
-    def test_closed_connections_do_not_count_as_timed_out(self):
-        for start in (b"", b"G", b"GET /health HTTP/1.1\r\nHost: localhost\r\n"):
+    def test_clients_that_leave_amid_a_request_do_not_count_as_timed_out(self):
+        for beginning in (b"", b"G", b"GET /health HTTP/1.1\r\nHost: localhost\r\n"):
             with self.daemon.connect() as conn:
-                conn.send(start)
-        with self.daemon.connect() as conn:
+                conn.send(beginning)
+        with self.daemon.connect() as conn:  # it leaves amid its second request
             self.assertEqual(conn.request("GET", "/health").status, 200)
             conn.send(b"GET /hea")
-        with self.daemon.connect() as conn:  # a part of the body and the FIN in one packet
+        with self.daemon.connect() as conn:  # a part of the body and the FIN come in one packet
             conn.socket.send(make_request("PUT", "/kv/a", b"abc", RAW)[:-1], socket.MSG_MORE)
-        deadline = time.monotonic() + 30
-        while True:
-            server = self.daemon.request("GET", "/stats").json()["server"]
-            if server["connections"] == 1:
-                break
-            self.assertLess(time.monotonic(), deadline, server)
+
+        deadline = time.monotonic() + 30  # well before request_timeout, which is a minute
+        while (stats := server_stats(self.daemon))["connections"] != 1:  # the one that asks
+            self.assertLess(time.monotonic(), deadline, stats)
             time.sleep(0.01)
-        self.assertEqual(server["connections_timed_out"], 0)
+
+        self.assertEqual(stats["connections_timed_out"], 0)
 
 
 class OversizedHeads(ProcessCase):
     env = {"VARVE_LOG_LEVEL": "debug"}
 
-    def refuse(self, target, headers=()):
+    def assert_not_served(self, target, headers=()):
         with self.daemon.connect() as conn:
             conn.send(make_request("GET", target, None, headers))
             self.assertNotIn(b" 200 ", conn.read_to_end())
 
     def test_request_with_too_many_parameters_is_freed(self):
-        self.refuse("/kv?" + "a&" * 2000)
-        self.daemon.stop()  # asserts that no request is left
+        self.assert_not_served("/kv?" + "a&" * 2000)
 
-    def test_refusals_are_counted_and_logged(self):
-        for size in (19500, 30000):  # refused by varved, and by libmicrohttpd
-            self.refuse("/" + "a" * size)
-            self.refuse("/health", [("X", "x" * size)])
-        text = self.daemon.request("GET", "/metrics").body.decode()
-        self.daemon.stop()
-        for code in (414, 431):
-            counts = re.findall(r'varve_http_requests_total\{.*code="%d"\} (\d+)' % code, text)
-            self.assertEqual(sum(map(int, counts)), 2, code)
-            self.assertEqual(len(re.findall("(status=|code is )%d" % code, self.daemon.log())), 2)
+        self.daemon.stop()  # varved asserts at its exit that no request is left
+
+    def test_too_long_targets_and_headers_are_counted_and_logged_whoever_refuses_them(self):
+        # varved refuses a head of over 19 KiB. libmicrohttpd refuses one that does not even fit
+        # into its buffer of 20 KiB.
+        sizes = (19500, 30000)
+
+        for size in sizes:
+            self.assert_not_served("/" + "a" * size)  # a 414
+            self.assert_not_served("/health", [("X", "x" * size)])  # a 431
+        metrics = metrics_text(self.daemon)
+        self.daemon.stop()  # completes the log
+
+        for status in (414, 431):
+            counts = re.findall(r'varve_http_requests_total\{.*code="%d"\} (\d+)' % status, metrics)
+            logged = re.findall("(status=|code is )%d" % status, self.daemon.log())
+            self.assertEqual(sum(map(int, counts)), len(sizes), status)
+            self.assertEqual(len(logged), len(sizes), status)
 
 
 class IdleDeadline(ProcessCase):
     env = {"VARVE_IDLE_TIMEOUT": "2s"}
 
-    def test_idle_connection_is_closed(self):
+    def test_a_connection_is_closed_silently_after_idle_timeout(self):
         with self.daemon.connect() as conn:
             self.assertEqual(conn.request("GET", "/health").status, 200)
+
             self.assertEqual(conn.read_to_end(), b"")
 
 
 class RequestDeadline(ProcessCase):
     env = {"VARVE_REQUEST_TIMEOUT": "2s", "VARVE_MAX_VALUE_BYTES": "1KiB"}
 
-    def test_missing_body(self):
+    def test_a_body_that_stops_early_is_dropped_after_request_timeout(self):
         with self.daemon.connect() as conn:
             conn.send(make_request("PUT", "/kv/a", b"abc", RAW + [("Content-Length", 100)]))
-            self.assertNotIn(b" 200 ", conn.read_to_end())
+
+            self.assertNotIn(b" 200 ", conn.read_to_end())  # waits for the close
         self.assertIsNone(self.get("a"))
 
-    def test_endless_body(self):
-        """The request is refused because of its size, but the body is received until its
-        deadline."""
-        chunk = b"400\r\n" + bytes(0x400) + b"\r\n"
-        with self.daemon.connect() as conn:
-            conn.send(make_request("PUT", "/kv/a", b"", RAW + [("Transfer-Encoding", "chunked")]))
-            with self.assertRaises((BrokenPipeError, ConnectionResetError)):
-                while True:
-                    conn.send(chunk)
-                    time.sleep(0.001)
+    def test_an_endless_body_is_cut_off_after_request_timeout(self):
+        """The value is too large at once, but the server continues to discard the rest of the
+        body. That must not last for ever."""
+        chunk = b"%x\r\n%s\r\n" % (KIB, bytes(KIB))
+        conn = self.enterContext(self.daemon.connect())
+        conn.send(make_request("PUT", "/kv/a", b"", CHUNKED))
+
+        with self.assertRaises((BrokenPipeError, ConnectionResetError)):
+            while True:
+                conn.send(chunk)
+                time.sleep(0.001)
+
         self.assertIsNone(self.get("a"))
-
-
-def in_line(daemon):
-    return daemon.request("GET", "/stats").json()["server"]["requests_in_line"]
 
 
 class BodyBudget(ProcessCase):
     env = {"VARVE_BODIES_IN_FLIGHT_BYTES": "2MiB", "VARVE_MAX_BODY_BYTES": "1MiB",
            "VARVE_MAX_VALUE_BYTES": "1MiB", "VARVE_RESPONSE_MIN_RATE": "0"}
 
-    def test_bodies_over_the_budget_wait(self):
-        held = [self.announce("/kv/%d" % number, 1000000) for number in range(2)]
-        for conn in held:
-            conn.send(bytes(70000))
-        self.wait_for_bodies(2 * 1000000)  # each is charged in full
-
-        body = random.randbytes(100000)
-        waiting = [self.enterContext(self.daemon.connect()) for _ in range(2)]
-        waiting[0].send(make_request("PUT", "/kv/plain", body, RAW))
-        waiting[1].send(make_request("PUT", "/kv/chunked", chunked(body, [700]),
-                                     RAW + [("Transfer-Encoding", "chunked")]))
-        self.daemon.until(lambda: in_line(self.daemon) == 2)
-        for small in (b"x", bytes(65536)):
-            self.put("small", small)
-            self.assertEqual(self.daemon.request("PUT", "/kv/small", chunked(small, [5000]), RAW + [
-                ("Transfer-Encoding", "chunked")]).status, 200)
-
-        for conn in held:
-            conn.send(bytes(930000))
-        self.assertEqual([conn.response().status for conn in held + waiting], [200] * 4)
-        self.assertEqual([self.get("plain"), self.get("chunked")], [body] * 2)
-
-    def test_body_that_waits_in_vain_is_refused_at_its_end(self):
-        switches = Switches(self.daemon.dir)
-        self.daemon.stop()
-        self.daemon.env = self.env | switches.env() | {"VARVE_REQUEST_TIMEOUT": "2s"}
-        self.daemon.start()
-        switches.set("sync_hangs", ALWAYS)  # so two whole bodies stay, with no time limit
-        held = [self.announce("/kv/%d" % number, 1000000) for number in range(2)]
-        for conn in held:
-            conn.send(bytes(1000000))
-        self.wait_for_bodies(2 * 1000000)
-
-        late = self.announce("/kv/late", 100000)
-        late.send(bytes(100000))
-        answer = late.response()
-        self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"), answer)
-        self.assertTrue(answer.header("Retry-After"), answer)
-        switches.clear()
-        self.assertEqual(late.request("PUT", "/kv/late", bytes(100000), RAW).status, 200)
-
-    def wait_for_bodies(self, size):
-        deadline = time.monotonic() + 60
-        while self.daemon.request("GET", "/stats").json()["server"]["body_bytes_in_flight"] < size:
-            self.assertLess(time.monotonic(), deadline)
-
-    def announce(self, target, length):
-        conn = self.daemon.connect()
-        self.addCleanup(conn.close)
-        conn.send(make_request("PUT", target, None,
+    def announce_put(self, key, length):
+        """Sends only the header of a PUT. Returns the connection once the server wants the body."""
+        conn = self.enterContext(self.daemon.connect())
+        conn.send(make_request("PUT", "/kv/" + key, None,
                                RAW + [("Content-Length", length), ("Expect", "100-continue")]))
         self.assertEqual(conn.response(interim=True).status, 100)
         return conn
 
-    def test_missing_bodies_use_no_budget(self):
-        held = [self.announce("/kv/held", 1000000) for _ in range(8)]
-        for conn in held:
+    def wait_for_body_bytes(self, size):
+        self.daemon.until(lambda: server_stats(self.daemon)["body_bytes_in_flight"] >= size)
+
+    def test_large_bodies_wait_while_the_budget_is_used_up_but_small_ones_do_not(self):
+        # Two uploads of 1 MB stall. Once a body is over 64 KiB, its whole length is charged, so
+        # they leave less than 100,000 bytes of the budget of 2 MiB.
+        length, sent = 1_000_000, 70_000
+        stalled = [self.announce_put("stalled-%d" % number, length) for number in range(2)]
+        for conn in stalled:
+            conn.send(bytes(sent))
+        self.wait_for_body_bytes(2 * length)
+
+        large = random.randbytes(100_000)
+        waiting = [self.enterContext(self.daemon.connect()) for _ in range(2)]
+        waiting[0].send(make_request("PUT", "/kv/plain", large, RAW))
+        waiting[1].send(make_request("PUT", "/kv/chunked", chunked(large, [700]), CHUNKED))
+        self.daemon.until(lambda: server_stats(self.daemon)["requests_in_line"] == len(waiting))
+        for small in (b"x", bytes(UNCHARGED_BYTES)):
+            self.put("small", small)
+            answer = self.daemon.request("PUT", "/kv/small", chunked(small, [5000]), CHUNKED)
+            self.assertEqual(answer.status, 200)
+
+        # When the stalled uploads finish, the waiting ones get their turn.
+        for conn in stalled:
+            conn.send(bytes(length - sent))
+        self.assertEqual({conn.response().status for conn in stalled + waiting}, {200})
+        self.assertEqual([self.get("plain"), self.get("chunked")], [large, large])
+
+    def test_a_body_that_waits_until_request_timeout_gets_503_and_keeps_its_connection(self):
+        switches = Switches(self.daemon.dir)
+        self.daemon.stop()
+        self.daemon.env = self.env | switches.env() | {"VARVE_REQUEST_TIMEOUT": "2s"}
+        self.daemon.start()
+        # While the sync hangs, two bodies of 1 MB keep nearly all of the budget of 2 MiB.
+        switches.set("sync_hangs", ALWAYS)
+        for conn in [self.announce_put("held-%d" % number, 1_000_000) for number in range(2)]:
+            conn.send(bytes(1_000_000))
+        self.wait_for_body_bytes(2 * 1_000_000)
+
+        body = bytes(100_000)  # more than is left
+        late = self.announce_put("late", len(body))
+        late.send(body)
+        answer = late.response()
+
+        self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"), answer)
+        self.assertTrue(answer.header("Retry-After"), answer)
+        switches.clear()
+        self.assertEqual(late.request("PUT", "/kv/late", body, RAW).status, 200)
+
+    def test_bodies_that_are_announced_but_hardly_sent_use_no_budget(self):
+        """Otherwise a few headers could block all uploads. Here they announce 8 MB, and the budget
+        is 2 MiB."""
+        for conn in [self.announce_put("held", 1_000_000) for _ in range(8)]:
             conn.send(bytes(1000))
-        self.put("a", bytes(900000))
+
+        self.put("a", bytes(900_000))  # fails unless it gets a 200
+
         self.assertIsNone(self.get("held"))
 
-    def test_ignored_body_over_the_limit(self):
-        """For a route that ignores its body."""
-        with self.daemon.connect() as conn:
-            conn.send(make_request("POST", "/admin/flush", chunked(bytes(1500000), [50000]),
-                                   RAW + [("Transfer-Encoding", "chunked")]))
-            answer = conn.response()
-            self.assertEqual((answer.status, answer.json()["code"]), (413, "body_too_large"))
-            self.assertEqual(answer.json()["limit"], 1 << 20)
+    def test_max_body_bytes_also_holds_for_a_route_that_ignores_its_body(self):
+        max_body_bytes = MIB  # as in `env`
+        body = chunked(bytes(1_500_000), [50_000])
+
+        answer = self.daemon.request("POST", "/admin/flush", body, CHUNKED)
+
+        self.assertEqual((answer.status, answer.json()["code"]), (413, "body_too_large"))
+        self.assertEqual(answer.json()["limit"], max_body_bytes)
 
 
-class AnswerBudget(ProcessCase):
+class ResponseBudget(ProcessCase):
     env = {"VARVE_RESPONSES_IN_FLIGHT_BYTES": "1KiB", "VARVE_RESPONSE_MIN_RATE": "0"}
-    size = 16 << 20  # more than the kernel buffers for a client that does not read
+    big_bytes = 16 * MIB  # more than the kernel buffers for a client that does not read
 
-    def in_flight(self):
-        return self.daemon.request("GET", "/stats").json()["server"]["response_bytes_in_flight"]
+    def setUp(self):
+        super().setUp()
+        self.put("big", b"\xff" + random.randbytes(self.big_bytes - 1))  # it is never UTF-8
+        self.put("text", b"\n" * 1000000)
+        self.put("small", b"x")
 
-    def wait_for_none_in_flight(self):
+    def bytes_in_flight(self):
+        return server_stats(self.daemon)["response_bytes_in_flight"]
+
+    def wait_until_budget_is_free(self):
         """The memory of responses is released after their last byte was sent."""
-        self.daemon.until(lambda: self.in_flight() == 0)
+        self.daemon.until(lambda: self.bytes_in_flight() == 0)
 
-    def hold(self, target):
-        """A connection that has sent a request and has read only the first byte of the response."""
-        conn = self.daemon.connect()
-        self.addCleanup(conn.close)
+    def begin_download(self, target):
+        """Returns a connection that has read only the first byte of the response."""
+        conn = self.enterContext(self.daemon.connect())
         conn.send(make_request("GET", target))
         conn.pending = conn.socket.recv(1)
         return conn
 
-    def assert_waits(self, target):
+    def assert_waits_while_small_reads_are_served(self, target):
         with self.daemon.connect() as conn:
             conn.send(make_request("GET", target))
-            self.daemon.until(lambda: in_line(self.daemon) == 1)
+            self.daemon.until(lambda: server_stats(self.daemon)["requests_in_line"] == 1)
             self.assertEqual(self.get("small"), b"x")
-            conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        self.daemon.until(lambda: in_line(self.daemon) == 0)
+            reset_on_close(conn)
+        self.daemon.until(lambda: server_stats(self.daemon)["requests_in_line"] == 0)
 
-    def assert_length_costs_nothing(self):
-        for query, length in (("?raw", self.size), ("", (self.size + 2) // 3 * 4),
-                              ("?encoding=utf8", None)):
+    def assert_head_and_304_of_large_values_are_served(self):
+        # The length of a text with its escapes is unknown until that is encoded.
+        for query, least_length in (("?raw", self.big_bytes), ("", base64_length(self.big_bytes)),
+                                    ("?encoding=utf8", None)):
             head = self.daemon.request("HEAD", "/kv/big" + query)
             self.assertEqual(head.status, 200)
-            if length is None:
+            if least_length is None:
                 self.assertIsNone(head.header("Content-Length"))
             else:
-                self.assertGreaterEqual(int(head.header("Content-Length")), length)
+                self.assertGreaterEqual(int(head.header("Content-Length")), least_length)
             same = self.daemon.request("GET", "/kv/big" + query,
                                        headers=[("If-None-Match", head.header("ETag"))])
             self.assertEqual(same.status, 304)
+        self.assertEqual(self.daemon.request("HEAD", "/kv/text?encoding=utf8").status, 200)
 
-    def setUp(self):
-        super().setUp()
-        self.put("big", b"\xff" + random.randbytes(self.size - 1))
-        self.put("text", b"\n" * 1000000)
-        self.put("small", b"x")
+    def assert_budget_returns_and_serves_another_download(self):
+        self.wait_until_budget_is_free()
+        self.assertEqual(len(self.get("big")), self.big_bytes)
+        self.wait_until_budget_is_free()
 
-    def test_one_large_response_is_allowed_and_others_wait(self):
-        for target, least in (("/kv/big?raw", self.size), ("/kv/big", self.size // 3 * 4),
-                              ("/kv/range?prefix=big", self.size // 3 * 4)):
-            conn = self.hold(target)
-            self.assertGreaterEqual(self.in_flight(), least)
-            self.assert_waits(target)
-            self.assert_length_costs_nothing()
-            self.assertEqual(self.daemon.request("HEAD", "/kv/text?encoding=utf8").status, 200)
-            self.assertEqual(conn.response().status, 200)
-            self.wait_for_none_in_flight()
-            self.assertEqual(len(self.get("big")), self.size)
-            self.wait_for_none_in_flight()
-        metrics = self.daemon.request("GET", "/metrics").body.decode()
-        self.assertIn("\nvarve_http_response_bytes_in_flight 0\n", metrics)
+    def test_one_response_may_exceed_the_budget_and_then_only_other_large_ones_wait(self):
+        """The budget is 1 KiB, and the value 16 MiB."""
+        as_base64 = self.big_bytes // 3 * 4
+        for target, least_charge in (("/kv/big?raw", self.big_bytes), ("/kv/big", as_base64),
+                                     ("/kv/range?prefix=big", as_base64)):
+            with self.subTest(target):
+                stalled = self.begin_download(target)
 
-    def test_disconnected_clients_release_their_budget(self):
+                self.assertGreaterEqual(self.bytes_in_flight(), least_charge)
+                self.assert_waits_while_small_reads_are_served(target)
+                self.assert_head_and_304_of_large_values_are_served()
+
+                self.assertEqual(stalled.response().status, 200)
+                self.assert_budget_returns_and_serves_another_download()
+        self.assertEqual(metric(self.daemon, "varve_http_response_bytes_in_flight"), 0)
+
+    def test_clients_that_disconnect_amid_a_download_release_their_budget(self):
         for target in ("/kv/big?raw", "/kv/big"):
-            self.hold(target).close()
-            self.wait_for_none_in_flight()
-            self.assertEqual(len(self.get("big")), self.size)
-            self.wait_for_none_in_flight()
+            self.begin_download(target).close()
 
-    def test_value_can_be_deleted_while_it_is_sent(self):
-        value = self.get("big")
-        self.wait_for_none_in_flight()
-        conn = self.hold("/kv/big?raw")
+            self.assert_budget_returns_and_serves_another_download()
+
+    def test_a_download_keeps_its_value_although_that_is_overwritten_and_compacted_away(self):
+        old_value = self.get("big")
+        self.wait_until_budget_is_free()
+        stalled = self.begin_download("/kv/big?raw")
+
         self.put("big", b"new")
         for step in ("/admin/flush?wait=true", "/admin/compact?wait=true"):
             self.assertEqual(self.daemon.request("POST", step).status, 200)
-        self.assertEqual(conn.response().body, value)
+
+        self.assertEqual(stalled.response().body, old_value)
         self.assertEqual(self.get("big"), b"new")
 
 
 class LargeValueCase(ProcessCase):
-    size = 8 << 20
+    big_bytes = 8 * MIB
 
     def setUp(self):
         super().setUp()
-        self.put("big", bytes(self.size))
+        self.put("big", bytes(self.big_bytes))
 
-    def read_slowly(self):
-        """A socket with a small receive buffer that has requested the value."""
-        peer = socket.socket()
-        self.addCleanup(peer.close)
+    def request_big_value_without_reading(self):
+        """Returns the client's socket, which does not block, and has a small receive buffer."""
+        peer = self.enterContext(socket.socket())
         peer.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         peer.connect(("127.0.0.1", self.daemon.port))
         peer.sendall(make_request("GET", "/kv/big?raw"))
@@ -282,92 +308,101 @@ class LargeValueCase(ProcessCase):
         return peer
 
     def timed_out(self):
-        return self.daemon.request("GET", "/stats").json()["server"]["connections_timed_out"]
+        return server_stats(self.daemon)["connections_timed_out"]
 
 
-def take_some(peer):
-    """Reads a part of a response, if there is any."""
-    try:
-        peer.recv(1024)
-    except OSError:
-        pass  # no data yet, or the connection was closed
-
-
-class SlowReadersOfLargeAnswers(LargeValueCase):
-    """The deadline depends on how much a client has read, not on the size of the response."""
-
+class SlowReadersOfLargeResponses(LargeValueCase):
     env = {"VARVE_BODY_MIN_RATE": "16KiB", "VARVE_IDLE_TIMEOUT": "3s"}
 
-    def test_too_slow_reading_times_out(self):
-        peer = self.read_slowly()
-        deadline = time.monotonic() + 200  # at the minimum rate the value would take 512 s
-        while self.timed_out() == 0:
-            self.assertLess(time.monotonic(), deadline)
-            take_some(peer)
+    def test_a_client_that_reads_below_the_minimum_rate_times_out_early(self):
+        """The deadline depends on how much the client has read, not on the size of the response.
+        At the minimum rate of 16 KiB/s, the whole 8 MiB would be allowed 512 s."""
+        peer = self.request_big_value_without_reading()
+
+        deadline = time.monotonic() + 200
+        while self.timed_out() == 0:  # reads at most 10 KiB/s
+            self.assertLess(time.monotonic(), deadline, "the client is never cut off")
+            with contextlib.suppress(OSError):  # there is no data yet, or the server has closed
+                peer.recv(KIB)
             time.sleep(0.1)
 
 
 class SlowReadersThatFillTheBudget(LargeValueCase):
     env = {"VARVE_RESPONSES_IN_FLIGHT_BYTES": "24MiB", "VARVE_IDLE_TIMEOUT": "60m"}
 
-    def test_slow_readers_release_their_budget(self):
-        for _ in range(4):
-            self.read_slowly()
-        self.daemon.until(lambda: in_line(self.daemon) + self.timed_out() > 0)
+    def test_clients_that_do_not_read_are_cut_off_when_another_needs_their_budget(self):
+        for _ in range(4):  # only three values of 8 MiB fit into the budget of 24 MiB
+            self.request_big_value_without_reading()
+        self.daemon.until(
+            lambda: server_stats(self.daemon)["requests_in_line"] + self.timed_out() > 0)
+
         answer = self.daemon.request("GET", "/kv/big")
-        self.assertEqual(len(answer.json()["value"]), (self.size + 2) // 3 * 4)
+
+        self.assertEqual(len(answer.json()["value"]), base64_length(self.big_bytes))
         self.assertGreater(self.timed_out(), 0)
 
 
 class SmallValues(ProcessCase):
-    env = {"VARVE_MAX_VALUE_BYTES": "1000"}
+    limit = 1000
+    env = {"VARVE_MAX_VALUE_BYTES": str(limit)}
 
-    def test_limit_holds_in_each_form(self):
-        self.put("a", bytes(1000))
-        over = b"x" * 1001
-        for answer in (
-                self.daemon.request("PUT", "/kv/a", over, RAW),
-                self.daemon.request("PUT", "/kv/a", chunked(over, [100]),
-                                    RAW + [("Transfer-Encoding", "chunked")]),
-                self.daemon.request("PUT", "/kv/a", {"value": b64(over)}),
-                self.daemon.request("PUT", "/kv/a", {"value": over.decode(), "encoding": "utf8"}),
-                self.daemon.request("POST", "/kv/batch", {"ops": [
-                    {"op": "put", "key": "a", "value": b64(over)}]})):
-            self.assertEqual(answer.status, 413, answer)
-            self.assertEqual(answer.json()["code"], "value_too_large")
-            self.assertEqual((answer.json()["limit"], answer.json()["actual"]), (1000, 1001))
-        self.assertEqual(self.get("a"), bytes(1000))
+    def test_max_value_bytes_holds_for_each_way_to_send_a_value(self):
+        self.put("a", bytes(self.limit))
+        over = b"x" * (self.limit + 1)
+
+        for name, *request in (
+                ("raw", "PUT", "/kv/a", over, RAW),
+                ("chunked", "PUT", "/kv/a", chunked(over, [100]), CHUNKED),
+                ("base64", "PUT", "/kv/a", {"value": b64(over)}),
+                ("utf8", "PUT", "/kv/a", {"value": over.decode(), "encoding": "utf8"}),
+                ("batch", "POST", "/kv/batch",
+                 {"ops": [{"op": "put", "key": "a", "value": b64(over)}]})):
+            with self.subTest(name):
+                answer = self.daemon.request(*request)
+
+                problem = answer.json()
+                self.assertEqual((answer.status, problem.get("code")), (413, "value_too_large"))
+                self.assertEqual((problem["limit"], problem["actual"]), (self.limit, len(over)))
+        self.assertEqual(self.get("a"), bytes(self.limit))
 
 
 class DrainDeadline(ProcessCase):
     env = {"VARVE_DRAIN_DELAY": "100ms", "VARVE_DRAIN_TIMEOUT": "500ms"}
 
-    def test_client_that_does_not_read_does_not_delay_the_shutdown(self):
-        self.put("big", bytes(16 << 20))
-        with self.daemon.connect() as conn:
-            conn.send(make_request("GET", "/kv/big") * 2)
-            conn.socket.recv(1)  # the response has started
-            self.daemon.stop()
+    def test_a_client_that_does_not_read_delays_the_shutdown_only_until_drain_timeout(self):
+        value = bytes(16 * MIB)  # more than the kernel buffers
+        self.put("big", value)
+        conn = self.enterContext(self.daemon.connect())
+        conn.send(make_request("GET", "/kv/big") * 2)
+        conn.socket.recv(1)  # the response has started
+
+        self.daemon.stop()  # fails unless varved exits, with status 0
+
         self.daemon.start()
-        self.assertEqual(self.get("big"), bytes(16 << 20))
+        self.assertEqual(self.get("big"), value)
 
 
 class SlowReader(ProcessCase):
-    def test_client_that_does_not_read_pins_no_memtable(self):
-        # One commit puts both into one memtable. On a small disk, a second would rotate it.
-        answer = self.daemon.request("POST", "/kv/batch", {"ops": [
-            {"op": "put", "key": "big", "value": b64(bytes(7 << 20))},
-            {"op": "put", "key": "beside", "value": b64(bytes(16 << 20))}]})
-        self.assertEqual(answer.status, 200, answer)
-        with self.daemon.connect() as conn:
-            conn.send(make_request("GET", "/kv/big?raw"))
-            conn.socket.recv(1)  # the response has started
-            self.assertGreater(self.memtables(), 23 << 20)
-            self.daemon.request("POST", "/admin/flush?wait=true")
-            self.daemon.until(lambda: self.memtables() <= 4 << 20)
-
-    def memtables(self):
+    def memtable_bytes(self):
         return self.daemon.request("GET", "/stats").json()["memory"]["memtable_bytes"]
+
+    def test_client_that_does_not_read_pins_no_memtable(self):
+        """Otherwise a stalled download would keep everything else in that memtable too."""
+        # One commit puts both into one memtable. On a small disk, a second would rotate it.
+        downloaded, beside = bytes(7 * MIB), bytes(16 * MIB)
+        answer = self.daemon.request("POST", "/kv/batch", {"ops": [
+            {"op": "put", "key": "big", "value": b64(downloaded)},
+            {"op": "put", "key": "beside", "value": b64(beside)}]})
+        self.assertEqual(answer.status, 200, answer)
+        conn = self.enterContext(self.daemon.connect())
+        conn.send(make_request("GET", "/kv/big?raw"))
+        conn.socket.recv(1)  # the response has started
+        self.assertGreater(self.memtable_bytes(), len(downloaded) + len(beside))
+
+        self.daemon.request("POST", "/admin/flush?wait=true")
+
+        # That leaves room for a new memtable, but for neither of the values.
+        self.daemon.until(lambda: self.memtable_bytes() <= 4 * MIB)
 
 
 class FewDescriptors(ProcessCase):
@@ -376,69 +411,72 @@ class FewDescriptors(ProcessCase):
     env = {"VARVE_MEMTABLE_BYTES": "64KiB", "VARVE_TABLE_BYTES": "64KiB",
            "VARVE_COMPRESSION": "none", "VARVE_COMPRESSION_BOTTOM": "none",
            "VARVE_HTTP_THREADS": "2"}
-    descriptors, tables = 184, 67  # the tables get half of the descriptors that are not reserved
+    descriptors = 184
 
     def setUp(self):
-        varved = os.environ.get("VARVED")
-        super().setUp()
-        self.daemon.stop()
-        script = os.path.join(self.daemon.dir, "varved")
-        with open(script, "w", encoding="utf-8") as out:
-            out.write('#!/bin/sh\nulimit -n %d\nexec "%s" "$@"\n'
-                      % (self.descriptors, os.path.abspath(varved)))
-        os.chmod(script, 0o755)
-        os.environ["VARVED"] = script
-        try:
-            self.daemon.start()
-        finally:
-            os.environ["VARVED"] = varved
+        self.daemon = Daemon(env=self.env)
+        self.addCleanup(self.daemon.remove)
+        self.daemon.launcher = ["sh", "-c", 'ulimit -n %d; exec "$@"' % self.descriptors, "sh"]
+        self.daemon.start()
 
-    def test_tables_leave_descriptors_for_connections(self):
-        values = {"k%d" % n: bytes([n % 256]) * 60000 for n in range(4 * self.tables)}
+    def test_open_tables_take_at_most_half_of_the_unreserved_descriptors(self):
+        reserved = 40 + 5 * 2  # file_budget_divide reserves 40, and 5 for each event loop
+        for_tables = (self.descriptors - reserved) // 2
+        # A table of 64 KiB ends after two of these values, so there are twice too many tables.
+        values = {"k%d" % n: bytes([n % 256]) * 60000 for n in range(4 * for_tables)}
         for key, value in values.items():
             self.put(key, value, "?sync=false")
         answer = self.daemon.request("POST", "/admin/compact?wait=true")
         self.assertEqual(answer.status, 200, answer)
+
         for key, value in values.items():
             self.assertEqual(self.get(key), value)
-        index = self.daemon.request("GET", "/stats").json()["index"]
-        self.assertGreater(index["tables_open"], self.tables // 2)  # there are twice as many
-        self.assertLessEqual(index["tables_open"], self.tables)
+
+        tables_open = self.daemon.request("GET", "/stats").json()["index"]["tables_open"]
+        self.assertGreater(tables_open, for_tables // 2)
+        self.assertLessEqual(tables_open, for_tables)
 
     def test_idle_connections_leave_descriptors_for_the_store(self):
-        with self.daemon.connect() as conn, contextlib.ExitStack() as idle:
-            self.assertEqual(conn.request("GET", "/health").status, 200)
-            for _ in range(2 * self.descriptors):
-                idle.enter_context(self.daemon.connect())
-            for number in range(50):
-                answer = conn.request("PUT", "/kv/k%d?sync=false" % number, bytes(50000), RAW)
-                self.assertEqual(answer.status, 200, answer)
-            with self.daemon.connect() as late:
-                with contextlib.suppress(ConnectionError):
-                    late.send(make_request("GET", "/kv/a"))
-                # Refused, or closed without a response if too many were refused at once.
-                self.assertRegex(late.read_to_end(), rb"\A(HTTP/1.1 503 |\Z)")
+        writer = self.enterContext(self.daemon.connect())
+        self.assertEqual(writer.request("GET", "/health").status, 200)
+
+        for _ in range(2 * self.descriptors):  # twice the process's limit of open files
+            self.enterContext(self.daemon.connect())
+
+        # These fill many memtables of 64 KiB, so the store has to create files.
+        for number in range(50):
+            answer = writer.request("PUT", "/kv/k%d?sync=false" % number, bytes(50000), RAW)
+            self.assertEqual(answer.status, 200, answer)
+        # A new client is refused, or closed without a response if too many were refused at once.
+        with self.daemon.connect() as late:
+            with contextlib.suppress(ConnectionError):
+                late.send(make_request("GET", "/kv/a"))
+            self.assertRegex(late.read_to_end(), rb"\A(HTTP/1.1 503 |\Z)")
         self.daemon.wait_for_log_lines("the process may open only %d files" % self.descriptors)
 
 
 class JsonLog(ProcessCase):
     env = {"VARVE_LOG_FORMAT": "json", "VARVE_LOG_LEVEL": "debug"}
 
-    def test_each_line_is_a_document(self):
-        for target in ("/kv/%0A%1B", '/kv/"a\\', "/kv/a?%22=1", b"/kv/\x1b\x80\xff"):
+    def test_each_line_of_the_json_log_is_an_object_whatever_bytes_clients_send(self):
+        targets = ("/kv/%0A%1B", '/kv/"a\\', "/kv/a?%22=1", b"/kv/\x1b\x80\xff")
+
+        for target in targets:
             self.daemon.request("GET", target, headers=[("X-Request-Id", 'quote"\\')])
-        self.daemon.stop()
+        self.daemon.stop()  # completes the log
+
         lines = self.daemon.log().splitlines()
-        self.assertGreater(len(lines), 4)
+        self.assertGreater(len(lines), len(targets))
         for line in lines:
             self.assertIsInstance(json.loads(line), dict, line)
         self.daemon.start()
 
 
 class Listening(ProcessCase):
-    def test_other_addresses_than_loopback_need_a_setting(self):
+    def test_a_public_address_without_tls_and_tokens_is_refused_with_a_hint_at_insecure(self):
         for address in ("0.0.0.0", "[::]"):
             result = run_varved("--data-dir", self.daemon.dir + "/none", "--listen",
                                 "%s:%d" % (address, free_port()), timeout=10)
-            self.assertGreater(result.returncode, 0, result)
+
+            self.assertEqual(result.returncode, VarvedExit.BAD_SETTINGS, result)
             self.assertIn("insecure", result.stderr)

@@ -6,14 +6,14 @@ import concurrent.futures
 import json
 import random
 import re
-import socket
 import unittest
 from pathlib import Path
 
 import pytest
 
-from constants import MIB
+from constants import KIB, MIB
 from harness import ACCEPT_NDJSON, Daemon, make_request
+from probes import limit_receive_buffer, metrics_text
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
@@ -38,17 +38,16 @@ class SlowReaders(unittest.TestCase):
     def stall(self, target, headers=()):
         """Sends a GET, and reads nothing."""
         conn = self.enterContext(self.daemon.connect())
-        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
+        limit_receive_buffer(conn, 128 * KIB)
         conn.send(make_request("GET", target, None, headers))
         return conn
 
     def figure(self, name):
         """A metric of the memory for responses."""
-        text = self.daemon.request("GET", "/metrics").body.decode()
         return sum(map(int, re.findall(r'(?m)^%s\{.*resource="response_bytes"\} (\d+)$' % name,
-                                       text)))
+                                       metrics_text(self.daemon))))
 
-    def used(self):
+    def response_memory(self):
         return self.figure("varve_token_resource_used")
 
     def until_waiting(self, count):
@@ -58,7 +57,7 @@ class SlowReaders(unittest.TestCase):
     def stall_two_downloads(self):
         """They leave 4 MiB of LIMIT, and keep their memory until they are read or closed."""
         downloads = [self.stall("/raw/big/0") for _ in range(2)]
-        self.daemon.until(lambda: self.used() == 2 * len(VALUE))
+        self.daemon.until(lambda: self.response_memory() == 2 * len(VALUE))
         return downloads
 
     def assert_gets_both_values(self, conn):
@@ -72,32 +71,39 @@ class SlowReaders(unittest.TestCase):
         self.assertTrue(values == [VALUE, VALUE])
 
     def test_streams_wait_for_memory_and_continue_when_downloads_go_away(self):
+        """The memory for responses has room for two of the stored values."""
         self.start()
         downloads = self.stall_two_downloads()
 
         streams = [self.stall(target, ACCEPT_NDJSON) for target in [*RANGES, INITIAL_KEYS]]
+
+        # The streams wait and hold no value meanwhile. Small pages and streams are still served.
         self.until_waiting(len(streams))
-        self.assertEqual(self.used(), 2 * len(VALUE))  # a stream that waits holds no value
+        self.assertEqual(self.response_memory(), len(downloads) * len(VALUE))
         self.assertEqual(self.daemon.request("GET", "/kv/range?keys_only=true").status, 200)
         small_stream = self.daemon.request("GET", "/kv/range?keys_only=true", None, ACCEPT_NDJSON)
         self.assertEqual(small_stream.status, 200)
+
         for download in downloads:
             download.close()
 
         with concurrent.futures.ThreadPoolExecutor(len(streams)) as pool:
             list(pool.map(self.assert_gets_both_values, streams))
-        self.daemon.until(lambda: self.used() == 0)
+        self.daemon.until(lambda: self.response_memory() == 0)
 
     def test_the_value_of_a_stalled_stream_counts_until_its_client_leaves(self):
         self.start()
 
         for target in [*RANGES, INITIAL_KEYS]:
             stream = self.stall(target, ACCEPT_NDJSON)
-            self.daemon.until(lambda: self.used() >= len(VALUE), target)
+            self.daemon.until(lambda: self.response_memory() >= len(VALUE), target)
+
             stream.close()
-            self.daemon.until(lambda: self.used() == 0, target)
+            self.daemon.until(lambda: self.response_memory() == 0, target)
 
     def test_stalled_streams_give_their_memory_to_those_who_wait(self):
+        """A stream can read its value again later, so no client has to read for others to get
+        memory."""
         self.start()
         streams = [self.stall(target, ACCEPT_NDJSON) for target in [*RANGES, INITIAL_KEYS,
                                                                     INITIAL_KEYS]]
@@ -110,8 +116,8 @@ class SlowReaders(unittest.TestCase):
         for stream in reversed(streams):  # one at a time, while all others stay stalled
             self.assert_gets_both_values(stream)
 
-    def test_values_above_the_limit_are_streamed(self):
-        self.start(limit=MIB)
+    def test_values_above_the_limit_of_response_memory_are_still_streamed(self):
+        self.start(limit=MIB)  # each value has 6 MiB
 
         streams = [self.stall(target, ACCEPT_NDJSON) for target in (RANGES[0], INITIAL_KEYS)]
 
@@ -130,8 +136,10 @@ class SlowReaders(unittest.TestCase):
         self.until_waiting(0)
 
     def test_a_damaged_value_that_is_skipped_leaves_its_memory_to_the_next(self):
+        """Only one value at a time gets memory here. If the stream kept that of the damaged value,
+        it would wait for itself."""
         self.start(limit=MIB)
-        self.daemon.stop()  # it flushes both values into one table
+        self.daemon.stop()  # it flushes big/0 and big/1 into one table
         table, = Path(self.daemon.data_dir).glob("*.sst")
         with table.open("r+b") as file:
             file.seek(len(VALUE) // 2)  # within the value of big/0
@@ -155,8 +163,10 @@ class SlowReaders(unittest.TestCase):
         self.daemon.stop()  # fails unless varved exits, with status 0
 
     def test_text_is_encoded_only_with_memory_for_its_escapes(self):
+        """As JSON text, a byte can become an escape of six bytes. Two stalled downloads leave
+        4 MiB, so 1 MiB of text has to wait although it would fit as it is."""
         self.start()
-        text = "t" * MIB  # it fits beside the downloads, but six times as much does not
+        text = "t" * MIB
         self.assertEqual(self.daemon.request("PUT", "/raw/text", text.encode()).status, 200)
         batch = {"ops": [{"op": "get", "key": "text", "encoding": "utf8"}]}
 
@@ -171,4 +181,4 @@ class SlowReaders(unittest.TestCase):
             for download in downloads:
                 download.close()
             self.assertIn(text.encode(), conn.response().body)
-            self.daemon.until(lambda: self.used() == 0)
+            self.daemon.until(lambda: self.response_memory() == 0)
