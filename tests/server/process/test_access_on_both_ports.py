@@ -2,269 +2,338 @@
 for tokens that are revoked, and for audit lines."""
 
 import json
-import re
 import signal
-import socket
-import struct
+from urllib.parse import quote
 
 import pytest
 
-from constants import MIB
-from harness import RAW, ProtocolError, free_port, make_request
+from class_daemon import DaemonPerClass
+from constants import MIB, UNAUTHENTICATED_TRIES
+from harness import ACCEPT_NDJSON, RAW, ProtocolError, free_port, make_request
+from probes import count_unlogged, limit_receive_buffer, metric, reset_on_close, server_stats
 from resp import ReplyError, Resp, pack
-from tokens import TOKENS, AccessCase, bearer, token_lines, write_private
+from tokens import TOKENS, AccessCase, bearer, bearer_token, token_lines, write_private
 
 pytestmark = pytest.mark.concurrent
 
-TRIES = 10
 NEVER = "1h"
-GONE = (OSError, ProtocolError)
+CONNECTION_CLOSED = (OSError, ProtocolError)
 
 
-class EntranceCase(AccessCase):
+class BothPortsCase(AccessCase):
     settings = {}
 
+    @classmethod
+    def env_with_redis_port(cls):
+        cls.resp_port = free_port()
+        return {"VARVE_RESP_LISTEN": "127.0.0.1:%d" % cls.resp_port,
+                "VARVE_HTTP_THREADS": "1", "VARVE_DRAIN_TIMEOUT": "100ms",
+                **{"VARVE_" + name.upper(): text for name, text in cls.settings.items()}}
+
     def setUp(self):
-        self.resp_port = free_port()
-        self.env = {"VARVE_RESP_LISTEN": "127.0.0.1:%d" % self.resp_port,
-                    "VARVE_HTTP_THREADS": "1", "VARVE_DRAIN_TIMEOUT": "100ms",
-                    **{"VARVE_" + name.upper(): text for name, text in self.settings.items()}}
+        self.env = self.env_with_redis_port()
         super().setUp()
 
     def http(self):
         return self.enterContext(self.daemon.connect())
 
-    def resp(self, name=None):
+    def resp(self, token=None):
+        """A connection to the Redis port, signed in with the token of this name in TOKENS."""
         conn = self.enterContext(Resp(self.resp_port))
-        if name is not None:
-            conn.call("auth", TOKENS[name][1])
+        if token is not None:
+            conn.call("auth", TOKENS[token][1])
         return conn
 
-    def figure(self, name):
-        return self.request("root", "GET", "/stats").json()["server"][name]
+    def server_stat(self, name):
+        return server_stats(self.daemon, bearer("root"))[name]
 
     def store(self, key, size):
         """Tries again if the upload has taken longer than a short request timeout."""
         def attempt():
             try:
                 return self.request("root", "PUT", "/kv/" + key, bytes(size), RAW)
-            except GONE:
+            except CONNECTION_CLOSED:
                 return None
         self.assertEqual(self.daemon.until(attempt, "the value is stored").status, 200)
 
-    def until_refused(self, attempt, what):
+    def repeat_until_closed(self, attempt):
         """Repeats `attempt` until it fails because the server has closed the connection."""
         def fails():
             try:
                 attempt()
-            except GONE:
+            except CONNECTION_CLOSED:
                 return True
             return False
-        self.daemon.until(fails, what)
+        self.daemon.until(fails, "the connection stays open")
 
 
-class Tries(EntranceCase):
+class Tries(DaemonPerClass, BothPortsCase):
     settings = {"header_timeout": NEVER}
 
-    def test_commands_before_auth(self):
+    @classmethod
+    def prepare(cls):
+        cls.daemon.env = cls.env_with_redis_port()
+
+    def test_the_redis_port_closes_after_ten_commands_without_a_valid_token(self):
         for command in (pack("auth", "guess"), pack("get", "a"), pack("reset"), b"GET a\n"):
             with self.subTest(command=command):
                 conn = self.resp()
+
                 conn.send(command * 1000)
-                self.assertEqual(conn.read_to_end().count(b"\n"), TRIES)
+
+                replies = conn.read_to_end().count(b"\n")  # each has one line
+                self.assertEqual(replies, UNAUTHENTICATED_TRIES)
+
+    def test_empty_lines_count_as_tries_on_the_redis_port(self):
         conn = self.resp()
+
         conn.send(b"\n" * 1000)
+
         self.assertTrue(conn.wait_closed())
 
-    def test_last_try_may_succeed(self):
-        calls = [("ping",)] * (TRIES - 1) + [("auth", TOKENS["reader"][1])] + [("ping",)] * 99
-        self.assertEqual(self.resp().pipeline(calls)[TRIES:], ["PONG"] * 99)
+    def test_a_valid_token_at_the_last_try_lifts_the_limit(self):
+        pings = 99
+        conn = self.resp()
+        tries = [("ping",)] * (UNAUTHENTICATED_TRIES - 1) + [("auth", TOKENS["reader"][1])]
 
-    def test_requests_without_a_token(self):
-        for headers in ((), [("Authorization", "Bearer guess")]):
+        replies = conn.pipeline(tries + [("ping",)] * pings)
+
+        self.assertEqual(replies[len(tries):], ["PONG"] * pings)
+
+    def test_the_http_port_closes_after_ten_requests_without_a_valid_token(self):
+        for headers in ((), bearer_token("guess")):
             conn = self.http()
+
             conn.send(make_request("GET", "/kv/a", None, headers) * 100)
-            self.assertEqual(conn.read_to_end().count(b"HTTP/1.1 401 "), TRIES)
 
-    def test_one_token_does_not_allow_guessing_others(self):
-        conn = self.resp("reader")
-        conn.send(pack("auth", "guess") * 1000)
-        self.assertEqual(conn.read_to_end().count(b"WRONGPASS"), TRIES)
-        conn = self.http()
-        conn.send((make_request("GET", "/kv/a", None, bearer("reader")) +
-                   make_request("GET", "/kv/a", None, [("Authorization", "Bearer guess")])) * 50)
-        self.assertEqual(conn.read_to_end().count(b"HTTP/1.1 401 "), TRIES)
+            self.assertEqual(conn.read_to_end().count(b"HTTP/1.1 401 "), UNAUTHENTICATED_TRIES)
 
-    def test_health_checks_cost_no_try_and_have_no_large_body(self):
+    def test_a_valid_token_earns_a_connection_no_more_guesses_at_other_tokens(self):
+        redis, http = self.resp("reader"), self.http()
+        valid = make_request("GET", "/kv/a", None, bearer("reader"))
+        guess = make_request("GET", "/kv/a", None, bearer_token("guess"))
+
+        redis.send(pack("auth", "guess") * 1000)
+        http.send((valid + guess) * 50)
+
+        self.assertEqual(redis.read_to_end().count(b"WRONGPASS"), UNAUTHENTICATED_TRIES)
+        self.assertEqual(http.read_to_end().count(b"HTTP/1.1 401 "), UNAUTHENTICATED_TRIES)
+
+    def test_health_checks_cost_no_try_but_may_have_no_large_body(self):
         conn = self.http()
-        for _ in range(3 * TRIES):
+
+        for _ in range(3 * UNAUTHENTICATED_TRIES):
             self.assertEqual(conn.request("GET", "/health").status, 200)
+
+        # Without a token, a body may have only 16 KiB.
         self.assertEqual(conn.request("GET", "/health", bytes(MIB)).status, 413)
 
 
-class Deadline(EntranceCase):
+class Deadline(BothPortsCase):
     settings = {"header_timeout": "1s", "idle_timeout": NEVER}
 
-    def test_only_unauthenticated_connections_are_closed(self):
-        known, probe = self.resp("reader"), self.http()
+    def test_header_timeout_closes_connections_without_a_token_except_health_probes(self):
+        signed_in, probe = self.resp("reader"), self.http()
         self.assertEqual(probe.request("GET", "/health").status, 200)
-        silent, refused, reset, http = self.resp(), self.resp(), self.resp("reader"), self.http()
-        self.assertRaises(ReplyError, refused.call, "ping")
-        self.assertEqual(reset.call("reset"), "RESET")
-        self.assertEqual(http.request("GET", "/kv/a").status, 401)
-        for conn in (silent, refused, reset, http):
+        silent, refused_redis = self.resp(), self.resp()
+        signed_out, refused_http = self.resp("reader"), self.http()
+        self.assertRaises(ReplyError, refused_redis.call, "ping")
+        self.assertEqual(signed_out.call("reset"), "RESET")
+        self.assertEqual(refused_http.request("GET", "/kv/a").status, 401)
+
+        for conn in (silent, refused_redis, signed_out, refused_http):
             self.assertTrue(conn.wait_closed())
-        self.assertEqual(known.call("ping"), "PONG")
+
+        # These two are older than those that were closed.
+        self.assertEqual(signed_in.call("ping"), "PONG")
         self.assertEqual(probe.request("GET", "/health").status, 200)
 
 
-class FewConnections(EntranceCase):
+class FewConnections(BothPortsCase):
+    max_connections = 4
     tokens = {"reader": TOKENS["reader"]}  # one of several would get only half
-    settings = {"max_connections": "4", "header_timeout": NEVER, "idle_timeout": NEVER}
+    settings = {"max_connections": str(max_connections), "header_timeout": NEVER,
+                "idle_timeout": NEVER}
 
-    def test_unauthenticated_connections_keep_no_client_out(self):
-        known = self.resp("reader")
+    def test_a_flood_of_connections_without_a_token_keeps_no_client_out(self):
+        """Such connections get 32 sockets beyond max_connections, which is 4. After that each new
+        connection replaces the oldest of them, so fewer than 40 of a flood stay open."""
+        earlier_client = self.resp("reader")
+
         for connect in (self.resp, self.http):
-            tokenless = [connect() for _ in range(150)]
-            self.assertTrue(all(conn.wait_closed() for conn in tokenless[:110]))
-            self.assertEqual(self.resp("reader").call("ping"), "PONG")
-            with self.daemon.connect() as conn:
-                self.assertEqual(conn.request("GET", "/kv/a", None, bearer("reader")).status, 404)
-                self.assertTrue(all(conn.wait_closed() for conn in tokenless[110:120]))
-        self.assertEqual(known.call("ping"), "PONG")
+            flood = [connect() for _ in range(150)]
 
-    def test_limit_holds_for_those_who_connected_without_a_token(self):
-        late_resp, late_http = self.resp(), self.http()
-        self.assertRaises(ReplyError, late_resp.call, "ping")
-        for _ in range(4):
+            self.assertTrue(all(conn.wait_closed() for conn in flood[:-40]))
+            self.assertEqual(self.resp("reader").call("ping"), "PONG")
+            with self.daemon.connect() as client:
+                self.assertEqual(client.request("GET", "/kv/a", None, bearer("reader")).status, 404)
+                # While sockets are short, those that are older than a second are closed too.
+                self.assertTrue(all(conn.wait_closed() for conn in flood[-40:-30]))
+        self.assertEqual(earlier_client.call("ping"), "PONG")
+
+    def test_a_connection_that_shows_its_token_late_is_refused_if_the_server_is_full_by_then(self):
+        late_redis, late_http = self.resp(), self.http()
+        self.assertRaises(ReplyError, late_redis.call, "ping")  # it has been accepted
+
+        for _ in range(self.max_connections):
             self.resp("reader")
-        self.assertRaises((ReplyError, *GONE), late_resp.call, "auth", TOKENS["reader"][1])
+
+        with self.assertRaises((ReplyError, *CONNECTION_CLOSED)):
+            late_redis.call("auth", TOKENS["reader"][1])
         try:
             self.assertEqual(late_http.request("GET", "/kv/a", None, bearer("reader")).status, 503)
-        except GONE:
+        except CONNECTION_CLOSED:
             pass  # without a token it may also be closed without a response
 
 
-class Shares(EntranceCase):
+class Shares(BothPortsCase):
     settings = {"responses_in_flight_bytes": "64MiB", "bodies_in_flight_bytes": "8MiB",
                 "max_body_bytes": "8MiB", "response_min_rate": "0", "body_min_rate": "0"}
 
-    def test_pipeline_waits_for_its_client(self):
+    def test_a_redis_pipeline_pauses_when_its_unread_replies_take_a_quarter_of_the_budget(self):
+        quarter = 64 * MIB // 4  # of responses_in_flight_bytes
+        gets = 60
         self.store("big", MIB)
         conn = self.resp("reader")
-        conn.send(pack("get", "big") * 60)
-        self.daemon.until(lambda: self.figure("response_bytes_in_flight") >= 15 * MIB)
-        for _ in range(60):
-            self.assertLessEqual(self.figure("response_bytes_in_flight"), 18 * MIB)
+
+        conn.send(pack("get", "big") * gets)
+
+        # It can pause only between two replies, so the test allows for a reply or two.
+        self.daemon.until(lambda: self.server_stat("response_bytes_in_flight") >= quarter - MIB)
+        for _ in range(gets):
+            self.assertLessEqual(self.server_stat("response_bytes_in_flight"), quarter + 2 * MIB)
             self.assertEqual(len(conn.reply()), MIB)
 
-    def test_a_transaction_waits_for_the_memory_of_its_commands(self):
+    def test_the_commands_of_a_redis_transaction_wait_for_body_memory_like_an_upload(self):
+        # An upload without its last byte holds 5 of the 8 MiB, which is over its token's share.
         upload = self.http()
         upload.send(make_request("PUT", "/kv/a", bytes(5 * MIB), RAW + bearer("writer"))[:-1])
-        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 5 * MIB)
+        self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 5 * MIB)
+        sets = [pack("set", "a", bytes(9000))] * 8  # only together do they exceed the free 64 KiB
+
         conn = self.resp("writer")
-        conn.send(pack("multi") + pack("set", "a", bytes(9000)) * 8 + pack("exec"))
-        self.daemon.until(lambda: self.figure("requests_in_line") == 1)
+        conn.send(pack("multi") + b"".join(sets) + pack("exec"))
+
+        # The transaction waits, while another token gets the remaining 3 MiB.
+        self.daemon.until(lambda: self.server_stat("requests_in_line") == 1)
         self.assertEqual(self.request("both", "PUT", "/kv/b", bytes(3 * MIB), RAW).status, 200)
         upload.send(b"x")
-        self.assertEqual([conn.reply() for _ in range(10)], ["OK", *["QUEUED"] * 8, ["OK"] * 8])
+        expected = ["OK", *["QUEUED"] * len(sets), ["OK"] * len(sets)]
+        self.assertEqual([conn.reply() for _ in expected], expected)
 
-    def test_begun_command_does_not_keep_a_large_buffer(self):
+    def test_a_client_cannot_keep_a_large_buffer_by_always_having_begun_a_command(self):
         conn, ping = self.resp("writer"), pack("ping")
-        conn.send(pack("set", "a", bytes(2 * MIB)) + ping[:5])
+        beginning, rest = ping[:5], ping[5:]
+
+        conn.send(pack("set", "a", bytes(2 * MIB)) + beginning)
         self.assertEqual(conn.reply(), "OK")
-        conn.send(ping[5:] + ping[:5])
+        conn.send(rest + beginning)
         self.assertEqual(conn.reply(), "PONG")
-        self.assertEqual(self.figure("body_bytes_in_flight"), 0)
+
+        self.assertEqual(self.server_stat("body_bytes_in_flight"), 0)
 
 
-class SharesHaveDeadlines(EntranceCase):
-    """More commands do not start the time anew."""
-
+class SharesHaveDeadlines(BothPortsCase):
     settings = {"request_timeout": "1s", "idle_timeout": "1s"}
 
-    def test_open_transaction(self):
-        small, idle, busy = (self.resp("writer") for _ in range(3))
+    def test_an_open_transaction_that_holds_memory_times_out_even_if_its_client_stays_busy(self):
+        """Only commands of over 64 KiB count as memory, so a small transaction may stay open."""
+        small, large_and_idle, large_and_busy = (self.resp("writer") for _ in range(3))
         small.pipeline([("multi",), ("set", "a", "b")])
-        for conn in (idle, busy):
+        for conn in (large_and_idle, large_and_busy):
             conn.pipeline([("multi",), ("set", "a", bytes(200000))])
-        self.until_refused(lambda: busy.call("ping"), "the transaction stays open")
-        self.assertTrue(idle.wait_closed())
+
+        self.repeat_until_closed(lambda: large_and_busy.call("ping"))
+
+        self.assertTrue(large_and_idle.wait_closed())
         self.assertEqual(small.call("exec"), ["OK"])
 
-    def test_unread_replies(self):
-        self.store("big", 12 * MIB)
+    def test_an_unread_reply_times_out_even_if_its_client_sends_further_commands(self):
+        self.store("big", 12 * MIB)  # more than the kernel buffers
         conn = self.resp("both")
-        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        limit_receive_buffer(conn, 4096)
         conn.send(pack("get", "big"))
-        self.until_refused(lambda: conn.send(pack("set", "a", "b")), "the reply stays")
-        self.daemon.until(lambda: self.figure("response_bytes_in_flight") == 0)
+
+        self.repeat_until_closed(lambda: conn.send(pack("set", "a", "b")))
+
+        self.daemon.until(lambda: self.server_stat("response_bytes_in_flight") == 0)
 
 
-class Revocation(EntranceCase):
+class Revocation(BothPortsCase):
     settings = {name: NEVER for name in ("header_timeout", "request_timeout", "idle_timeout",
                                          "stream_idle")}
     settings |= {"response_min_rate": "0", "body_min_rate": "0"}
 
-    def revoke(self, **changed):
-        write_private(self.token_path, token_lines({"root": TOKENS["root"], **changed}))
+    def revoke_all_but_root(self, **replacements):
+        write_private(self.token_path, token_lines({"root": TOKENS["root"], **replacements}))
         self.daemon.signal(signal.SIGHUP)
         self.daemon.wait_for_log_lines("reload: done")
 
-    def begin_stream(self, name):
+    def stall_an_export(self, token):
         conn = self.http()
-        conn.send(make_request("GET", "/kv/range", None,
-                               bearer(name) + [("Accept", "application/x-ndjson")]))
+        conn.send(make_request("GET", "/kv/range", None, bearer(token) + ACCEPT_NDJSON))
         conn.read_until(b"\r\n\r\n")
         return conn
 
-    def test_streams_and_responses_end(self):
+    def test_removing_or_changing_a_token_cuts_off_its_streams_and_unread_responses(self):
+        size = 12 * MIB  # more than the kernel buffers
         for key in "ab":
-            self.store(key, 12 * MIB)
-        removed, changed, kept = (self.begin_stream(name) for name in ("reader", "both", "root"))
-        response, reply = self.http(), self.resp("reader")
-        response.send(make_request("GET", "/kv/a?raw", None, bearer("reader")))
-        reply.send(pack("get", "a"))
-        for conn in (response, reply):
-            conn.socket.recv(1)
-        self.revoke(both=("write", TOKENS["both"][1]))
-        # Each of the five held a value of 12 MiB. Only that of the stream `kept` remains.
-        self.daemon.until(lambda: self.figure("response_bytes_in_flight") < 13 * MIB)
+            self.store(key, size)
+        removed, changed, kept = map(self.stall_an_export, ("reader", "both", "root"))
+        http_get, redis_get = self.http(), self.resp("reader")
+        http_get.send(make_request("GET", "/kv/a?raw", None, bearer("reader")))
+        redis_get.send(pack("get", "a"))
+        for conn in (http_get, redis_get):
+            conn.socket.recv(1)  # the response has started
+
+        self.revoke_all_but_root(both=("write", TOKENS["both"][1]))  # "both" loses the scope read
+
+        # Each of the five held a value. Only that of the stream `kept` remains.
+        self.daemon.until(lambda: self.server_stat("response_bytes_in_flight") < size + MIB)
         for conn in (removed, changed):
             self.assertRaises(ProtocolError, conn.read_chunks)
-        for conn in (response, reply):
-            self.assertLess(len(conn.read_to_end()), 12 * MIB)
-        self.assertGreater(len(kept.read_chunks()), 24 * MIB)
-        self.assertIn('varve_scans_cut_off_total{reason="revoked"} 2\n',
-                      self.request("root", "GET", "/metrics").body.decode())
+        for conn in (http_get, redis_get):
+            self.assertLess(len(conn.read_to_end()), size)
+        self.assertGreater(len(kept.read_chunks()), 2 * size)
+        cut_off = metric(self.daemon, 'varve_scans_cut_off_total{reason="revoked"}', bearer("root"))
+        self.assertEqual(cut_off, len([removed, changed]))
 
-    def test_uploads_and_transactions_end(self):
-        sent = make_request("PUT", "/kv/late", bytes(MIB), RAW + bearer("writer"))
-        finished, stalled, queued = self.http(), self.http(), self.resp("writer")
-        for conn in (finished, stalled):
-            conn.send(sent[:-1])
-        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 2 * MIB)
-        queued.pipeline([("multi",), ("set", "late", bytes(MIB))])
-        self.revoke()
+    def test_uploads_and_transactions_that_began_before_a_revocation_write_nothing(self):
+        put = make_request("PUT", "/kv/late", bytes(MIB), RAW + bearer("writer"))
+        finishing, stalled, transaction = self.http(), self.http(), self.resp("writer")
+        for conn in (finishing, stalled):
+            conn.send(put[:-1])
+        self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 2 * MIB)
+        transaction.pipeline([("multi",), ("set", "late", bytes(MIB))])
+
+        self.revoke_all_but_root()
+
         try:
-            finished.send(sent[-1:])
-            self.assertEqual(finished.response().json()["code"], "invalid_token")
-        except GONE:
-            pass  # it was cut first
-        self.assertTrue(stalled.wait_closed() and queued.wait_closed())
-        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 0)
+            finishing.send(put[-1:])
+            self.assertEqual(finishing.response().json()["code"], "invalid_token")
+        except CONNECTION_CLOSED:
+            pass  # the server was faster
+        self.assertTrue(stalled.wait_closed())
+        self.assertTrue(transaction.wait_closed())
+        self.daemon.until(lambda: self.server_stat("body_bytes_in_flight") == 0)
         self.assertEqual(self.request("root", "GET", "/kv/late").status, 404)
 
-    def test_idle_session_may_show_another_token(self):
+    def test_an_idle_session_whose_token_is_revoked_may_sign_in_with_another(self):
         conn = self.resp("writer")
-        self.revoke()
+
+        self.revoke_all_but_root()
+
         self.assertRaisesRegex(ReplyError, "NOAUTH", conn.call, "set", "a", "b")
         self.assertEqual(conn.pipeline([("auth", TOKENS["root"][1]), ("set", "a", "b")]),
                          ["OK", "OK"])
 
 
-class LastToken(EntranceCase):
-    def assert_nobody_gets_in(self):
+class LastToken(BothPortsCase):
+    def reload_tokens(self, text):
+        write_private(self.token_path, text)
+        self.daemon.signal(signal.SIGHUP)
+
+    def assert_only_health_is_served(self):
         for name in (None, "root"):
             self.assertEqual(self.request(name, "GET", "/kv/a").status, 401)
             self.assertEqual(self.request(name, "POST", "/admin/flush").status, 401)
@@ -272,131 +341,148 @@ class LastToken(EntranceCase):
         self.assertRaisesRegex(ReplyError, "^WRONGPASS", self.resp, "root")
         self.assertEqual(self.request(None, "GET", "/health").status, 200)
 
-    def test_an_empty_file_lets_nobody_in(self):
-        conn = self.resp("root")
-        write_private(self.token_path, "# none\n")
-        self.daemon.signal(signal.SIGHUP)
+    def test_a_file_without_tokens_lets_nobody_in_until_it_has_tokens_again(self):
+        """It must never be taken for "no token file", which lets everybody in."""
+        session = self.resp("root")
+
+        # A reload removes the last token.
+        self.reload_tokens("# none\n")
         self.assertIn("has no token, so every client is refused",
                       self.daemon.wait_for_log_lines(" warning " + self.token_path)[0])
-        self.daemon.until(lambda: isinstance(conn.pipeline([("get", "a")])[0], ReplyError))
+        self.daemon.until(lambda: isinstance(session.pipeline([("get", "a")])[0], ReplyError))
         self.daemon.until(lambda: self.request("root", "GET", "/kv/a").status == 401)
-        self.assert_nobody_gets_in()
+        self.assert_only_health_is_served()
 
+        # The server starts with an empty file.
         self.daemon.stop()
         write_private(self.token_path, "")
         self.daemon.start()
-        self.assert_nobody_gets_in()
+        self.assert_only_health_is_served()
 
-        write_private(self.token_path, token_lines(TOKENS))
-        self.daemon.signal(signal.SIGHUP)
+        # A reload brings the tokens back. The key does not exist, so a read now gets 404.
+        self.reload_tokens(token_lines(TOKENS))
         self.daemon.until(lambda: self.request("root", "GET", "/kv/a").status == 404)
 
 
-class AuditOfCommands(EntranceCase):
+class AuditOfCommands(BothPortsCase):
     settings = {"log_level": "error"}
 
-    def test_refusals_and_admin_commands(self):
-        for name, call, line in (
-                (None, ("auth", "SECRET-GUESS"), ("auth", "-", "invalid_token", 401)),
-                (None, ("hello", 3, "auth", "a", "SECRET"), ("auth", "-", "invalid_token", 401)),
-                (None, ("flushall",), ("flushall", "-", "unauthorized", 401)),
-                ("reader", ("del", "a"), ("del", "reader", "insufficient_scope", 403)),
-                ("writer", ("set", "a", 1, "get"), ("set", "writer", "insufficient_scope", 403)),
-                ("root", ("flushdb",), ("flushdb", "root", "ok", 200)),
-                (None, b"POST / HTTP/1.1\r\n", ("HTTP", "-", "foreign_origin", 403))):
-            with self.subTest(call=call):
-                conn = self.resp(name)
+    def test_each_refused_or_administrative_command_gets_one_audit_line_without_secrets(self):
+        """The line has the outcome and the status that such a request would get over HTTP."""
+        for token, sent, method, outcome, status in (
+                (None, pack("auth", "SECRET-GUESS"), "auth", "invalid_token", 401),
+                (None, pack("hello", 3, "auth", "a", "SECRET"), "auth", "invalid_token", 401),
+                (None, pack("flushall"), "flushall", "unauthorized", 401),
+                ("reader", pack("del", "a"), "del", "insufficient_scope", 403),
+                ("writer", pack("set", "a", 1, "get"), "set", "insufficient_scope", 403),  # a read
+                ("root", pack("flushdb"), "flushdb", "ok", 200),
+                (None, b"POST / HTTP/1.1\r\n", "HTTP", "foreign_origin", 403)):  # from a web page
+            with self.subTest(sent=sent):
+                conn = self.resp(token)
                 peer = "peer=127.0.0.1:%d " % conn.socket.getsockname()[1]
-                conn.send(call if isinstance(call, bytes) else pack(*call))
+
+                conn.send(sent)
+
                 lines = self.daemon.wait_for_log_lines(peer)
                 self.assertEqual(len(lines), 1)
                 self.assertIn(" audit method=%s target=resp_listen token=%s %soutcome=%s status=%d"
-                              % (*line[:2], peer, *line[2:]), lines[0])
+                              % (method, token or "-", peer, outcome, status), lines[0])
         self.assertNotIn("SECRET", self.daemon.log())
 
-    def test_lines_that_were_left_out_are_counted(self):
-        self.resp("reader").pipeline([("del", "a")] * 100)
-        self.daemon.stop()
-        log = self.daemon.log()
-        left_out = sum(map(int, re.findall(r"(\d+) more similar refusals", log)))
-        self.assertEqual(log.count(" audit ") + left_out, 100)
-        self.assertGreater(left_out, 0)
+    def test_refusals_beyond_the_rate_limit_of_the_log_are_counted_in_it(self):
+        refusals = 100  # the log takes 20 in 10 s
+
+        self.resp("reader").pipeline([("del", "a")] * refusals)
+        self.daemon.stop()  # completes the log
+
+        unlogged = count_unlogged(self.daemon, "similar refusals")
+        self.assertGreater(unlogged, 0)
+        self.assertEqual(self.daemon.log().count(" audit ") + unlogged, refusals)
 
 
-class AuditOfDeletions(EntranceCase):
+class AuditOfDeletions(BothPortsCase):
     settings = {"log_level": "error", "log_format": "json"}
 
-    def lines(self):
-        """Stops the daemon, so that the log is complete."""
+    def stop_and_read_log(self):
         self.daemon.stop()
         return [json.loads(line) for line in self.daemon.log().splitlines()]
 
-    def deletions(self, *names):
-        return [tuple(line[name] for name in names) for line in self.lines() if "ranges" in line]
+    def stop_and_read_deletions(self, *members):
+        """These members of each audit line about range deletions."""
+        return [tuple(line[name] for name in members)
+                for line in self.stop_and_read_log() if "ranges" in line]
 
-    def test_each_way_to_delete_a_range(self):
-        def batch(*ops):
-            return self.request("both", "POST", "/kv/batch", {"ops": list(ops)}).status
+    def batch_status(self, *ops):
+        return self.request("both", "POST", "/kv/batch", {"ops": list(ops)}).status
+
+    def test_each_committed_range_deletion_is_audited_with_only_the_prefix_of_its_keys(self):
+        """The bounds stay out of the log, because they may be secrets such as session ids."""
+        shown = '"\n'.ljust(64, "x")  # the log has the first 64 bytes of a prefix
+        redis = self.resp("root")
 
         self.request("writer", "DELETE", "/kv?prefix=jobs/")
         self.request("writer", "DELETE", "/kv?start=id/1SECRET&end=id/2SECRET")
-        self.request("writer", "DELETE", "/kv?prefix=%22%0A" + "x" * 62 + "SECRET")
-        self.assertEqual(batch({"op": "delete_range", "prefix": "a/b/"},
-                               {"op": "delete_range", "start": "a/c", "end": "a/d"}), 200)
-        conn = self.resp("root")
-        conn.pipeline([("set", "k", 1), ("flushall",), ("get", "k"), ("set", "k", 2)])
-        conn.pipeline([("multi",), ("flushdb",), ("set", "k", 1), ("flushdb",), ("exec",)])
-
-        # These delete no range.
+        self.request("writer", "DELETE", "/kv?prefix=" + quote(shown + "SECRET"))
+        self.assertEqual(self.batch_status({"op": "delete_range", "prefix": "a/b/"},
+                                           {"op": "delete_range", "start": "a/c", "end": "a/d"}),
+                         200)
+        redis.pipeline([("set", "k", 1), ("flushall",), ("get", "k"), ("set", "k", 2)])
+        redis.pipeline([("multi",), ("flushdb",), ("set", "k", 1), ("flushdb",), ("exec",)])
+        # These get no line: a single key, a failed batch, a discarded and a malformed FLUSHDB.
         self.request("writer", "DELETE", "/kv/k")
-        self.assertEqual(batch({"op": "check", "key": "k", "revision": 1},
-                               {"op": "delete_range", "prefix": "k"}), 412)
-        conn.pipeline([("multi",), ("flushdb",), ("discard",), ("flushdb", "x"), ("set", "k", 1)])
+        self.assertEqual(self.batch_status({"op": "check", "key": "k", "revision": 1},
+                                           {"op": "delete_range", "prefix": "k"}), 412)
+        redis.pipeline([("multi",), ("flushdb",), ("discard",), ("flushdb", "x"), ("set", "k", 1)])
 
-        self.assertEqual(self.deletions("method", "target", "token", "ranges", "prefix"), [
-            ("DELETE", "/kv", "writer", 1, "jobs/"),
-            ("DELETE", "/kv", "writer", 1, "id/"),
-            ("DELETE", "/kv", "writer", 1, '"\n' + "x" * 62),
-            ("POST", "/kv/batch", "both", 2, "a/"),
-            ("flushall", "resp_listen", "root", 1, ""),
-            ("exec", "resp_listen", "root", 2, "")])
+        lines = self.stop_and_read_deletions("method", "target", "token", "ranges", "prefix")
+        self.assertEqual(lines, [("DELETE", "/kv", "writer", 1, "jobs/"),
+                                 ("DELETE", "/kv", "writer", 1, "id/"),
+                                 ("DELETE", "/kv", "writer", 1, shown),
+                                 ("POST", "/kv/batch", "both", 2, "a/"),
+                                 ("flushall", "resp_listen", "root", 1, ""),
+                                 ("exec", "resp_listen", "root", 2, "")])
         self.assertNotIn("SECRET", self.daemon.log())
 
-    def test_the_line_has_the_revision_to_undo(self):
+    def test_the_audit_line_has_the_revision_that_is_needed_to_undo_the_deletion(self):
         self.request("writer", "PUT", "/raw/k", b"")
+
         revision = int(self.request("writer", "DELETE", "/kv?prefix=k").header("X-Varve-Revision"))
-        self.resp("root").pipeline([("flushall",)])
-        self.assertEqual(self.deletions("revision"), [(revision,), (revision + 1,)])
+        self.resp("root").pipeline([("flushall",)])  # the next commit
 
-    def test_a_client_that_disconnects_is_logged(self):
-        """The reset may also arrive before the request is read. Then the key remains."""
+        self.assertEqual(self.stop_and_read_deletions("revision"), [(revision,), (revision + 1,)])
+
+    def test_a_client_cannot_avoid_the_audit_line_by_disconnecting(self):
+        """The reset may also arrive before the request is read. Then the key remains, and there is
+        no line."""
         keys = ["k%d" % number for number in range(10)]
-        for key in keys:
-            self.store(key, 1)
-            with self.daemon.connect() as conn:
-                conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-                conn.send(make_request("DELETE", "/kv?prefix=" + key, None, bearer("writer")))
-        logged = self.deletions("prefix")
-        self.daemon.start()
-        self.assertCountEqual(logged, [
-            (key,) for key in keys if self.request("root", "GET", "/kv/" + key).status == 404])
 
-    def test_a_queue_hides_no_other_line(self):
-        turns = 300
-        queue, commands = self.http(), self.resp("root")
-        for number in range(turns):
-            answer = queue.request("DELETE", "/kv?start=q/&end=q/%04d&sync=false" % number, None,
-                                   bearer("writer"))
+        for key in keys:
+            self.store(key, size=1)
+            with self.daemon.connect() as conn:
+                reset_on_close(conn)
+                conn.send(make_request("DELETE", "/kv?prefix=" + key, None, bearer("writer")))
+
+        audited = [prefix for prefix, in self.stop_and_read_deletions("prefix")]
+        self.daemon.start()
+        deleted = [key for key in keys if self.request("root", "GET", "/kv/" + key).status == 404]
+        self.assertCountEqual(audited, deleted)
+
+    def test_tokens_that_delete_many_ranges_are_rate_limited_and_hide_no_line_of_others(self):
+        deletions = 300  # the log takes 20 in 10 s for each token
+        http, redis = self.http(), self.resp("root")
+        for number in range(deletions):
+            answer = http.request("DELETE", "/kv?start=q/&end=q/%04d&sync=false" % number, None,
+                                  bearer("writer"))
             self.assertEqual(answer.status, 204, answer)
-        self.assertEqual(commands.pipeline([("flushdb",)] * turns), ["OK"] * turns)
+        self.assertEqual(redis.pipeline([("flushdb",)] * deletions), ["OK"] * deletions)
+
         self.request("both", "DELETE", "/kv?prefix=other/")
         self.request("ops", "POST", "/admin/flush")
 
-        tokens = [line.get("token") for line in self.lines()]
+        tokens = [line.get("token") for line in self.stop_and_read_log()]
         self.assertEqual((tokens.count("both"), tokens.count("ops")), (1, 1))
-        for name in ("writer", "root"):
-            left_out = sum(map(int, re.findall(
-                r"(\d+) more requests that deleted ranges were not logged: token=" + name,
-                self.daemon.log())))
-            self.assertGreater(left_out, 0)
-            self.assertEqual(tokens.count(name) + left_out, turns)
+        for busy_token in ("writer", "root"):
+            unlogged = count_unlogged(
+                self.daemon, "requests that deleted ranges were not logged: token=" + busy_token)
+            self.assertGreater(unlogged, 0)
+            self.assertEqual(tokens.count(busy_token) + unlogged, deletions)

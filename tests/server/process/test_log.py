@@ -5,12 +5,12 @@ import re
 
 import pytest
 
+from exit_status import VarvedExit
 from harness import Daemon, ProcessCase
+from probes import count_unlogged, metric
+from tokens import AccessCase
 
 pytestmark = pytest.mark.concurrent
-
-LONG = "x" * 500  # the longest part of a target that the log contains
-LINES = 1200  # one request each: more than the queue of the log writer can hold
 
 
 class StalledReader(ProcessCase):
@@ -22,91 +22,92 @@ class StalledReader(ProcessCase):
         file_path = self.daemon.log_path
         self.daemon.log_path = self.daemon.dir + "/pipe"
         os.mkfifo(self.daemon.log_path)
-        self.pipe = os.open(self.daemon.log_path, os.O_RDWR)
-        self.addCleanup(os.close, self.pipe)
+        self.log_pipe = os.open(self.daemon.log_path, os.O_RDWR)
+        self.addCleanup(os.close, self.log_pipe)
         self.daemon.start(wait=False)
+
+        # The harness would block if it read the pipe, so it gets an empty file instead.
         self.daemon.log_path = file_path
         with open(file_path, "wb"):
             pass
         self.daemon.wait_ready()
 
-    def ask_many(self):
+    def overflow_the_log_with_requests(self):
+        """Their lines take over 600 KB, and the pipe and the log's queue hold 64 and 256 KiB."""
+        key = "x" * 500  # a line shows up to 512 bytes of a target
         with self.daemon.connect() as conn:
-            for _ in range(LINES):
-                self.assertEqual(conn.request("GET", "/kv/" + LONG).status, 404)
+            for _ in range(1200):
+                self.assertEqual(conn.request("GET", "/kv/" + key).status, 404)
 
-    def dropped(self):
-        text = self.daemon.request("GET", "/metrics").body.decode()
-        return int(re.search(r"\nvarve_log_lines_dropped_total (\d+)\n", text)[1])
+    def test_while_nobody_reads_the_log_requests_are_served_and_whole_lines_are_dropped(self):
+        self.overflow_the_log_with_requests()
 
-    def test_requests_continue(self):
-        self.ask_many()
-        self.assertGreater(self.dropped(), 0)
+        self.assertGreater(metric(self.daemon, "varve_log_lines_dropped_total"), 0)
         self.assertEqual(self.daemon.request("PUT", "/kv/a", {"value": ""}).status, 200)
-        said = b""
-        while not re.search(rb"\d+ log lines were dropped because the output was blocked\n", said):
-            said += os.read(self.pipe, 1 << 16)
-        self.assertEqual(len(re.findall(rb"(?m)^20\d\d-.* (?:info|debug|warning) ", said)),
-                         said.count(b"\n"))
 
-    def test_shutdown_is_not_blocked(self):
-        self.ask_many()
-        self.daemon.stop()
+        # When the log is read again, it reports the loss. Each line begins with a time and a level.
+        log = b""
+        while not re.search(rb"\d+ log lines were dropped because the output was blocked\n", log):
+            log += os.read(self.log_pipe, 1 << 16)
+        beginnings = re.findall(rb"(?m)^20\d\d-.* (?:info|debug|warning) ", log)
+        self.assertEqual(len(beginnings), log.count(b"\n"))
+
+    def test_a_log_that_nobody_reads_does_not_block_the_shutdown(self):
+        self.overflow_the_log_with_requests()
+
+        self.daemon.stop()  # fails unless varved exits, with status 0
 
 
 class Journal(ProcessCase):
-    """The log level before each line for systemd's journal, see sd-daemon(3)."""
+    """For systemd's journal, each line begins with its priority; see sd-daemon(3). systemd names
+    its stream in JOURNAL_STREAM, by device and inode."""
 
     def setUp(self):
         self.daemon = Daemon(["--backup-dir", "nowhere"])  # causes a warning
         self.addCleanup(self.daemon.remove)
         with open(self.daemon.log_path, "wb") as file:
             info = os.fstat(file.fileno())
-        self.stream = "%d:%d" % (info.st_dev, info.st_ino)
+        self.own_stream = "%d:%d" % (info.st_dev, info.st_ino)
 
-    def starts(self, stream):
-        self.daemon.env = {"JOURNAL_STREAM": stream}
-        before = len(self.daemon.log())
+    def prefixes_and_levels_of_a_run(self, journal_stream):
+        self.daemon.env = {"JOURNAL_STREAM": journal_stream}
         self.daemon.start()
         self.daemon.stop()
-        return set(re.findall(r"(?m)^(\S*?)20\d\d-\S+ (\w+) ", self.daemon.log()[before:]))
+        return set(re.findall(r"(?m)^(\S*?)20\d\d-\S+ (\w+) ", self.daemon.log()))
 
-    def test_levels(self):
-        self.assertEqual(self.starts(self.stream), {("<6>", "info"), ("<4>", "warning")})
+    def test_lines_for_the_journal_begin_with_their_syslog_priority(self):
+        found = self.prefixes_and_levels_of_a_run(journal_stream=self.own_stream)
 
-    def test_another_stream(self):
-        self.assertEqual(self.starts("1:" + self.stream), {("", "info"), ("", "warning")})
+        self.assertEqual(found, {("<6>", "info"), ("<4>", "warning")})
 
-    def test_bad_settings(self):
+    def test_lines_have_no_priority_if_journal_stream_names_another_stream(self):
+        found = self.prefixes_and_levels_of_a_run(journal_stream="1:" + self.own_stream)
+
+        self.assertEqual(found, {("", "info"), ("", "warning")})
+
+    def test_an_error_in_the_settings_reaches_the_journal_with_the_priority_of_an_error(self):
         self.daemon.args = ["--log-level", "loud"]
-        self.daemon.env = {"JOURNAL_STREAM": self.stream}
+        self.daemon.env = {"JOURNAL_STREAM": self.own_stream}
+
         self.daemon.start(wait=False)
-        self.assertEqual(self.daemon.wait_for_exit(), 2)
+
+        self.assertEqual(self.daemon.wait_for_exit(), VarvedExit.BAD_SETTINGS)
         self.assertRegex(self.daemon.log(), r"\A<3>varved: --log-level: .*\n\Z")
 
 
-class Refusals(ProcessCase):
-    """Requests to /admin without a token: each one is logged, up to a limit."""
+class Refusals(AccessCase):
+    args = ("--http-threads", "1", "--log-level", "error")
 
-    COUNT = 100
+    def test_refusals_beyond_the_rate_limit_of_the_log_are_counted_in_a_warning(self):
+        refusals = 100  # the log takes 20 in 10 s
 
-    def setUp(self):
-        self.daemon = Daemon(["--http-threads", "1", "--log-level", "error"])
-        self.addCleanup(self.daemon.remove)
-        path = self.daemon.dir + "/tokens"
-        with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "w", encoding="ascii") as file:
-            file.write("a read sha256:%s\n" % ("0" * 64))
-        self.daemon.args += ["--token-file", path]
-        self.daemon.start()
-
-    def test_refusals_beyond_the_limit_are_counted(self):
-        for _ in range(self.COUNT):
+        for _ in range(refusals):
             self.assertEqual(self.daemon.request("POST", "/admin/flush").status, 401)
-        self.daemon.stop()
-        lines = self.daemon.log().splitlines()
-        written = sum("outcome=unauthorized" in line for line in lines)
-        left_out = sum(int(match[1]) for match in map(re.compile(
-            r" warning (\d+) more similar refusals were not logged: missing_token$").search,
-                                                      lines) if match)
-        self.assertGreater(left_out, 0)
-        self.assertEqual(written + left_out, self.COUNT)
+        self.daemon.stop()  # completes the log
+
+        summary = "similar refusals were not logged: missing_token\n"
+        self.assertRegex(self.daemon.log(), r" warning \d+ more " + summary)
+        logged = self.daemon.log().count("outcome=unauthorized")
+        unlogged = count_unlogged(self.daemon, summary)
+        self.assertGreater(unlogged, 0)
+        self.assertEqual(logged + unlogged, refusals)

@@ -10,10 +10,11 @@ import pytest
 from harness import RAW, TOP, Daemon, ProcessCase, clean_env
 from nemesis import ALWAYS, Switches
 from programs import varve_path
-from tokens import TOKENS, bearer, token_lines, write_private
+from tokens import TOKENS, bearer, token_lines, use_token_file, write_private
 
 pytestmark = pytest.mark.gate
 
+# Functions of the shell that stand in for the programs of an installed system.
 STAND_INS = """sudo() { "$@"; }
 journalctl() { cat "$LOG"; }
 systemctl() { [ "$*" = "reload varved" ] && kill -HUP "$PID"; }
@@ -28,21 +29,24 @@ class Questions(ProcessCase):
         self.switches = Switches(daemon.dir)
         os.mkdir(daemon.data_dir + "-backups")
         write_private(daemon.dir + "/varved.conf", "slow_request = 50ms\n")
-        write_private(daemon.dir + "/tokens", token_lines(TOKENS))
+        use_token_file(daemon, token_lines(TOKENS))
         daemon.env = self.switches.env()
-        daemon.args += ["--config", daemon.dir + "/varved.conf", "--token-file",
-                        daemon.dir + "/tokens", "--backup-dir", daemon.data_dir + "-backups"]
+        daemon.args += ["--config", daemon.dir + "/varved.conf",
+                        "--backup-dir", daemon.data_dir + "-backups"]
         daemon.start()
 
     def request(self, token, method, target, body=None):
-        answer = self.daemon.request(method, target, body, bearer(token) + RAW * (method == "PUT"))
+        """The request must succeed."""
+        content_type = RAW if method == "PUT" else []
+        answer = self.daemon.request(method, target, body, bearer(token) + content_type)
         self.assertLess(answer.status, 300, answer)
 
-    def commands(self, heading):
+    def commands_in_guide(self, heading):
         page = (TOP / "config/guides/troubleshooting.md").read_text(encoding="utf-8")
         return re.findall(r"(?m)^ *\$ (.*)", page.split("\n## %s\n" % heading)[1].split("\n## ")[0])
 
-    def output(self, command):
+    def run_command(self, command):
+        """Runs a command of the guide on the test's daemon, and returns its output."""
         daemon = self.daemon
         command = command.replace("/etc/varve", daemon.dir)
         command = command.replace("/var/lib/private/varve", daemon.data_dir)
@@ -52,33 +56,47 @@ class Questions(ProcessCase):
         return subprocess.run(["sh", "-c", STAND_INS + command], env=clean_env(env), text=True,
                               stdout=subprocess.PIPE, check=False).stdout
 
-    def wait_for(self, command, pattern):
-        self.daemon.until(lambda: re.search(pattern, self.output(command)), command)
+    def repeat_until_output_matches(self, command, pattern):
+        self.daemon.until(lambda: re.search(pattern, self.run_command(command)), command)
 
-    def test_who_did_it(self):
-        find_range, turn_on, reload, find_key = self.commands("Who changed or deleted a key")
+    def test_the_commands_of_the_guide_find_who_deleted_a_range_or_a_key(self):
+        find_range, log_writes, reload, find_key = self.commands_in_guide(
+            "Who changed or deleted a key")
+
+        # Range deletions are always logged.
         self.request("both", "DELETE", "/kv?prefix=invoice/")
-        self.wait_for(find_range, r"token=both peer=127\.0\.0\.1:.* prefix=invoice/")
+        self.repeat_until_output_matches(find_range,
+                                         r"token=both peer=127\.0\.0\.1:.* prefix=invoice/")
 
-        self.output(turn_on + " && " + reload)
+        # Single keys are logged once that is turned on. The guide looks for invoice/7, so it must
+        # print the third commit and nothing else.
+        self.run_command(log_writes + " && " + reload)
         self.daemon.wait_for_log_lines("reload: done")
         self.request("both", "DELETE", "/kv/invoice/77")
         self.request("writer", "DELETE", "/kv/invoice/7")
-        self.wait_for(find_key, r"\A.* method=DELETE .* token=writer peer=127.* revision=3 .*\n\Z")
+        self.repeat_until_output_matches(
+            find_key, r"\A.* method=DELETE .* token=writer peer=127.* revision=3 .*\n\Z")
 
-    def test_why_is_it_slow(self):
-        by_token, last = self.commands("Why is it slow")
-        self.switches.set("sync_slow", ALWAYS)
+    def test_the_commands_of_the_guide_count_and_show_slow_requests(self):
+        count_by_token, show_last = self.commands_in_guide("Why is it slow")
+        self.switches.set("sync_slow", ALWAYS)  # each takes 100 ms, and slow_request is 50 ms
+
         self.request("writer", "PUT", "/raw/reports/1", b"")
-        self.wait_for(by_token, "1 method=PUT target=/raw/:key token=writer\n")
-        self.wait_for(last, r"duration_us=\d{6,} .* key=reports/\*\n")
 
-    def test_what_fills_the_disk(self):
-        free, folders, backups, keys, some_keys = self.commands("What fills the disk")
-        self.request("both", "PUT", "/raw/session:1", bytes(100000))
+        self.repeat_until_output_matches(count_by_token,
+                                         "1 method=PUT target=/raw/:key token=writer\n")
+        self.repeat_until_output_matches(show_last, r"duration_us=\d{6,} .* key=reports/\*\n")
+
+    def test_the_commands_of_the_guide_show_what_fills_the_disk(self):
+        free, folders, backups, all_keys, with_prefix = self.commands_in_guide("What fills the disk")
+        key, value = "session:1", bytes(100000)
+
+        self.request("both", "PUT", "/raw/" + key, value)
         self.request("root", "POST", "/admin/backup", {"name": "monday"})
-        self.assertIn("%", self.output(free))
-        self.assertRegex(self.output(folders), r"\d.*/data\n\d.*/data-backups\n")
-        self.assertRegex(self.output(backups), r"monday .* \d+")
-        self.assertRegex(self.output(keys), r"100009 +1 +\(in no folder\)")
-        self.assertRegex(self.output(some_keys), r"100009 +1 +session:")
+
+        self.assertIn("%", self.run_command(free))
+        self.assertRegex(self.run_command(folders), r"\d.*/data\n\d.*/data-backups\n")
+        self.assertRegex(self.run_command(backups), r"monday .* \d+")
+        bytes_and_keys = "%d +1 +" % (len(key) + len(value))
+        self.assertRegex(self.run_command(all_keys), bytes_and_keys + r"\(in no folder\)")
+        self.assertRegex(self.run_command(with_prefix), bytes_and_keys + "session:")

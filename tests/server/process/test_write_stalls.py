@@ -10,15 +10,15 @@ import unittest
 
 import pytest
 
-from harness import Daemon, ProtocolError, free_port, make_request
+from constants import KIB, MIB
+from harness import JSON, Daemon, ProtocolError, free_port, make_request
 from nemesis import ALWAYS, Switches
 from resp import ReplyError, Resp, pack
-from tokens import digest, write_private
+from tokens import bearer_token, digest, use_token_file
 
 pytestmark = pytest.mark.concurrent
 
-CONNECTIONS = 64
-JSON_TYPE = [("Content-Type", "application/json")]
+MAX_CONNECTIONS = 64
 STALLED = "writes are stalled, so nothing was written"
 
 
@@ -28,7 +28,7 @@ class StallCase(unittest.TestCase):
         `tokens`. No wait ends by a timeout."""
         self.resp_port = free_port()
         self.daemon = Daemon(["--resp-listen=127.0.0.1:%d" % self.resp_port, "--sync=true",
-                              "--max-connections=%d" % CONNECTIONS, "--request-timeout=1h",
+                              "--max-connections=%d" % MAX_CONNECTIONS, "--request-timeout=1h",
                               "--idle-timeout=1h", *args])
         self.addCleanup(self.daemon.remove)
         self.switches = Switches(self.daemon.dir)
@@ -37,11 +37,10 @@ class StallCase(unittest.TestCase):
             self.daemon.use_tls()
 
         self.token = tokens[0] if tokens else None
-        self.headers = [("Authorization", "Bearer " + self.token)] if tokens else []
+        self.headers = bearer_token(self.token) if tokens else []
         if tokens:
             lines = ("%s read,write %s\n" % (name, digest(name)) for name in tokens)
-            write_private(self.daemon.dir + "/tokens", "".join(lines))
-            self.daemon.args += ["--token-file", self.daemon.dir + "/tokens"]
+            use_token_file(self.daemon, "".join(lines))
 
         self.daemon.start()
         self.assertEqual(self.request("PUT", "/raw/setting", b"on").status, 200)
@@ -78,6 +77,7 @@ class StallCase(unittest.TestCase):
         return conn
 
     def wait_for_long_stall(self):
+        """A stall is long after 5 s. From then on /health reports it, and writes are refused."""
         self.daemon.until(lambda: self.request("GET", "/health").json()["status"] == "stalled",
                           "the stall is reported")
 
@@ -88,34 +88,35 @@ class StallCase(unittest.TestCase):
 
 class LongStall(StallCase):
     def test_new_writes_are_refused_and_write_nothing_while_queued_ones_keep_their_result(self):
-        self.start()
-        first = self.hang_in_sync()
+        self.start()  # with the key "setting", whose value is "on"
+        queued = self.hang_in_sync()  # a put of the key "first"
         self.wait_for_long_stall()
+        batch = {"ops": [{"op": "put", "key": "new/batch", "value": ""}]}
+        busy = "BUSY %s; try again later" % STALLED
+        commands_and_replies = ((("set", "new/set", "v"), busy), (("incr", "new/incr"), busy),
+                                (("del", "setting"), busy), (("multi",), "OK"),
+                                (("set", "new/exec", "v"), "QUEUED"), (("exec",), busy))
 
-        batch = json.dumps({"ops": [{"op": "put", "key": "new/batch", "value": ""}]})
         http, redis = self.connect(), self.resp()
         answers = [http.request("PUT", "/raw/new/small", b"v"),
-                   http.request("PUT", "/raw/new/large", bytes(2 << 20)),
-                   http.request("POST", "/kv/batch", batch, [("Content-Type", "application/json")]),
+                   http.request("PUT", "/raw/new/large", bytes(2 * MIB)),
+                   http.request("POST", "/kv/batch", batch),
                    http.request("LOCK", "/raw/new/lock", b"v"),
                    http.request("DELETE", "/raw/setting"),
                    http.request("DELETE", "/kv?prefix=set")]
-        replies = redis.pipeline([("set", "new/set", "v"), ("incr", "new/incr"), ("del", "setting"),
-                                  ("multi",), ("set", "new/exec", "v"), ("exec",),
-                                  ("get", "setting")])
-        read = http.request("GET", "/raw/setting")
+        *replies, redis_read = redis.pipeline([*(command for command, _ in commands_and_replies),
+                                               ("get", "setting")])
+        http_read = http.request("GET", "/raw/setting").body
         self.switches.clear()
 
         for answer in answers:
             self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"), answer)
             self.assertEqual(answer.header("Retry-After"), "1")
             self.assertIn(STALLED, answer.json()["detail"])
-        refusal = "BUSY %s; try again later" % STALLED
-        self.assertEqual([reply if isinstance(reply, bytes) else str(reply) for reply in replies],
-                         [refusal, refusal, refusal, "OK", "QUEUED", refusal, b"on"])
-        self.assertEqual(read.body, b"on")
-        self.assertEqual(first.response().status, 200)
-        self.assertEqual(self.stored_keys(""), {"first", "setting"})
+        self.assertEqual(list(map(str, replies)), [reply for _, reply in commands_and_replies])
+        self.assertEqual((http_read, redis_read), (b"on", b"on"))
+        self.assertEqual(queued.response().status, 200)
+        self.assertEqual(self.stored_keys(prefix=""), {"first", "setting"})
 
     def test_writes_are_accepted_as_soon_as_the_stall_has_ended(self):
         self.start()
@@ -147,7 +148,7 @@ class LongStall(StallCase):
         self.hang_in_sync()
 
         # The memory for bodies has room for only one of these.
-        conns = [self.send_put("large/%d" % number, bytes(900 << 10)) for number in range(2)]
+        conns = [self.send_put("large/%d" % number, bytes(900 * KIB)) for number in range(2)]
         refused = self.daemon.until(lambda: [conn for conn in conns if conn.peek()], "a response")
 
         self.assertIn(STALLED, refused[0].response().json()["detail"])
@@ -156,16 +157,18 @@ class LongStall(StallCase):
 class PausedProcess(StallCase):
     @pytest.mark.races_timer
     def test_a_pause_of_the_whole_process_is_no_stall(self):
+        """A write that arrives just after the pause is accepted, although an earlier one seems to
+        have waited for longer than the 5 s after which new writes are refused."""
         self.start()
-        first, conn = self.hang_in_sync(), self.connect()
+        before_pause, after_pause = self.hang_in_sync(), self.connect()
 
-        # To the server, a pause is a jump of the uptime. This one is far longer than 5 s.
-        self.switches.set("uptime_lost", -9000)
-        conn.send(make_request("PUT", "/raw/second", b"v"))
-        self.daemon.until(lambda: self.request("GET", "/health").json()["status"] == "stalled")
+        self.switches.set("uptime_lost", -9000)  # to the server, a jump of 9 s is such a pause
+        after_pause.send(make_request("PUT", "/raw/second", b"v"))
+        self.wait_for_long_stall()  # the server has certainly read the write by then
         self.switches.set("sync_hangs", 0)
 
-        self.assertEqual((first.response().status, conn.response().status), (200, 200))
+        self.assertEqual((before_pause.response().status, after_pause.response().status),
+                         (200, 200))
 
 
 class CrowdedServer(StallCase):
@@ -180,7 +183,7 @@ class CrowdedServer(StallCase):
         self.daemon.until(lambda: sum(bool(conn.peek()) for conn in conns.values()) >= count,
                           "%d writes are refused" % count)
 
-    def check_readers_are_served(self):
+    def assert_new_readers_are_served(self):
         def read():
             with contextlib.suppress(OSError, ProtocolError, ReplyError), \
                     self.daemon.connect() as http, self.resp() as redis:
@@ -192,13 +195,15 @@ class CrowdedServer(StallCase):
 
     def test_http_writes_keep_only_three_quarters_of_the_connections(self):
         self.start()
-        self.hang_in_sync()
-        conns = self.send_writes(self.send_put, CONNECTIONS - 1)
+        self.hang_in_sync()  # its put has one connection
 
-        self.wait_until_refused(conns, CONNECTIONS // 4)
-        self.check_readers_are_served()
+        conns = self.send_writes(self.send_put, MAX_CONNECTIONS - 1)
+
+        self.wait_until_refused(conns, MAX_CONNECTIONS // 4)
+        self.assert_new_readers_are_served()
+
+        # After the stall, exactly the writes that were not refused are stored.
         self.switches.clear()
-
         answers = {key: conn.response() for key, conn in conns.items()}
         written = {key for key, answer in answers.items() if answer.status == 200}
         self.assertEqual(self.stored_keys("crowd/"), written)
@@ -207,45 +212,48 @@ class CrowdedServer(StallCase):
 
     def test_redis_writes_keep_only_three_quarters_of_the_connections(self):
         self.start()
-        self.hang_in_sync()
-        conns = self.send_writes(self.send_set, CONNECTIONS - 1)
+        self.hang_in_sync()  # its put has one connection
 
-        self.wait_until_refused(conns, CONNECTIONS // 4)
-        self.check_readers_are_served()
+        conns = self.send_writes(self.send_set, MAX_CONNECTIONS - 1)
+
+        self.wait_until_refused(conns, MAX_CONNECTIONS // 4)
+        self.assert_new_readers_are_served()
+
+        # After the stall, exactly the writes that were not refused are stored.
         self.switches.clear()
-
         replies = {key: str(conn.reply(raises=False)) for key, conn in conns.items()}
         written = {key for key, reply in replies.items() if reply == "OK"}
         self.assertEqual(self.stored_keys("crowd/"), written)
         for key in replies.keys() - written:
             self.assertIn("BUSY " + STALLED, replies[key])
 
-    def test_writes_leave_their_own_token_connections_to_read(self):
-        """With several tokens, each may have only half of the connections."""
-        self.start(tokens=("app", "other"))
-        self.hang_in_sync()
-        conns = self.send_writes(self.send_put, CONNECTIONS // 2 - 1)
+    def test_stalled_writes_leave_a_quarter_of_their_tokens_connections_to_its_readers(self):
+        share = MAX_CONNECTIONS // 2  # with several tokens, each may have only half
+        self.start(tokens=("app", "other"))  # all clients use the first
+        self.hang_in_sync()  # its put has one connection
 
-        self.wait_until_refused(conns, CONNECTIONS // 2 // 4)
+        conns = self.send_writes(self.send_put, share - 1)
 
-        self.check_readers_are_served()
+        self.wait_until_refused(conns, share // 4)
+        self.assert_new_readers_are_served()
 
     def test_abandoned_writes_do_not_use_up_the_connections(self):
         self.start()
         self.hang_in_sync()
 
-        for conn in self.send_writes(self.send_put, CONNECTIONS - 1).values():
+        for conn in self.send_writes(self.send_put, MAX_CONNECTIONS - 1).values():
             conn.close()
 
-        self.check_readers_are_served()
+        self.assert_new_readers_are_served()
 
     @pytest.mark.races_timer
-    def test_the_share_applies_before_all_writes_are_refused(self):
+    def test_surplus_writes_are_refused_before_the_stall_is_long_enough_for_health_to_fail(self):
+        """A crowded server refuses them after 1 s, and /health reports a stall after 5 s."""
         self.start()
         self.hang_in_sync()
-        conns = self.send_writes(self.send_put, CONNECTIONS - 1)
+        conns = self.send_writes(self.send_put, MAX_CONNECTIONS - 1)
 
-        self.wait_until_refused(conns, CONNECTIONS // 4)
+        self.wait_until_refused(conns, MAX_CONNECTIONS // 4)
 
         self.assertEqual(self.request("GET", "/health").json()["status"], "ok")
 
@@ -270,7 +278,7 @@ class OtherWaits(StallCase):
 
         # A batch of over 8 KiB is parsed on a worker.
         gets = json.dumps({"ops": [{"op": "get", "key": "setting"}] * 1000})
-        answer = self.daemon.request("POST", "/kv/batch", gets, JSON_TYPE)
+        answer = self.daemon.request("POST", "/kv/batch", gets, JSON)
         self.assertEqual(answer.status, 200)
         self.assertEqual(self.request("GET", "/health/ready").status, 200)
 
@@ -291,32 +299,35 @@ class OtherWaits(StallCase):
         self.assert_requests_leave_the_workers_to_readers("POST", "/admin/flush")
 
     def test_flushes_keep_only_an_eighth_of_the_connections(self):
+        sent, may_wait = MAX_CONNECTIONS // 2, MAX_CONNECTIONS // 8
         self.start()
         self.hang_in_sync()
 
-        conns = self.send_many(CONNECTIONS // 2, "POST", "/admin/flush?wait=true")
-        waiting = CONNECTIONS // 8
-        self.daemon.until(lambda: sum(not conn.peek() for conn in conns) == waiting, "refusals")
+        conns = self.send_many(sent, "POST", "/admin/flush?wait=true")
+        self.daemon.until(lambda: sum(not conn.peek() for conn in conns) == may_wait,
+                          "all others have a response")
         self.switches.clear()
 
         statuses = sorted(conn.response().status for conn in conns)
-        self.assertEqual(statuses, [200] * waiting + [503] * (len(conns) - waiting))
+        self.assertEqual(statuses, [200] * may_wait + [503] * (sent - may_wait))
 
     def start_with_room_for_8_large_responses(self):
         self.start("--responses-in-flight-bytes=32MiB")
-        self.assertEqual(self.request("PUT", "/raw/large", bytes(4 << 20)).status, 200)
+        self.assertEqual(self.request("PUT", "/raw/large", bytes(4 * MIB)).status, 200)
 
     def test_batches_that_read_and_write_leave_memory_for_responses(self):
+        """Each holds the value that it has read while it waits for its commit."""
         self.start_with_room_for_8_large_responses()
         self.hang_in_sync()
 
         batch = {"ops": [{"op": "get", "key": "large"}, {"op": "put", "key": "k", "value": ""}]}
-        self.send_many(32, "POST", "/kv/batch", json.dumps(batch), JSON_TYPE)
+        self.send_many(32, "POST", "/kv/batch", json.dumps(batch), JSON)
         self.wait_for_long_stall()
 
         self.assertEqual(self.request("GET", "/raw/large").status, 200)
 
     def test_redis_transactions_that_read_and_write_leave_memory_for_responses(self):
+        """Each holds the value that it has read while it waits for its commit."""
         self.start_with_room_for_8_large_responses()
         self.hang_in_sync()
 
@@ -332,25 +343,27 @@ class ReadyResponses(StallCase):
     """They go out while a write on the same event loop waits for its sync."""
 
     # More than the kernel buffers for a connection, and than the server sends in one time slice.
-    LARGE = os.urandom(12 << 20)
+    LARGE = os.urandom(12 * MIB)
 
     def start_with_large_value(self, **options):
         self.start("--http-threads=1", **options)
         self.assertEqual(self.request("PUT", "/raw/large", self.LARGE).status, 200)
 
     @pytest.mark.races_timer
-    def test_a_response_over_tls_does_not_wait_between_its_records(self):
+    def test_a_response_over_tls_does_not_wait_between_its_records_while_a_sync_hangs(self):
+        """The response takes 25 records of 16 KiB. An event loop that slept for its usual 250 ms
+        after each would need 6 s."""
+        size = 400_000  # so small a part is served from memory, on the event loop
         self.start_with_large_value(tls=True)
         reader = self.connect()
         self.hang_in_sync()
 
-        # A range this small is served from memory on the event loop. It takes 25 TLS records.
         began = time.monotonic()
-        answer = reader.request("GET", "/raw/large", None, [("Range", "bytes=0-399999")])
+        answer = reader.request("GET", "/raw/large", None, [("Range", "bytes=0-%d" % (size - 1))])
+        seconds = time.monotonic() - began
 
-        # A loop that sleeps between two records sends four a second.
-        self.assertEqual(answer.body, self.LARGE[:400000])
-        self.assertLess(time.monotonic() - began, 2)
+        self.assertEqual(answer.body, self.LARGE[:size])
+        self.assertLess(seconds, 2)
 
     def test_a_redis_reply_does_not_wait_for_the_commit_of_another_client(self):
         self.start_with_large_value()
@@ -383,7 +396,7 @@ class SlowDisk(StallCase):
 
         # Each of these is a commit group of its own, whose sync takes 0.1 s. So the last ones wait
         # for over 5 s, and most first wait for a permit or for memory.
-        value = os.urandom(600 << 10)
-        conns = [self.send_put("bulk/%d" % number, value) for number in range(CONNECTIONS - 4)]
+        value = os.urandom(600 * KIB)
+        conns = [self.send_put("bulk/%d" % number, value) for number in range(60)]  # of 64 allowed
 
         self.assertEqual({conn.response().status for conn in conns}, {200})
