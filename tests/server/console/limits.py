@@ -1,8 +1,11 @@
-"""With 1 million keys, values of 16 MiB or 10,000 changes a second, each screen of the console must
-appear within 1 s, and no task of the page may take 200 ms of processor time. That needs a quiet
-machine, so it is not in the suite. Takes about a minute.
+"""Checks the speed of the console.
 
-Usage: VARVED=build/src/programs/varved python3 tests/server/console/limits.py
+With 1 million keys, values of 16 MiB or 10,000 changes a second, each screen must appear within
+1 s, and no task of the page may take 200 ms of processor time. That needs a quiet machine, so it is
+not in the suite. It takes about a minute.
+
+Usage: VARVED=build/src/programs/varved PYTHONPATH=tests/support/python \\
+           python3 tests/server/console/limits.py
 """
 
 import contextlib
@@ -10,12 +13,16 @@ import random
 import sys
 import time
 
-from pictures import NDJSON, RAW, Browser, Daemon, Tab, fill, url_of
+from chromium import Browser, Tab
+from constants import MIB
+from harness import RAW, Daemon
+from pictures import NDJSON, fill, url_of
 
 SCREEN_MS, TASK_MS = 1000, 200
-MIB = 1 << 20
+LINE = b"A line of text, as in a log.\n"
+# Each has 16 MiB, and takes another path through the code that shows a value.
 VALUES = {
-    "text": b"A line of text, as in a log.\n" * (16 * MIB // 29),
+    "text": LINE * (16 * MIB // len(LINE)),
     "json": (b"[" + b'{"a":[1,"b"]},' * MIB * 2)[:16 * MIB],
     "bytes": random.Random(1).randbytes(16 * MIB),
     "controls": b"a\1" * (8 * MIB),
@@ -25,6 +32,8 @@ NEXT_FRAME = "new Promise((done) => requestAnimationFrame(() => setTimeout(done)
 
 
 class TracedTab(Tab):
+    """A tab that records how long the tasks of its page take."""
+
     def notice(self, event, params):
         if event == "Tracing.dataCollected":
             self.events += params["value"]
@@ -51,6 +60,7 @@ def main(tab):
 
     @contextlib.contextmanager
     def measure(name, is_screen=True):
+        """Notes a miss if a task takes too long, or if a screen appears too late."""
         tab.start_trace()
         begin = time.monotonic()
         yield
@@ -62,7 +72,7 @@ def main(tab):
         print("%-28s %6d ms, longest task %4d ms" % (name, took_ms, task_ms))
 
     daemon = Daemon().start()
-    fill(daemon, 1000000, 10)
+    fill(daemon, count=1000000, value_bytes=10)
     for name, value in VALUES.items():
         daemon.request("PUT", "/kv/large/" + name, value, RAW)
     daemon.request("POST", "/admin/flush?wait=true")
@@ -90,7 +100,7 @@ def main(tab):
     lines = "\n".join('{"key":"hot/%d","value":""}' % number for number in range(100))
     with measure("10 s of 10,000 changes", is_screen=False), daemon.connect() as conn:
         begin = time.monotonic()
-        for tick in range(1000):
+        for tick in range(1000):  # 100 batches a second, each of 100 keys
             conn.request("POST", "/kv/batch?sync=false", lines, NDJSON)
             time.sleep(max(0, begin + tick / 100 - time.monotonic()))
     with measure("the last of them"):

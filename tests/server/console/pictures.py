@@ -4,13 +4,13 @@ Usage: pictures.py status FILE    the status of a lively store: config/guides/co
        pictures.py all FOLDER     each screen: light, dark and narrow, for a look after a change
        pictures.py keys FOLDER, pictures.py troubles FOLDER    two parts of these
 
-The environment variable VARVED names the daemon's program. `status` needs Debian's packages
-pngquant and fonts-inter. The full disk needs root.
+The environment variable VARVED names the daemon's program, and PYTHONPATH must have
+tests/support/python. `status` needs Debian's packages pngquant and fonts-inter. The picture of a
+full disk is taken only as root.
 """
 
 import contextlib
 import functools
-import hashlib
 import json
 import math
 import os
@@ -22,8 +22,10 @@ import time
 
 from chromium import Browser, Tab
 from cluster import Site, shard
-from harness import RAW, Daemon, b64
+from harness import RAW, TOP, Daemon, b64
+from tokens import digest, use_token_file
 
+# The width, height and colour scheme of each picture of a screen.
 LOOKS = {"light": (1180, 860, "light"), "dark": (1180, 860, "dark"), "narrow": (360, 1300, "light")}
 NDJSON = [("Content-Type", "application/x-ndjson")]
 SAMPLES = {
@@ -36,7 +38,7 @@ SAMPLES = {
 
 
 def fill(daemon, count, value_bytes):
-    """Writes `count` keys in random order."""
+    """Writes `count` orders and the SAMPLES. Multiplying by the prime 7919 shuffles the orders."""
     source = random.Random(1)
     with daemon.connect() as conn:
         for first in range(0, count, 5000):
@@ -51,7 +53,7 @@ def fill(daemon, count, value_bytes):
 
 @contextlib.contextmanager
 def traffic(daemon):
-    """Reads and writes that swell and ebb."""
+    """Sends reads and writes meanwhile, at a rate that rises and falls, so that the graphs move."""
     ends = threading.Event()
 
     def work():
@@ -72,10 +74,11 @@ def traffic(daemon):
 
 
 def lively_store():
+    """A running daemon with a backup, and a million keys in several levels."""
     daemon = Daemon(["--memtable-bytes=4MiB", "--table-bytes=4MiB"])
     os.mkdir(daemon.dir + "/backups")
     daemon.args += ["--backup-dir", daemon.dir + "/backups"]
-    fill(daemon.start(), 1000000, 100)
+    fill(daemon.start(), count=1000000, value_bytes=100)
     daemon.request("POST", "/admin/backup", {"name": "monday"})
     return daemon
 
@@ -89,7 +92,7 @@ def take_status(tab, path):
     with traffic(daemon):
         tab.set_viewport(1120, 776, scale=2)
         tab.open(url_of(daemon))
-        time.sleep(60)
+        time.sleep(60)  # lets the graphs fill
         daemon.request("POST", "/admin/flush?wait=true")
         time.sleep(15)
         tab.save_picture(path)
@@ -98,6 +101,7 @@ def take_status(tab, path):
 
 
 def take_looks(tab, folder, name, text):
+    """Waits until the page has the text, and takes a picture in each of the LOOKS."""
     os.makedirs(folder, exist_ok=True)
     tab.wait_for_text(text)
     for look, settings in LOOKS.items():
@@ -109,9 +113,9 @@ def take_looks(tab, folder, name, text):
 def take_keys(tab, folder):
     take = functools.partial(take_looks, tab, folder)
     daemon = Daemon().start()
-    fill(daemon, 100000, 100)
-    with open(os.path.dirname(__file__) + "/../../../config/guides/console.png", "rb") as file:
-        daemon.request("PUT", "/kv/config/console.png", file.read(), RAW)
+    fill(daemon, count=100000, value_bytes=100)
+    daemon.request("PUT", "/kv/config/console.png",
+                   (TOP / "config/guides/console.png").read_bytes(), RAW)
     tab.open(url_of(daemon) + "#keys")
     tab.click("Folder sizes")
     take("sizes", "100,000 keys")
@@ -146,9 +150,7 @@ def take_all(tab, folder):
     take("new", "Expires")
 
     daemon = Daemon()
-    with open(os.open(daemon.dir + "/tokens", os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
-        file.write("ada read sha256:%s\n" % hashlib.sha256(b"secret").hexdigest())
-    daemon.args += ["--token-file", daemon.dir + "/tokens"]
+    use_token_file(daemon, "ada read %s\n" % digest("secret"))
     tab.open(url_of(daemon.start()))
     take("sign-in", "Paste a token")
     tab.type("dialog input", "secret")
@@ -204,7 +206,7 @@ def take_troubles(tab, folder):
         site = stack.enter_context(contextlib.closing(Site()))
         nodes = site.group("east").start().nodes
         nodes[2].kill()
-        fill(nodes[0], 20000, 100)
+        fill(nodes[0], count=20000, value_bytes=100)
         nodes[0].request("POST", "/admin/flush?wait=true")
         tab.sign_in_at(nodes[0])
         take("cluster", "silent")

@@ -6,6 +6,7 @@ import contextlib
 import http.server
 import json
 import os
+import pathlib
 import re
 import shutil
 import signal
@@ -16,17 +17,22 @@ import time
 import pytest
 
 from cluster import LONG_TIMEOUTS, open_site, shard, start_groups
-from console_case import ROWS, ConsoleCase, origin_of
-from harness import RAW, free_port, percent, require_built, require_program
+from console_case import FILTER, PHONE, ROWS, SIZES, VALUES, ConsoleCase, origin_of
+from constants import KEY_BYTES_MAX, KIB, MIB
+from harness import RAW, free_port, percent, require_built, require_program, url64
 from nemesis import ALWAYS, fault_switches
-from tokens import digest, write_private
+from probes import metrics_text
+from tokens import bearer_token, digest, write_private
 
 pytestmark = pytest.mark.integration
 
-ROOT = [("Authorization", "Bearer root-secret")]
+ROOT = bearer_token("root-secret")
+DAY_S = 86400
+# Each sets window.attacked if it runs, which fails the test in ConsoleCase.tearDown.
 ATTACKS = ['<img src=x onerror="window.attacked=1">', "<script>window.attacked=1</script>",
            '"><svg onload=window.attacked=1>', "javascript:window.attacked=1", "${attacked=1}"]
-CHANGED_KEYS = "tbody td:nth-child(3)"
+# The columns of the screen Live.
+CHANGED_KEYS, CHANGED_REVISIONS = "tbody td:nth-child(3)", "tbody td:nth-child(5)"
 
 browser = tab = None
 
@@ -39,323 +45,443 @@ def setUpModule():
 
 @pytest.mark.gate
 class Keys(ConsoleCase):
-    def test_markup_stays_text(self):
+    def test_markup_in_keys_and_values_is_shown_as_text_on_each_screen(self):
+        """If an attack ran, it would set window.attacked, which fails any test of the console."""
         self.open("#live?prefix=" + self.prefix)
         tab.click("Start")
         tab.wait_for_text("Following")
         keys = sorted(self.prefix + attack for attack in ATTACKS)
+
         for key in keys:
             self.put(key.encode(), json.dumps({key: key}).encode())
-        self.wait_for(CHANGED_KEYS, keys[::-1])
+
+        self.wait_for_texts(CHANGED_KEYS, keys[::-1])  # the newest change comes first
         tab.go("#keys?by=none&prefix=" + self.prefix)
-        self.wait_for(ROWS, keys)
+        self.wait_for_texts(ROWS, keys)
         for key in keys:
             self.show(key.encode())
             self.assertEqual((tab.text("h1"), json.loads(tab.text("pre"))), (key, {key: key}))
-        for attack in map(percent, map(str.encode, ATTACKS)):
-            for fragment, text in (("keys?prefix=%s&by=%s" % (attack, attack), "No key begins"),
-                                   ("keys?prefix=~&after=" + attack, "No more keys"),
-                                   (attack, "Ready")):
-                tab.go("#" + fragment)
-                tab.wait_for_text(text)
-        for fragment, text in (("__proto__", "Ready"), ("value?key=%&__proto__=1", "no such key")):
-            tab.go("#" + fragment)
-            tab.wait_for_text(text)
         self.assertEqual(tab.texts("main img, main script, main iframe"), [])
 
-    def test_any_key_can_be_made_found_and_deleted(self):
+    def test_markup_and_special_names_in_a_link_lead_to_ordinary_screens(self):
+        """An unknown screen's name leads to the status, whose headline is "Ready"."""
+        links = [("__proto__", "Ready"), ("value?key=%&__proto__=1", "no such key")]
+        for attack in (percent(text.encode()) for text in ATTACKS):
+            links += [("keys?prefix=%s&by=%s" % (attack, attack), "No key begins"),
+                      ("keys?prefix=~&after=" + attack, "No more keys"), (attack, "Ready")]
+        self.open("#new")
+
+        for fragment, expected_text in links:
+            tab.go("#" + fragment)
+
+            tab.wait_for_text(expected_text)
+            self.assertEqual(tab.texts("main img, main script, main iframe"), [])
+
+    def test_a_key_of_any_bytes_can_be_created_found_and_deleted_by_its_escaped_name(self):
         self.own_daemon().start()
         self.open()
-        for key, shown in ((b"..", ".."), (b"%", "%"), (b"range", "range"), (b"\0", r"\x00"),
-                           (b"a+b &#?=%41", "a+b &#?=%41"), (b"\\x41\n", r"\\x41\x0a"),
-                           ("é\u202egnp.exe".encode(), r"é\u{202e}gnp.exe"),
-                           (b"\xed\xa0\x80\xc3", r"\xed\xa0\x80\xc3"),
-                           (b"\xff" * 4096, r"\xff" * 4096)):
+
+        for key, escaped in ((b"..", ".."), (b"%", "%"), (b"range", "range"), (b"\0", r"\x00"),
+                             (b"a+b &#?=%41", "a+b &#?=%41"), (b"\\x41\n", r"\\x41\x0a"),
+                             ("é\u202egnp.exe".encode(), r"é\u{202e}gnp.exe"),
+                             (b"\xed\xa0\x80\xc3", r"\xed\xa0\x80\xc3"),
+                             (b"\xff" * KEY_BYTES_MAX, r"\xff" * KEY_BYTES_MAX)):
             with self.subTest(key=key[:20]):
                 tab.go("#new")
-                tab.type("input.key", shown)
+                tab.type("input.key", escaped)
                 tab.type("textarea", "größer")
                 self.save()
                 self.assertEqual(self.request("GET", "/kv?raw&key=" + percent(key)).body,
                                  "größer".encode())
+
                 tab.go("#keys")
-                tab.click(shown[:100], "td a")
+                tab.click(escaped[:100], "td a")
                 tab.click("Delete…")
-                self.assertEqual(tab.text("h1"), shown)
+                self.assertEqual(tab.text("h1"), escaped)
+
                 tab.click("Delete", "dialog button")
                 tab.wait_for_text("No keys yet")
 
-    def test_the_server_pages_searches_and_counts(self):
+    def test_the_list_has_pages_of_100_rows_and_the_browser_goes_back_through_them(self):
         names = ["%03d" % number for number in range(250)]
         self.batch([self.put_op(name, b"") for name in names + ["a/1", "a/2", "b:1", "b:2"]])
-        self.open("#keys?prefix=" + self.prefix)
-        self.wait_for(ROWS, names[:100])
-        tab.click("Next page")
-        self.wait_for(ROWS, names[100:200])
-        tab.click("Next page")
-        self.wait_for(ROWS, names[200:] + ["a/", "b:1", "b:2"])
-        tab.run("history.back()")
-        self.wait_for(ROWS, names[100:200])
-        tab.type("input.key", self.prefix + "24")
-        self.wait_for(ROWS, names[240:])
-        self.assertFalse([url for _, url in tab.requests if "count_only" in url])
-        tab.click("Count")
-        tab.wait_for_text("10 keys")
-        tab.go("#keys?by=:&prefix=" + self.prefix + "b")
-        self.wait_for(ROWS, [self.prefix + "b:"])
-        tab.click("b:", "td a")
-        self.wait_for(ROWS, ["1", "2"])
 
-    def test_times_of_change_and_folder_sizes(self):
-        self.batch([self.put_op("a/1", bytes(3000)), self.put_op("a/b/2", bytes(100000)),
-                    {**self.put_op("k", b""), "modified_at_ms": int(time.time() - 259200) * 1000}])
         self.open("#keys?prefix=" + self.prefix)
-        self.wait_for("tbody time", ["3 d ago"])
-        self.assertFalse([url for _, url in tab.requests if "count_only" in url])
-        tab.click("Folder sizes")
-        self.wait_for("tbody td:nth-child(3)", ["101 KiB2 keys", "0 B"])
+        self.wait_for_texts(ROWS, names[:100])
+        tab.click("Next page")
+        self.wait_for_texts(ROWS, names[100:200])
+        tab.click("Next page")
+        self.wait_for_texts(ROWS, names[200:] + ["a/", "b:1", "b:2"])  # only "/" makes a folder
+
+        tab.run("history.back()")
+        self.wait_for_texts(ROWS, names[100:200])
+        self.assert_never_requested("count_only")  # a count reads all keys, so it takes a click
+
+    def test_a_typed_prefix_narrows_the_list_whose_keys_are_counted_only_on_a_click(self):
+        names = ["%03d" % number for number in range(250)]
+        self.batch([self.put_op(name, b"") for name in names])
+        self.open("#keys?prefix=%s&after=%s" % (self.prefix, self.prefix + names[99]))
+        self.wait_for_texts(ROWS, names[100:200])
+
+        tab.type("input.key", self.prefix + "24")
+
+        self.wait_for_texts(ROWS, names[240:])
+        self.assert_never_requested("count_only")
         tab.click("Count")
-        tab.wait_for_text("3 keys · 101 KiB")
+        tab.wait_for_text("%d keys" % len(names[240:]))
+
+    def test_another_delimiter_makes_other_folders(self):
+        self.batch([self.put_op(name, b"") for name in ("b:1", "b:2")])
+
+        self.open("#keys?by=:&prefix=" + self.prefix + "b")
+
+        self.wait_for_texts(ROWS, [self.prefix + "b:"])
+        tab.click("b:", "td a")
+        self.wait_for_texts(ROWS, ["1", "2"])
+
+    def test_the_list_and_the_value_show_how_long_ago_a_key_was_changed(self):
+        three_days_ago_ms = int(time.time() - 3 * DAY_S) * 1000
+        self.batch([self.put_op("folder/1", b""),  # a folder has no time
+                    {**self.put_op("k", b""), "modified_at_ms": three_days_ago_ms}])
+
+        self.open("#keys?prefix=" + self.prefix)
+
+        self.wait_for_texts("tbody time", ["3 d ago"])
         self.show(self.key("k"))
         self.assertIn("changed 3 d ago", tab.text("main p"))
 
-    def test_only_short_values_are_read_and_only_as_ranges(self):
-        large = bytes(500_000)
-        values = {"a-x": b'{\n  "a": 1}', "b": large, "c-x": ATTACKS[0].encode(), "d": b"\xff\0",
-                  "e/1": large, "f-x": b"y" * 1000}
-        self.batch([self.put_op(name, value) for name, value in values.items()])
+    def test_the_sizes_of_folders_and_of_the_whole_list_are_counted_only_on_a_click(self):
+        # 103,000 bytes and the names of the keys are 101 KiB.
+        self.batch([self.put_op("a/1", bytes(3000)), self.put_op("a/b/2", bytes(100000)),
+                    self.put_op("k", b"")])
         self.open("#keys?prefix=" + self.prefix)
-        shown = ['{ "a": 1}', "", ATTACKS[0], r"\xff\x00", "", "y" * 120 + "…"]
-        self.wait_for("tbody td:nth-child(2)", shown)
-        tab.type("[aria-label=Filter]", "-x")
-        self.wait_for("tbody td:nth-child(2)", [shown[0], shown[2], shown[5]])
+        self.wait_for_texts(ROWS, ["a/", "k"])
+        self.assert_never_requested("count_only")
 
-        # A read of a single key would keep that key in a cache.
+        tab.click("Folder sizes")
+        self.wait_for_texts(SIZES, ["101 KiB" + "2 keys", "0 B"])
+
+        tab.click("Count")
+        tab.wait_for_text("3 keys · 101 KiB")
+
+    def test_the_list_previews_short_values_and_reads_neither_long_ones_nor_single_keys(self):
+        """A preview is for values of up to 1 KiB, and shows 120 bytes of them."""
+        large = bytes(500_000)
+        rows = (("a-x", b'{\n  "a": 1}', '{ "a": 1}'),  # the name, the value and its preview
+                ("b", large, ""),
+                ("c-x", ATTACKS[0].encode(), ATTACKS[0]),
+                ("d", b"\xff\0", r"\xff\x00"),
+                ("e/1", large, ""),
+                ("f-x", b"y" * 1000, "y" * 120 + "…"))
+        self.batch([self.put_op(name, value) for name, value, _ in rows])
+
+        self.open("#keys?prefix=" + self.prefix)
+        self.wait_for_texts(VALUES, [preview for _, _, preview in rows])
+        tab.type(FILTER, "-x")
+        self.wait_for_texts(VALUES, [preview for name, _, preview in rows if "-x" in name])
+
+        # A read of a single key would keep that key in a cache. Each request is repeated here, to
+        # see that its response had no large value.
         for _, url in tab.requests:
             if target := re.search("/(kv|raw).*", url):
                 self.assertRegex(target[0], r"^/kv/range\?")
                 self.assertLess(len(self.request("GET", target[0]).body), 10_000)
 
-    def test_deleting_a_folder_wants_its_prefix(self):
+    def test_a_folder_is_deleted_only_after_its_exact_prefix_is_typed(self):
         self.batch([self.put_op(name, b"") for name in ("a", "a/1", "a/b/2", "a0")])
         self.open("#keys?prefix=" + self.prefix + "a/")
         tab.click("Delete all")
-        tab.type("dialog input", self.prefix + "a")
+
+        tab.type("dialog input", self.prefix + "a")  # without the slash
         tab.click("Delete 2 keys", "dialog button")
         tab.press("Enter")
-        self.assertEqual(self.writes(), [])
+        self.assertEqual(self.sent_writes(), [])
+
         tab.type("dialog input", self.prefix + "a/")
         tab.press("Enter")
         tab.wait_for_text("No key begins")
         self.assertEqual([item["key"] for item in self.scan("prefix=" + self.prefix)["items"]],
                          [self.prefix + "a", self.prefix + "a0"])
-        tab.go("#keys")
+
+    def test_the_list_of_the_whole_store_offers_no_deletion(self):
+        self.put(self.key(), b"")
+
+        self.open("#keys")
+
         tab.wait_for_text("Count")
         self.assertNotIn("Delete", tab.text("main"))
 
-    def test_keyboard_alone(self):
-        def choose(text):
-            for _ in range(30):
-                tab.press("Tab")
-                if tab.run("document.activeElement.textContent") == text:
-                    return tab.press("Enter")
-            raise AssertionError("Tab never reaches " + text)
+    def choose_by_keyboard(self, text):
+        """Presses Tab until the element with this text has the focus, and then Enter."""
+        for _ in range(30):  # more than any screen has controls
+            tab.press("Tab")
+            if tab.run("document.activeElement.textContent") == text:
+                return tab.press("Enter")
+        raise AssertionError("Tab never reaches " + text)
+
+    def test_a_key_can_be_found_edited_and_deleted_with_the_keyboard_alone(self):
         self.own_daemon().start()
         self.put(b"shop/price", b"1")
         self.open()
+
         for text in ("Keys", "shop/", "price", "Edit"):
             tab.wait_for_text(text, "a, button")
-            choose(text)
+            self.choose_by_keyboard(text)
         tab.until("document.activeElement.tagName == 'TEXTAREA'")
         tab.call("Input.insertText", text="1")
-        choose("Save")
+        self.choose_by_keyboard("Save")
         tab.wait_for_text("Edit", "button")
         self.assertEqual(self.get(b"shop/price"), b"11")
-        choose("Delete…")
+
+        # Escape closes the dialog, and gives the focus back to its button.
+        self.choose_by_keyboard("Delete…")
         tab.press("Escape")
         tab.until("!document.querySelector('dialog').open")
         tab.until("document.activeElement.textContent == 'Delete…'")
+
         tab.press("Enter")
         tab.wait_for_text("permanently")
-        choose("Delete")
+        self.choose_by_keyboard("Delete")
         tab.wait_for_text("No key begins")
 
-    def test_a_narrow_screen_does_not_scroll_sideways(self):
+    def test_no_screen_scrolls_sideways_on_a_phone_even_with_a_long_key_and_value(self):
         key = self.key("x" * 300)
-        self.put(key, b"y" * 5000, "?ttl=86400")
-        tab.set_viewport(width=360, scheme="dark")
+        self.put(key, b"y" * 5000, "?ttl=%d" % DAY_S)
+        tab.set_viewport(width=PHONE, scheme="dark")
         self.addCleanup(tab.set_viewport)
         self.open()
-        for fragment, text in (("status", "Layers"), ("keys?prefix=" + self.prefix, "xxx"),
-                               ("value?key=" + key.decode(), "yyy"), ("new", "Expires"),
-                               ("live", "Start")):
+
+        for fragment, text_when_loaded in (
+                ("status", "Layers"), ("keys?prefix=" + self.prefix, "xxx"),
+                ("value?key=" + key.decode(), "yyy"), ("new", "Expires"), ("live", "Start")):
             tab.go("#" + fragment)
-            tab.wait_for_text(text)
-            self.assertLessEqual(tab.run("document.documentElement.scrollWidth"), 360, fragment)
+            tab.wait_for_text(text_when_loaded)
+
+            self.assert_no_sideways_scrolling(PHONE, fragment)
 
 
 @pytest.mark.gate
 class Values(ConsoleCase):
-    def test_an_unchanged_save_keeps_bytes_and_expiry(self):
+    def test_saving_without_an_edit_keeps_the_bytes_and_the_expiry(self):
+        expires = "?ttl_ms=86400123"  # no whole number of seconds, which would hide any rounding
         self.open()
-        for number, value in enumerate((
-                b'{ "id": 90071992547409931, "id": 1.10,\n\t"a": [ ] }\n', b"", b"\n\n a\0b ",
-                "\ufeff\ufeffé😀\u202e".encode())):
-            key = self.key(str(number))
-            self.put(key, value, "?ttl_ms=86400123" if number % 2 else "")
-            before = self.item(key)
-            self.edit(key)
-            self.save()
-            after = self.item(key)
-            self.assertGreater(after.pop("revision"), before.pop("revision"))
-            self.assertGreaterEqual(after.pop("modified_at_ms"), before.pop("modified_at_ms"))
-            self.assertEqual(after, before)
-        self.edit(key)
-        tab.type("textarea", "new")
-        tab.run("document.querySelector('select').value = 0")
-        self.save()
-        self.assertEqual(self.get(key), "\ufeffnew".encode())
-        self.assertNotIn("expires_at", self.item(key))
 
-    def test_views(self):
+        for name, value, query in (
+                ("json", b'{ "id": 90071992547409931, "id": 1.10,\n\t"a": [ ] }\n', ""),
+                ("empty", b"", expires),
+                ("nul", b"\n\n a\0b ", ""),
+                ("unicode", "\ufeff\ufeffé😀\u202e".encode(), expires)):
+            with self.subTest(name):
+                self.put(self.key(name), value, query)
+                before = self.item(self.key(name))
+
+                self.edit(self.key(name))
+                self.save()
+
+                after = self.item(self.key(name))
+                self.assertGreater(after.pop("revision"), before.pop("revision"))
+                self.assertGreaterEqual(after.pop("modified_at_ms"), before.pop("modified_at_ms"))
+                self.assertEqual(after, before)
+
+    def test_an_edit_keeps_the_byte_order_mark_and_can_remove_the_expiry(self):
+        self.put(self.key(), "\ufeff\ufeffé😀\u202e".encode(), "?ttl=%d" % DAY_S)
+        self.open()
+        self.edit(self.key())
+
+        tab.type("textarea", "new")  # replaces all but the first mark, which the editor hides
+        tab.run("document.querySelector('select').value = 0")  # "Never"
+        self.save()
+
+        self.assertEqual(self.get(self.key()), "\ufeffnew".encode())
+        self.assertNotIn("expires_at", self.item(self.key()))
+
+    def test_json_is_shown_indented_with_its_exact_tokens_or_as_hex(self):
+        """Parsing it would round the numbers and drop the repeated member. The invisible character
+        U+202E is shown as an escape."""
         self.put(self.key(), '{"id":90071992547409931,"id":[1.10,{}],"s":"\\",\u202e"}'.encode())
         self.open()
+
         self.show(self.key())
         self.assertEqual(tab.text("pre"), '{\n  "id": 90071992547409931,\n  "id": [\n    1.10,\n'
                                           '    {}\n  ],\n  "s": "\\",\\u{202e}"\n}')
+
         tab.click("Hex")
         tab.wait_for_text('0000  7b 22 69 64 22 3a 39 30 30 37 31 39 39 32 35 34  '
                           '{"id":9007199254\n0010')
-        self.put(self.key("large"), b"a" + "é".encode() * (1 << 20))
-        self.show(self.key("large"))
-        self.assertEqual((tab.text("main p b"), tab.text("pre")), ("2 MiB", "a" + "é" * 32767))
 
-    def test_only_a_file_replaces_what_a_textarea_would_alter(self):
-        path, content = browser.dir + "/upload", bytes(range(251)) * 4000
-        with open(path, "wb") as file:
-            file.write(content)
+    def test_of_a_long_text_the_first_64_kib_are_shown_without_half_a_character(self):
+        self.put(self.key(), b"a" + "é".encode() * MIB)  # each é has two bytes
         self.open()
-        for name, value in (("cr", b"a\r\n\n"), ("bytes", b"\xff"), ("big", b"a" * (2 ** 20 + 1))):
-            self.put(self.key(name), value, "?ttl=86400")
-            before = self.item(self.key(name))
-            self.edit(self.key(name))
-            tab.wait_for_text("", "textarea:disabled")
-            tab.choose_file(path)
-            self.save()
-            self.assertEqual(self.get(self.key(name)), content)
-            self.assertEqual(self.item(self.key(name))["expires_at"], before["expires_at"])
-        self.assertEqual(len(self.writes()), 3)
 
+        self.show(self.key())
+
+        self.assertEqual(tab.text("main p b"), "2 MiB")
+        self.assertEqual(tab.text("pre"), "a" + "é" * ((64 * KIB - 1) // 2))
+
+    def test_a_value_that_a_textarea_would_alter_can_only_be_replaced_by_a_file(self):
+        upload = pathlib.Path(browser.dir, "upload")
+        upload.write_bytes(bytes(range(251)) * 4000)
+        values = {"mixed-line-ends": b"a\r\n\n", "binary": b"\xff", "long": b"a" * (MIB + 1)}
+        self.open()
+
+        for name, value in values.items():
+            with self.subTest(name):
+                self.put(self.key(name), value, "?ttl=%d" % DAY_S)
+                expiry = self.item(self.key(name))["expires_at"]
+
+                self.edit(self.key(name))
+                tab.wait_for_text("", "textarea:disabled")
+                tab.choose_file(str(upload))
+                self.save()
+
+                self.assertEqual(self.get(self.key(name)), upload.read_bytes())
+                self.assertEqual(self.item(self.key(name))["expires_at"], expiry)
+        self.assertEqual(len(self.sent_writes()), len(values))
+
+    def test_a_download_has_the_whole_value_and_the_last_part_of_its_key_as_its_name(self):
+        value = bytes(range(251)) * 4000
+        self.put(self.key("big"), value)
         browser.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=browser.dir)
-        tab.click("Download")
-        self.daemon.until(lambda: os.path.exists(browser.dir + "/big") and
-                          os.path.getsize(browser.dir + "/big") == len(content))
-        with open(browser.dir + "/big", "rb") as file:
-            self.assertEqual(file.read(), content)
+        self.open()
+        self.show(self.key("big"))
 
-    def test_a_warning_before_broken_json(self):
+        tab.click("Download")
+
+        file = pathlib.Path(browser.dir, "big")
+        self.daemon.until(lambda: file.exists() and file.stat().st_size == len(value))
+        self.assertEqual(file.read_bytes(), value)
+
+    def test_an_edit_that_breaks_json_is_saved_only_when_save_is_clicked_again(self):
         self.put(self.key(), b'{"on": true}')
         self.open()
         self.edit(self.key())
-        for text in ('{"on": true,}', '{"on": tru}'):
-            tab.type("textarea", text)
+
+        for broken in ('{"on": true,}', '{"on": tru}'):  # each new text gets its own warning
+            tab.type("textarea", broken)
             tab.run("document.querySelector('[role=alert].warn')?.remove()")
             tab.click("Save")
             tab.wait_for_text("not valid JSON")
-        self.assertEqual(self.writes(), [])
+        self.assertEqual(self.sent_writes(), [])
+
         self.save()
         self.assertEqual(self.get(self.key()), b'{"on": tru}')
 
-    def test_any_time_to_live(self):
+    def test_a_typed_time_to_live_must_be_a_positive_duration_with_units(self):
         self.open("#new?prefix=" + self.prefix)
         tab.until("((e) => (e.value = 'other', e.onchange(), true))"
-                  "(document.querySelector('select'))")
-        for text in ("", "90", "0s", "1h x"):
-            tab.type(".ttl", text or " ")
+                  "(document.querySelector('select'))")  # shows the field
+
+        for invalid in (" ", "90", "0s", "1h x"):
+            tab.type(".ttl", invalid)
             tab.click("Save")
             tab.wait_for_text("with units", "#problem")
-        self.assertEqual(self.writes(), [])
+        self.assertEqual(self.sent_writes(), [])
+
         tab.type(".ttl", "2w 36h")
         self.save()
-        self.assertAlmostEqual(self.item(self.key())["expires_at"], time.time() + 15.5 * 86400,
-                               delta=600)
+        expected = time.time() + 14 * DAY_S + 36 * 3600
+        self.assertAlmostEqual(self.item(self.key())["expires_at"], expected, delta=600)
 
-    def test_images(self):
+    def draw_image(self, kind, width):
+        """An empty image in this format, which the browser encodes."""
+        url = tab.run("((canvas) => (canvas.getContext('2d'), canvas.toDataURL('image/%s')))("
+                      "Object.assign(document.createElement('canvas'), {width: %d}))"
+                      % (kind, width))
+        return base64.b64decode(url.partition(",")[2])
+
+    def test_png_jpeg_webp_and_gif_values_are_shown_as_images(self):
         self.open()
-        images = {kind: base64.b64decode(tab.run(
-            "((canvas) => (canvas.getContext('2d'), canvas.toDataURL('image/%s')))(Object.assign("
-            "document.createElement('canvas'), {width: 7}))" % kind).partition(",")[2])
-            for kind in ("png", "jpeg", "webp")}
-        images["gif"] = b"GIF89a\7\0\1\0\x80\0\0\0\0\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;"
-        # With two long comments, the picture begins after the part that is shown as text.
-        comment = b"\xff\xfe\xff\xff" + bytes(65533)
-        images["large"] = b"\xff\xd8" + comment * 2 + images["jpeg"][2:]
+        width = 7
+        images = {kind: self.draw_image(kind, width) for kind in ("png", "jpeg", "webp")}
+        images["gif"] = b"GIF89a%c\0\1\0\x80\0\0\0\0\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;" % width
+        # With two comments of 64 KiB, the picture begins after the part that is shown as text.
+        jpeg_start, comment = b"\xff\xd8", b"\xff\xfe\xff\xff" + bytes(65533)
+        images["large"] = jpeg_start + comment * 2 + images["jpeg"].removeprefix(jpeg_start)
+
         for name, image in images.items():
             self.put(self.key(name), image)
             self.show(self.key(name))
-            tab.until("document.querySelector('pre img')?.naturalWidth == 7")
 
-        self.put(self.key("a.svg"),
-                 b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked=1"/>')
-        self.put(self.key("a.gif"), b"GIF89a<script>window.attacked = 1</script>")
-        for name, text in (("a.svg", "<svg"), ("a.gif", "47 49 46")):
+            tab.until("document.querySelector('pre img')?.naturalWidth == %d" % width)
+
+    def test_svg_and_a_script_that_poses_as_a_gif_are_shown_as_text_or_hex(self):
+        self.open()
+        for name, value, shown in (
+                ("a.svg", b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked=1"/>', "<svg"),
+                ("a.gif", b"GIF89a<script>window.attacked = 1</script>", b"GIF".hex(" "))):
+            self.put(self.key(name), value)
+
             self.show(self.key(name))
-            tab.wait_for_text(text, "pre")
+
+            tab.wait_for_text(shown, "pre")
             self.assertEqual(tab.texts("main img"), [])
 
-    def test_two_editors(self):
+    def test_a_save_after_another_writer_shows_their_value_and_only_a_second_one_overwrites(self):
         key = self.key("k")
         self.put(key, b"first")
         self.open()
         self.edit(key)
         tab.type("textarea", "mine")
-        self.put(key, b"theirs", "?ttl=86400")
-        tab.click("Save")
-        tab.wait_for_text("theirs", "pre")
-        self.assertEqual((self.get(key), tab.run("document.querySelector('textarea').value")),
-                         (b"theirs", "mine"))
-        self.assertEqual(len(self.writes()), 1)
-        self.save()
-        self.assertEqual(self.get(key), b"mine")
-        self.assertIn("expires_at", self.item(key))
+        self.put(key, b"theirs", "?ttl=%d" % DAY_S)
 
+        tab.click("Save")
+
+        tab.wait_for_text("theirs", "pre")
+        self.assertEqual(self.get(key), b"theirs")
+        self.assertEqual(tab.run("document.querySelector('textarea').value"), "mine")
+        self.assertEqual(len(self.sent_writes()), 1)  # the page has not retried by itself
+
+        self.save()
+
+        self.assertEqual(self.get(key), b"mine")
+        self.assertIn("expires_at", self.item(key))  # the other writer's expiry is kept
+
+    def test_a_value_that_the_page_has_not_shown_is_neither_deleted_nor_replaced_as_new(self):
+        key = self.key("k")
+        self.put(key, b"shown")
+        self.open()
+        self.show(key)
         self.put(key, b"later")
-        tab.click("Delete…")
-        tab.click("Delete", "dialog button")
+
+        self.delete_shown_key()
         tab.wait_for_text("Not deleted")
         tab.go("#new?prefix=" + key.decode())
         tab.click("Save")
         tab.wait_for_text("Not saved")
+
         self.assertEqual(self.get(key), b"later")
 
-    def test_a_draft_outlives_another_screen_and_a_lost_server(self):
+    def test_a_draft_survives_a_cancelled_change_of_screen_and_a_crash_of_the_server(self):
         self.own_daemon().start()
-        self.put(b"k", b"1")
+        self.put(b"k", b"stored")
         self.open()
         self.edit(b"k")
-        tab.type("textarea", "2")
-        tab.accepts = False
-        tab.click("Keys")
-        self.daemon.until(lambda: tab.run("1") and tab.accepts, "the page does not ask")
+        tab.type("textarea", "draft")
+
+        self.refuse_to_discard_after(lambda: tab.click("Keys"))
         tab.until("location.hash.startsWith('#value')")
         self.daemon.kill()
         tab.click("Save")
         tab.wait_for_text("may or may not have happened")
         self.daemon.start()
-        self.assertEqual(self.get(b"k"), b"1")
+
+        self.assertEqual(self.get(b"k"), b"stored")
         self.save()
-        self.assertEqual(self.get(b"k"), b"2")
+        self.assertEqual(self.get(b"k"), b"draft")
 
 
 class Tokens(ConsoleCase):
+    """The store has the keys "shop/a" and "other", each with the value "stored"."""
+
     def setUp(self):
         super().setUp()
-        self.own_daemon().args += ["--token-file", self.write_tokens("editor")]
+        self.own_daemon().args += ["--token-file", self.write_tokens(editor="editor")]
         self.daemon.start()
         for key in ("shop/a", "other"):
             self.request("PUT", "/kv/" + key, b"stored", ROOT + RAW)
 
     def write_tokens(self, editor):
+        """`editor` is the name of one token. Each secret is a token's name and "-secret"."""
         lines = (("root", "read,write,admin", ""), ("reader", "read", ""), ("writer", "write", ""),
                  (editor, "read,write", ""), ("shop", "read,write", "prefix=shop/"))
         write_private(self.daemon.dir + "/tokens", "".join(
@@ -363,181 +489,219 @@ class Tokens(ConsoleCase):
             for name, scopes, prefix in lines))
         return self.daemon.dir + "/tokens"
 
+    def revoke_editor(self):
+        self.write_tokens(editor="another")
+        self.daemon.signal(signal.SIGHUP)
+        self.daemon.until(lambda: self.request(
+            "GET", "/token", None, bearer_token("editor-secret")).status == 401)
+
     def sign_in(self, name):
         tab.type("dialog input", name + "-secret")
         tab.press("Enter")
         tab.wait_for_text(name, "#who")
 
-    def test_an_administrator_creates_and_revokes_one(self):
+    def test_an_administrator_can_create_a_token_and_revoke_it(self):
         self.open("#tokens")
         self.sign_in("root")
+
         tab.click("New token")
         tab.type("dialog input", "app")
         tab.type("dialog input.key", "shop/")
         tab.click("Create", "dialog button")
+
         tab.wait_for_text("app", "td")
-        token = [("Authorization", "Bearer " + tab.text("main code"))]
+        token = bearer_token(tab.text("main code"))
         self.assertEqual(self.request("GET", "/token", None, token).json(),
-                         {"name": "app", "scopes": ["read"], "prefix64": "c2hvcC8"})
+                         {"name": "app", "scopes": ["read"],  # the form's default
+                          "prefix64": url64(b"shop/")})
 
         tab.until("!document.querySelector('dialog').open")
         tab.click("Revoke")
         tab.click("Revoke", "dialog button")
-        self.wait_for("td button, main code", [])
+
+        self.wait_for_texts("td button, main code", [])  # its row and its secret are gone
         self.assertEqual(self.request("GET", "/token", None, token).status, 401)
 
-    def test_it_is_kept_for_the_tab_and_limits_what_is_offered(self):
+    def assert_token_is_only_in_session_storage(self):
+        self.assertEqual(tab.run("document.cookie"), "")
+        self.assertEqual(tab.run("[localStorage.length, sessionStorage.length]"), [0, 1])
+        self.assertEqual(tab.texts("[type=password]"), [])
+        self.assertNotIn("secret", repr(tab.requests) + tab.run("location.href"))
+
+    def test_the_tab_keeps_a_token_until_sign_out_and_offers_only_what_that_allows(self):
+        # A wrong token is refused in the dialog.
         self.open("#value?key=other")
         tab.type("dialog input", "wrong")
         tab.press("Enter")
         tab.wait_for_text("unknown", "dialog")
+
+        # A token that only reads gets no button that writes.
         self.sign_in("reader")
         tab.wait_for_text("stored", "pre")
         self.assertEqual(tab.texts("main .bar button"), ["Copy", "Download"])
         tab.go("#keys?prefix=shop/")
-        self.wait_for("main .button, main button:not(.copy)", ["Reverse", "Count", "Follow"])
-        self.assertEqual(tab.run("[document.cookie, localStorage.length, sessionStorage.length, "
-                                 "document.querySelectorAll('[type=password]').length]"),
-                         ["", 0, 1, 0])
-        self.assertNotIn("secret", repr(tab.requests) + tab.run("location.href"))
+        self.wait_for_texts("main .button, main button:not(.copy)", ["Reverse", "Count", "Follow"])
 
-        tab.run("window.isOld = true")
-        tab.call("Page.reload")
-        tab.until("!window.isOld")
-        self.wait_for(ROWS, ["a"])
+        # It survives a reload of the page, but not a sign-out.
+        self.assert_token_is_only_in_session_storage()
+        self.reload_page()
+        self.wait_for_texts(ROWS, ["a"])  # the key shop/a
         tab.click("Sign out")
         tab.wait_for_text("Paste a token")
         self.assertEqual(tab.run("sessionStorage.length"), 0)
+
+        # A token that only writes gets no screen that reads keys, but can create one.
         self.sign_in("writer")
-        self.wait_for("nav a", ["Status", "New key"])
+        self.wait_for_texts("nav a", ["Status", "New key"])
         tab.click("New key")
         tab.type("input.key", "made")
         tab.click("Save")
         tab.wait_for_text("Saved made")
 
-    def test_one_for_a_prefix_starts_there(self):
+    def test_a_token_for_a_prefix_lists_and_follows_that_and_gets_no_statistics(self):
         self.open()
-        self.sign_in("shop")
-        self.wait_for(ROWS, ["a"])
+
+        self.sign_in("shop")  # it has the prefix "shop/", under which there is the key "a"
+
+        self.wait_for_texts(ROWS, ["a"])
         tab.click("Live")
         tab.click("Start")
         tab.wait_for_text("Following")
         tab.click("Status")
         tab.wait_for_text("To see statistics")
         self.assertIn("Ready", tab.text("h1"))
-        self.assertFalse([url for _, url in tab.requests if "/metrics" in url])
+        self.assert_never_requested("/metrics")
 
-    def test_a_draft_outlives_a_revoked_one(self):
+    def test_a_draft_survives_the_revocation_of_its_token_and_is_saved_with_another(self):
         self.open()
         self.sign_in("editor")
         self.edit(b"other")
         tab.type("textarea", "draft")
-        self.revoke()
-        tab.click("Save")
+        self.revoke_editor()
+
+        tab.click("Save")  # is refused, so the page asks for a token
         self.sign_in("root")
-        self.assertEqual(len(self.writes()), 1)
+
+        self.assertEqual(len(self.sent_writes()), 1)  # the page has not retried by itself
         self.save()
         self.assertEqual(self.request("GET", "/kv/other?raw", None, ROOT).body, b"draft")
 
-    def test_a_revoked_one_ends_live(self):
+    def test_the_screen_live_asks_for_another_token_when_its_own_is_revoked(self):
         self.open("#live")
         self.sign_in("editor")
         tab.click("Start")
         tab.wait_for_text("Following")
-        self.revoke()
-        tab.wait_for_text("Sign in", "dialog")
 
-    def revoke(self):
-        self.write_tokens("another")
-        self.daemon.signal(signal.SIGHUP)
-        self.daemon.until(lambda: self.request(
-            "GET", "/token", None, [("Authorization", "Bearer editor-secret")]).status == 401)
+        self.revoke_editor()
+
+        tab.wait_for_text("Sign in", "dialog")
 
 
 class Live(ConsoleCase):
-    def followers(self):
+    def subscribers(self):
         return self.request("GET", "/stats").json()["changes"]["followers"]
 
-    def start(self):
+    def start_following(self):
+        """Starts a daemon, and follows the test's prefix. That must take a click."""
         self.own_daemon()
         self.daemon.args += ["--backup-dir", self.daemon.dir + "/backups"]
         os.mkdir(self.daemon.args[-1])
         self.daemon.start()
         self.open("#live?prefix=" + self.prefix)
         tab.wait_for_text("Not following")
-        self.assertFalse([url for _, url in tab.requests if "/changes" in url])
+        self.assert_never_requested("/changes")
         tab.click("Start")
         tab.wait_for_text("Following")
 
-    def expect(self, *names):
-        self.wait_for(CHANGED_KEYS, [self.prefix + name for name in names])
+    def wait_for_changes(self, *names):
+        """The screen lists exactly these keys of the test, with the newest change first."""
+        self.wait_for_texts(CHANGED_KEYS, [self.prefix + name for name in names])
 
-    def test_it_resumes_after_a_pause_a_restart_and_a_restore(self):
-        self.start()
-        self.put(b"elsewhere", b"")
+    def restart_from_backup(self, name):
+        self.daemon.stop()
+        shutil.rmtree(self.daemon.data_dir)
+        subprocess.run([require_built("VARVE_TOOL"), "restore",
+                        self.daemon.dir + "/backups/" + name, self.daemon.data_dir],
+                       check=True, capture_output=True)
+        self.daemon.start()
+
+    def test_following_resumes_after_a_pause_a_crash_and_a_restore(self):
+        self.start_following()
+        self.put(b"outside-the-prefix", b"")
         self.put(self.key("1"), b"")
-        self.expect("1")
+        self.wait_for_changes("1")
         self.assertEqual(self.request("POST", "/admin/backup", {"name": "b"}).status, 200)
+
+        # A pause closes the stream, and still misses no change.
         tab.click("Pause")
-        self.daemon.until(lambda: self.followers() == 0)
+        self.daemon.until(lambda: self.subscribers() == 0)
         self.delete(self.key("2"))
         tab.click("Resume")
-        self.expect("2", "1")
+        self.wait_for_changes("2", "1")
+
+        # Nor does a crash of the server.
         self.daemon.kill()
         tab.wait_for_text("Reconnecting")
         self.daemon.start()
         self.put(self.key("3"), b"")
-        self.expect("3", "2", "1")
+        self.wait_for_changes("3", "2", "1")
         self.assertNotIn("lost", tab.text("main"))
 
-        self.daemon.stop()
-        shutil.rmtree(self.daemon.data_dir)
-        subprocess.run([require_built("VARVE_TOOL"), "restore", self.daemon.dir + "/backups/b",
-                        self.daemon.data_dir], check=True, capture_output=True)
-        self.daemon.start()
+        # A restore breaks the history. The page says so, and continues from there.
+        self.restart_from_backup("b")
         tab.wait_for_text("History was lost")
         tab.wait_for_text("Following")
-        self.put(self.key("4"), b"")
-        self.expect("4", "3", "2", "1")
-        # The revisions of a restored store are larger than any others.
-        revision = self.item(self.key("4"))["revision"]
-        self.assertEqual(tab.texts("tbody td:nth-child(5)")[0], str(revision))
+        revision = self.put(self.key("4"), b"")
+        self.wait_for_changes("4", "3", "2", "1")
+        # The revisions of a restored store are very large, and must still be shown exactly.
+        self.assertEqual(tab.texts(CHANGED_REVISIONS)[0], str(revision))
 
-    def test_it_keeps_the_last_lines(self):
-        self.start()
-        self.batch([self.put_op(str(number), b"") for number in range(2000)])
-        self.expect(*map(str, range(1999, 1499, -1)))
+    def test_only_the_last_500_changes_are_listed_but_all_are_counted(self):
+        names = [str(number) for number in range(2000)]
+        self.start_following()
+
+        self.batch([self.put_op(name, b"") for name in names])
+
+        self.wait_for_changes(*reversed(names[-500:]))
         tab.wait_for_text("2,000 changes")
 
-    def test_a_hidden_tab_holds_no_stream(self):
-        self.start()
-        other = browser.call("Target.createTarget", url="about:blank")["targetId"]
+    def test_no_stream_is_held_while_the_tab_is_hidden_or_shows_another_screen(self):
+        """A browser has only six connections for a host."""
+        self.start_following()
+
+        other_tab = browser.call("Target.createTarget", url="about:blank")["targetId"]
         try:
             tab.until("document.hidden")
-            self.daemon.until(lambda: self.followers() == 0)
+            self.daemon.until(lambda: self.subscribers() == 0)
             self.put(self.key("1"), b"")
         finally:
-            browser.call("Target.closeTarget", targetId=other)
+            browser.call("Target.closeTarget", targetId=other_tab)
             tab.call("Page.bringToFront")
-        self.expect("1")
+        self.wait_for_changes("1")  # it has caught up
+
         tab.click("Keys")
-        self.daemon.until(lambda: self.followers() == 0)
+        self.daemon.until(lambda: self.subscribers() == 0)
 
 
 class Status(ConsoleCase):
-    def test_figures_and_silence(self):
+    def test_the_status_shows_the_stores_figures_and_marks_them_while_the_server_is_silent(self):
         self.own_daemon().start()
         self.batch([self.put_op(str(number), b"") for number in range(7)])
         self.request("POST", "/admin/flush?wait=true")
+
         self.open(path="/ui/")
         tab.wait_for_text("7 entries · 1 table", ".layers li")
         self.assertIn("Ready", tab.text("h1"))
         self.assertIn(self.request("GET", "/version").json()["version"], tab.text(".state"))
         self.assertNotRegex(tab.text("main"), "NaN|undefined|null|Infinity")
-        self.assertRegex(tab.text("main"), r"Table files\d+ BLive data in themabout \d+ B")
+        self.assertRegex(tab.text("main"), r"Table files\d+ B" + r"Live data in themabout \d+ B")
+
+        # An offsite backup reports that it is three days and a minute old.
         history = self.request("GET", "/changes?wait=0").json()["history"]
-        self.request("POST", "/offsite?history=%s&age_ms=%d" % (history, 3 * 86400 * 1000 + 60000))
+        self.request("POST", "/offsite?history=%s&age_ms=%d" % (history, (3 * DAY_S + 60) * 1000))
         tab.until(r"/Offsite backup\s*3 d/.test(document.querySelector('main').innerText)")
+
+        # While the server is down, the figures stay and are marked as old.
         self.daemon.kill()
         tab.wait_for_text("These figures are", ".state")
         tab.wait_for_text("7 entries", ".stale")
@@ -545,27 +709,34 @@ class Status(ConsoleCase):
         tab.wait_for_text("Ready", "h1")
         tab.until("!document.querySelector('.stale')")
 
-    def test_how_full_each_cache_is(self):
+    def test_the_status_shows_how_full_each_cache_with_a_size_is(self):
+        """tmp/ has only a time to live, so it gets no row. The last prefix needs escapes."""
         self.own_daemon("--cache", "'tmp/ 1h, a/ 1MiB, é%41\\/ 2GiB'").start()
-        self.put(b"a/1", bytes(512 << 10))
-        self.open()
-        other = [r'é%41\\/', "0 B of 2 GiB", "0 %"]
-        self.wait_for(".caches td", ["a/", "512 KiB of 1 MiB", "50 %", *other])
-        self.request("DELETE", "/kv?prefix=a/")
-        self.wait_for(".caches td", ["a/", "0 B of 1 MiB", "0 %", *other])
+        empty_row = [r'é%41\\/', "0 B of 2 GiB", "0 %"]
+        self.put(b"a/1", bytes(512 * KIB))
 
-    def test_a_full_disk(self):
+        self.open()
+        self.wait_for_texts(".caches td", ["a/", "512 KiB of 1 MiB", "50 %", *empty_row])
+
+        self.request("DELETE", "/kv?prefix=a/")
+        self.wait_for_texts(".caches td", ["a/", "0 B of 1 MiB", "0 %", *empty_row])
+
+    def test_a_full_disk_is_the_headline_and_the_status_says_that_deletes_still_work(self):
         switches = fault_switches(self.own_daemon().dir)
         self.daemon.env = switches.env()
         self.daemon.start()
         switches.set("disk_full", ALWAYS)
-        self.daemon.until(lambda: self.request("PUT", "/raw/k", bytes(1 << 20)).status == 507)
+        self.daemon.until(lambda: self.request("PUT", "/raw/k", bytes(MIB)).status == 507)
+
         self.open()
+
         tab.wait_for_text("Disk full", "h1.bad")
         tab.wait_for_text("only deletes", "dd")
 
-    def test_the_worst_trouble_comes_first(self):
+    def test_troubles_are_listed_from_the_worst_to_the_mildest(self):
+        """Calls findTroubles of headline.js with a state that has six troubles at once."""
         self.open()
+
         titles = tab.run("""import("/ui/headline.js").then(({findTroubles}) => findTroubles({
             health: {status: "ok", slots: "the slots 0-99 have two owners"},
             m: {disk_free_bytes: 5, disk_size_bytes: 100},
@@ -574,29 +745,47 @@ class Status(ConsoleCase):
             nodes: [{name: "a", state: "ready"},
                     {name: "b", state: "fetching", differs_in: ["cache"]}],
         }).map(([, title]) => title))""")
+
         self.assertEqual(titles, ["Slots are disputed", "Groups y, z are down",
                                   "Ready, with little disk space on node a",
                                   "Ready, without node b", "Ready, without etcd member a",
                                   "Ready, but the nodes' settings differ"])
 
-    def test_traffic_is_the_difference_of_samples(self):
-        """The page gets metrics whose counts are known."""
-        def metrics(fast, slow, failed):
-            name = 'varve_http_request_duration_seconds_bucket{method="GET",route="%s",code="%d"'
-            rows = (("/kv/:key", 200, fast, fast + slow), ("/raw/:key", 503, failed, failed),
-                    ("/health", 503, 0, fast))
-            return 'varve_build_info{version="1"} 1\nvarve_commands_total 0\n' + "".join(
-                name % (route, code) + ',le="%s"} %d\n' % bucket for route, code, low, all_ in rows
-                for bucket in (("0.001", low), ("0.101", all_), ("+Inf", all_))
-            ) + "process_start_time_seconds 1\n"
-        self.open("#keys")
+    def fake_metrics(self, *texts):
+        """The page's next reads of /metrics get these texts, and then the last one again."""
         tab.run("""{
             const [real, texts] = [fetch, %s];
             fetch = async (url, options) => url.pathname != "/metrics" ? real(url, options)
                 : new Response(texts.length > 1 ? texts.shift() : texts[0]);
-        }""" % json.dumps([metrics(5000, 0, 50), metrics(5077, 20, 53)]))
+        }""" % json.dumps(texts))
+
+    @staticmethod
+    def traffic_metrics(fast, slow, failed):
+        """Metrics with so many requests. Fast and failed ones took up to 1 ms, and slow ones 1 to
+        101 ms. There are also slow, failed checks of /health, which the page must ignore."""
+        lines = ['varve_build_info{version="1"} 1', "varve_commands_total 0"]
+        for route, code, within_1_ms, total in (("/kv/:key", 200, fast, fast + slow),
+                                                ("/raw/:key", 503, failed, failed),
+                                                ("/health", 503, 0, fast)):
+            lines += ['varve_http_request_duration_seconds_bucket{method="GET",route="%s",'
+                      'code="%d",le="%s"} %d' % (route, code, bound, count)
+                      for bound, count in (("0.001", within_1_ms), ("0.101", total),
+                                           ("+Inf", total))]
+        return "\n".join([*lines, "process_start_time_seconds 1\n"])
+
+    def test_errors_and_latencies_are_computed_from_the_difference_of_two_samples(self):
+        """Between the samples there are 100 requests: 77 fast and 3 failed ones of up to 1 ms, and
+        20 slow ones of 1 to 101 ms. Percentiles are interpolated within those bounds."""
+        self.open("#keys")
+        self.fake_metrics(self.traffic_metrics(fast=5000, slow=0, failed=50),
+                          self.traffic_metrics(fast=5000 + 77, slow=20, failed=50 + 3))
+
         tab.click("Status")
-        self.wait_for(".tile + .tile b", ["3", "630 µs", "96 ms"])
+
+        errors = "3"
+        p50 = "630 µs"  # 50/80 of 1 ms, rounded
+        p99 = "96 ms"  # 1 ms, and 19/20 of the next 100 ms
+        self.wait_for_texts(".tile + .tile b", [errors, p50, p99])
 
 
 class Clusters(ConsoleCase):
@@ -604,72 +793,102 @@ class Clusters(ConsoleCase):
         self.origins.append(node.address_url)
         tab.sign_in_at(node)
 
-    def test_nodes_and_groups(self):
-        site = open_site(self)
-        start_groups([site.group("east", 3, **LONG_TIMEOUTS),
-                      site.group("west", 1, **LONG_TIMEOUTS)])
-        self.daemon, second, third, foreign = site.nodes
-        self.sign_in_at(self.daemon)
-        self.wait_for(".nodes td:nth-child(2)", ["ready"] * 3)
+    def assert_status_shows_three_ready_nodes_and_one_leader(self):
+        self.wait_for_texts(".nodes td:nth-child(2)", ["ready"] * 3)
         self.daemon.until(lambda: sorted(tab.texts(".nodes td:last-child .badge")) ==
                           ["follower", "follower", "leader"])
-        third.kill()
-        self.wait_for(".nodes td:nth-child(2)", ["ready", "ready", "silent"])
+
+    def assert_status_warns_that_east2_is_silent(self):
+        self.wait_for_texts(".nodes td:nth-child(2)", ["ready", "ready", "silent"])
         tab.wait_for_text("Ready, without node east2", "h1.warn")
         tab.wait_for_text("Start varved there")
-        self.assertEqual(tab.texts(".groups"), [])
 
-        shard(east=self.daemon, west=foreign)
-        self.wait_for(".groups td:nth-child(2)", ["0–8191", "8192–16383"])
-        own, other = b"x/{bar}", b"x/{foo}"  # in the slots 5061 and 12182
-        self.daemon.until(lambda: foreign.request("PUT", "/kv/x/{foo}", b"far", RAW).status == 200)
+    def assert_live_follows_only_east(self, key_of_east):
+        """Writes that key."""
         tab.go("#live")
         tab.click("Start")
         tab.wait_for_text("only the keys of this node's group, east")
         tab.wait_for_text("Following")
-        self.put(own, b"near")
-        self.wait_for(CHANGED_KEYS, [own.decode()])
-        self.edit(own)
-        self.save()
+        self.put(key_of_east.encode(), b"near")
+        self.wait_for_texts(CHANGED_KEYS, [key_of_east])
+
+    def assert_list_merges_both_groups(self, first, second):
+        """The folder x/ has these two keys."""
+        names = [key.removeprefix("x/") for key in (first, second)]
         tab.go("#keys?prefix=x/")
-        self.wait_for(ROWS, ["{bar}", "{foo}"])
+        self.wait_for_texts(ROWS, names)
         tab.click("Reverse")
-        self.wait_for(ROWS, ["{foo}", "{bar}"])
-        tab.go("#keys?prefix=x/&reverse=true&after=" + percent(other))
-        self.wait_for(ROWS, ["{bar}"])
-        tab.go("#value?key=" + percent(other))
-        tab.wait_for_text("far", "pre")
+        self.wait_for_texts(ROWS, names[::-1])
+        tab.go("#keys?prefix=x/&reverse=true&after=" + percent(second.encode()))
+        self.wait_for_texts(ROWS, names[:1])
+
+    def assert_folder_is_deleted_in_both_groups(self):
         tab.go("#keys?prefix=x/")
         tab.click("Delete all")
         tab.type("dialog input", "x/")
         tab.click("Delete 2 keys", "dialog button")
         tab.wait_for_text("No key begins")
-        self.sign_in_at(foreign)
-        second.kill()
-        self.daemon.kill()
+
+    def assert_status_says_that_east_is_down(self):
         tab.click("Status")
         tab.wait_for_text("Group east is down", "h1.bad")
         tab.wait_for_text("About 50 % of the keys")
         self.assertEqual(tab.texts(".groups td:first-child"), ["east down", "west this one"])
 
-        # A key without a tag, in the slot 12182.
-        self.assertEqual(foreign.request("PUT", "/kv/foo?ttl=7200", b"still here", RAW).status, 200)
+    def test_the_console_follows_a_cluster_that_loses_a_node_is_sharded_and_loses_a_group(self):
+        """The steps share one test, because a cluster takes many seconds to start."""
+        site = open_site(self)
+        start_groups([site.group("east", 3, **LONG_TIMEOUTS),
+                      site.group("west", 1, **LONG_TIMEOUTS)])
+        east0, east1, east2, west0 = site.nodes
+        self.daemon = east0
+        self.sign_in_at(east0)
+        self.assert_status_shows_three_ready_nodes_and_one_leader()
+
+        # A node fails. The store is not sharded yet, so no groups are listed.
+        east2.kill()
+        self.assert_status_warns_that_east2_is_silent()
+        self.assertEqual(tab.texts(".groups"), [])
+
+        # Each group gets half of the 16,384 slots. The console at east0 reaches the keys of both.
+        shard(east=east0, west=west0)
+        self.wait_for_texts(".groups td:nth-child(2)", ["0–8191", "8192–16383"])
+        of_east, of_west = "x/{bar}", "x/{foo}"  # in the slots 5061 and 12182
+        self.daemon.until(lambda: west0.request("PUT", "/kv/" + of_west, b"far", RAW).status == 200)
+        self.assert_live_follows_only_east(of_east)
+        self.edit(of_east.encode())
+        self.save()
+        self.assert_list_merges_both_groups(of_east, of_west)
+        tab.go("#value?key=" + percent(of_west.encode()))
+        tab.wait_for_text("far", "pre")
+        self.assert_folder_is_deleted_in_both_groups()
+
+        # All of east fails. The console at west0 says so, and still shows the keys of west, even
+        # one without a hash tag ("foo" is in the slot 12182).
+        self.sign_in_at(west0)
+        east1.kill()
+        east0.kill()
+        self.assert_status_says_that_east_is_down()
+        self.assertEqual(west0.request("PUT", "/kv/foo?ttl=7200", b"still here", RAW).status, 200)
         tab.go("#value?key=foo")
         tab.wait_for_text("still here", "pre")
         tab.wait_for_text("expires in")
 
     @pytest.mark.races_timer
-    def test_without_a_quorum(self):
+    def test_a_node_without_a_quorum_says_so_and_shows_no_requests_as_accepted(self):
         self.daemon, other = open_site(self).group("n", 2, cluster_timeout="2s").start().nodes
+
         other.kill()
         self.sign_in_at(self.daemon)
+
         tab.wait_for_text("No quorum on node n0", "h1.bad")
         self.assertIn("refused", tab.texts("dd"))
         self.assertNotIn("accepted", tab.texts("dd"))
 
 
 class Surroundings(ConsoleCase):
-    def test_behind_nginx_with_a_path(self):
+    def start_nginx_with_varved_under_db_one(self):
+        """nginx also compresses the responses. Returns its port."""
         program = require_program("nginx")
         port, folder = free_port(), self.daemon.dir
         write_private(folder + "/nginx.conf", """
@@ -690,24 +909,31 @@ class Surroundings(ConsoleCase):
         self.addCleanup(nginx.wait)
         self.addCleanup(nginx.kill)
         self.daemon.until(lambda: os.path.exists(folder + "/nginx.pid"), "nginx does not start")
-        key = self.key("../a//b")
+        return port
+
+    def test_following_editing_and_deleting_work_behind_nginx_under_a_path(self):
+        port = self.start_nginx_with_varved_under_db_one()
+        key = self.key("../a//b")  # nginx would normalize this if it were in the path of a URL
+
         for path in ("/db/one/ui", "/db/one/ui/"):
             self.open("#live", port, path)
             tab.click("Start")
             tab.wait_for_text("Following")
             self.put(key, b"old")
+
             tab.click(key.decode(), "td a")
             tab.click("Edit")
             tab.type("textarea", path)
             self.save()
             self.assertEqual(self.get(key), path.encode())
-            tab.click("Delete…")
-            tab.click("Delete", "dialog button")
+
+            self.delete_shown_key()
             tab.wait_for_text("No key begins")
-        self.origins = [origin_of(port) + "/db/one"]
+        self.origins = [origin_of(port) + "/db/one"]  # tearDown fails for a request outside of it
 
     @contextlib.contextmanager
     def another_site(self):
+        """Serves an empty page, and yields its origin."""
         class Page(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
                 self.send_response(200)
@@ -724,60 +950,87 @@ class Surroundings(ConsoleCase):
             finally:
                 server.shutdown()
 
-    def test_another_site_can_link_but_not_frame_read_or_write(self):
+    def embed(self, tag, url):
+        """Adds such an element to the page. Returns "loaded" or "refused"."""
+        return tab.run("""new Promise((done) => document.body.append(
+            Object.assign(document.createElement("%s"), {src: "%s",
+                onload: () => done("loaded"), onerror: () => done("refused")})))""" % (tag, url))
+
+    def test_another_site_can_link_to_the_console_but_cannot_read_write_or_embed(self):
         self.provokes_faults = True
         self.own_daemon().start()
         self.put(self.key(), b"window.attacked = 1")
         own = origin_of(self.daemon.port)
-        value = "%s/kv/%s" % (own, self.prefix)
-        with self.another_site() as site:
-            self.origins = [own, site]
-            tab.open(site)
-            self.assertEqual(tab.run("""Promise.all([
-                fetch("%s").then(() => "read", () => "refused"),
-                fetch("%s/kv/batch", {method: "POST", mode: "no-cors", body: new Blob(['%s'])})
-                    .then(() => "sent", () => "sent"),
-                ...[["script", "%s?raw"], ["iframe", "%s/ui"]].map(([tag, src]) => new Promise(
-                    (done) => document.body.append(Object.assign(document.createElement(tag),
-                        {src, onload: () => done(tag), onerror: () => done("refused")})))),
-            ])""" % (value, own, json.dumps({"ops": [self.op("delete", "")]}), value, own)),
-                ["refused", "sent", "refused", "iframe"])
-            self.assertIsNone(tab.run("window.attacked"))
-            self.assertIsNotNone(self.get(self.key()))
-            self.assertEqual(re.findall(r'requests_total.*"/ui",code="(\d+)"',
-                                        self.request("GET", "/metrics").body.decode()), ["403"])
-            tab.run("void setTimeout(() => location = '%s/ui#value?key=%s')" % (own, self.prefix))
-            tab.wait_for_text("window.attacked = 1", "pre")
+        value_url = "%s/kv/%s" % (own, self.prefix)
+        site = self.enterContext(self.another_site())
+        self.origins = [own, site]
+        tab.open(site)
 
-    def test_no_value_runs_as_a_page_or_a_script(self):
+        # It can neither read the value, nor run it as a script.
+        self.assertEqual(tab.run("fetch('%s').then(() => 'read', () => 'refused')" % value_url),
+                         "refused")
+        self.assertEqual(self.embed("script", value_url + "?raw"), "refused")
+        self.assertIsNone(tab.run("window.attacked"))
+
+        # The browser sends this batch without a preflight, so the server itself must refuse it.
+        tab.run("fetch('%s/kv/batch', {method: 'POST', mode: 'no-cors', body: new Blob(['%s'])})"
+                ".then(() => 'sent', () => 'sent')"
+                % (own, json.dumps({"ops": [self.op("delete", "")]})))
+        self.assertIsNotNone(self.get(self.key()))
+
+        # A frame loads even an error page, so only the server's counters show its refusal.
+        self.assertEqual(self.embed("iframe", own + "/ui"), "loaded")
+        statuses = re.findall(r'requests_total.*"/ui",code="(\d+)"', metrics_text(self.daemon))
+        self.assertEqual(statuses, ["403"])
+
+        # A link opens the console, which shows the value as text.
+        tab.run("void setTimeout(() => location = '%s/ui#value?key=%s')" % (own, self.prefix))
+        tab.wait_for_text("window.attacked = 1", "pre")
+
+    def open_a_document_without_a_policy(self):
+        """It has the server's origin, and the type application/json."""
+        self.provokes_faults = True
+        self.open(path="/health")
+
+    def test_a_stored_value_never_runs_as_a_script_even_on_the_servers_own_origin(self):
+        self.put(self.key("a.js"), b"window.attacked = 1")
+        self.open_a_document_without_a_policy()
+
+        for form in ("/raw/%s", "/kv/%s?raw", "/kv/%s?encoding=utf8", "/kv/%s"):
+            self.assertEqual(self.embed("script", form % (self.prefix + "a.js")), "refused", form)
+
+    def test_a_stored_value_never_opens_as_a_page(self):
+        """The browser either shows it as JSON, or takes it for a download and stays at the JSON
+        document that it had."""
         values = {"a.html": b"<html><script>window.attacked = 1</script>",
                   "a.svg": b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked = 1"/>',
                   "a.js": b"window.attacked = 1", "a.json": b'"<img src=x onerror=attacked=1>"'}
-        self.provokes_faults = True
-        browser.call("Browser.setDownloadBehavior", behavior="deny")
-        self.open(path="/health")  # a document of this origin without any policy
         for name, value in values.items():
             self.put(self.key(name), value)
-        for form in ("/raw/%s", "/kv/%s?raw", "/kv/%s?encoding=utf8", "/kv/%s"):
-            self.assertEqual(tab.run("""new Promise((done) => document.body.append(
-                Object.assign(document.createElement("script"), {src: "%s",
-                    onload: () => done("ran"), onerror: () => done("refused")})))"""
-                                     % (form % (self.prefix + "a.js"))), "refused")
+        browser.call("Browser.setDownloadBehavior", behavior="deny")
+        self.open_a_document_without_a_policy()
+
         for form in ("/raw/%s", "/kv/%s?raw", "/kv/%s?encoding=utf8"):
             for name in values:
-                url = self.origins[0] + form % (self.prefix + name)
-                if "errorText" not in tab.call("Page.navigate", url=url):  # else it is a download
+                url = origin_of(self.daemon.port) + form % (self.prefix + name)
+                is_download = "errorText" in tab.call("Page.navigate", url=url)
+                if not is_download:
                     tab.until("location.href == '%s' && document.readyState == 'complete'" % url)
-                self.assertEqual(tab.run("[document.contentType, window.attacked ?? 0]"),
-                                 ["application/json", 0])
 
-    def test_the_policy_refuses_markup_and_other_servers(self):
-        """This also shows that the other tests would notice."""
+                self.assertEqual(tab.run("document.contentType"), "application/json", url)
+                self.assertIsNone(tab.run("window.attacked"), url)
+
+    def test_the_pages_policy_forbids_markup_from_strings_and_requests_to_other_servers(self):
+        """The violation is also recorded in `tab.faults`, on which all other tests rely."""
         self.provokes_faults = True
         self.open("#keys")
-        self.assertEqual(tab.run("""(() => {
+        other_origin = origin_of(self.daemon.port, "localhost")  # the page is on 127.0.0.1
+
+        markup = tab.run("""(() => {
             try { document.body.innerHTML = "<b>"; } catch (error) { return error.name; }
-        })()"""), "TypeError")
-        self.assertEqual(tab.run("fetch('%s/health', {mode: 'no-cors'}).catch(() => 'refused')"
-                                 % origin_of(self.daemon.port, "localhost")), "refused")
+        })()""")
+        request = tab.run("fetch('%s/health', {mode: 'no-cors'}).catch(() => 'refused')"
+                          % other_origin)
+
+        self.assertEqual((markup, request), ("TypeError", "refused"))
         self.daemon.until(lambda: tab.run("1") and "connect-src" in repr(tab.faults))

@@ -7,17 +7,18 @@ import subprocess
 import pytest
 
 from chromium import INSECURE_HOST
-from console_case import ROWS, ConsoleCase
+from console_case import DESKTOP, FILTER, PHONE, ROWS, VALUES, ConsoleCase
+from constants import KEY_BYTES_MAX
 from harness import Daemon, b64, percent, require_built
-from tokens import digest, write_private
+from tokens import bearer_token, digest, use_token_file, write_private
 
 pytestmark = pytest.mark.integration
 
 ORDERS = ["%05d" % number for number in range(100_000)]  # the keys below order/
 USERS = ["%03d/" % number for number in range(300)]  # the folders below user/, with one key each
 PAGE = 100  # rows
-DESKTOP, PHONE = 1180, 360  # widths
-FILTER = "[aria-label=Filter]"
+SEARCH_STEPS = len(ORDERS) // 1000  # the filter asks for 1,000 keys at a time
+# Parsing this and writing it anew would change its numbers, escapes, and the order of its members.
 COMPACT = b'{"id":90071992547409931,"z":1.0,"z":[1e3,{}],"2":"\\u00e9\\/ \\",: ","1":-0}'
 INDENTED = r"""{
   "id": 90071992547409931,
@@ -81,24 +82,12 @@ class LargeStoreCase(ConsoleCase):
         tab.click(name, "td a")
         return scroll
 
-    def delete_shown_key(self):
-        tab.click("Delete…")
-        tab.click("Delete", "dialog button")
-
-    def escape_and_refuse(self):
-        """Presses Escape, expects to be asked whether to discard the changes, and says no."""
-        tab.accepts = False
-        tab.press("Escape")
-        self.daemon.until(lambda: tab.run("1") and tab.accepts, "the page does not ask")
-
-    def expect_place(self, rows, focused, scroll):
-        self.wait_for(ROWS, rows)
+    def assert_place(self, rows, focused, scroll):
+        """The list has these rows, the focus is on that one, and the window is scrolled so far."""
+        self.wait_for_texts(ROWS, rows)
         self.assertGreater(scroll, 0, "the test would also pass at the top of the page")
         self.assertEqual(tab.run("[document.activeElement.textContent, scrollY]"),
                          [focused, scroll])
-
-    def expect_to_fit(self, width):
-        self.assertLessEqual(tab.run("document.documentElement.scrollWidth"), width)
 
 
 class Editor(LargeStoreCase):
@@ -108,7 +97,7 @@ class Editor(LargeStoreCase):
         return self.key(name)
 
     @pytest.mark.gate
-    def test_json_is_indented_and_an_edit_changes_nothing_else(self):
+    def test_compact_json_is_indented_for_editing_and_saved_with_only_the_edit_changed(self):
         self.open()
         key = self.edit_value(COMPACT)
         self.assertEqual(self.field(), INDENTED)
@@ -163,6 +152,8 @@ class Editor(LargeStoreCase):
                 self.assertEqual(self.get(key), value.replace(b"7", b"8"))
 
     def test_a_stray_space_does_not_spread_through_compact_json(self):
+        """The first colon outside of strings decides the style. It has no space behind it, so the
+        edited value is saved without any, except within strings."""
         self.open()
         key = self.edit_value(b'{"a, b: c":7,"x":[ ],"y": 1}')
 
@@ -171,7 +162,7 @@ class Editor(LargeStoreCase):
 
         self.assertEqual(self.get(key), b'{"a, b: c":8,"x":[],"y":1}')
 
-    def test_json_can_be_saved_as_it_is_shown(self):
+    def test_compact_json_is_saved_indented_if_save_on_one_line_is_turned_off(self):
         self.open()
         key = self.edit_value(COMPACT)
 
@@ -199,7 +190,7 @@ class Editor(LargeStoreCase):
         tab.wait_for_text("not valid JSON")
         self.save()
 
-        self.assertEqual(self.get(key), b'{\n  "a": b c\n}')
+        self.assertEqual(self.get(key), b'{\n  "a": b c\n}')  # as the editor had indented it
 
 
 class Place(LargeStoreCase):
@@ -220,7 +211,7 @@ class Place(LargeStoreCase):
                     tab.wait_for_text("50060", "pre")
                     go_back()
 
-                    self.expect_place(self.MIDDLE_ROWS, "50060", scroll)
+                    self.assert_place(self.MIDDLE_ROWS, focused="50060", scroll=scroll)
 
     @pytest.mark.gate
     def test_a_delete_leads_to_the_next_row_of_a_reversed_list(self):
@@ -233,9 +224,10 @@ class Place(LargeStoreCase):
 
         # One more key moves up from the next page.
         rows = [name for name in ORDERS[::-1][:PAGE + 1] if name != "99940"]
-        self.expect_place(rows, "99939", scroll)
+        self.assert_place(rows, focused="99939", scroll=scroll)
 
     def test_deleting_adds_nothing_to_the_history(self):
+        """So the browser's Back leads to the parent folder, and not to the deleted key."""
         self.restore_afterwards(b"order/00060")
         self.open("#keys")
         self.open_row("order/")
@@ -245,7 +237,7 @@ class Place(LargeStoreCase):
 
         tab.run("history.back()")
 
-        self.wait_for(ROWS, ["order/", "user/"])
+        self.wait_for_texts(ROWS, ["order/", "user/"])
 
     def test_a_deleted_folder_leads_to_the_next_one(self):
         self.restore_afterwards(b"user/160/name")
@@ -260,9 +252,11 @@ class Place(LargeStoreCase):
         tab.wait_for_text("No key begins")
         tab.click("user/", ".crumbs a")
 
-        self.expect_place(USERS[100:160] + USERS[161:201], "161/", scroll)
+        # It is the second page, where one more folder moves up from the third.
+        rows = [name for name in USERS[PAGE:2 * PAGE + 1] if name != "160/"]
+        self.assert_place(rows, focused="161/", scroll=scroll)
 
-    def test_it_survives_two_steps_down_in_a_reversed_list_of_folders(self):
+    def test_the_place_in_a_reversed_list_survives_going_two_levels_down_and_back(self):
         self.open("#keys?prefix=user/&reverse=true")
         tab.click("Next page")
         scroll = self.open_row("140/")
@@ -270,43 +264,42 @@ class Place(LargeStoreCase):
         tab.wait_for_text("Ada", "pre")
 
         tab.press("Escape")
-        self.wait_for(ROWS, ["name"])
+        self.wait_for_texts(ROWS, ["name"])
         tab.run("history.back()")
 
-        self.expect_place(USERS[100:200][::-1], "140/", scroll)
+        second_page = USERS[::-1][PAGE:2 * PAGE]
+        self.assert_place(second_page, focused="140/", scroll=scroll)
 
-    def test_the_page_survives_a_reload_of_the_value(self):
+    def test_back_leads_to_the_same_page_of_the_list_after_the_browser_has_reloaded(self):
         self.open(self.MIDDLE)
         self.open_row("50060")
         tab.wait_for_text("50060", "pre")
 
-        tab.run("window.isOld = true")
-        tab.call("Page.reload")
-        tab.until("!window.isOld")
+        self.reload_page()
         tab.click("Back")
 
-        self.wait_for(ROWS, self.MIDDLE_ROWS)
+        self.wait_for_texts(ROWS, self.MIDDLE_ROWS)
 
     def test_a_key_from_a_link_leads_back_to_its_folder(self):
         self.open("#value?key=user/007/name")
 
         tab.click("Back")
 
-        self.wait_for(ROWS, ["name"])
+        self.wait_for_texts(ROWS, ["name"])
 
     def test_back_restores_the_scrolling_but_next_page_begins_at_the_top(self):
         self.open("#keys?prefix=order/")
-        self.wait_for(ROWS, ORDERS[:PAGE])
+        self.wait_for_texts(ROWS, ORDERS[:PAGE])
         tab.run("scrollTo(0, 2000)")
         tab.click("Next page")
-        self.wait_for(ROWS, ORDERS[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, ORDERS[PAGE:2 * PAGE])
         tab.run("scrollTo(0, 1000)")
 
         tab.run("history.back()")
-        self.wait_for(ROWS, ORDERS[:PAGE])
+        self.wait_for_texts(ROWS, ORDERS[:PAGE])
         after_back = tab.run("scrollY")
         tab.click("Next page")
-        self.wait_for(ROWS, ORDERS[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, ORDERS[PAGE:2 * PAGE])
 
         self.assertEqual((after_back, tab.run("scrollY")), (2000, 0))
 
@@ -319,61 +312,63 @@ class Place(LargeStoreCase):
         tab.wait_for_text("No more keys")
         tab.click("Previous page")
 
-        self.wait_for(ROWS, ORDERS[-PAGE - 1:-1])
+        remaining = ORDERS[:-1]
+        self.wait_for_texts(ROWS, remaining[-PAGE:])
 
 
 class Reversal(LargeStoreCase):
-    def test_the_first_page_turns_into_the_other_end(self):
+    def test_reversing_the_first_page_shows_the_last_keys_and_pages_backwards_from_there(self):
         backwards = ORDERS[::-1]
         self.open("#keys?prefix=order/")
 
         tab.click("Reverse")
 
-        self.wait_for("tbody td:nth-child(2)", backwards[:PAGE])  # the values, which are the names
+        self.wait_for_texts(VALUES, backwards[:PAGE])  # each order has its name as its value
         tab.wait_for_text("Reverse", "[aria-pressed=true]")
         tab.click("Next page")
-        self.wait_for(ROWS, backwards[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, backwards[PAGE:2 * PAGE])
         tab.click("Previous page")
-        self.wait_for(ROWS, backwards[:PAGE])
+        self.wait_for_texts(ROWS, backwards[:PAGE])
 
-    def test_a_later_page_keeps_its_keys_or_folders(self):
+    def test_reversing_a_later_page_shows_the_same_keys_or_folders_in_the_other_order(self):
         for prefix, names in ("order/", ORDERS), ("user/", USERS):
             with self.subTest(prefix):
                 self.open("#keys?prefix=" + prefix)
                 tab.click("Next page")
-                self.wait_for(ROWS, names[PAGE:2 * PAGE])
+                self.wait_for_texts(ROWS, names[PAGE:2 * PAGE])
 
                 tab.click("Reverse")
-                self.wait_for(ROWS, names[PAGE:2 * PAGE][::-1])
+                self.wait_for_texts(ROWS, names[PAGE:2 * PAGE][::-1])
 
                 tab.click("Reverse")
-                self.wait_for(ROWS, names[PAGE:2 * PAGE])
+                self.wait_for_texts(ROWS, names[PAGE:2 * PAGE])
 
-    def test_a_folder_opens_in_the_same_order(self):
+    def test_a_folder_that_is_opened_from_a_reversed_list_is_reversed_too(self):
         self.open("#keys")
         tab.click("Reverse")
-        self.wait_for(ROWS, ["user/", "order/"])
+        self.wait_for_texts(ROWS, ["user/", "order/"])
 
         self.open_row("order/")
 
-        self.wait_for(ROWS, ORDERS[::-1][:PAGE])
+        self.wait_for_texts(ROWS, ORDERS[::-1][:PAGE])
 
     def test_the_longest_keys_are_paged_in_both_directions(self):
-        folder = "x" * (4096 - len(self.prefix) - 4) + "/"  # a key has at most 4,096 bytes
+        folder = "x" * (KEY_BYTES_MAX - len(self.prefix) - len("/000")) + "/"
         names = ["%03d" % number for number in range(3 * PAGE)]
         self.batch([self.put_op(folder + name, b"") for name in names])
         self.open("#keys?prefix=" + self.prefix + folder)
 
         tab.click("Next page")
-        self.wait_for(ROWS, names[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, names[PAGE:2 * PAGE])
         tab.click("Reverse")
 
-        self.wait_for(ROWS, names[PAGE:2 * PAGE][::-1])
+        self.wait_for_texts(ROWS, names[PAGE:2 * PAGE][::-1])
 
 
 class Filter(LargeStoreCase):
-    def open_with_slow_searches(self, allowed):
-        """Opens the orders. Only `allowed` steps of a search get a response, until `release`."""
+    def open_with_slow_searches(self, answered_steps):
+        """Opens the orders. Only so many requests of searches get a response, until the page calls
+        release(). The page's `steps` has an entry for each such request."""
         self.open("#keys?prefix=order/")
         tab.run("""{
             const realFetch = fetch;
@@ -385,100 +380,109 @@ class Filter(LargeStoreCase):
                 if (steps.push(options.signal) > %d) await released;
                 return realFetch(url, options).finally(() => inFlight--);
             };
-        }""" % allowed)
+        }""" % answered_steps)
 
-    def expect_search_to_have_ended(self, steps):
+    def wait_until_step_hangs(self, number):
+        tab.until("steps.length == %d" % number)
+
+    def steps_sent(self):
+        return tab.run("steps.length")
+
+    def assert_search_has_ended(self, steps):
         """The last of its requests is aborted, and releasing that leads to no further one."""
         self.assertTrue(tab.run("steps.at(-1).aborted"))
         tab.run("release()")
         tab.until("inFlight == 0")
         # The search's own timer, if it had one, would be shorter and so fire first.
         tab.run("new Promise((resolve) => setTimeout(resolve, 100))")
-        self.assertEqual(tab.run("steps.length"), steps)
+        self.assertEqual(self.steps_sent(), steps)
 
     @pytest.mark.gate
-    def test_it_searches_all_keys_by_itself_and_shows_its_progress(self):
-        self.open_with_slow_searches(allowed=30)  # of 1,000 keys each
+    def test_the_filter_searches_all_keys_one_request_at_a_time_and_shows_its_progress(self):
+        """The orders are named 00000 to 99999, and each step of a search reads 1,000 of them."""
+        matches = [name for name in ORDERS if "9999" in name]
+        self.open_with_slow_searches(answered_steps=30)
 
         tab.type(FILTER, "9999")
         tab.wait_for_text("Searching… 30,000 keys searched · 3 matches")
         self.assertEqual(tab.texts(ROWS), ["09999", "19999", "29999"])
         tab.run("release()")
 
-        tab.wait_for_text("100,000 keys searched · 19 matches")
-        self.assertEqual(tab.texts(ROWS), [name for name in ORDERS if "9999" in name])
-        self.assertEqual(tab.run("[steps.length, mostInFlight]"), [100, 1])
-        self.assertNotIn("Delete", tab.text("main"))
+        tab.wait_for_text("100,000 keys searched · %d matches" % len(matches))
+        self.assertEqual(tab.texts(ROWS), matches)
+        self.assertEqual((self.steps_sent(), tab.run("mostInFlight")), (SEARCH_STEPS, 1))
+        self.assertNotIn("Delete", tab.text("main"))  # "Delete all" would take more than is shown
 
-    def test_it_can_be_stopped_and_continued(self):
+    def test_a_search_can_be_stopped_and_continued_also_on_a_phone(self):
         for name, stop in (("button", lambda: tab.click("Stop")),
                            ("Escape", lambda: tab.press("Escape"))):
             with self.subTest(name):
                 tab.set_viewport(PHONE)
-                self.open_with_slow_searches(allowed=2)
+                self.open_with_slow_searches(answered_steps=2)  # of 1,000 keys each
                 tab.type(FILTER, "777")
-                tab.until("steps.length == 3")
+                self.wait_until_step_hangs(3)
 
                 stop()
-                tab.wait_for_text("Stopped. 2,000 keys searched · 2 matches")
-                self.expect_search_to_have_ended(steps=3)
-                self.expect_to_fit(PHONE)
+                tab.wait_for_text("Stopped. 2,000 keys searched · 2 matches")  # 00777 and 01777
+                self.assert_search_has_ended(steps=3)
+                self.assert_no_sideways_scrolling(PHONE)
                 tab.click("Continue")
 
-                self.wait_for(ROWS, [name for name in ORDERS if "777" in name][:PAGE])
+                self.wait_for_texts(ROWS, [name for name in ORDERS if "777" in name][:PAGE])
 
-    def test_it_ends_when_its_screen_is_left(self):
-        self.open_with_slow_searches(allowed=2)
+    def test_a_search_ends_when_its_screen_is_left(self):
+        self.open_with_slow_searches(answered_steps=2)
         tab.type(FILTER, "nowhere")
         tab.wait_for_text("No match so far")
-        tab.until("steps.length == 3")
+        self.wait_until_step_hangs(3)
 
         tab.click("Live")
         tab.wait_for_text("Not following")
 
-        self.expect_search_to_have_ended(steps=3)
+        self.assert_search_has_ended(steps=3)
 
-    def test_it_ends_when_the_filter_is_cleared(self):
-        self.open_with_slow_searches(allowed=2)
+    def test_a_search_ends_when_the_filter_is_cleared(self):
+        self.open_with_slow_searches(answered_steps=2)
         tab.type(FILTER, "nowhere")
-        tab.until("steps.length == 3")
+        self.wait_until_step_hangs(3)
 
         tab.type(FILTER, "")
-        self.wait_for(ROWS, ORDERS[:PAGE])
+        self.wait_for_texts(ROWS, ORDERS[:PAGE])
 
-        self.expect_search_to_have_ended(steps=3)
+        self.assert_search_has_ended(steps=3)
 
-    def test_it_reads_no_further_than_a_page_of_matches(self):
-        matches = [name for name in ORDERS if "1" in name]  # 271 of them in the first 1,000
-        self.open_with_slow_searches(allowed=100)
+    def test_a_search_reads_no_further_than_a_page_of_matches(self):
+        """One step reads 1,000 keys, of which 271 match here. So each page needs only one."""
+        matches = [name for name in ORDERS if "1" in name]
+        self.open_with_slow_searches(answered_steps=SEARCH_STEPS)
 
         tab.type(FILTER, "1")
-        self.wait_for(ROWS, matches[:PAGE])
+        self.wait_for_texts(ROWS, matches[:PAGE])
         tab.click("Next page")
-        self.wait_for(ROWS, matches[PAGE:2 * PAGE])
+        self.wait_for_texts(ROWS, matches[PAGE:2 * PAGE])
 
-        self.assertEqual(tab.run("steps.length"), 2)
+        self.assertEqual(self.steps_sent(), 2)
 
-    def test_it_looks_into_folders_ignores_case_and_can_be_reversed(self):
+    def test_the_filter_looks_into_folders_ignores_case_and_can_be_reversed(self):
         self.open("#keys?reverse=true")
 
         tab.type(FILTER, "99/NAME")
 
-        self.wait_for(ROWS, ["user/299/name", "user/199/name", "user/099/name"])
+        self.wait_for_texts(ROWS, ["user/299/name", "user/199/name", "user/099/name"])
 
-    def test_it_ignores_the_case_of_letters_beyond_ascii(self):
+    def test_the_filter_ignores_the_case_of_letters_beyond_ascii(self):
         for name in "Übung".encode(), "übung".encode() + b"\xff", b"Ubung":
             self.put(self.key("f/") + name, b"")
         self.open("#keys?prefix=" + percent(self.key("f/")))
 
         tab.type(FILTER, "übung")
 
-        self.wait_for(ROWS, ["Übung", r"übung\xff"])
+        self.wait_for_texts(ROWS, ["Übung", r"übung\xff"])
 
     def test_deleting_a_match_returns_to_the_others_without_a_new_search(self):
         self.restore_afterwards(b"order/69999")
-        tab.set_viewport(height=400)  # so that 19 matches need scrolling
-        self.open_with_slow_searches(allowed=100)
+        tab.set_viewport(height=400)  # so that the 19 matches need scrolling
+        self.open_with_slow_searches(answered_steps=SEARCH_STEPS)  # those of one whole search
         tab.type(FILTER, "9999")
         tab.wait_for_text("100,000 keys searched")
         scroll = self.open_row("69999")
@@ -486,11 +490,11 @@ class Filter(LargeStoreCase):
         self.delete_shown_key()
 
         others = [name for name in ORDERS if "9999" in name and name != "69999"]
-        self.expect_place(others, "79999", scroll)
-        self.assertEqual((self.field(FILTER), tab.run("steps.length")), ("9999", 100))
+        self.assert_place(others, focused="79999", scroll=scroll)
+        self.assertEqual((self.field(FILTER), self.steps_sent()), ("9999", SEARCH_STEPS))
 
     def test_going_back_and_forth_between_a_match_and_the_list_needs_no_new_search(self):
-        self.open_with_slow_searches(allowed=200)  # enough for two searches
+        self.open_with_slow_searches(answered_steps=2 * SEARCH_STEPS)  # enough for two searches
         tab.type(FILTER, "9999")
         tab.wait_for_text("100,000 keys searched")
         self.open_row("69999")
@@ -503,22 +507,23 @@ class Filter(LargeStoreCase):
         tab.run("history.back()")
 
         tab.wait_for_text("100,000 keys searched")
-        self.assertEqual(tab.run("steps.length"), 100)
+        self.assertEqual(self.steps_sent(), SEARCH_STEPS)
 
-    def test_a_failure_stops_it_and_is_not_taken_for_the_end(self):
-        self.open_with_slow_searches(allowed=2)
+    def test_a_failed_request_stops_a_search_and_is_not_taken_for_its_end(self):
+        self.open_with_slow_searches(answered_steps=2)  # of 1,000 keys each
         tab.type(FILTER, "03333")
-        tab.until("steps.length == 3")
+        self.wait_until_step_hangs(3)
 
         tab.call("Network.setBlockedURLs", urls=["*/kv/range*"])
         self.addCleanup(tab.call, "Network.setBlockedURLs", urls=[])
         tab.run("release()")
+
         tab.wait_for_text("does not respond", "#problem")
         tab.wait_for_text("Stopped. 2,000 keys searched")
+        # When the server responds again, the search can continue.
         tab.call("Network.setBlockedURLs", urls=[])
         tab.click("Continue")
-
-        self.wait_for(ROWS, ["03333"])
+        self.wait_for_texts(ROWS, ["03333"])
 
 
 class Copying(LargeStoreCase):
@@ -531,6 +536,7 @@ class Copying(LargeStoreCase):
 
     @pytest.mark.gate
     def test_keys_and_values_are_copied_exactly_with_and_without_the_clipboard_api(self):
+        """Over plain HTTP, browsers offer that API only to pages on localhost."""
         key, value = self.key("é\\ x"), COMPACT + b"\r\n"
         self.put(key, value)
 
@@ -538,7 +544,7 @@ class Copying(LargeStoreCase):
             with self.subTest(host):
                 self.open("#keys?prefix=order/&reverse=true", host=host)
                 self.assertEqual(tab.run("'clipboard' in navigator"), has_api)
-                self.assertEqual(self.copy("key"), "order/99999")
+                self.assertEqual(self.copy("key"), "order/99999")  # from the list's first row
 
                 self.show(key)
                 self.assertEqual(self.copy("key"), key.decode())
@@ -584,28 +590,28 @@ class Copying(LargeStoreCase):
 
     def start_store_with_tokens(self):
         self.own_daemon("--server-names", INSECURE_HOST)
-        write_private(self.daemon.dir + "/tokens", "root read,write,admin %s\n" % digest("secret"))
-        self.daemon.args += ["--token-file", self.daemon.dir + "/tokens"]
-        fill(self.daemon.start(), [("Authorization", "Bearer secret")])
+        use_token_file(self.daemon, "root read,write,admin %s\n" % digest("secret"))
+        fill(self.daemon.start(), bearer_token("secret"))
 
-    def test_a_new_token_survives_stray_shortcuts_and_is_copied(self):
+    def test_a_new_token_survives_stray_shortcuts_and_can_be_copied_on_a_phone(self):
+        """Its secret is shown only once, so no shortcut may leave that screen."""
         self.start_store_with_tokens()
         tab.set_viewport(PHONE)
         self.open("#tokens", host=INSECURE_HOST)
-        tab.type("dialog input", "secret")
+        tab.type("dialog input", "secret")  # signs in as the administrator
         tab.press("Enter")
+
         tab.click("New token")
         tab.type("dialog input", "app")
-        self.escape_and_refuse()
-        tab.press("Control+Enter")
+        self.refuse_to_discard_after(lambda: tab.press("Escape"))
+        tab.press("Control+Enter")  # creates the token
         tab.until("!document.querySelector('dialog').open")
-
-        tab.press("/")  # must not leave the only screen that has the token
+        tab.press("/")  # on other screens, this goes to the filter
         token = self.copy("token")
 
-        answer = self.request("GET", "/token", None, [("Authorization", "Bearer " + token)])
+        answer = self.request("GET", "/token", None, bearer_token(token))
         self.assertEqual(answer.json()["name"], "app")
-        self.expect_to_fit(PHONE)
+        self.assert_no_sideways_scrolling(PHONE)
 
     def test_the_command_on_the_sign_in_gives_a_token_that_signs_in(self):
         self.start_store_with_tokens()
@@ -623,7 +629,7 @@ class Copying(LargeStoreCase):
         tab.press("Enter")
 
         self.assertEqual((sudo, program), ("sudo", "varve"))
-        self.wait_for(ROWS, ["order/", "user/"])
+        self.wait_for_texts(ROWS, ["order/", "user/"])
 
 
 class Shortcuts(LargeStoreCase):
@@ -637,11 +643,11 @@ class Shortcuts(LargeStoreCase):
         tab.type("textarea", "draft")
 
     def test_slash_goes_to_the_filter_from_the_list_and_from_other_screens(self):
-        for fragment, text in (("#keys?prefix=order/", "00099"), ("#status", "Layers"),
-                               ("#value?key=order/00001", "revision")):
+        for fragment, text_when_loaded in (("#keys?prefix=order/", "00099"), ("#status", "Layers"),
+                                           ("#value?key=order/00001", "revision")):
             with self.subTest(fragment):
                 self.open(fragment)
-                tab.wait_for_text(text)
+                tab.wait_for_text(text_when_loaded)
 
                 tab.press("/")
 
@@ -655,18 +661,23 @@ class Shortcuts(LargeStoreCase):
 
         tab.press("/")
 
-        self.wait_for(ROWS, Place.MIDDLE_ROWS)
+        self.wait_for_texts(ROWS, Place.MIDDLE_ROWS)
         self.assertEqual(self.focused(), "Filter")
 
-    def test_slash_is_an_ordinary_character_while_somebody_types(self):
+    def test_slash_is_an_ordinary_character_in_the_field_for_the_prefix(self):
         self.open("#keys")
         tab.type("[aria-label=Prefix]", "order")
+
         tab.press("/")
-        self.wait_for(ROWS, ORDERS[:PAGE])
+
+        self.wait_for_texts(ROWS, ORDERS[:PAGE])  # the keys under "order/"
         self.assertEqual(self.focused(), "Prefix")
 
+    def test_slash_is_an_ordinary_character_in_the_editor(self):
+        self.open("#keys")
         self.edit(b"order/00001")
         tab.type("textarea", "a")
+
         tab.press("/")
 
         self.assertEqual((self.focused(), self.field()), ("Value", "a/"))
@@ -677,33 +688,34 @@ class Shortcuts(LargeStoreCase):
         tab.wait_for_text("300 keys searched · 1 match")
 
         tab.press("Escape")
-        self.wait_for(ROWS, USERS[:PAGE])
+        self.wait_for_texts(ROWS, USERS[:PAGE])
         self.assertEqual(self.focused(), "Filter")
         tab.press("Escape")
 
         self.assertIsNone(self.focused())
 
-    def test_escape_closes_only_the_innermost_thing(self):
+    def test_escape_closes_a_dialog_or_the_editor_before_it_leaves_the_value(self):
         self.open("#value?key=order/00001")
 
         tab.click("Delete…")
         tab.wait_for_text("permanently")
         tab.press("Escape")
         tab.until("!document.querySelector('dialog').open")
+
         tab.click("Edit")
         tab.wait_for_text("Save")
         tab.press("Escape")
         tab.wait_for_text("00001", "pre")
-        tab.press("Escape")
 
-        self.wait_for(ROWS, ORDERS[:PAGE])
-        self.assertEqual(self.writes(), [])
+        tab.press("Escape")
+        self.wait_for_texts(ROWS, ORDERS[:PAGE])
+        self.assertEqual(self.sent_writes(), [])
 
     @pytest.mark.gate
     def test_escape_asks_before_it_discards_an_edit_and_ctrl_enter_saves_it(self):
         self.edit_draft()
 
-        self.escape_and_refuse()
+        self.refuse_to_discard_after(lambda: tab.press("Escape"))
         tab.press("Control+Enter")
 
         tab.wait_for_text("draft", "pre")
@@ -715,13 +727,13 @@ class Shortcuts(LargeStoreCase):
         tab.press("Escape")
 
         tab.wait_for_text("stored", "pre")
-        self.assertEqual(self.writes(), [])
+        self.assertEqual(self.sent_writes(), [])
 
     def test_escape_belongs_to_an_input_method_while_that_composes(self):
         self.edit_draft()
         tab.call("Input.imeSetComposition", text="か", selectionStart=1, selectionEnd=1)
 
-        tab.accepts = False
+        tab.accepts = False  # the tab sets this again when the page asks a question
         tab.press("Escape")
         tab.run("0")  # receives the events so far
         has_asked, tab.accepts = tab.accepts, True
@@ -729,6 +741,8 @@ class Shortcuts(LargeStoreCase):
         self.assertFalse(has_asked)
 
     def test_holding_ctrl_enter_does_not_overwrite_another_writer(self):
+        """The first save is refused and shows the other value. A second one would overwrite that,
+        so the repeat of a held key must not count as one."""
         self.edit_draft()
         self.put(self.key(), b"theirs")
 
@@ -738,7 +752,8 @@ class Shortcuts(LargeStoreCase):
         tab.press("Escape")
 
         tab.wait_for_text("Edit", "button")
-        self.assertEqual((self.get(self.key()), len(self.writes())), (b"theirs", 1))
+        self.assertEqual(self.get(self.key()), b"theirs")
+        self.assertEqual(len(self.sent_writes()), 1)  # only the refused one
 
     def test_the_command_key_of_a_mac_saves_a_new_key(self):
         self.open("#new?prefix=" + percent(self.key("k")))

@@ -88,7 +88,7 @@ class Questions(ProcessCase):
         self.repeat_until_output_matches(show_last, r"duration_us=\d{6,} .* key=reports/\*\n")
 
     def test_the_commands_of_the_guide_show_what_fills_the_disk(self):
-        free, folders, backups, all_keys, with_prefix = self.commands_in_guide("What fills the disk")
+        free, folders, backups, all_keys, one_prefix = self.commands_in_guide("What fills the disk")
         key, value = "session:1", bytes(100000)
 
         self.request("both", "PUT", "/raw/" + key, value)
@@ -99,4 +99,4 @@ class Questions(ProcessCase):
         self.assertRegex(self.run_command(backups), r"monday .* \d+")
         bytes_and_keys = "%d +1 +" % (len(key) + len(value))
         self.assertRegex(self.run_command(all_keys), bytes_and_keys + r"\(in no folder\)")
-        self.assertRegex(self.run_command(with_prefix), bytes_and_keys + "session:")
+        self.assertRegex(self.run_command(one_prefix), bytes_and_keys + "session:")
