@@ -8,8 +8,11 @@ from harness import Case, Daemon, percent
 
 # The columns of the list of keys.
 ROWS, VALUES, SIZES = ("tbody td:nth-child(%d)" % column for column in (1, 2, 3))
+# The columns of the screen Live.
+CHANGED_KEYS, CHANGED_REVISIONS = "tbody td:nth-child(3)", "tbody td:nth-child(5)"
 FILTER = "[aria-label=Filter]"
 DESKTOP, PHONE = 1180, 360  # widths of the window
+DAY_S = 86400
 
 
 def origin_of(port, host="127.0.0.1"):
