@@ -8,4 +8,3 @@ BODY_BYTES_MAX = 32 * MIB  # the default of max_body_bytes
 BATCH_OPS_MAX = 10000  # the operations in one POST /kv/batch
 UNCHARGED_BYTES = 64 * KIB  # LIMIT_UNCHARGED_BYTES; bodies and responses up to this size never wait
 UNAUTHENTICATED_TRIES = 10  # a connection is closed after so many requests without a valid token
-LOG_LIMIT_LINES = 20  # an event loop logs so many lines of a kind in 10 s, and counts the rest
