@@ -1,421 +1,517 @@
 """Mistakes with the programs, and traps that others set for them, must do no harm in silence."""
 
 import glob
+import itertools
 import json
 import os
 import pathlib
-import pty
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import tempfile
 import time
-import unittest
 
 import pytest
 
 import harness
-from programs import TIMEOUT_S, run_varve, varve_path
+from cli_case import (CTRL_C, HOUR_S, UNREACHABLE_URL, FolderCase, json_lines, parse_json_lines,
+                      program_path, start_daemon, start_on_terminal, wait_for_exit_status)
+from constants import KIB
+from exit_status import VarveExit
+from programs import TIMEOUT_S, varve_path
 from tokens import write_private
 
-USER = 4711
-EXPIRES_AT = int(time.time()) + 1000000
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT, USER = 0, 4711  # user ids
+EXPIRES_AT = int(time.time()) + 1000000  # long after the tests
 
 
-def program(name):
-    folder = "../../tests/bench" if name == "varve-bench" else ""
-    return os.path.join(os.path.dirname(varve_path()), folder, name)
+class EmptyArguments(FolderCase):
+    """An empty argument usually comes from a shell variable that is not set. The tests take the
+    options and commands from the help texts, so that a new one cannot be forgotten."""
 
+    def options_with_a_value(self, *command):
+        text = self.output_of(*command, "--help").decode()
+        return re.findall(r"(?m)^  (?:-., )?(--[a-z0-9-]+)(?:=| \S)", text)
 
-class Case(unittest.TestCase):
-    def setUp(self):
-        self.dir = tempfile.mkdtemp(prefix="varve-mistakes-")
-        self.addCleanup(shutil.rmtree, self.dir)
+    def commands_of(self, program):
+        return re.findall(r"(?m)^  ([a-z]+) ", self.output_of(program, "--help").decode())
 
-    def call(self, name, *args, env=None, given=b""):
-        return subprocess.run([program(name), *args], cwd=self.dir, input=given, check=False,
-                              env=harness.clean_env(env or {}), capture_output=True,
-                              timeout=TIMEOUT_S)
+    def all_options_with_a_value(self):
+        """Yields (command, option) for all programs and their commands."""
+        commands = [["varved"], ["varve-bench"], ["varve"]]
+        commands += [[program, name] for program in ("varve", "varve-tool")
+                     for name in self.commands_of(program) if name != "serve"]
+        for command in commands:
+            for option in self.options_with_a_value(*command):
+                if option == "--prefix":  # even if it is accepted, no real server may be asked
+                    command = [*command, "--url", UNREACHABLE_URL]
+                yield command, option
 
-    def well(self, name, *args, **more):
-        done = self.call(name, *args, **more)
-        self.assertEqual(done.returncode, 0, (args, done.stderr))
-        return done.stdout
+    def test_every_option_refuses_an_empty_or_missing_value(self):
+        options = list(self.all_options_with_a_value())
+        self.assertGreater(len(options), 90, "the options are no longer found in the help texts")
 
-    def refused(self, *args, says="", **more):
-        done = self.call(*args, **more)
-        self.assertEqual(done.returncode, 2, (args, more, done.stderr))
-        self.assertIn(says.encode(), done.stderr.split(b"\n")[0], args)
+        for number, (command, option) in enumerate(options, 1):
+            mistakes = [[option, ""], [option + "="], [option, "--no-sync"], [option]]
+            if command == ["varved"] and option != "--data-dir":
+                mistakes = [[option + "="]]  # the setting may be a switch, which needs no value
+            if harness.BUDGET == "small":  # each option gets only one of them, in turn
+                mistakes = [mistakes[number % len(mistakes)]]
+            for mistake in mistakes:
+                self.assert_usage_error(*command, *mistake, says=option)
 
-    def serve(self, *args):
-        daemon = harness.Daemon(list(args))
-        self.addCleanup(daemon.remove)
-        return daemon.start().url
-
-
-class Empty(Case):
-    """The options come from the help texts, so that a new one cannot be forgotten."""
-
-    def options(self, *args):
-        return re.findall(r"(?m)^  (?:-., )?(--[a-z0-9-]+)(?:=| \S)", self.well(*args).decode())
-
-    def commands(self, name):
-        return re.findall(r"(?m)^  ([a-z]+) ", self.well(name, "--help").decode())
-
-    def test_every_option(self):
-        lines = [["varved"], ["varve-bench"], ["varve"]]
-        lines += [[name, command] for name in ("varve", "varve-tool")
-                  for command in self.commands(name) if command != "serve"]
-        count = 0
-        for line in lines:
-            for option in self.options(*line, "--help"):
-                count += 1
-                if option == "--prefix":
-                    line = [*line, "--url", "http://127.0.0.1:1"]
-                forms = [[option, ""], [option + "="], [option, "--no-sync"], [option]]
-                if line == ["varved"] and option != "--data-dir":
-                    forms = [[option + "="]]  # a switch needs no value
-                if harness.BUDGET == "small":
-                    forms = [forms[count % len(forms)]]
-                for rest in forms:
-                    self.refused(*line, *rest, says=option)
-        self.assertGreater(count, 90)
         self.assertEqual(os.listdir(self.dir), [])
 
-    def test_every_variable(self):
-        for option in self.options("varved", "--help"):
-            name = "VARVE" + option[1:].upper().replace("-", "_")
-            self.refused("varved", "--check-config", env={name: ""}, says=name)
+    def test_every_environment_variable_refuses_an_empty_value(self):
+        for option in self.options_with_a_value("varved"):
+            name = "VARVE_" + option.removeprefix("--").upper().replace("-", "_")
+            self.assert_usage_error("varved", "--check-config", env={name: ""}, says=name)
         for name in ("VARVE_URL", "VARVE_CACERT", "VARVE_CLIENT_TOKEN_FILE", "VARVE_CLIENT_TOKEN"):
-            self.refused("varve", "count", env={name: ""}, says=name)
-        for url in ("http://", "https:///", "http://:7070"):
-            self.refused("varve", "count", env={"VARVE_URL": url}, says="host is missing")
+            self.assert_usage_error("varve", "count", env={name: ""}, says=name)
 
-    def test_every_operand(self):
-        for command in self.commands("varve"):
-            self.refused("varve", "--url", "./new", command, "")
-        for command in self.commands("varve-tool"):
+    def test_a_url_with_an_empty_host_is_refused(self):
+        for url in ("http://", "https:///", "http://:7070"):
+            self.assert_usage_error("varve", "count", env={"VARVE_URL": url},
+                                    says="host is missing")
+
+    def test_every_command_refuses_an_empty_operand_and_creates_nothing(self):
+        for command in self.commands_of("varve"):
+            self.assert_usage_error("varve", "--url", "./new", command, "")
+        for command in self.commands_of("varve-tool"):
             for operands in ([""], ["./new", ""], ["", "./new"]):
-                self.refused("varve-tool", command, *operands, says="empty")
+                self.assert_usage_error("varve-tool", command, *operands, says="empty")
+
         self.assertEqual(os.listdir(self.dir), [])
 
-    def test_deleting_all_keys_has_a_word_of_its_own(self):
-        at = "varve", "--url", "./data"
-        self.well(*at, "put", "a", "")
-        self.refused(*at, "del", "--prefix", "", "--yes", says="--all")
+    def test_all_keys_are_deleted_only_by_all_with_yes(self):
+        self.varve("put", "a", "")
+
+        self.assert_usage_error("varve", "--url", self.url, "del", "--prefix", "", "--yes",
+                                says="--all")
         for args in (["--yes"], ["--all"], ["--all", "--yes=false"], ["--all", "-y", "a"],
-                     ["--all", "-y", "--prefix", "b"], ["--key64", "-y", "--prefix", "=="]):
-            self.refused(*at, "del", *args)
-        self.assertEqual(self.well(*at, "count"), b"1\n")
-        self.well(*at, "del", "--all", "--yes")
-        self.assertEqual(self.well(*at, "count"), b"0\n")
+                     ["--all", "-y", "--prefix", "b"],
+                     ["--key64", "-y", "--prefix", "=="]):  # an empty prefix in base64
+            self.varve("del", *args, code=VarveExit.USAGE)
+        self.assertEqual(self.varve("count"), b"1\n")
+
+        self.varve("del", "--all", "--yes")
+        self.assertEqual(self.varve("count"), b"0\n")
 
     def test_durations_need_their_unit(self):
-        self.refused("varve", "put", "k", "v", "--ttl", "10", says="duration")
-        self.refused("varve-tool", "stress", "--kill-every", "10", "./new", says="duration")
-        self.refused("varve-bench", "--duration=10", says="duration")
+        for command in (["varve", "put", "k", "v", "--ttl", "10"],
+                        ["varve-tool", "stress", "--kill-every", "10", "./new"],
+                        ["varve-bench", "--duration=10"]):
+            self.assert_usage_error(*command, says="duration")
 
 
 @pytest.mark.quick
-class Places(Case):
-    def test_host_name_does_not_become_a_store(self):
-        os.mkdir(self.dir + "/localhost")
-        for name in ("db.example", "localhost", "db:7070", "db:7070/", "http:/db"):
-            for args in (["varve", "--url", name, "put", "k", "v"],
-                         ["varve-tool", "stress", "--operations=1", name]):
-                done = self.call(*args)
-                self.assertNotEqual(done.returncode, 0, args)
+class Places(FolderCase):
+    """What --url names."""
+
+    def test_an_address_without_its_scheme_does_not_become_a_store(self):
+        os.mkdir(self.dir + "/localhost")  # not even if a folder has that name
+
+        for address in ("db.example", "localhost", "db:7070", "db:7070/", "http:/db"):
+            for command in (["varve", "--url", address, "put", "k", "v"],
+                            ["varve-tool", "stress", "--operations=1", address]):
+                done = self.run_program(*command)
+                self.assertNotEqual(done.returncode, VarveExit.OK, command)
                 self.assertIn(b"must begin with http://", done.stderr + done.stdout)
+
         self.assertEqual(glob.glob(self.dir + "/**/*", recursive=True), [self.dir + "/localhost"])
 
     def test_only_writes_create_a_store(self):
-        at = "varve", "--url", "./data"
         for args, given in ((["count"], b""), (["del", "k"], b""), (["shell"], b"ls\nget k\n"),
                             (["import", "--dry-run"], b'{"count":0}\n'), (["compact"], b"")):
-            self.call(*at, *args, given=given)
+            self.run_varve("./data", *args, given=given)
             self.assertEqual(os.listdir(self.dir), [], args)
-        self.well(*at, "shell", given=b"put k v\nget k\n")
-        self.assertEqual(self.well("varve", "--url", "data", "get", "k"), b"v")
 
-    def test_no_option_is_lost(self):
-        at = "varve", "--url", "./data"
-        self.assertEqual(self.call(*at, "serve", "--check-config").returncode, 2)
-        self.assertEqual(self.call(*at, "shell", given=b"put --url ./other k v\n").returncode, 2)
-        self.well(*at, "--key64", "shell", given=b"put YQ v\n")
-        self.assertEqual(self.well(*at, "ls"), b"a\n")
+        self.varve("shell", given=b"put k v\nget k\n", url="./data")
 
-    def test_token_over_plain_http(self):
+        # Once the store exists, its path needs no slash.
+        self.assertEqual(self.varve("get", "k", url="data"), b"v")
+
+    def test_a_url_that_could_have_no_effect_is_refused_instead_of_ignored(self):
+        self.varve("serve", "--check-config", url="./data", code=VarveExit.USAGE)
+        self.varve("shell", given=b"put --url ./other k v\n", code=VarveExit.USAGE)
+
+    def test_an_option_of_the_shell_applies_to_its_commands(self):
+        self.varve("--key64", "shell", given=b"put %s v\n" % harness.url64(b"a").encode())
+
+        self.assertEqual(self.varve("ls"), b"a\n")
+
+    def health_through_a_dead_proxy(self, url, *options, code, insecure_variable="false"):
+        """Returns the message. The proxy keeps each request away from the real network."""
         write_private(self.dir + "/token", "secret\n")
-        env = {"http_proxy": "http://127.0.0.1:1", "https_proxy": "http://127.0.0.1:1"}
+        env = {"http_proxy": UNREACHABLE_URL, "https_proxy": UNREACHABLE_URL,
+               "VARVE_CLIENT_INSECURE": insecure_variable}
+        return self.varve_stderr(*options, "health", url=url, env=env, code=code)
+
+    def test_a_token_is_not_sent_to_another_machine_over_plain_http(self):
+        for url in ("http://db.example", "https://db.example,http://db.example"):
+            message = self.health_through_a_dead_proxy(url, "--token-file=token",
+                                                       code=VarveExit.USAGE)
+
+            self.assertIn("unencrypted", message)
+
+    def test_an_address_is_accepted_if_no_token_is_exposed_or_the_user_allows_it(self):
+        """UNREACHABLE shows that varve has accepted the address, and has tried to connect."""
         token = "--token-file=token"
-        for url, options, insecure, is_refused in (
-                ("http://db.example", [token], "false", True),
-                ("https://db.example,http://db.example", [token], "false", True),
-                ("http://db.example", [token, "--insecure"], "false", False),
-                ("http://db.example", [token], "true", False),
-                ("http://db.example", [], "false", False),
-                ("https://db.example", [token], "false", False),
-                ("http://localhost:1", [token], "false", False)):
-            done = self.call("varve", "--url", url, *options, "health",
-                             env=env | {"VARVE_CLIENT_INSECURE": insecure})
-            self.assertEqual((done.returncode, b"unencrypted" in done.stderr),
-                             (2, True) if is_refused else (3, False), (url, options, done.stderr))
+        for url, options, variable in (("http://db.example", [token, "--insecure"], "false"),
+                                       ("http://db.example", [token], "true"),
+                                       ("http://db.example", [], "false"),
+                                       ("https://db.example", [token], "false"),
+                                       ("http://localhost:1", [token], "false")):
+            message = self.health_through_a_dead_proxy(url, *options, insecure_variable=variable,
+                                                       code=VarveExit.UNREACHABLE)
+
+            self.assertNotIn("unencrypted", message, (url, options))
 
 
-class Shell(Case):
-    def test_script_reports_its_failure(self):
-        for script, code in ((b"GET none\nquit\n", 0), (b"get none\nput b 2\n", 1),
-                             (b"putt\nput b 2\nquit\n", 2), (b"put 'b\n\n", 2),
-                             (b"put a 2 --if-absent\nget none\nexit\n", 5), (b"del a\0b\n", 2)):
-            done = self.call("varve", "--url", "./data", "shell", given=b"put a 1\n" + script)
-            self.assertEqual(done.returncode, code, script)
+class Shell(FolderCase):
+    def test_a_script_exits_with_the_status_of_its_first_failure(self):
+        for script, code in ((b"GET none\nquit\n", VarveExit.OK),  # in capitals, it prints (nil)
+                             (b"get none\nput b 2\n", VarveExit.NO_SUCH_KEY),
+                             (b"putt\nput b 2\nquit\n", VarveExit.USAGE),
+                             (b"put 'b\n\n", VarveExit.USAGE),
+                             (b"put a 2 --if-absent\nget none\nexit\n", VarveExit.CONDITION_FAILED),
+                             (b"del a\0b\n", VarveExit.USAGE)):
+            self.varve("shell", given=b"put a 1\n" + script, code=code)
 
-    def test_ctrl_c_ends_only_the_line_or_the_command(self):
-        url = self.serve()
-        child, terminal = pty.fork()
-        if child == 0:
-            signal.alarm(TIMEOUT_S)
-            env = {"TERM": "dumb", "HOME": self.dir, "LSAN_OPTIONS": "detect_leaks=0"}  # libedit's
-            os.execve(varve_path(), ["varve", "--url", url, "shell"], harness.clean_env(env))
+    def start_shell_on_terminal(self):
+        """Returns its process id, and a function that types and then waits for some output."""
+        env = {"TERM": "dumb", "HOME": self.dir, "LSAN_OPTIONS": "detect_leaks=0"}  # libedit leaks
+        shell, terminal = start_on_terminal([varve_path(), "--url", self.url, "shell"], env)
         self.addCleanup(os.close, terminal)
 
         def is_asleep():
-            return pathlib.Path("/proc/%d/stat" % child).read_text("ascii").split()[2] == "S"
+            return pathlib.Path("/proc/%d/stat" % shell).read_text("ascii").split()[2] == "S"
 
-        for typed, shows in ((b"", b"varve> "), (b"put lost 1", b"lost 1"), (b"\3", b"varve> "),
-                             (b"top\n", b"level"), (b"\3", b"varve> "),
-                             (b"put lost\n", b"Ctrl-D"), (b"\3", b"varve> "),
-                             (b"put after 1\n", b"varve> "), (b"quit\n", b"quit")):
+        def type_text(typed, then_expect):
             harness.until(is_asleep)
             os.write(terminal, typed)
             shown = b""
-            while shows not in shown:
+            while then_expect not in shown:
                 shown += os.read(terminal, 65536)
-        self.assertEqual(os.waitpid(child, 0)[1], 0)
-        self.assertEqual(run_varve(url, "ls").stdout, b"after\n")
+
+        type_text(b"", then_expect=b"varve> ")
+        return shell, type_text
+
+    def test_ctrl_c_cancels_the_line_or_the_command_but_not_the_shell(self):
+        self.url, prompt = start_daemon(self).url, b"varve> "
+        shell, type_text = self.start_shell_on_terminal()
+
+        type_text(b"put lost 1", then_expect=b"lost 1")  # a line that is not finished
+        type_text(CTRL_C, then_expect=prompt)
+        type_text(b"top\n", then_expect=b"level")  # a command that runs until it is stopped
+        type_text(CTRL_C, then_expect=prompt)
+        type_text(b"put lost\n", then_expect=b"Ctrl-D")  # a command that waits for its value
+        type_text(CTRL_C, then_expect=prompt)
+        type_text(b"put after 1\n", then_expect=prompt)
+        type_text(b"quit\n", then_expect=b"quit")
+
+        self.assertEqual(wait_for_exit_status(shell), VarveExit.OK)
+        self.assertEqual(self.varve("ls"), b"after\n")
         self.assertIn("top", pathlib.Path(self.dir, ".varve_history").read_text("utf-8"))
 
 
 def export_of(items):
+    """The text of an export with these (key, value), which all expire at EXPIRES_AT."""
     lines = [{"key": key, "value": harness.b64(value), "expires_at": EXPIRES_AT}
              for key, value in items]
-    return "\n".join(map(json.dumps, [*lines, {"count": len(lines)}])).encode() + b"\n"
+    return json_lines(*lines, {"count": len(lines)})
 
 
 @pytest.mark.quick
-class Transfer(Case):
-    def test_small_limits(self):
-        """The value of k/large fits into a body only without base64."""
-        at = "varve", "--url", self.serve("--max-body-bytes=4K", "--sync=false")
-        text = export_of([*(("k/%03d" % i, bytes(100)) for i in range(300)),
-                          ("k/large", bytes(4000))])
-        self.well(*at, "put", "k/150", "old")
-        self.assertIn(b"300 keys written, 1 existing",
-                      self.call(*at, "import", "--if-absent", given=text).stderr)
-        self.assertIn(b"0 keys written, 301 existing",
-                      self.call(*at, "import", "--if-absent", given=text).stderr)
-        self.assertEqual(self.well(*at, "get", "k/150"), b"old")
-        self.well(*at, "import", given=text)
-        items = [json.loads(line) for line in self.well(*at, "export").splitlines()[:-1]]
-        self.assertEqual([item["value"] for item in items],
-                         [json.loads(line)["value"] for line in text.splitlines()[:-1]])
-        self.assertAlmostEqual(items[-1]["expires_at"], EXPIRES_AT, delta=TIMEOUT_S)
-        done = self.call(*at, "import", given=export_of([("huge", bytes(5000))]))
-        self.assertEqual((done.returncode, b"huge" in done.stderr), (4, True))
-        self.well(*at, "del", "--prefix", "k/", "--yes")
-        self.assertEqual(self.well(*at, "count"), b"0\n")
+class SmallRequests(FolderCase):
+    """The server takes bodies of at most 4 KiB."""
 
-    def contents(self, *at):
-        items = map(json.loads, self.well(*at, "export").splitlines()[:-1])
-        return {item["key"]: harness.base64.b64decode(item["value"]) for item in items}
+    # Many requests' worth. The value of k/large fits into a request only without base64.
+    VALUES = {**{"k/%03d" % number: bytes(100) for number in range(300)}, "k/large": bytes(4000)}
 
-    def test_name_of_a_file_as_prefix(self):
-        at = "varve", "--url", "./data"
-        self.well(*at, "put", "a.json", "v")
-        done = self.call(*at, "export", "dump.json")
-        self.assertEqual((done.returncode, done.stdout), (2, b""))
+    def setUp(self):
+        super().setUp()
+        self.url = start_daemon(self, "--max-body-bytes=4K", "--sync=false").url
+
+    def test_import_if_absent_counts_rightly_across_many_small_requests(self):
+        export, total = export_of(self.VALUES.items()), len(self.VALUES)
+        self.varve("put", "k/150", "old")  # one key of the export exists already
+
+        first = self.varve_stderr("import", "--if-absent", given=export)
+        second = self.varve_stderr("import", "--if-absent", given=export)
+
+        self.assertIn("%d keys written, 1 existing" % (total - 1), first)
+        self.assertIn("0 keys written, %d existing" % total, second)
+        self.assertEqual(self.varve("get", "k/150"), b"old")
+
+    def test_import_and_del_handle_more_keys_than_fit_into_a_request(self):
+        self.varve("put", "k/150", "to be overwritten")
+
+        self.varve("import", given=export_of(self.VALUES.items()))
+
+        self.assertEqual(self.stored_values(), self.VALUES)
+        sent_alone = self.exported_items("k/large")[0]  # its expiry has become a time to live
+        self.assertAlmostEqual(sent_alone["expires_at"], EXPIRES_AT, delta=TIMEOUT_S)
+
+        self.varve("del", "--prefix", "k/", "--yes")
+        self.assertEqual(self.varve("count"), b"0\n")
+
+    def test_import_names_a_key_whose_value_exceeds_any_request(self):
+        export = export_of([("huge", bytes(5000))])  # the server takes 4 KiB
+
+        self.assertIn("huge", self.varve_stderr("import", given=export, code=VarveExit.REFUSED))
+
+
+@pytest.mark.quick
+class ImportAndExport(FolderCase):
+    def test_export_refuses_a_prefix_that_is_meant_as_the_name_of_its_output(self):
+        self.varve("put", "a.json", "v")
+
+        done = self.varve_result("export", "dump.json", code=VarveExit.USAGE)
+
+        self.assertEqual(done.stdout, b"")
         self.assertIn(b"> dump.json", done.stderr)
-        self.assertIn(b'"count":1', self.well(*at, "export", "a.json"))
-        self.assertIn(b'"count":0', self.well(*at, "export", "none/"))
+        # A prefix is accepted if a key has it, or if it does not look like a file's name.
+        self.assertIn(b'"count":1', self.varve("export", "a.json"))
+        self.assertIn(b'"count":0', self.varve("export", "none/"))
 
-    def test_exports_as_editors_and_cat_leave_them(self):
-        at = "varve", "--url", "./data"
+    def test_import_takes_exports_as_editors_and_cat_leave_them(self):
         first, second = export_of([("a", b"1")]), export_of([("b", b"2")])
-        text = b"\xef\xbb\xbf" + first.replace(b"\n", b"\r\n") + b"\n" + second + b" \n"
-        self.well(*at, "import", "-", given=text)
-        self.assertEqual(self.contents(*at), {"a": b"1", "b": b"2"})
-        for cut in (5, second.index(b"\n") + 1):
-            self.assertEqual(self.call(*at, "import", given=first + second[:cut]).returncode, 7)
+        byte_order_mark = b"\xef\xbb\xbf"
+        text = byte_order_mark + first.replace(b"\n", b"\r\n") + b"\n" + second + b" \n"
 
-    def test_the_example_in_the_help_is_an_export(self):
-        lines = re.findall(rb"(?m)^  ({.*\n)", self.well("varve", "help", "import"))
-        done = self.call("varve", "--url", "./data", "import", given=b"".join(lines))
-        self.assertEqual((done.returncode, done.stderr), (0, b"1 key written\n"))
+        self.varve("import", "-", given=text)
 
-    def test_other_formats_are_named(self):
-        for text, word in ((b"\x1f\x8b\x08", b"gzip"), ("{}\n".encode("utf-16"), b"iconv"),
-                           (b'{\n "key": "a"\n}\n', b"jq -c ."), (b"[\n\t{\n", b"Consul"),
-                           (b'{"header":{"revision":1}}\n', b"migration.md"),
-                           (b'{"key":"YQ==","create_revision":2,"value":"MQ=="}\n', b"etcd"),
-                           (b"a,1\n", b"--csv")):
-            done = self.call("varve", "--url", "./data", "import", given=text)
-            self.assertEqual((done.returncode, word in done.stderr), (2, True), done.stderr)
+        self.assertEqual(self.stored_values(), {"a": b"1", "b": b"2"})
 
-    def test_lines_that_only_resemble_an_export(self):
-        at = "varve", "--url", "./data"
-        for line in (b'{"key":"a\t","value":""}', b'{"key":"\xff","value":""}',
-                     b'{"key":"a","value":"","revision":01}', b'{"key":"a","value":""}}',
-                     b'{"key":"a","value":"","key":"b"}', b'{"key":"a","value":"",}',
-                     b'{"key":"a","value":"\\","encoding":"utf8"}'):
-            done = self.call(*at, "import", given=line + b'\n{"count":1}\n')
-            self.assertEqual(done.returncode, 2, line)
-        self.well(*at, "import", given=b'{"key":"\\u0041","value":"\\/w=="}\n'
-                  b'{"key":"b","value":"\\n","encoding":"utf8"}\n'
-                  b'{"key":"c","value":"x","encoding":"json"}\n{"count":3}\n')
-        self.assertEqual(self.contents(*at), {"A": b"\xff", "b": b"\n", "c": b'"x"'})
+    def test_import_notices_a_truncated_export_behind_a_complete_one(self):
+        complete = export_of([("a", b"1")])
+        item, _last_line = export_of([("b", b"2")]).splitlines(keepends=True)
+
+        for truncated in (item[:5], item):
+            self.varve("import", given=complete + truncated, code=VarveExit.OTHER_FAILURE)
+
+    def test_the_example_in_the_help_of_import_can_be_imported(self):
+        lines = re.findall(rb"(?m)^  ({.*\n)", self.varve("help", "import"))
+
+        self.assertEqual(self.varve_stderr("import", given=b"".join(lines)), "1 key written\n")
+
+    def test_import_recognises_other_formats_and_says_what_to_do(self):
+        for name, text, hint in (
+                ("compressed", b"\x1f\x8b\x08", "gzip"),
+                ("UTF-16", "{}\n".encode("utf-16"), "iconv"),
+                ("indented JSON", b'{\n "key": "a"\n}\n', "jq -c ."),
+                ("an export of Consul", b"[\n\t{\n", "Consul"),
+                ("a response of etcd", b'{"header":{"revision":1}}\n', "migration.md"),
+                ("an item of etcd", b'{"key":"YQ==","create_revision":2,"value":"MQ=="}\n', "etcd"),
+                ("CSV", b"a,1\n", "--csv")):
+            self.assertIn(hint, self.varve_stderr("import", given=text, code=VarveExit.USAGE), name)
+
+    def test_import_refuses_lines_that_are_almost_json(self):
+        for line in (b'{"key":"a\t","value":""}',  # a tab that is not escaped
+                     b'{"key":"\xff","value":""}',  # not UTF-8
+                     b'{"key":"a","value":"","revision":01}',  # a leading zero
+                     b'{"key":"a","value":""}}',
+                     b'{"key":"a","value":"","key":"b"}',
+                     b'{"key":"a","value":"",}',
+                     b'{"key":"a","value":"\\","encoding":"utf8"}'):  # the string does not end
+            self.varve("import", given=line + b'\n{"count":1}\n', code=VarveExit.USAGE)
+
+    def test_import_decodes_the_escapes_of_json_and_each_encoding(self):
+        self.varve("import", given=b'{"key":"\\u0041","value":"\\/w=="}\n'  # base64 of 0xff
+                                   b'{"key":"b","value":"\\n","encoding":"utf8"}\n'
+                                   b'{"key":"c","value":"x","encoding":"json"}\n'
+                                   b'{"count":3}\n')
+
+        self.assertEqual(self.stored_values(), {"A": b"\xff", "b": b"\n", "c": b'"x"'})
 
     @pytest.mark.full_only
     def test_import_honours_a_time_to_live(self):
         """The value of c fits into a request only without base64, so it is sent alone."""
-        lines = [{"key": "a", "value": "", "ttl": 3600},
-                 {"op": "put", "key": "b", "value": "", "ttl_ms": 3600000},
-                 {"key": "c", "value": harness.b64(bytes(4000)), "ttl": 3600}, {"count": 3}]
-        for url in ("./data", self.serve("--max-body-bytes=4K")):
-            at = "varve", "--url", url
-            self.well(*at, "import", given="\n".join(map(json.dumps, lines)).encode())
+        export = json_lines({"key": "a", "value": "", "ttl": HOUR_S},
+                            {"op": "put", "key": "b", "value": "", "ttl_ms": HOUR_S * 1000},
+                            {"key": "c", "value": harness.b64(bytes(4000)), "ttl": HOUR_S},
+                            {"count": 3})
+
+        for url in ("./data", start_daemon(self, "--max-body-bytes=4K").url):
+            self.varve("import", given=export, url=url)
+
             for key in "abc":
-                item = json.loads(self.well(*at, "get", "--json", key))
-                self.assertAlmostEqual(item.get("expires_at", 0), time.time() + 3600, delta=600)
+                expires_at = self.varve_json("get", "--json", key, url=url).get("expires_at", 0)
+                self.assertAlmostEqual(expires_at, time.time() + HOUR_S, delta=600, msg=(url, key))
 
     def test_import_refuses_what_it_does_not_understand(self):
-        at = "varve", "--url", "./data"
         for line, says in ((b'{"key":"a","value":"","tll":5}', 'the member "tll" is unknown'),
                            (b'{"key":"a","value":"","count":0}', 'the member "count" is unknown'),
                            (b'{"key":"a","value":"","ttl":0}', '"ttl" must be'),
                            (b'{"op":"delete","key":"a","value":""}', '"value" is not a member'),
                            (b'{"op":"delete","key":"a"}', "import takes only puts"),
                            (b'{"count":0,"more":true}', 'the member "more" is unknown')):
-            self.refused(*at, "import", given=line + b'\n{"count":1}\n', says="line 1: " + says)
-        self.assertEqual(self.contents(*at), {})
+            self.assert_usage_error("varve", "--url", self.url, "import",
+                                    given=line + b'\n{"count":1}\n', says="line 1: " + says)
 
-    def test_expired_item_leaves_a_live_key(self):
-        at = "varve", "--url", "./data"
-        self.well(*at, "put", "a", "live")
-        said = self.well(*at, "import", "--json", given=b'{"key":"a","value":"","expires_at":5}\n'
-                         b'{"key":"b","value":""}\n{"count":2}\n')
-        self.assertEqual(json.loads(said), {"written": 1, "kept": 0, "expired": 1,
-                                            "complete": True, "dry_run": False})
-        self.assertEqual(self.contents(*at), {"a": b"live", "b": b""})
+        self.assertEqual(self.stored_values(), {})
 
-    def test_batches_commit_in_order_and_stop_at_a_failure(self):
-        at = "varve", "--url", self.serve("--sync=false", "--max-value-bytes=1K")
-        items = [("k%d" % (i % 7), b"%d" % i) for i in range(16000)]
-        self.well(*at, "import", given=export_of(items))
-        self.assertEqual(self.contents(*at), dict(items))
-        text = export_of([("huge", bytes(2000)), *((key, b"") for key, _ in items)])
-        self.assertEqual(self.call(*at, "import", given=text).returncode, 4)
-        self.assertEqual(self.contents(*at), dict(items))
+    def test_import_skips_an_expired_item_instead_of_overwriting_a_live_key(self):
+        self.varve("put", "a", "live")
+        export = json_lines({"key": "a", "value": "", "expires_at": 5},  # in 1970
+                            {"key": "b", "value": ""}, {"count": 2})
 
-    def test_csv(self):
-        at = "varve", "--url", "./data"
-        self.well(*at, "import", "--csv",
-                  given=b'key,value\r\na,1\r\n"b,""","x\n\ny"\n\nc,\nd,""')
-        self.assertEqual(self.contents(*at), {"a": b"1", 'b,"': b"x\n\ny", "c": b"", "d": b""})
+        summary = self.varve_json("import", "--json", given=export)
+
+        self.assertEqual(summary, {"written": 1, "kept": 0, "expired": 1, "complete": True,
+                                   "dry_run": False})
+        self.assertEqual(self.stored_values(), {"a": b"live", "b": b""})
+
+    def test_import_commits_its_batches_in_order_and_stops_at_a_failure(self):
+        """Each batch of 5000 items (BATCH_KEYS) is filled while the one before is being sent."""
+        self.url = start_daemon(self, "--sync=false", "--max-value-bytes=1K").url
+        items = [("k%d" % (number % 7), b"%d" % number) for number in range(16000)]
+        last_values = dict(items)  # every batch overwrites the same seven keys
+
+        self.varve("import", given=export_of(items))
+        self.assertEqual(self.stored_values(), last_values)
+
+        # The server refuses the first batch, so no later one may empty the values.
+        too_large = ("huge", bytes(2000))
+        self.varve("import", given=export_of([too_large, *((key, b"") for key, _ in items)]),
+                   code=VarveExit.REFUSED)
+        self.assertEqual(self.stored_values(), last_values)
+
+    def test_import_reads_csv_with_a_heading_quotes_and_empty_values(self):
+        self.varve("import", "--csv", given=b'key,value\r\n'
+                                            b'a,1\r\n'
+                                            b'"b,""","x\n\ny"\n'
+                                            b'\n'
+                                            b'c,\n'
+                                            b'd,""')
+
+        self.assertEqual(self.stored_values(), {"a": b"1", 'b,"': b"x\n\ny", "c": b"", "d": b""})
+
+    def test_import_refuses_csv_with_wrong_columns_or_stray_quotes(self):
         for text in (b"a\n", b"a,1,2\n", b",1\n", b'a,"1\n', b'a,"1"2\n', b'a,1"2"\n'):
-            self.assertEqual(self.call(*at, "import", "--csv", given=text).returncode, 2, text)
+            self.varve("import", "--csv", given=text, code=VarveExit.USAGE)
 
-    def test_directory(self):
-        at, site = ("varve", "--url", "./data"), pathlib.Path(self.dir, "site")
+    def test_import_of_a_folder_stores_its_files_by_path_and_follows_no_link(self):
+        site = pathlib.Path(self.dir, "site")
         (site / "css").mkdir(parents=True)
         files = {"index.html": b"", "css/a.css": bytes(range(256)) * 1000}
         for name, content in files.items():
             (site / name).write_bytes(content)
         (site / "link").symlink_to("/etc/passwd")
-        for name in ("site", "site/", "./site//"):
-            done = self.call(*at, "import", name, "--add", "w/")
-            self.assertEqual((done.returncode, b"link: left out" in done.stderr), (0, True))
-            self.assertEqual(self.contents(*at), {"w/" + key: files[key] for key in files})
 
-    def test_latest_expiry_can_be_read_back(self):
-        """Whatever time a store takes, it can be listed, exported and imported again."""
-        latest = 253402300799  # the end of the year 9999
-        server, directory = ("varve", "--url", self.serve()), ("varve", "--url", "./data")
-        line = b'{"key":"far","value":"","%s":%d}\n'
-        for at in (server, directory):
-            self.well(*at, "batch", given=line % (b"expires_at", latest))
-            for too_late in ((b"expires_at", latest + 1), (b"expires_at", 2**53),
-                             (b"expires_at_ms", latest * 1000 + 1)):
-                self.refused(*at, "batch", given=line % too_late, says="expires_at")
+        for spelling in ("site", "site/", "./site//"):
+            message = self.varve_stderr("import", spelling, "--add", "w/")
 
-        # A store that is opened directly takes any time to live.
-        for key, ms in (("farther", 2**53), ("farthest", 2**62)):
-            self.well(*directory, "put", key, "", "--ttl=%dms" % ms)
-        self.well(*server, "import", given=self.well(*directory, "export"))
-        daemon = harness.Daemon()
-        self.addCleanup(daemon.remove)
-        daemon.data_dir = self.dir + "/data"
-        for at in (server, ("varve", "--url", daemon.start().url)):
-            self.assertEqual(self.well(*at, "ls"), b"far\nfarther\nfarthest\n")
-            items = [json.loads(text) for text in self.well(*at, "export").splitlines()[:-1]]
-            self.assertEqual([item["expires_at"] for item in items], [latest] * 3)
-            got = self.well(*at, "batch", given=b'{"op":"get","key":"farthest"}')
-            self.assertEqual(json.loads(got)["results"][0]["expires_at"], latest)
+            self.assertIn("link: left out", message)
+            self.assertEqual(self.stored_values(), {"w/" + name: files[name] for name in files})
 
-    def test_batch_checks_the_count_of_an_export(self):
-        text = export_of([("a", b""), ("b", b"")])
-        at = "varve", "--url", "./data", "batch"
-        self.assertEqual(self.call(*at, given=text.split(b"\n", 1)[1]).returncode, 2)
-        self.well(*at, given=text)
+    def test_batch_refuses_an_export_that_lacks_an_item(self):
+        first_item, *rest = export_of([("a", b""), ("b", b"")]).splitlines(keepends=True)
 
-    @pytest.mark.full_only
-    def test_reader_that_pauses(self):
-        url = self.serve("--stream-idle=100ms", "--sync=false")
-        at = "varve", "--url", url
-        keys = ["k/%02d" % i for i in range(24)]
-        self.well(*at, "import", given=export_of((key, bytes(1 << 19)) for key in [*keys, "l"]))
+        self.varve("batch", given=b"".join(rest), code=VarveExit.USAGE)
+        self.varve("batch", given=b"".join([first_item, *rest]))
 
-        def cancelled():
-            scans = json.loads(self.well(*at, "stats", "--json"))["server"]["scans"]
+    def export_to_a_reader_that_pauses(self, prefix, meanwhile):
+        """Reads nothing until the server has cancelled the stream, and `meanwhile()` has run.
+        Returns the exported keys, the exit status and the messages."""
+        def cancelled_scans():
+            scans = self.varve_json("stats", "--json")["server"]["scans"]
             return scans["idle"] + scans["slow"]
 
-        for code in (0, 7):
-            before = cancelled()
-            with subprocess.Popen([varve_path(), *at[1:], "export", "k/"], stdout=subprocess.PIPE,
-                                  stderr=subprocess.PIPE) as export:
-                harness.until(lambda before=before: cancelled() > before)
-                if code != 0:
-                    self.well(*at, "put", "other", "v")
-                text, said = export.communicate(timeout=TIMEOUT_S)
-            *items, end = map(json.loads, text.splitlines())
-            self.assertEqual(([item["key"] for item in items], end["count"]), (keys, len(keys)))
-            self.assertEqual((export.returncode, b"paused" in said), (code, code != 0), said)
+        before = cancelled_scans()
+        with subprocess.Popen([varve_path(), "--url", self.url, "export", prefix],
+                              stdout=subprocess.PIPE, stderr=subprocess.PIPE) as export:
+            harness.until(lambda: cancelled_scans() > before)
+            meanwhile()
+            text, messages = export.communicate(timeout=TIMEOUT_S)
+        *items, last_line = parse_json_lines(text)
+        self.assertEqual(last_line["count"], len(items))
+        return [item["key"] for item in items], export.returncode, messages
+
+    @pytest.mark.full_only
+    def test_export_resumes_after_its_reader_has_paused_and_reports_a_lost_snapshot(self):
+        self.url = start_daemon(self, "--stream-idle=100ms", "--sync=false").url
+        keys = ["k/%02d" % number for number in range(24)]  # 12 MiB, more than all buffers hold
+        self.varve("import", given=export_of((key, bytes(512 * KIB)) for key in [*keys, "l"]))
+
+        exported, status, messages = self.export_to_a_reader_that_pauses("k/", lambda: None)
+        self.assertEqual((exported, status), (keys, VarveExit.OK), messages)
+        self.assertNotIn(b"paused", messages)
+
+        # If the store changes during the pause, the export is complete, but not one snapshot.
+        exported, status, messages = self.export_to_a_reader_that_pauses(
+            "k/", meanwhile=lambda: self.varve("put", "other", "v"))
+        self.assertEqual((exported, status), (keys, VarveExit.OTHER_FAILURE), messages)
+        self.assertIn(b"paused", messages)
 
 
 @pytest.mark.quick
-class Controls(Case):
-    def test_tool_prints_none(self):
+class LatestExpiry(FolderCase):
+    END_OF_9999 = 253402300799  # in Unix seconds
+
+    def test_batch_takes_an_expiry_up_to_the_end_of_the_year_9999(self):
+        def put_with(**expiry):
+            return json_lines({"key": "far", "value": "", **expiry})
+
+        for url in (start_daemon(self).url, "./data"):
+            self.varve("batch", given=put_with(expires_at=self.END_OF_9999), url=url)
+
+            for too_late in (put_with(expires_at=self.END_OF_9999 + 1), put_with(expires_at=2**53),
+                             put_with(expires_at_ms=self.END_OF_9999 * 1000 + 1)):
+                self.assert_usage_error("varve", "--url", url, "batch", given=too_late,
+                                        says="expires_at")
+
+    def test_a_later_expiry_reads_as_the_end_of_9999_so_that_it_can_be_imported(self):
+        """A store that is opened without a server takes any time to live."""
+        self.varve("batch", given=json_lines({"key": "far", "value": "",
+                                              "expires_at": self.END_OF_9999}))
+        self.varve("put", "farther", "", "--ttl=%dms" % 2**53)
+        self.varve("put", "farthest", "", "--ttl=%dms" % 2**62)
+
+        importer = start_daemon(self)
+        self.varve("import", given=self.varve("export"), url=importer.url)
+        on_the_same_store = harness.Daemon()
+        self.addCleanup(on_the_same_store.remove)
+        on_the_same_store.data_dir = self.dir + "/data"
+
+        for url in (importer.url, on_the_same_store.start().url):
+            self.assertEqual(self.varve("ls", url=url), b"far\nfarther\nfarthest\n")
+            self.assertEqual([item["expires_at"] for item in self.exported_items(url=url)],
+                             [self.END_OF_9999] * 3)
+            read = self.varve_json("batch", given=b'{"op":"get","key":"farthest"}', url=url)
+            self.assertEqual(read["results"][0]["expires_at"], self.END_OF_9999)
+
+
+@pytest.mark.quick
+class ControlCharacters(FolderCase):
+    def test_varve_tool_escapes_control_characters_in_keys_values_and_paths(self):
+        """Otherwise, whoever can choose a key could control the terminal of an operator."""
+        controls = "[\x9b\x1b\x07\u202e]"  # CSI, ESC, the bell, and right-to-left override
         key, store = "a\x9b2J\x1b]0;x\x07\u202e", "./s\x9b\x1b"
-        self.well("varve", "--url", store, "shell", given=("put '%s' '%s'\nflush\n"
-                                                           % (key, key)).encode())
-        [table], [manifest] = (glob.glob(self.dir + "/*/" + n) for n in ("*.sst", "manifest-*"))
-        lines = [["dump", "sst", table], ["dump", "manifest", manifest], ["verify", store]]
-        for args in [*lines, *([*line, "--json"] for line in lines), ["repair", store],
-                     ["backup", store, store + "2"], ["restore", store, store], ["dump", key, key],
-                     ["verify", "--" + key]]:
-            done = self.call("varve-tool", *args)
-            self.assertNotRegex((done.stdout + done.stderr).decode(), "[\x9b\x1b\x07\u202e]", args)
-        self.assertEqual(json.loads(self.well("varve-tool", *lines[0], "--json"))["key"], key)
+        self.varve("shell", given=f"put '{key}' '{key}'\nflush\n".encode(), url=store)
+        table, = glob.glob(self.dir + "/*/*.sst")
+        manifest, = glob.glob(self.dir + "/*/manifest-*")
+
+        reports = [["dump", "sst", table], ["dump", "manifest", manifest], ["verify", store]]
+        failures = [["restore", store, store], ["dump", key, key], ["verify", "--" + key]]
+        for args in (*reports, *([*report, "--json"] for report in reports), ["repair", store],
+                     ["backup", store, store + "2"], *failures):
+            done = self.run_program("varve-tool", *args)
+            self.assertNotRegex((done.stdout + done.stderr).decode(), controls, args)
+
+        # The escapes lose nothing.
+        dumped = json.loads(self.output_of("varve-tool", "dump", "sst", table, "--json"))
+        self.assertEqual(dumped["key"], key)
 
 
-class Root(Case):
+class Root(FolderCase):
     """Root works on a store of another user, who cannot even reach it by its path."""
 
     def setUp(self):
         super().setUp()
-        harness.require(os.geteuid() == 0 and harness.succeeds(self.use_rights_of_root),
+        harness.require(os.geteuid() == ROOT and harness.succeeds(self.use_rights_of_root),
                         "there is no right to become another user and to change that user's files")
 
     def use_rights_of_root(self):
@@ -426,88 +522,114 @@ class Root(Case):
             os.truncate(file.name, 0)  # CAP_DAC_OVERRIDE
         subprocess.check_call(["true"], user=USER, group=USER)  # CAP_SETUID and CAP_SETGID
 
-    def make(self, name, owner):
-        self.well("varve", "--url", "./" + name, "put", "k", name)
-        self.give(name, owner)
+    def make_store(self, name, owner, value="v"):
+        """Its only key is "k"."""
+        self.varve("put", "k", value, url="./" + name)
+        self.chown_tree(name, owner)
 
-    def give(self, name, owner):
+    def chown_tree(self, name, owner):
         subprocess.run(["chown", "-hR", "%d:%d" % (owner, owner), name], cwd=self.dir, check=True)
 
     def files_of_user(self):
         return [path for path in pathlib.Path(self.dir).rglob("*") if not path.is_symlink()
                 and path.is_file() and path.stat().st_uid == USER]
 
-    def test_links_in_a_store_give_nothing_away(self):
-        secret = b"only root may read this\n" * 300
-        write_private(self.dir + "/secret", secret.decode())
-        self.make("model", USER)
-        self.well("varve-tool", "backup", "model", "model-backup")
-        for number, (link, pattern) in enumerate(
-                (link, pattern) for link in (os.symlink, os.link)
-                for pattern in ("CURRENT", "manifest-*", "*.sst", "*.wal", "LOCK")):
-            store, backup, new = ("%s/%s%d" % (self.dir, n, number) for n in "sbn")
-            os.mkdir(new)
-            for model, copy in (("/model", store), ("/model-backup", backup)):
-                shutil.copytree(self.dir + model, copy)
-                self.give(copy, USER)
-                for path in glob.glob(copy + "/" + pattern):
-                    os.remove(path)
-                    link(self.dir + "/secret", path)
-            self.give(new, USER)
-            daemon = subprocess.Popen(
-                [program("varved"), "--data-dir", store, "--drain-delay=0",
-                 "--recovery-mode=missing-tables",
-                 "--listen=127.0.0.1:%d" % harness.free_port()], stderr=subprocess.PIPE)
-            with daemon:
-                next((line for line in daemon.stderr if b"ready" in line), None)
-                daemon.terminate()
-                daemon.communicate()
-            self.call("varve-tool", "repair", "--accept-data-loss", store)
-            self.call("varve-tool", "restore", backup, new)
-            self.call("varve", "--url", store, "put", "k", "v")
+    def copy_for_user_with_links(self, original, pattern, link, target):
+        """Copies a folder for USER, with links to `target` in place of the files of `pattern`."""
+        copy = tempfile.mkdtemp(dir=self.dir)
+        shutil.copytree(os.path.join(self.dir, original), copy, dirs_exist_ok=True)
+        self.chown_tree(copy, USER)
+        for path in glob.glob(copy + "/" + pattern):
+            os.remove(path)
+            link(target, path)
+        return copy
+
+    def run_every_program_as_root(self, store, backup):
+        """Each of them may fail."""
+        with subprocess.Popen([program_path("varved"), "--data-dir", store, "--drain-delay=0",
+                               "--recovery-mode=missing-tables",
+                               "--listen=127.0.0.1:%d" % harness.free_port()],
+                              stderr=subprocess.PIPE) as daemon:
+            next((line for line in daemon.stderr if b"ready" in line), None)
+            daemon.terminate()
+            daemon.communicate()
+
+        restored = store + "-restored"
+        os.mkdir(restored)
+        self.chown_tree(restored, USER)
+        self.run_program("varve-tool", "repair", "--accept-data-loss", store)
+        self.run_program("varve-tool", "restore", backup, restored)
+        self.run_varve(store, "put", "k", "v")
+
+    def test_links_in_a_users_store_neither_reveal_nor_change_a_file_of_root(self):
+        line, secret = b"only root may read this\n", pathlib.Path(self.dir, "secret")
+        content = line * 300
+        write_private(secret, content.decode())
+        self.make_store("store", owner=USER)
+        self.output_of("varve-tool", "backup", "store", "backup")
+
+        for link, pattern in itertools.product(
+                (os.symlink, os.link), ("CURRENT", "manifest-*", "*.sst", "*.wal", "LOCK")):
+            store = self.copy_for_user_with_links("store", pattern, link, target=secret)
+            backup = self.copy_for_user_with_links("backup", pattern, link, target=secret)
+
+            self.run_every_program_as_root(store, backup)
+
             for path in self.files_of_user():
-                self.assertNotIn(secret[:20], path.read_bytes(), (link, pattern, path))
-            self.assertEqual(pathlib.Path(self.dir, "secret").read_bytes(), secret)
+                self.assertNotIn(b"only root may read", path.read_bytes(), (link, pattern, path))
+            self.assertEqual(secret.read_bytes(), content, (link, pattern))
 
-    def test_link_in_place_of_the_store(self):
-        self.make("of-root", 0)
-        self.make("own", USER)
-        self.well("varve-tool", "backup", "of-root", "backup")
-        os.makedirs(self.dir + "/user/new")
-        for name in ("of-root", "backup", "own"):
-            os.symlink("../" + name, self.dir + "/user/" + name)
-        self.give("user", USER)
-        for args in (["varve-tool", "restore", "user/backup", "user/new"],
-                     ["varve-tool", "repair", "user/of-root"],
-                     ["varve", "--url", "user/of-root", "put", "k", "v"]):
-            self.assertIn(b"symbolic link", self.call(*args).stderr, args)
-        self.assertEqual(self.well("varve", "--url", "user/own", "get", "k"), b"own")
+    def test_root_follows_a_users_link_only_to_a_folder_of_that_user(self):
+        self.make_store("of-root", owner=ROOT)
+        self.output_of("varve-tool", "backup", "of-root", "backup-of-root")
+        self.make_store("of-user", owner=USER, value="the user's")
+        os.makedirs(self.dir + "/home/new")
+        for name in ("of-root", "backup-of-root", "of-user"):
+            os.symlink("../" + name, self.dir + "/home/" + name)
+        self.chown_tree("home", USER)
 
-    def test_new_files_belong_to_the_owner(self):
-        self.make("store", USER)
-        self.well("varve-tool", "backup", "store", "backup")
-        os.remove(self.dir + "/store/CURRENT")
-        os.mkdir(self.dir + "/new")
-        self.give("new", USER)
-        self.well("varve-tool", "repair", "store")
-        self.well("varve-tool", "restore", "backup", "new")
-        for name in ("store", "new"):
-            self.assertEqual(self.well("varve", "--url", name, "get", "k"), b"store")
-            self.assertEqual({(path.stat().st_uid, path.stat().st_gid)
-                              for path in pathlib.Path(self.dir, name).rglob("*")}, {(USER, USER)})
+        for command in (["varve-tool", "restore", "home/backup-of-root", "home/new"],
+                        ["varve-tool", "repair", "home/of-root"],
+                        ["varve", "--url", "home/of-root", "put", "k", "v"]):
+            self.assertIn(b"symbolic link", self.run_program(*command).stderr, command)
+
+        self.assertEqual(self.varve("get", "k", url="home/of-user"), b"the user's")
+
+    def test_the_files_of_a_repair_and_a_restore_by_root_belong_to_the_folders_owner(self):
+        self.make_store("repaired", owner=USER, value="v")
+        self.output_of("varve-tool", "backup", "repaired", "backup")
+        os.remove(self.dir + "/repaired/CURRENT")
+        os.mkdir(self.dir + "/restored")
+        self.chown_tree("restored", USER)
+
+        self.output_of("varve-tool", "repair", "repaired")
+        self.output_of("varve-tool", "restore", "backup", "restored")
+
+        for store in ("repaired", "restored"):
+            self.assertEqual(self.varve("get", "k", url=store), b"v")
+            owners = {(path.stat().st_uid, path.stat().st_gid)
+                      for path in pathlib.Path(self.dir, store).rglob("*")}
+            self.assertEqual(owners, {(USER, USER)}, store)
 
 
-class Package(Case):
-    def test_purge_stays_within_dpkg_root(self):
-        """The script runs with a debconf that says yes, and an rm that only prints."""
+class Package(FolderCase):
+    def harmless_postrm(self):
+        """The package's script, with a debconf that says yes, and an rm that prints its paths."""
         module = pathlib.Path(self.dir, "confmodule")
         module.write_text("db_fset() { :; }; db_input() { :; }; db_go() { :; }\n"
                           "db_get() { RET=true; }; rm() { shift; printf '%s\\n' \"$@\"; }\n",
                           "ascii")
-        script = (ROOT / "config/packaging/debian/varved.postrm").read_text("utf-8")
-        script = script.replace("/usr/share/debconf/confmodule", shlex.quote(str(module)))
+        script = (harness.TOP / "config/packaging/debian/varved.postrm").read_text("utf-8")
+        return script.replace("/usr/share/debconf/confmodule", shlex.quote(str(module)))
+
+    def test_purging_the_package_from_an_image_removes_only_files_of_that_image(self):
+        """With `dpkg --root`, a path without DPKG_ROOT would delete the data of the host."""
+        script = self.harmless_postrm()
+
         removed = subprocess.check_output(["/bin/sh", "-c", script, "postrm", "purge"], text=True,
                                           env={"DPKG_ROOT": "/an image", "PATH": self.dir})
+
         self.assertIn("/an image/var/lib/private/varve\n", removed)
-        self.assertEqual({"/".join(line.split("/")[:4]) for line in removed.splitlines()},
+        top_folders = {"/".join(path.split("/")[:4]) for path in removed.splitlines()}
+        self.assertEqual(top_folders,
                          {"/an image/var/lib", "/an image/etc/varve", "/an image/etc/systemd"})
