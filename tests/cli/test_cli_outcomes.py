@@ -34,7 +34,7 @@ class ExitStatuses(SharedServerCase):
                            (VarveExit.USAGE, ["get", key, "--no-such"]),
                            (VarveExit.USAGE, ["put", key, "--ttl", "x"]),
                            (VarveExit.USAGE, ["gett", key]),
-                           # This is longer than the server lets a key live.
+                           # The server takes a time to live of at most ten years.
                            (VarveExit.REFUSED, ["put", key, "v", "--ttl", "9999999d"]),
                            (VarveExit.CONDITION_FAILED, ["put", key, "v", "--if-absent"])):
             self.assertNotEqual(self.varve_stderr(*args, code=code), "", args)

@@ -117,10 +117,10 @@ class Command(LockCase):
         self.assertEqual((host, pid), (socket.gethostname(), str(holder.pid)))
 
     def test_varved_under_a_lock_does_not_take_its_variables_for_misspelt_settings(self):
-        done = self.run_varve(self.url, "lock", self.lock, "--ttl=1h", "--", harness.varved_path(),
-                              "--check-config")
+        messages = self.varve_stderr("lock", self.lock, "--ttl=1h", "--", harness.varved_path(),
+                                     "--check-config")
 
-        self.assertNotIn(b"no such setting", done.stderr)
+        self.assertNotIn("no such setting", messages)
 
     def test_sigterm_to_varve_reaches_the_command(self):
         holder = self.start_varve_lock("sleep 1000 & trap 'exit 9' TERM; echo; wait", "--ttl=1h")

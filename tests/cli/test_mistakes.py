@@ -583,17 +583,17 @@ class Root(FolderCase):
         self.make_store("of-root", owner=ROOT)
         self.output_of("varve-tool", "backup", "of-root", "backup-of-root")
         self.make_store("of-user", owner=USER, value="the user's")
-        os.makedirs(self.dir + "/home/new")
+        os.makedirs(self.dir + "/users/new")
         for name in ("of-root", "backup-of-root", "of-user"):
-            os.symlink("../" + name, self.dir + "/home/" + name)
-        self.chown_tree("home", USER)
+            os.symlink("../" + name, self.dir + "/users/" + name)
+        self.chown_tree("users", USER)
 
-        for command in (["varve-tool", "restore", "home/backup-of-root", "home/new"],
-                        ["varve-tool", "repair", "home/of-root"],
-                        ["varve", "--url", "home/of-root", "put", "k", "v"]):
+        for command in (["varve-tool", "restore", "users/backup-of-root", "users/new"],
+                        ["varve-tool", "repair", "users/of-root"],
+                        ["varve", "--url", "users/of-root", "put", "k", "v"]):
             self.assertIn(b"symbolic link", self.run_program(*command).stderr, command)
 
-        self.assertEqual(self.varve("get", "k", url="home/of-user"), b"the user's")
+        self.assertEqual(self.varve("get", "k", url="users/of-user"), b"the user's")
 
     def test_the_files_of_a_repair_and_a_restore_by_root_belong_to_the_folders_owner(self):
         self.make_store("repaired", owner=USER, value="v")

@@ -1,140 +1,213 @@
-"""varve backup to, varve backup ls BUCKET, and varve-tool restore and drill from a bucket."""
+"""varve backup to, varve backup ls BUCKET, and varve-tool restore and drill from a bucket: wrong
+deletes, damage, gaps, rollbacks and pruning. offsite_case.py explains the words."""
 
-import json
+import itertools
 import os
 import pathlib
 import re
 import shutil
 import signal
-import subprocess
-import threading
 import time
 
 import pytest
 
 import harness
-from buckets import (FolderAsS3, ServerCase, age_files, export, format_utc, launcher_of,
-                     pack_object, url_of)
-from cluster import LONG_TIMEOUTS, open_site, shard, start_groups, varve
-from exit_status import ToolExit
-from nemesis import fault_switches
-from programs import run_varve, varve_path
+from buckets import FolderAsS3, age_files, export, format_utc, pack_object, url_of
+from cli_case import HOUR_S, UNREACHABLE_URL, start_daemon
+from cluster import LONG_TIMEOUTS, open_site
+from exit_status import ToolExit, VarveExit
+from offsite_case import (BASE_IS_COMPLETE, HUGE_REVISION, REPORT_DELAY_S, OffsiteCase,
+                          SharedBackupCase, modified_at_ms, revision_of_next_write,
+                          time_ms_of_base, wait_until_changes_are_dropped, wait_until_later_than,
+                          with_flipped_bit)
+from programs import run_varve
 from tokens import token_lines, write_private
 
+IN_2033_MS = 2 * 10**12  # the time of forged objects, which is later than that of real ones
 
-class Folder(ServerCase):
-    @pytest.mark.quick
-    def test_a_wrong_delete_is_undone(self):
+
+@pytest.mark.quick
+class WrongDelete(SharedBackupCase):
+    """While the backup runs, somebody deletes all keys under user/, and then puts "later"."""
+
+    def make_backup(self):
         self.put_and_flush("user/1")
         begun = int(time.time())
-        sender = self.back_up_until(self.put("user/2"))
-        self.put("user/3")
-        before = export(self.daemon)
-        good_ms = before[b"user/3"][1]
-        harness.until(lambda: time.time() * 1000 > good_ms + 2)
-        wrong = int(self.daemon.request("DELETE", "/kv?prefix=user/").header("X-Varve-Revision"))
-        last = self.put("later")
-        sender.until(lambda: self.can_restore(last) and self.reported_backup_time() >= begun)
-        sender.stop()
-        self.assertNotIn("another store", sender.log())
-        self.assertEqual(os.listdir(self.daemon.data_dir + "/checkpoints"), [])
+        self.base_revision = self.put("user/2")
+        self.sender = self.back_up_until(self.base_revision)
 
-        an_hour_east = format_utc(good_ms + 3600000).replace("Z", "+01:00").replace("T", " ")
-        for until in (wrong - 1, format_utc(good_ms), an_hour_east):
-            self.assertEqual(self.restored_content("--until", until), before)
-        self.assertEqual(list(self.restored_content()), [b"later"])
-        self.assertIn("revision %d of %s" % (wrong - 1, format_utc(good_ms)),
-                      self.run_tool("drill", self.dir / "drill", "--until", format_utc(good_ms)))
+        self.last_good_revision = self.put("user/3")
+        self.good_content = export(self.daemon)
+        self.last_good_ms = modified_at_ms(self.daemon, "user/3")
+        wait_until_later_than(self.last_good_ms)
+
+        self.daemon.request("DELETE", "/kv?prefix=user/")
+        self.last_revision = self.put("later")
+        self.sender.until(lambda: self.can_restore(self.last_revision) and
+                          self.reported_backup_time() >= begun)
+        self.sender.stop()
+
+    def test_the_sender_has_no_false_alarm_and_leaves_no_base_on_the_server(self):
+        self.assertNotIn("another store", self.shared.sender.log())
+        self.assertEqual(self.bases_on_server(), [])
+
+    def test_a_restore_to_a_revision_or_a_time_before_the_delete_has_the_deleted_keys(self):
+        time_ms = self.shared.last_good_ms
+        an_hour_east = format_utc(time_ms + HOUR_S * 1000).replace("Z", "+01:00").replace("T", " ")
+
+        for until in (self.shared.last_good_revision, format_utc(time_ms), an_hour_east):
+            self.assertEqual(self.restored_content("--until", until), self.shared.good_content)
+
+    def test_a_restore_without_a_limit_has_the_newest_state(self):
+        self.assertEqual(self.restored_keys(), [b"later"])
+
+    def test_a_drill_prints_the_revision_and_the_time_that_it_has_reached(self):
+        moment = format_utc(self.shared.last_good_ms)
+
+        report = self.run_tool("drill", self.dir / "drill", "--until", moment)
+
+        self.assertIn("revision %d of %s" % (self.shared.last_good_revision, moment), report)
+
+    def test_a_drill_warns_if_the_bucket_ends_before_the_requested_time(self):
         self.assertIn("warning", self.run_tool("drill", self.dir / "drill", "--until=0s"))
-        self.assertIn("in the future",
-                      self.assert_restore_fails("--until=2999-01-01T00:00Z", code=ToolExit.USAGE))
-        self.assertIn("oldest state", self.assert_restore_fails("--until=2001-01-01T00:00Z",
-                                                                code=ToolExit.OTHER_FAILURE))
-        self.assertIn("up to revision %d " % last,
-                      self.assert_restore_fails("--until", last + 1, code=ToolExit.OTHER_FAILURE))
+
+    def test_a_limit_outside_of_the_backed_up_period_is_refused_with_the_reason(self):
+        last = self.shared.last_revision
+        for until, code, reason in (
+                ("2999-01-01T00:00Z", ToolExit.USAGE, "in the future"),
+                ("2001-01-01T00:00Z", ToolExit.OTHER_FAILURE, "oldest state"),
+                (last + 1, ToolExit.OTHER_FAILURE, "up to revision %d " % last)):
+            self.assertIn(reason, self.assert_restore_fails("--until", until, code=code))
+
+    def test_a_limit_that_is_no_valid_time_with_a_zone_and_no_revision_is_refused(self):
         for until in ("2026-03-01T14:05", "2026-02-30T14:05Z", "-1", "yesterday"):
             self.assert_restore_fails("--until=" + until, code=ToolExit.USAGE)
-        listed = run_varve(url_of(self.daemon), "backup", "ls", str(self.bucket)).stdout.decode()
-        self.assertRegex(listed, r"\A[0-9a-f]{16}  \S+Z  \S+Z +\d+  2 to %d\n\Z" % last)
 
-    def test_a_base_sends_only_new_files(self):
+    def test_backup_ls_prints_one_period_from_the_base_to_the_last_write(self):
+        listed = self.backup_ls(self.bucket).stdout.decode()
+
+        # The columns are the history id, the first and the last time, the size, and the revisions.
+        self.assertRegex(listed, r"\A[0-9a-f]{16}  \S+Z  \S+Z +\d+  %d to %d\n\Z"
+                         % (self.shared.base_revision, self.shared.last_revision))
+
+
+class DamagedObjects(SharedBackupCase):
+    """The base has "a" in a table. The keys b, c and d have an object of changes each."""
+
+    def make_backup(self):
+        self.back_up_each_in_its_own_object(self.put_and_flush("a"), "bcd")
+
+    def damage_in_each_way(self, path):
+        """Yields the name of a kind of damage, after it has done that to the object."""
+        whole, another_object = path.read_bytes(), self.objects("changes")[-1].read_bytes()
+        for name, content in (("emptied", b""), ("truncated", whole[:-1]),
+                              ("extended", whole + b"x"), ("replaced", another_object),
+                              # Elsewhere than in the last byte, zstd has unused bits.
+                              ("altered", with_flipped_bit(whole, -1))):
+            path.write_bytes(content)
+            yield name
+
+    def assert_restore_names(self, path, advice, damage):
+        message = self.assert_restore_fails(code=ToolExit.DAMAGED)
+        # Of missing changes, it can know only the 16 digits of the revision that they continue.
+        self.assertIn(path.name[:17], message, damage)
+        self.assertIn(advice, message, damage)
+
+    def test_a_damaged_or_missing_table_is_named_and_allows_no_restore(self):
+        table = self.largest_file()
+
+        for damage in self.damage_in_each_way(table):
+            self.assert_restore_names(table, "no restore", damage)
+        table.unlink()
+        self.assert_restore_names(table, "no restore", "missing")
+
+    def test_a_damaged_or_missing_base_allows_no_restore(self):
+        base, = self.objects("base")
+
+        for damage in self.damage_in_each_way(base):
+            self.assert_restore_names(base, "no restore", damage)
+        base.unlink()
+        self.assertIn("no base", self.assert_restore_fails(code=ToolExit.OTHER_FAILURE))
+
+    def test_damaged_or_missing_changes_are_named_and_allow_a_restore_up_to_them(self):
+        # The keys a, b, c and d have the revisions 1 to 4, and the last three an object each.
+        changes_of_c = self.objects("changes")[-2]
+        zstd_flags, has_checksum = changes_of_c.read_bytes()[4], 0x04
+        self.assertTrue(zstd_flags & has_checksum, "without it, zstd may miss an alteration")
+
+        for damage in self.damage_in_each_way(changes_of_c):
+            self.assert_restore_names(changes_of_c, "up to revision 2 ", damage)
+        changes_of_c.unlink()
+        self.assert_restore_names(changes_of_c, "up to revision 2 ", "missing")
+
+        self.assertEqual(self.restored_keys("--until=2"), [b"a", b"b"])
+
+
+class Bases(OffsiteCase):
+    def test_a_base_uploads_only_the_files_that_the_bucket_lacks(self):
+        table_bytes = 100000  # put_and_flush writes a table with a value of this size
         self.put_and_flush("a")
         self.back_up_new_base()
         self.put_and_flush("b")
-        age_files(self.folder)
-        log = self.back_up_new_base().log()
-        total, sent = map(int, re.search(r"(\d+) bytes, of which (\d+) were sent", log).groups())
-        self.assertTrue(100000 < sent < 110000 and total > 200000, log)
+        age_files(self.folder)  # even old files are used again if the last base names them
 
-        # A file that the bucket has lost is noticed, and sent again.
-        max(self.objects("files"), key=os.path.getsize).unlink()
+        log = self.back_up_new_base().log()
+
+        total, sent = map(int, re.search(r"(\d+) bytes, of which (\d+) were sent", log).groups())
+        self.assertGreater(total, 2 * table_bytes, log)
+        self.assertTrue(table_bytes < sent < 1.1 * table_bytes, log)  # one table, and small files
+        self.check_that_a_lost_file_is_noticed_and_sent_again()
+
+    def check_that_a_lost_file_is_noticed_and_sent_again(self):
+        self.largest_file().unlink()
+
         sender = self.start_backup([self.daemon])
-        sender.until(lambda: "is complete" in sender.log())
+        sender.until(lambda: BASE_IS_COMPLETE in sender.log())
+
         self.assertIn("is missing", sender.log())
         self.run_tool("drill", self.dir / "drill")
 
-    def test_damage_is_named(self):
-        sender = self.back_up_until(self.put_and_flush("a"))
-        for key in "bcd":
-            revision = self.put(key)
-            sender.until(lambda: self.can_restore(revision))
-        sender.stop()
-        table = max(self.objects("files"), key=os.path.getsize)
-        base, = self.objects("base")
-        middle, newest = self.objects("changes")[-2:]
-        self.assertTrue(middle.read_bytes()[4] & 4, "the frame has no checksum")
-
-        for path in (table, base, middle):
-            whole = path.read_bytes()
-            altered = whole[:-1] + bytes([whole[-1] ^ 1])  # elsewhere zstd has unused bits
-            for content in (None, b"", whole[:-1], altered, whole + b"x", newest.read_bytes()):
-                with self.subTest(path=path.name, size=content and len(content)):
-                    path.unlink()
-                    if content is not None:
-                        path.write_bytes(content)
-                    if path == base and content is None:
-                        self.assertIn("no base",
-                                      self.assert_restore_fails(code=ToolExit.OTHER_FAILURE))
-                    else:
-                        message = self.assert_restore_fails()
-                        self.assertIn(path.name[:17], message)
-                        self.assertIn("up to revision 2 " if path == middle else "no restore",
-                                      message)
-                    path.write_bytes(whole)
-        middle.unlink()
-        self.assertEqual(list(self.restored_content("--until=2")), [b"a", b"b"])
-
-    def test_emptied_changes_end_the_period_and_lead_to_a_base(self):
-        sender = self.back_up_until(self.put("a"))
-        for key in "bc":
-            revision = self.put(key)
-            sender.until(lambda: self.can_restore(revision))
-        sender.stop()
-        self.objects("changes")[-2].write_bytes(b"")
-        self.assertEqual([span["last_revision"] for span in self.spans()], [1])
-        self.back_up_until(revision)
-        self.assertEqual(list(self.restored_content()), [b"a", b"b", b"c"])
-
-    def test_nothing_is_written_to_a_bare_mount_point(self):
-        sender = self.back_up_until(self.put("a"))
-        self.folder.rename(self.dir / "away")
-        self.folder.mkdir()
-        revision, written = self.put("b"), time.time()
-        sender.until(lambda: sender.log().count("Is the disk mounted?") > 3)
-        sender.until(lambda: self.reported_backup_time() <= written + 1)  # a report may be delayed
-
-        (self.dir / "away").rename(self.folder)  # this fails unless the folder is still empty
-        sender.until(lambda: self.can_restore(revision))
-        self.assertEqual(len(self.spans()), 1)
-
-    def test_an_older_base_replaces_a_damaged_one(self):
+    def test_a_restore_falls_back_to_an_older_base_but_a_drill_reports_the_damage(self):
         self.back_up_new_base()
         self.put_and_flush("a")
         self.back_up_new_base()
-        table = max(self.objects("files"), key=os.path.getsize)
-        table.write_bytes(table.read_bytes()[::-1])
+        table_of_newer_base = self.largest_file()
+
+        table_of_newer_base.write_bytes(table_of_newer_base.read_bytes()[::-1])
+
         self.assertEqual(self.restored_content(), export(self.daemon))
-        self.assertIn(table.name, self.run_tool("drill", self.dir / "drill", code=ToolExit.DAMAGED))
+        self.assertIn(table_of_newer_base.name,
+                      self.run_tool("drill", self.dir / "drill", code=ToolExit.DAMAGED))
+
+
+class Gaps(OffsiteCase):
+    """A gap is a period whose commits the bucket lacks. The sender then makes a new base."""
+
+    def test_an_emptied_object_of_changes_ends_the_span_until_a_new_base_is_sent(self):
+        revision_of_a = self.put("a")
+        self.back_up_each_in_its_own_object(revision_of_a, "bc")
+        changes_of_b = self.objects("changes")[-2]
+
+        changes_of_b.write_bytes(b"")
+        self.assertEqual(self.revisions_of_spans(), [(revision_of_a, revision_of_a)])
+
+        revision_of_c = revision_of_a + 2
+        self.back_up_until(revision_of_c)
+        self.assertEqual(self.restored_keys(), [b"a", b"b", b"c"])
+
+    def test_while_its_disk_is_unmounted_the_sender_waits_and_leaves_no_gap(self):
+        """It must not begin a new backup in the empty mount point, nor report a fresh one."""
+        sender = self.back_up_until(self.put("a"))
+        self.folder.rename(self.dir / "unmounted")
+        self.folder.mkdir()
+
+        revision, written_at = self.put("b"), time.time()
+        sender.until(lambda: sender.log().count("Is the disk mounted?") > 3)  # seconds pass
+        sender.until(lambda: self.reported_backup_time() <= written_at + REPORT_DELAY_S)
+        (self.dir / "unmounted").rename(self.folder)  # this fails unless the folder is still empty
+
+        self.wait_until_restorable(sender, revision)
+        self.assertEqual(len(self.spans()), 1, "a second span means a gap")
 
     def test_a_restart_leaves_no_gap_if_nobody_has_written_since_the_first_base(self):
         first = self.put("a")
@@ -144,11 +217,12 @@ class Folder(ServerCase):
         sender = self.back_up_until(last)
 
         self.assertNotIn("changes were missed", sender.log())
-        self.assertEqual([(span["first_revision"], span["last_revision"]) for span in self.spans()],
-                         [(first, last)])
+        self.assertEqual(self.revisions_of_spans(), [(first, last)])
         self.assertEqual(self.restored_content(), export(self.daemon))
 
     def test_a_gap_for_want_of_a_commit_to_compare_is_explained_and_does_not_recur(self):
+        """A sender continues a bucket only if the server repeats the bucket's last commit. Without
+        one it has to assume a gap, but it then leaves a commit for the next start."""
         self.back_up_until(self.put("a")).stop()
         self.leave_no_commit_to_compare()
 
@@ -159,134 +233,168 @@ class Folder(ServerCase):
         self.assertIn("no commit can be compared", first_run.log())
         self.assertNotIn("changes were missed", second_run.log())
 
-    def test_a_gap_is_never_hidden(self):
-        self.daemon.stop()
-        self.daemon.args += ["--changes-keep-bytes=0"]
-        self.daemon.start()
-        self.back_up_until(self.put("a")).stop()
+    def test_commits_that_the_server_has_dropped_are_a_gap_that_every_command_shows(self):
+        self.restart_daemon("--changes-keep-bytes=0")
+        before_gap = self.put("a")
+        self.back_up_until(before_gap).stop()
         missed = self.put_and_flush("b")
         self.put_and_flush("c")
-        harness.until(lambda: self.daemon.request("GET", "/changes?wait=0&since=1").status == 410)
+        wait_until_changes_are_dropped(self.daemon, since=before_gap)
 
-        sender = self.back_up_until(self.put("d"))
+        after_gap = self.put("d")
+        sender = self.back_up_until(after_gap)
+
         self.assertIn("changes were missed", sender.log())
-        self.assertEqual([(span["first_revision"], span["last_revision"]) for span in self.spans()],
-                         [(1, 1), (4, 4)])
-        missed_ms = export(self.daemon)[b"b"][1]
-        for until in (missed, format_utc(missed_ms)):
-            self.assertRegex(self.assert_restore_fails("--until", until), "gap.* up to revision 1 ")
-        self.assertEqual(len(self.restored_content()), 4)
-        self.assertRegex(self.run_tool("drill"), r"gap from revision 1 .* to 4 .*--until 1 ")
+        self.assertEqual(self.revisions_of_spans(),
+                         [(before_gap, before_gap), (after_gap, after_gap)])
+        for within_gap in (missed, format_utc(modified_at_ms(self.daemon, "b"))):
+            self.assertRegex(self.assert_restore_fails("--until", within_gap),
+                             f"gap.* up to revision {before_gap} ")
+        self.assertEqual(self.restored_keys(), [b"a", b"b", b"c", b"d"])  # from the new base
+        self.assertRegex(self.run_tool("drill"), f"gap from revision {before_gap} .* "
+                                                 f"to {after_gap} .*--until {before_gap} ")
 
-    def test_a_quiet_time_before_a_gap_can_be_restored(self):
-        self.put("a")
-        self.back_up_until(1).stop()
-        self.leave_no_commit_to_compare()
+    def test_the_idle_time_before_a_gap_can_be_restored_to_its_last_millisecond(self):
+        """The sender has watched the store stay idle, so the gap begins only with the next put."""
+        self.back_up_until(self.put("a")).stop()
+        self.leave_no_commit_to_compare()  # so the next put begins a gap
         sender = self.start_backup([self.daemon])
         self.wait_until_backup_is_fresh(sender)
-        self.put("b")
-        sender.until(lambda: self.can_restore(2))
 
-        written_ms = export(self.daemon)[b"b"][1]
-        self.assertEqual(list(self.restored_content("--until", format_utc(written_ms - 1))), [b"a"])
-        self.assertIn("gap", self.assert_restore_fails("--until", format_utc(written_ms)))
-        self.assertEqual(self.spans()[0]["last_time_ms"], written_ms - 1)
+        self.wait_until_restorable(sender, self.put("b"))
+
+        put_ms = modified_at_ms(self.daemon, "b")
+        self.assertEqual(self.restored_keys("--until", format_utc(put_ms - 1)), [b"a"])
+        self.assertIn("gap", self.assert_restore_fails("--until", format_utc(put_ms)))
+        self.assertEqual(self.spans()[0]["last_time_ms"], put_ms - 1)
+
+
+class SeveralHistories(OffsiteCase):
+    def forge_changes(self, since, revisions):
+        """Adds an object in which each of these revisions puts the key "kREVISION"."""
+        history = self.objects("base")[0].parent.parent.name
+        name = "%s/changes/%016d-%016d-%d.zst" % (history, since, revisions[-1], IN_2033_MS)
+        (self.folder / name).write_bytes(pack_object(name, [
+            {"op": "put", "key": "k%d" % revision, "value": "v", "encoding": "utf8",
+             "revision": revision, "time_ms": IN_2033_MS} for revision in revisions]))
+        return self.folder / name
 
     def test_commits_that_a_power_outage_undid_are_not_mixed_with_later_ones(self):
-        # One command has sent revision 3, which was lost. Another has continued from before it.
         self.back_up_until(self.put("a")).stop()
         history = self.spans()[0]["history"]
+        self.forge_changes(since=1, revisions=[2, 3])
+        self.assertEqual(self.restored_keys(), [b"a", b"k2", b"k3"])
 
-        def forge(since, *revisions):
-            name = "%s/changes/%016d-%016d-%d.zst" % (history, since, revisions[-1], 2e12)
-            (self.folder / name).write_bytes(pack_object(name, [
-                {"op": "put", "key": "k%d" % revision, "value": "v", "encoding": "utf8",
-                 "revision": revision, "time_ms": int(2e12)} for revision in revisions]))
+        # The store has lost revision 3, and has skipped ahead. A second sender continues from 2.
+        contradiction = self.forge_changes(since=2, revisions=[9000])
 
-        forge(1, 2, 3)
-        self.assertEqual(list(self.restored_content()), [b"a", b"k2", b"k3"])
-        forge(2, 9000)
+        # The restore offers two timelines, each named HISTORY.LAST_REVISION, and chooses neither.
         self.assertRegex(self.assert_restore_fails(code=ToolExit.USAGE),
                          r"(?s)line \w+\.3 ends.*line \w+\.9000 ends")
-        self.assertEqual(list(self.restored_content("--history", history + ".3")),
-                         [b"a", b"k2", b"k3"])
+        self.assertEqual(self.restored_keys("--history", history + ".3"), [b"a", b"k2", b"k3"])
 
-        # Objects that overlap and agree are fine.
-        self.objects("changes")[-1].unlink()
-        forge(2, 3, 9001)
-        self.assertEqual(list(self.restored_content()), [b"a", b"k2", b"k3", b"k9001"])
+        # In contrast, objects that overlap and agree are one timeline.
+        contradiction.unlink()
+        self.forge_changes(since=2, revisions=[3, 9001])
+        self.assertEqual(self.restored_keys(), [b"a", b"k2", b"k3", b"k9001"])
 
-    def test_the_store_that_replaced_a_lost_one_is_not_chosen(self):
+    def test_an_empty_store_that_replaces_a_lost_one_neither_prunes_nor_hides_its_backup(self):
         self.back_up_until(self.put_and_flush("a")).stop()
-        lost, = self.spans()
-        age_files(self.folder)
-        self.daemon = self.add_backup_dir(harness.Daemon()).start()
+        lost_store, = [span["history"] for span in self.spans()]
+        age_files(self.folder)  # so that they could be pruned
+
+        self.replace_daemon_by_an_empty_one()
         sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
         sender.until(lambda: "pruned" in sender.log())
         sender.stop()
+
         self.assertEqual(sender.log().count("the server has another store"), 1, sender.log())
+        for no_valid_choice in ([], ["--history=0123"]):  # the restore then lists the stores
+            self.assertIn(lost_store,
+                          self.assert_restore_fails(*no_valid_choice, code=ToolExit.USAGE))
+        self.assertEqual(self.restored_keys("--history", lost_store), [b"a"])
 
-        for args in ([], ["--history=0123"]):
-            self.assertIn(lost["history"], self.assert_restore_fails(*args, code=ToolExit.USAGE))
-        self.assertEqual(list(self.restored_content("--history", lost["history"])), [b"a"])
 
-    def test_revisions_continue_above_all_earlier_ones(self):
-        def next_revision(store):
-            return json.loads(run_varve(str(store), "put", "new", "v", "--json").stdout)["revision"]
+class RevisionsAfterARestore(SharedBackupCase):
+    """Revisions serve as fencing tokens, so a restored store must never use one again."""
 
+    def make_backup(self):
         self.back_up_until(self.put("a")).stop()
-        history, high = self.spans()[0]["history"], 2 ** 50  # no skip reaches it by chance
-        self.run_tool("restore", self.dir / "one", "--above", 2 * high)
-        self.assertGreater(next_revision(self.dir / "one"), 2 * high)
 
-        other = self.folder / ("0000000000000001/changes/%016d-%016d-%d.zst" % (high, high, 2e12))
-        other.parent.mkdir(parents=True)
-        other.touch()
-        self.run_tool("restore", self.dir / "two", "--history", history)
-        self.assertGreater(next_revision(self.dir / "two"), high)
+    def test_a_restore_continues_above_the_revision_of_the_option_above(self):
+        self.run_tool("restore", self.dir / "new", "--above", 2 * HUGE_REVISION)
 
-        self.daemon.request("POST", "/admin/backup", {"name": "plain"})
-        self.bucket = self.daemon.backup_dir + "/plain"
-        self.run_tool("restore", self.dir / "three", "--above", high)
-        self.assertGreater(next_revision(self.dir / "three"), high)
-        self.assertEqual(list(export(self.dir / "three")), [b"a", b"new"])
+        self.assertGreater(revision_of_next_write(self.dir / "new"), 2 * HUGE_REVISION)
+
+    def test_a_restore_continues_above_the_revisions_of_other_stores_in_the_bucket(self):
+        history = self.spans()[0]["history"]
+        name = "%016d-%016d-%d.zst" % (HUGE_REVISION, HUGE_REVISION, IN_2033_MS)  # SINCE-LAST-TIME
+        changes_of_other_store = self.folder / "0000000000000001/changes" / name
+        changes_of_other_store.parent.mkdir(parents=True)
+        changes_of_other_store.touch()
+
+        self.run_tool("restore", self.dir / "new", "--history", history)
+
+        self.assertGreater(revision_of_next_write(self.dir / "new"), HUGE_REVISION)
+
+    def test_the_restore_of_a_single_backup_takes_above_but_not_until(self):
+        self.daemon.request("POST", "/admin/backup", {"name": "single"})
+        self.bucket = self.daemon.backup_dir + "/single"
+
+        self.run_tool("restore", self.dir / "new", "--above", HUGE_REVISION)
+
+        self.assertGreater(revision_of_next_write(self.dir / "new"), HUGE_REVISION)
+        self.assertEqual(list(export(self.dir / "new")), [b"a", b"new"])
         self.assert_restore_fails("--until=1", code=ToolExit.USAGE)
 
-    def test_wrong_settings_end_it_at_once(self):
-        def attempt(*args, url=url_of(self.daemon), **env):
-            done = run_varve(url, "backup", *map(str, args), env=env)
-            return done.returncode, done.stderr.decode()
 
-        without_folder = harness.Daemon().start()
-        self.addCleanup(without_folder.remove)
+class Settings(OffsiteCase):
+    def assert_backup_fails(self, *args, code, says, url=None, env=None):
+        done = run_varve(url or url_of(self.daemon), "backup", *map(str, args), env=env or {})
+
+        self.assertEqual(done.returncode, code, done.stderr)
+        self.assertIn(says, done.stderr.decode())
+        self.assertNotIn(b"secret", done.stderr)
+
+    def test_wrong_usage_or_a_malformed_address_of_a_bucket_fails_at_once(self):
+        self.assert_backup_fails("to", code=VarveExit.USAGE, says="usage")
+        self.assert_backup_fails("ls", "--keep=1d", code=VarveExit.USAGE, says="usage")
+
+        for command, address, hint in (("to", "gs://bucket", "s3://"),
+                                       ("to", "s3:/bucket", "s3://"),
+                                       ("to", "s3://id:secret@bucket", "s3://BUCKET/PREFIX"),
+                                       # rclone and scp take these for remote places.
+                                       ("to", "b2:shop", "begin with ./"),
+                                       ("ls", "user@host:dir/shop", "begin with ./")):
+            self.assert_backup_fails(command, address, code=VarveExit.REFUSED, says=hint)
+
+    def test_a_bucket_or_a_server_that_cannot_be_used_fails_at_once_with_the_reason(self):
+        fails, other = self.assert_backup_fails, VarveExit.OTHER_FAILURE
+        no_keys = {"AWS_ACCESS_KEY_ID": "", "HOME": str(self.dir)}
+        without_backup_dir = start_daemon(self)
         self.folder.mkdir()
-        (self.folder / "varve-bucket-2").touch()
-        for (code, message), expected in (
-                (attempt("to"), (2, "usage")), (attempt("ls", "--keep=1d"), (2, "usage")),
-                (attempt("to", self.dir / "no/where"), (7, "cannot be created")),
-                (attempt("ls", self.dir / "nowhere"), (7, "cannot be listed")),
-                (attempt("to", "gs://bucket"), (4, "s3://")),
-                (attempt("to", "s3://bucket", AWS_ACCESS_KEY_ID="", HOME=str(self.dir)),
-                 (4, "AWS_ACCESS_KEY_ID")),
-                (attempt("to", "b2:shop"), (4, "begin with ./")),
-                (attempt("ls", "user@host:dir/shop"), (4, "begin with ./")),
-                (attempt("to", "s3:/bucket"), (4, "s3://")),
-                (attempt("to", "s3://id:secret@bucket"), (4, "s3://BUCKET/PREFIX")),
-                (attempt("to", self.folder), (7, "another version")),
-                (attempt("to", self.folder, url="http://127.0.0.1:1"), (3, "127.0.0.1:1")),
-                (attempt("to", self.folder, url=url_of(without_folder)), (4, "backup_dir"))):
-            self.assertEqual((code, expected[1] in message), (expected[0], True), message)
-            self.assertNotIn("secret", message)
+        (self.folder / "varve-bucket-2").touch()  # the mark of a future layout
 
-    def test_the_scope_backup_is_enough(self):
+        fails("to", self.dir / "no/where", code=other, says="cannot be created")
+        fails("ls", self.dir / "nowhere", code=other, says="cannot be listed")
+        fails("to", self.folder, code=other, says="another version")
+        fails("to", "s3://bucket", env=no_keys, code=VarveExit.REFUSED, says="AWS_ACCESS_KEY_ID")
+        fails("to", self.folder, url=UNREACHABLE_URL, code=VarveExit.UNREACHABLE,
+              says=UNREACHABLE_URL.removeprefix("http://"))
+        fails("to", self.folder, url=url_of(without_backup_dir), code=VarveExit.REFUSED,
+              says="backup_dir")
+
+    def test_a_token_with_only_the_scope_backup_can_back_up_and_report(self):
         revision = self.put("a")
-        self.daemon.stop()
+        # The test itself reads /stats with the token "ops".
         write_private(self.dir / "tokens",
                       token_lines({"job": ("backup", "job"), "ops": ("read", "ops")}))
-        self.daemon.args += ["--token-file", str(self.dir / "tokens")]
-        self.daemon.start()
+        self.restart_daemon("--token-file", str(self.dir / "tokens"))
         self.env = {"VARVE_CLIENT_TOKEN": "job"}
-        self.back_up_until(revision).until(self.reported_backup_time)
+
+        sender = self.back_up_until(revision)
+
+        sender.until(lambda: self.reported_backup_time() > 0)
 
 
 class Snapshot:
@@ -306,8 +414,11 @@ class Snapshot:
         self.links.rename(self.path)
 
 
-class Rollback(ServerCase):
-    """The server's disk is reset to a snapshot at revision 1, and revisions are used again."""
+class Rollback(OffsiteCase):
+    """The server's disk is reset to a snapshot at revision 1, and revisions are used again. The
+    bucket then has commits that the server lacks, so the sender must begin a new timeline."""
+
+    KEYS_BEFORE_ROLLBACK = [b"first", b"same", b"undone"]
 
     def setUp(self):
         super().setUp()
@@ -316,474 +427,246 @@ class Rollback(ServerCase):
         self.snapshot = Snapshot(self.daemon.data_dir)
         self.daemon.start()
 
-    def roll_back(self, keys):
+    def back_up_revisions_1_to_3(self):
+        """Puts "undone" and "same" while a sender runs, and returns that sender."""
+        sender = self.back_up_until(revision=1)
+        self.put("undone")
+        self.wait_until_restorable(sender, self.put("same"))
+        return sender
+
+    def roll_back_to_revision_1(self, then_put):
         self.daemon.stop()
         self.snapshot.reset()
         self.daemon.start()
-        self.assertEqual([self.put(key) for key in keys], list(range(2, 2 + len(keys))))
+        for revision, key in enumerate(then_put, 2):
+            self.assertEqual(self.put(key), revision, "the revisions are not used again")
 
-    def send_commits(self):
-        sender = self.back_up_until(1)
-        self.put("undone")
-        revision = self.put("same")
-        sender.until(lambda: self.can_restore(revision))
-        return sender
-
-    def assert_on_new_line(self, sender):
-        """The bucket had the revisions up to 3. Both states are offered, and neither is chosen."""
+    def assert_begins_new_timeline(self, sender):
+        """A restore must offer the old and the new state, and choose neither. Returns the id of the
+        old timeline."""
         self.wait_until_backup_is_fresh(sender)
         self.assertEqual(sender.log().count("the server lacks commits"), 1, sender.log())
-        lines = self.restored_timelines()
+        timelines = self.restored_timelines()
         new = re.findall(r"sending the changes after (\w+)", sender.log())[-1]
-        self.assertEqual(lines.pop(new), export(self.daemon))
-        self.assertEqual([list(old) for old in lines.values()], [[b"first", b"same", b"undone"]])
+        self.assertEqual(timelines.pop(new), export(self.daemon))
+        self.assertEqual([list(old) for old in timelines.values()], [self.KEYS_BEFORE_ROLLBACK])
         self.run_tool("drill", code=ToolExit.USAGE)
-        return next(iter(lines))
+        return next(iter(timelines))
 
-    def assert_gap_is_named(self, sender):
-        """The bucket had the revisions up to 3, the server is at 5, and nothing can be compared."""
-        sender.until(lambda: self.can_restore(5))
-        self.assertEqual(self.restored_content(), export(self.daemon))
-        self.assertRegex(self.run_tool("drill"), r"gap from revision 3 .*snapshot.*--until 3 ")
-        self.assertEqual(list(self.restored_content("--until=3")), [b"first", b"same", b"undone"])
-        self.assertIn("gap", self.assert_restore_fails("--until=4"))
+    def test_a_rollback_while_the_sender_runs_begins_a_new_timeline(self):
+        sender = self.back_up_revisions_1_to_3()
 
-    def test_while_the_command_runs(self):
-        sender = self.send_commits()
-        harness.pause(sender.process)
-        self.roll_back(["new", "same", "x", "y"])
+        harness.pause(sender.process)  # so it finds the server beyond the bucket's revision
+        self.roll_back_to_revision_1(then_put=["new", "same", "x", "y"])
         sender.process.send_signal(signal.SIGCONT)
-        self.assert_on_new_line(sender)
 
-    def test_up_to_the_same_revision(self):
-        self.send_commits().stop()
-        self.roll_back(["new", "same"])
-        self.assert_on_new_line(self.start_backup([self.daemon]))
+        self.assert_begins_new_timeline(sender)
 
-    def test_the_new_line_is_continued_and_pruned_until_the_old_one_is_deleted(self):
-        self.send_commits().stop()
-        self.roll_back([])
+    def test_a_rollback_is_noticed_although_the_same_revision_has_the_same_write_again(self):
+        self.back_up_revisions_1_to_3().stop()
+
+        self.roll_back_to_revision_1(then_put=["new", "same"])  # only the time of 3 differs
+
+        self.assert_begins_new_timeline(self.start_backup([self.daemon]))
+
+    def test_a_rollback_is_noticed_although_the_bucket_has_only_a_base(self):
+        self.put("undone")
+        self.back_up_until(self.put("same")).stop()
+
+        self.roll_back_to_revision_1(then_put=["new", "same", "x", "y"])
+
+        self.assert_begins_new_timeline(self.start_backup([self.daemon]))
+
+    def test_the_new_timeline_is_continued_and_pruned_and_the_old_one_is_left_alone(self):
+        self.back_up_revisions_1_to_3().stop()
+        self.roll_back_to_revision_1(then_put=[])
         sender = self.start_backup([self.daemon])
-        old = self.assert_on_new_line(sender)
+        old_timeline = self.assert_begins_new_timeline(sender)
         self.put_and_wait_for_backup(sender, "new")
         sender.stop()
+        age_files(self.folder)  # so that they could be pruned
 
-        age_files(self.folder)
         sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
         self.put_and_wait_for_backup(sender, "later")
         sender.until(lambda: "pruned" in sender.log())
         sender.stop()
-        self.assertNotIn("lacks", sender.log())
-        self.assertEqual(list(self.restored_content("--history", old)),
-                         [b"first", b"same", b"undone"])
 
-        shutil.rmtree(self.folder / old)
+        self.assertNotIn("lacks", sender.log(), "it has begun yet another timeline")
+        self.assertEqual(self.restored_keys("--history", old_timeline), self.KEYS_BEFORE_ROLLBACK)
+
+        # Once the operator has deleted the old timeline, a restore needs no choice.
+        shutil.rmtree(self.folder / old_timeline)
         self.assertEqual(self.restored_content(), export(self.daemon))
         self.assertNotIn("gap", self.run_tool("drill"))
 
-    def test_a_skipped_revision_is_a_proof_too(self):
-        # As after a power outage: the store has crashed, and no longer has its last commits.
-        sender = self.back_up_until(1)
-        booted = self.start_clone(self.daemon)
+    def test_a_server_that_has_lost_commits_in_a_crash_begins_a_new_timeline(self):
+        """A snapshot of a running server starts as after a power outage. It skips the revisions
+        that it may have lost, and refuses the bucket's position among them."""
+        sender = self.back_up_until(revision=1)
+        without_last_commits = self.start_clone(self.daemon)
         self.put("undone")
         self.put_and_wait_for_backup(sender, "same")
         sender.stop()
-        self.daemon = booted
-        self.assert_on_new_line(self.start_backup([booted]))
 
-    def test_the_bucket_has_only_a_base(self):
-        self.put("undone")
-        self.back_up_until(self.put("same")).stop()
-        self.roll_back(["new", "same", "x", "y"])
-        self.assert_on_new_line(self.start_backup([self.daemon]))
+        self.daemon = without_last_commits
 
-    def test_the_server_no_longer_has_the_commit(self):
-        self.send_commits().stop()
+        self.assert_begins_new_timeline(self.start_backup([self.daemon]))
+
+    def test_a_rollback_that_cannot_be_proved_becomes_a_gap_with_a_warning(self):
+        """The server has dropped its own revision 3, so the sender cannot compare the bucket's."""
+        self.back_up_revisions_1_to_3().stop()
         self.daemon.args += ["--changes-keep-bytes=0"]
-        self.roll_back(["new", "same"])
+        self.roll_back_to_revision_1(then_put=["new", "same"])
         self.daemon.request("POST", "/admin/flush?wait=true")
-        harness.until(lambda: self.daemon.request("GET", "/changes?wait=0&since=2").status == 410)
-        self.put("x")
-        self.put("y")
-        self.assert_gap_is_named(self.start_backup([self.daemon]))
+        wait_until_changes_are_dropped(self.daemon, since=2)
+        within_gap, after_gap = self.put("x"), self.put("y")
 
-    def test_a_whole_cluster(self):
+        self.back_up_until(after_gap)
+
+        self.assertEqual(self.restored_content(), export(self.daemon))
+        self.assertRegex(self.run_tool("drill"), r"gap from revision 3 .*snapshot.*--until 3 ")
+        self.assertEqual(self.restored_keys("--until=3"), self.KEYS_BEFORE_ROLLBACK)
+        self.assertIn("gap", self.assert_restore_fails("--until", within_gap))
+
+    def test_the_rollback_of_a_whole_cluster_with_its_etcd_begins_a_new_timeline(self):
         machine, = open_site(self).group("n", 1, **LONG_TIMEOUTS).machines
-        self.daemon, etcd = self.add_backup_dir(machine.node).start(), machine.member
-
-        def while_stopped(act):
-            self.daemon.stop()
-            result = act()
-            self.daemon.start()
-            return result
+        self.daemon = self.add_backup_dir(machine.node).start()
         first = self.put("first")
-        snapshots = while_stopped(lambda: [Snapshot(etcd.data_dir), Snapshot(self.daemon.data_dir)])
+        self.daemon.stop()
+        snapshots = [Snapshot(machine.member.data_dir), Snapshot(self.daemon.data_dir)]
+        self.daemon.start()
         sender = self.back_up_until(first)
-        undone = self.put("undone")
-        sender.until(lambda: self.can_restore(undone))
+        self.wait_until_restorable(sender, self.put("undone"))
         sender.stop()
 
-        while_stopped(lambda: [snapshot.reset() for snapshot in snapshots])
-        for number in range(20):
+        self.daemon.stop()
+        for snapshot in snapshots:
+            snapshot.reset()
+        self.daemon.start()
+        for number in range(20):  # enough to pass the bucket's last revision
             self.put("new%d" % number)
         self.wait_until_backup_is_fresh(self.start_backup([self.daemon]))
-        self.assertCountEqual(map(list, self.restored_timelines().values()),
-                              [[b"first", b"undone"], list(export(self.daemon))])
 
-    def test_no_base_is_ahead_of_the_changes(self):
+        keys_of_timelines = [list(content) for content in self.restored_timelines().values()]
+        self.assertCountEqual(keys_of_timelines, [[b"first", b"undone"], list(export(self.daemon))])
+
+    def test_no_base_is_sent_ahead_of_the_changes(self):
+        """A base cannot be compared with the server, so its commits could hide a rollback."""
         sender = self.back_up_until(1, "--every=1s", "--interval=1h")
+
         revision = self.put("undone")
         time.sleep(3)  # a base that does not wait for the changes is sent meanwhile
+
         self.assertFalse(self.can_restore(revision), sender.log())
 
-    def test_a_restart_alone_leaves_no_gap(self):
-        sender = self.send_commits()
-        self.daemon.stop()
-        self.daemon.start()
-        revision = self.put("later")
-        sender.until(lambda: self.can_restore(revision))
+    def test_a_restart_of_the_server_without_a_rollback_leaves_no_gap(self):
+        sender = self.back_up_revisions_1_to_3()
+
+        self.restart_daemon()
+        self.wait_until_restorable(sender, self.put("later"))
+
         self.assertEqual(len(self.spans()), 1)
         self.assertNotIn("missed", sender.log())
 
 
+def refuse_all_but_changes(method, key):
+    """A hook for FolderAsS3. New bases would change which ones pruning has to keep."""
+    return 403 if method == "PUT" and "/changes/" not in key else None
+
+
 @pytest.mark.gate
-class S3(ServerCase):
+class Pruning(OffsiteCase):
     def setUp(self):
         super().setUp()
         self.s3 = self.serve_as_s3(FolderAsS3(self.dir))
 
-    def test_nothing_is_reported_until_it_can_be_restored(self):
-        self.s3.hook = lambda method, key: 403 if "/files/" in key else None
-        sender = self.start_backup([self.daemon])
-        sender.until(lambda: "403 Refused" in sender.log())
-        revision = self.put("a")
-        sender.until(lambda: list(self.folder.glob("*/changes/*-%016d-*" % revision)))
-        self.assertEqual(self.reported_backup_time(), 0)
-        self.s3.hook = lambda method, key: None
-        sender.until(self.reported_backup_time)
-
-        # While the bucket is down, the reported time stays before the commit that waits.
-        self.s3.hook = lambda method, key: 403
-        revision, written = self.put("b"), time.time()
-        sender.until(lambda: sender.log().count("changes are waiting") > 3)
-        sender.until(lambda: self.reported_backup_time() <= written + 1)  # a report may be delayed
-        self.s3.hook = lambda method, key: None
-        sender.until(lambda: self.can_restore(revision) and
-                     self.reported_backup_time() > written + 1)
-
-    def test_a_full_bucket_is_pruned_and_keeps_no_backup_on_the_server(self):
+    def test_a_full_bucket_is_still_pruned_and_no_base_waits_on_the_server(self):
+        """Pruning may free the space. A base that waits would keep old tables on the server."""
         for _ in range(5):  # the newest three stay, or four if a step is just under a second
             self.back_up_new_base()
         self.s3.hook = lambda method, key: 403 if method == "PUT" else None
-        self.put("waits")
+        self.put("cannot-be-sent")
 
         sender = self.start_backup([self.daemon], "--every=1s", "--keep=1s")
+
         sender.until(lambda: "pruned" in sender.log())
-        sender.until(lambda: sender.log().count("changes are waiting") > 3)
-        sender.until(lambda: not os.listdir(self.daemon.data_dir + "/checkpoints"))
+        sender.until(lambda: sender.log().count("changes are waiting") > 3)  # a base is due by now
+        sender.until(lambda: not self.bases_on_server())
 
-    @pytest.mark.quick
-    def test_a_restore_outlasts_failures_but_trusts_no_partial_listing(self):
-        self.back_up_until(self.put_and_flush("a")).stop()
-        asked = set()
-        self.s3.hook = lambda method, key: None if key in asked else asked.add(key) or 503
-        self.assertEqual(list(self.restored_content()), [b"a"])
-        for change in (lambda text: text[:-5], lambda text: re.sub("<Next.*Token>", "", text),
-                       lambda text: '<!DOCTYPE a [<!ENTITY b "c">]>' + text,
-                       lambda text: text.replace("<Key>", "<a>" * 999 + "</a>" * 999 + "<Key>"),
-                       lambda text: "<html>Welcome</html>"):
-            self.s3.change_page = change
-            self.assertIn("not a complete listing",
-                          self.assert_restore_fails(code=ToolExit.OTHER_FAILURE))
-
-    def test_a_killed_restore_leaves_no_store(self):
-        sender = self.back_up_until(self.put("a"))
-        revision = self.put("b")
-        sender.until(lambda: self.can_restore(revision))
-        sender.stop()
-
-        (self.dir / "empty").mkdir()
-        for store in (self.dir / "empty", self.dir / "new"):
-            arrived, killed = threading.Event(), threading.Event()
-
-            def hold_changes(method, key):
-                if "/changes/" in key:
-                    arrived.set()
-                    killed.wait()
-            self.s3.hook = hold_changes
-            with subprocess.Popen(self.tool_command("restore", store),
-                                  env=harness.clean_env(self.env)) as restore:
-                harness.until(arrived.is_set)
-                restore.kill()
-            killed.set()
-            self.assertNotEqual(run_varve(str(store), "get", "a").returncode, 0)
-
-            self.run_tool("restore", store)
-            self.assertEqual(list(export(store)), [b"a", b"b"])
-            self.assertEqual([path for path in store.iterdir() if path.is_dir()], [])
-        self.assertEqual(list(self.dir.glob("*.partial")), [])
-
-    def test_an_interrupted_command_leaves_no_decrypted_data(self):
-        self.use_encryption()
-        sender = self.back_up_until(self.put_and_flush("a"))
-        self.put_and_wait_for_backup(sender, "b")
-        sender.stop()
-        place = self.dir / "place"
-        place.mkdir()
-        self.env["TMPDIR"] = str(place)
-
-        def interrupt(command, number):
-            """Sends the signal once a table is decrypted. From then on the bucket is down."""
-            is_down = threading.Event()
-
-            def fail_after_table(method, key):
-                if any(place.rglob("*.sst")):
-                    is_down.set()
-                return 503 if is_down.is_set() else None
-            self.s3.hook = fail_after_table
-            with subprocess.Popen(command, env=harness.clean_env(self.env),
-                                  stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-                harness.until(is_down.is_set)
-                process.send_signal(number)
-            self.s3.hook = lambda method, key: None
-            self.assertNotEqual(process.returncode, 0)
-
-        client = [varve_path(), "--url", url_of(self.daemon), "backup", *self.key_args]
-        for command in (self.tool_command("drill"), self.tool_command("restore", place / "store"),
-                        [*client, "undo", self.bucket, "a", "--until=2"]):
-            interrupt(command, signal.SIGTERM)
-            self.assertEqual(os.listdir(place), [], command)
-
-        interrupt(self.tool_command("drill"), signal.SIGKILL)
-        left, = place.iterdir()
-        self.assertEqual(left.stat().st_mode & 0o777, 0o700)
-        self.run_tool("drill")
-        self.assertEqual(os.listdir(place), [])
-
-    def test_pruning_can_be_killed_at_any_removal(self):
-        states = {}
+    def back_up_three_versions_of_a_table(self):
+        """Each base replaces the table of the one before. Two more bases follow, because --keep is
+        at least a second. Returns the revision of the last version, and the store's content."""
         for _ in range(3):
             revision = self.put_and_flush("a")
-            states[revision] = export(self.daemon)
+            content = export(self.daemon)
             self.daemon.request("POST", "/admin/compact?wait=true")
             self.back_up_new_base()
-        for _ in range(2):  # --keep is at least a second
+        for _ in range(2):
             self.back_up_new_base()
-        bases = self.objects("base")
-        times = [int(base.stem.split("-")[1]) for base in bases]
-        anchor = max(i for i, base in enumerate(bases) if int(base.name[:16]) < revision)
-        steps = [later - earlier for earlier, later in zip(times[anchor:], times[anchor + 1:])]
-        keep_ms = sum(steps) - max(steps)  # the longest step may be a jump of the clock
         age_files(self.folder)
-        before = self.objects("files")
+        return revision, content
 
-        # So short a --keep needs as short an --every. New bases would move the anchor.
-        def refuse_bases(method, key):
-            return 403 if method == "PUT" and "/changes/" not in key else None
+    def bases_needed_from(self, revision):
+        """The newest base before the revision, and all later ones."""
+        bases = self.objects("base")  # their names begin with their revisions, in 16 digits
+        return bases[max(i for i, base in enumerate(bases) if int(base.name[:16]) < revision):]
 
-        # An unreadable base stops all pruning.
-        whole = bases[anchor].read_bytes()
-        bases[anchor].write_bytes(b"")
-        self.s3.hook = refuse_bases
-        sender = self.start_backup([self.daemon], "--keep=%dms" % keep_ms, "--every=%dms" % keep_ms)
+    def options_that_keep(self, bases):
+        """Pruning adds up the steps between bases, without the longest, which may be a jump of the
+        clock. So short a --keep needs as short an --every."""
+        times = [time_ms_of_base(base) for base in bases]
+        steps = [later - earlier for earlier, later in zip(times, times[1:])]
+        keep_ms = sum(steps) - max(steps)
+        return "--keep=%dms" % keep_ms, "--every=%dms" % keep_ms
+
+    def check_that_an_unreadable_base_stops_all_pruning(self, base, options):
+        """Returns the sender, which is stopped. The base is intact again."""
+        before, whole = (self.objects("base"), self.objects("files")), base.read_bytes()
+        base.write_bytes(b"")
+        self.s3.hook = refuse_all_but_changes
+
+        sender = self.start_backup([self.daemon], *options)
         sender.until(lambda: "pruning has stopped" in sender.log())
         sender.stop()
-        self.assertEqual((self.objects("base"), self.objects("files")), (bases, before))
-        bases[anchor].write_bytes(whole)
 
-        # Each run removes one object, and is killed at the next. The last one has finished.
-        removed = []
+        self.assertEqual((self.objects("base"), self.objects("files")), before)
+        base.write_bytes(whole)
+        return sender
 
-        def allow_one(method, key):
-            if method == "DELETE" and len(removed) > runs:
+    def kill_after_each_removal(self, sender, removed):
+        """Starts the sender again and again. Each run removes one object, whose key is added to
+        `removed`, and is killed at the next. Yields after each kill, until a run has finished."""
+        def allow_one_removal(method, key):
+            if method != "DELETE":
+                return refuse_all_but_changes(method, key)
+            if len(removed) >= runs:
                 sender.process.kill()
                 return 500
-            return removed.append(key) if method == "DELETE" else refuse_bases(method, key)
-        self.s3.hook = allow_one
-        for runs in range(1000):
+            removed.append(key)
+            return None
+        self.s3.hook = allow_one_removal
+
+        for runs in itertools.count(1):
+            self.assertLessEqual(runs, 1000, "pruning never finishes")
             sender.start()
             harness.until(lambda: sender.process.poll() is not None or "pruned" in sender.log())
             if "pruned" in sender.log():
-                break
-            self.assertEqual(self.restored_content("--until", revision), states[revision])
-            self.assertEqual(run_varve("http://127.0.0.1:1", "backup", "ls", str(self.folder))
-                             .returncode, 0)
+                return
+            yield
 
-        self.assertEqual(self.objects("base"), bases[anchor:])
-        self.assertEqual({key.split("/")[-2] for key in removed}, {"base", "changes", "files"})
-        self.assertEqual(self.restored_content("--until", revision), states[revision])
+    def test_pruning_that_is_killed_at_any_removal_leaves_the_kept_period_restorable(self):
+        revision, content = self.back_up_three_versions_of_a_table()
+        needed_bases = self.bases_needed_from(revision)
+        sender = self.check_that_an_unreadable_base_stops_all_pruning(
+            needed_bases[0], self.options_that_keep(needed_bases))
 
+        removed = []
+        for _ in self.kill_after_each_removal(sender, removed):
+            self.assertEqual(self.restored_content("--until", revision), content)
+            self.assertEqual(self.backup_ls(self.folder).returncode, VarveExit.OK,
+                             "a base has lost a file")
 
-class Clocks(ServerCase):
-    """A base must never bring in a commit that is later than the time of a restore."""
-
-    def with_clock(self, daemon):
-        """Starts the daemon. Returns a function that shifts its wall clock by some seconds."""
-        switches = fault_switches(daemon.dir)
-        daemon.env = (daemon.env or {}) | switches.env()
-        daemon.start()
-        return lambda seconds: switches.set("clock_set", seconds)
-
-    def assert_mistake_is_left_out(self, writer, set_clock):
-        """The mistake goes to `writer`. Then the clock is set, and self.daemon makes a base."""
-        self.put("key", b"good", writer)
-        good = export(writer)
-        good_ms = good[b"key"][1]
-
-        def is_later():
-            self.put("tick", b"", writer)
-            return export(writer)[b"tick"][1] > good_ms + 1
-        harness.until(is_later)
-        self.put("key", b"mistake", writer)
-        set_clock()
-        self.back_up_new_base()
-        self.assertEqual(self.restored_content("--until", format_utc(good_ms))[b"key"],
-                         good[b"key"])
-        self.assertEqual(self.restored_content()[b"key"][0], b"mistake")
-        return self.run_tool("drill", self.dir / "drill", "--until", format_utc(good_ms))
-
-    def test_one_node(self):
-        self.daemon.stop()
-        shift = self.with_clock(self.daemon)
-        shift(-7200)
-        self.back_up_new_base()
-        self.assertNotIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: None))
-        self.assert_mistake_is_left_out(self.daemon, lambda: shift(-3600))
-        self.assertIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: shift(-5400)))
-
-    def test_a_clock_that_was_ahead_for_a_while(self):
-        self.daemon.stop()
-        shift = self.with_clock(self.daemon)
-        right, self.env = self.env, self.daemon.env  # the command is on the same machine
-        sender = self.start_backup([self.daemon], "--every=1s", "--keep=1h")
-        self.env = right
-
-        def two_more_bases():
-            goal = sender.log().count("is complete") + 2
-            sender.until(lambda: sender.log().count("is complete") >= goal)
-
-        def put_in_own_millisecond(key):
-            self.put(key)
-            return format_utc(export(self.daemon)[key.encode()][1])
-
-        two_more_bases()
-        before = put_in_own_millisecond("a")
-        shift(365 * 86400)
-        self.put("b")
-        two_more_bases()
-        self.put("c")
-        shift(0)
-        after = put_in_own_millisecond("d")
-        self.put_and_wait_for_backup(sender, "mistake")
-        two_more_bases()
-
-        self.assertNotIn("pruned", sender.log())
-        self.assertEqual(list(self.restored_content("--until", before)), [b"a"])
-        self.assertEqual(list(self.restored_content("--until", after)), [b"a", b"b", b"c", b"d"])
-
-        # A report from the future must not stay fresh after the command has died.
-        shift(365 * 86400)
-        sender.until(lambda: self.reported_backup_time() > time.time() + 86400)
-        two_more_bases()
-        sender.stop()
-        shift(0)
-        self.assertLessEqual(self.reported_backup_time(), time.time())
-        self.assertIn("Check the clocks",
-                      self.run_tool("drill", "--max-age=1d", code=ToolExit.DAMAGED))
-
-        # The newest base is from the future, and that does not postpone the next one.
-        sender = self.start_backup([self.daemon])
-        sender.until(lambda: "is complete" in sender.log())
-
-    def test_a_clock_ahead_of_the_buckets_prunes_no_running_upload(self):
-        self.back_up_new_base()
-        upload = self.folder / "tmp" / ("0" * 16)
-        upload.write_bytes(b"half")
-
-        switches = fault_switches(self.daemon.dir)
-        switches.set("clock_set", 365 * 86400)
-        self.env |= switches.env()
-        sender = self.start_backup([self.daemon], "--every=1s")
-        sender.until(lambda: sender.log().count("is complete") >= 2)
-        self.assertTrue(upload.exists(), sender.log())
-
-    def test_a_node_whose_clock_is_behind_makes_the_base(self):
-        group = open_site(self).group("n", 2, **LONG_TIMEOUTS)
-        writer, self.daemon = map(self.add_backup_dir, group.nodes)
-        group.start()
-        self.back_up_new_base()
-        self.assert_mistake_is_left_out(writer, lambda: None)
-        self.assert_mistake_is_left_out(writer,
-                                        lambda: self.daemon.switches.set("clock_set", -3600))
-
-
-class Shards(ServerCase):
-    def start_groups(self):
-        site = open_site(self)
-        groups = {name: self.add_backup_dir(site.group(name, 1, **LONG_TIMEOUTS).nodes[0])
-                  for name in ("east", "west")}
-        start_groups(site.groups)
-        return groups
-
-    def test_keys_that_a_group_has_given_away_are_not_restored(self):
-        groups = self.start_groups()
-        east = groups["east"]
-        shard(**groups)
-        given, kept = "b", "c"  # in the slots 3300 and 7365
-        for key in (given, kept):
-            varve(east, "put", key, "v")
-
-        # West knows nothing of this move, so east never deletes the key.
-        before = east.request("GET", "/cluster/slots")
-        after = before.json() | {
-            "slots": [[0, 4095, "west"], [4096, 8191, "east"], [8192, 16383, "west"]],
-            "move": {"id": "m", "slots": [0, 4095], "from": "east", "to": "west", "phase": "given"}}
-        answer = east.request("PUT", "/admin/cluster/slots", after,
-                              [("If-Match", before.header("ETag"))])
-        self.assertEqual(answer.status, 200, answer)
-
-        self.start_backup([east]).until(lambda: self.reported_backup_time(east))
-        self.assertEqual(list(self.restored_content()), [kept.encode()])
-
-    def test_each_group_has_a_command_of_its_own(self):
-        groups = self.start_groups()
-        senders = {}
-        for name, node in groups.items():
-            self.bucket = self.dir / name
-            senders[name] = self.start_backup([node])
-            senders[name].until(lambda: self.reported_backup_time(node))
-
-        # Sharding and a move change the keys of a group, so each command has to send new bases.
-        shard(**groups)
-        keys = ["k%d" % number for number in range(20)]
-        for key in keys:
-            varve(groups["east"], "put", key, "v")
-        varve(groups["east"], "cluster", "move", "0-4095", "--to", "west")
-        for key in keys:
-            varve(groups["east"], "put", key, "w")
-
-        content, revisions = {}, {}
-        for name, node in groups.items():
-            self.bucket = self.dir / name
-            revision = revisions[name] = node.request("GET", "/stats").json()["store"]["revision"]
-            senders[name].until(lambda: self.can_restore(revision))
-            part = self.restored_content()
-            self.assertTrue(0 < len(part) < len(keys))
-            self.assertFalse(content.keys() & part.keys())
-            content |= part
-        self.assertEqual(content, export(groups["east"]))
-
-        self.assertNotIn("lacks commits", "".join(sender.log() for sender in senders.values()))
-
-        # So an undo needs a run for each group, and says so.
-        varve(groups["east"], "del", "--prefix", "k", "--yes")
-        for name, revision in revisions.items():
-            done = run_varve(url_of(groups["east"]), "backup", "undo", self.dir / name, "k", "-y",
-                             "--until=%d" % revision, "--group", name,
-                             launcher=launcher_of(groups["east"]))
-            self.assertRegex(done.stderr, b"(?s)only one group.*\n0 new")
-        self.assertEqual(content, export(groups["east"]))
-
-        # The copy of one group does not count for another.
-        both = self.start_backup(list(groups.values()))
-        both.until(lambda: "it serves another store" in both.log())
+        self.assertEqual(self.objects("base"), needed_bases)
+        kinds_removed = {key.split("/")[-2] for key in removed}
+        self.assertEqual(kinds_removed, {"base", "changes", "files"})
+        self.assertEqual(self.restored_content("--until", revision), content)

@@ -3,8 +3,10 @@ have failed at random while a client wrote.
 
 OFFSITE_RESTORES sets the number of restores, and with it the number of faults. With
 OFFSITE_S3=minio or rclone, the bucket is encrypted, and on that real S3 server behind a bad link.
+offsite_case.py explains the words.
 """
 
+import collections
 import os
 import random
 import re
@@ -21,21 +23,35 @@ import pytest
 import harness
 from buckets import (AWS_KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_files, export,
                      format_utc)
+from cli_case import DAY_S, HOUR_S
 from cluster import LONG_TIMEOUTS, open_site
-from exit_status import ToolExit
+from exit_status import ToolExit, VarveExit
 from harness import SEED, ProtocolError, b64, url64
 from nemesis import fault_switches
+from offsite_case import (REPORT_DELAY_S, YEAR_S, time_ms_of_base, wait_for_more_bases,
+                          wait_for_more_log_lines)
 
 pytestmark = pytest.mark.concurrent
 
 RESTORES = int(os.environ.get("OFFSITE_RESTORES", harness.budget_choose(4, 12, 50)))
 # Small, so that bases have many files, and compactions replace them.
 SETTINGS = {"memtable_bytes": "256KiB", "table_bytes": "128KiB"}
-SOON_MS, LATER_MS = 300, 10 * 24 * 3600 * 1000
+SOON_MS, LATER_MS = 300, 10 * DAY_S * 1000  # times to live
+KEY_COUNT = 60
+
+# The model of the store after one commit. `content` is as buckets.export returns it.
+Moment = collections.namedtuple("Moment", "revision time_ms content")
 
 
-def expiry_ms_of(row):
-    return row.get("expires_at_ms", row.get("expires_at", 0) * 1000)
+def live_value_of(row):
+    """The value in a row of `varve backup versions`. Like the model, it leaves expired ones out."""
+    expiry_ms = row.get("expires_at_ms", row.get("expires_at", 0) * 1000)
+    return None if 0 < expiry_ms < time.time() * 1000 else row["value"]
+
+
+def wait_until_brief_keys_have_expired():
+    now = time.time()
+    harness.until(lambda: time.time() > now + 2 * SOON_MS / 1000)
 
 
 class Writer(threading.Thread):
@@ -44,25 +60,27 @@ class Writer(threading.Thread):
     def __init__(self, daemons):
         super().__init__(daemon=True)
         self.daemons, self.random = daemons, random.Random(SEED)
-        self.moments = []  # of (revision, time, content as buckets.export returns it)
-        self.ends = threading.Event()
+        self.moments = []
+        self.stop_requested = threading.Event()
         self.failure = None
 
-    def ask(self, method, target, body=None):
+    def request(self, method, target, body=None):
+        """Repeats the request, at random nodes, until one can serve it."""
         def attempt():
             try:
-                answer = random.choice(self.daemons).request(method, target, body)
-                return answer.status < 500 and answer
+                response = random.choice(self.daemons).request(method, target, body)
+                return response.status < 500 and response
             except (OSError, ProtocolError):
                 return None
         return harness.until(attempt, "no node responds")
 
-    def key(self):
-        return b"k%02d" % self.random.randrange(60) + self.random.choice([b"", b"\xff\0"])
+    def random_key(self):
+        return b"k%02d" % self.random.randrange(KEY_COUNT) + self.random.choice([b"", b"\xff\0"])
 
-    def operate(self, content):
-        """Returns an operation, and applies it. None stands for a time that the server chooses."""
-        key, kind = self.key(), self.random.random()
+    def random_operation(self, content):
+        """Returns an operation, and applies it to `content`. There, None stands for a time that the
+        server chooses, and an expiry of 0 for none."""
+        key, kind = self.random_key(), self.random.random()
         if kind < 0.04:
             start, end = key, key[:2] + b"\xff"
             for covered in [other for other in content if start <= other < end]:
@@ -85,42 +103,41 @@ class Writer(threading.Thread):
                 **({"ttl_ms": lives_ms} if lives_ms else {})}
 
     def expiry_of(self, key):
-        item = self.ask("GET", "/kv?key64=" + url64(key)).json()
+        item = self.request("GET", "/kv?key64=" + url64(key)).json()
         return item.get("expires_at_ms", item["expires_at"] * 1000)
 
     def commit(self):
         revision, _, content = self.moments[-1] if self.moments else (0, 0, {})
         content = dict(content)
         serial = b"%d" % len(self.moments)
-        ops = [self.operate(content) for _ in range(self.random.choice([1, 1, 3, 10]))]
+        ops = [self.random_operation(content) for _ in range(self.random.choice([1, 1, 3, 10]))]
         content[b"serial"] = (serial, None, 0)
 
         # With the check, a batch whose outcome is unknown can be sent again.
-        answer = self.ask("POST", "/kv/batch", {"ops": [
+        response = self.request("POST", "/kv/batch", {"ops": [
             {"op": "check", "key": "serial", "revision": revision}, *ops,
             {"op": "put", "key": "serial", "value": b64(serial)}]})
-        assert answer.status in (200, 412), answer
-        item = self.ask("GET", "/kv/serial?encoding=base64").json()
-        assert item["value"] == b64(serial), (item, answer)
+        assert response.status in (200, 412), response
+        item = self.request("GET", "/kv/serial?encoding=base64").json()
+        assert item["value"] == b64(serial), (item, response)
         time_ms = item["modified_at_ms"]
-        self.moments.append((item["revision"], time_ms, {
+        self.moments.append(Moment(item["revision"], time_ms, {
             key: (value, changed or time_ms, self.expiry_of(key) if expiry is None else expiry)
             for key, (value, changed, expiry) in content.items()}))
 
     def run(self):
         try:
-            while not self.ends.wait(0.03):
+            while not self.stop_requested.wait(0.03):
                 self.commit()
         except Exception as failure:  # finish raises it
             self.failure = failure
 
     def finish(self):
-        self.ends.set()
+        self.stop_requested.set()
         self.join()
         if self.failure:
             raise self.failure
-        ended = time.time()
-        harness.until(lambda: time.time() > ended + 2 * SOON_MS / 1000)
+        wait_until_brief_keys_have_expired()
 
 
 class ModelCase(BucketCase):
@@ -167,11 +184,11 @@ class ModelCase(BucketCase):
         """Like systemd, it restarts a command that could not start."""
         for sender in senders:
             if sender.process.poll() is not None:
-                self.assertGreater(sender.process.returncode, 2, sender.log())
+                # It may have found no server or no bucket, but must not have crashed.
+                self.assertGreater(sender.process.returncode, VarveExit.USAGE, sender.log())
                 sender.start()
 
-    def let_write(self, writer, senders):
-        """Waits for some commits."""
+    def wait_for_some_commits(self, writer, senders):
         goal = len(writer.moments) + self.random.randrange(1, 40)
 
         def is_reached():
@@ -182,7 +199,7 @@ class ModelCase(BucketCase):
     def break_bucket(self, writer, senders):
         if self.link:
             self.link.is_bad = True
-            self.let_write(writer, senders)
+            self.wait_for_some_commits(writer, senders)
             self.link.is_bad = False
         else:  # as if its disk were unmounted
             # A command that is still starting would create a new bucket in place of the folder.
@@ -192,29 +209,31 @@ class ModelCase(BucketCase):
             harness.until(all_have_opened, lambda: "\n".join(sender.log() for sender in senders))
 
             self.folder.rename(self.dir / "away")
-            self.let_write(writer, [])
+            self.wait_for_some_commits(writer, [])
             (self.dir / "away").rename(self.folder)
 
-    def kill_senders(self, senders):
+    def kill_and_restart(self, senders):
         for sender in senders:
             sender.kill()
         age_files(self.folder)
         for sender in senders:
             sender.start()
 
-    def run_faults(self, daemons, senders, fail_server, is_enough=lambda: True):
-        """Writes until `is_enough`. Returns the moments, once the bucket has the last of them."""
+    def write_during_faults(self, daemons, senders, fail_server, is_enough=lambda: True):
+        """Writes while the server, the senders and the bucket fail in turn, and then until
+        `is_enough`. Returns the moments, once the bucket has the last of them."""
         senders[0].until(lambda: self.can_restore(0))
         writer = Writer(daemons)
         writer.start()
-        self.addCleanup(writer.ends.set)
-        faults = [fail_server, lambda: self.kill_senders(senders),
+        self.addCleanup(writer.stop_requested.set)
+        faults = [fail_server, lambda: self.kill_and_restart(senders),
                   lambda: self.break_bucket(writer, senders)]
         for _ in range(max(RESTORES // 4, 1)):
             for fault in self.random.sample(faults, len(faults)):
-                self.let_write(writer, senders)
+                self.wait_for_some_commits(writer, senders)
                 fault()
-        harness.until(lambda: self.let_write(writer, senders) or is_enough(), senders[0].log)
+        harness.until(lambda: self.wait_for_some_commits(writer, senders) or is_enough(),
+                      senders[0].log)
         writer.finish()
 
         def has_all():
@@ -222,15 +241,17 @@ class ModelCase(BucketCase):
                 if sender.process.poll() is not None:
                     sender.start()
             # A base may arrive before the changes that lead to it, and is a second span until then.
-            return self.can_restore(writer.moments[-1][0]) and len(self.spans()) == 1
+            return self.can_restore(writer.moments[-1].revision) and len(self.spans()) == 1
         harness.until(has_all, senders[0].log)
         for sender in senders:
             sender.kill()
         return writer.moments
 
-    def compare(self, moments, candidates):
-        """Restores to random ones of `candidates`, by revision and by time, and to the end."""
-        self.assertEqual(self.restored_content(), moments[-1][2])
+    def assert_bucket_equals_model(self, moments, candidates=None):
+        """Restores to the end, and to random ones of `candidates`, or else of all moments, by
+        revision and by time in turn. Then does the like with undo and `versions`."""
+        candidates = candidates or moments
+        self.assertEqual(self.restored_content(), moments[-1].content)
         for count in range(RESTORES):
             revision, time_ms, expected = self.random.choice(candidates)
             until = revision
@@ -241,48 +262,46 @@ class ModelCase(BucketCase):
             self.assertEqual(self.restored_content("--until", until), expected, until)
         print("%d restores of %d moments are equal" % (RESTORES + 1, len(moments)), file=sys.stderr)
         for _ in range(max(RESTORES // 2, 1)):
-            self.compare_versions(moments, self.random.choice(candidates))
-        self.compare_narrow_reads([self.random.choice(candidates)[0]
-                                   for _ in range(max(RESTORES // 4, 1))])
+            self.assert_versions_equal_model(moments, self.random.choice(candidates))
+        self.assert_narrow_reads_equal_restore([self.random.choice(candidates).revision
+                                                for _ in range(max(RESTORES // 4, 1))])
 
-    def compare_narrow_reads(self, revisions):
+    def assert_narrow_reads_equal_restore(self, revisions):
         """Undo and `versions` fetch only some tables, and yet agree with a full restore. The undo
         goes into an empty server, which then has all that it has read."""
         empty = self.add_backup_dir(harness.Daemon()).start()
         history = self.spans()[0]["history"]
         for revision in revisions:
             full = self.restored_content("--until", revision)
-            key = b"k%02d" % self.random.randrange(60)
+            key = b"k%02d" % self.random.randrange(KEY_COUNT)
             for prefix in (key, key[:2], key + b"\xff", b""):
                 selection = ["--key64", url64(prefix)] if prefix else ["--all"]
                 empty.request("DELETE", "/kv?start=a&end=z")
                 expected = {name: item for name, item in full.items() if name.startswith(prefix)}
+                code = VarveExit.NO_SUCH_KEY if prefix and not expected else VarveExit.OK
                 self.undo_into(empty, *selection, "--until", revision, "--history", history,
-                               code=1 if prefix and not expected else 0)  # 1: no key has it
+                               code=code)
                 self.assertEqual(export(empty), expected, (prefix, revision))
 
             row = self.versions(key, "--since", revision)[0]
-            has_expired = 0 < expiry_ms_of(row) < time.time() * 1000
-            self.assertEqual(None if has_expired else row["value"], full.get(key, [None])[0],
-                             (key, revision))
+            self.assertEqual(live_value_of(row), full.get(key, [None])[0], (key, revision))
 
-    def compare_versions(self, moments, since, *args):
+    def assert_versions_equal_model(self, moments, since, *args):
         """Each moment from `since` on has the value of the last row before it, for a random key."""
         key = self.random.choice(sorted({key for _, _, content in moments for key in content}))
-        rows = self.versions(key, "--since", since[0], *args)
-        self.assertLessEqual(rows[0]["revision"], since[0])
+        rows = self.versions(key, "--since", since.revision, *args)
+        self.assertLessEqual(rows[0]["revision"], since.revision)
 
         times = {revision: time_ms for revision, time_ms, _ in moments}
         for row in rows[1:]:
-            self.assertGreater(row["revision"], since[0])
+            self.assertGreater(row["revision"], since.revision)
             self.assertEqual(row["time_ms"], times[row["revision"]], row)
         for revision, _, content in moments[moments.index(since):]:
             row = [row for row in rows if row["revision"] <= revision][-1]
-            is_brief = 0 < expiry_ms_of(row) < time.time() * 1000  # the model leaves those out
-            self.assertEqual(None if is_brief else row["value"], content.get(key, [None])[0],
-                             (key, revision))
+            self.assertEqual(live_value_of(row), content.get(key, [None])[0], (key, revision))
 
-    def single_node(self):
+    def start_single_server(self):
+        """Returns the daemon, and a function that kills and restarts it."""
         daemon = self.add_backup_dir(harness.Daemon(
             env={"VARVE_" + name.upper(): text for name, text in SETTINGS.items()})).start()
 
@@ -294,43 +313,51 @@ class ModelCase(BucketCase):
 
 @harness.not_under_tsan("Pruning does the same with two commands")
 class OneNode(ModelCase):
-    def test_restores_equal_the_model(self):
+    def test_restores_equal_the_model_although_server_sender_and_bucket_have_failed(self):
         self.use_encryption()
-        daemon, crash = self.single_node()
-        moments = self.run_faults([daemon], [self.start_backup([daemon], "--every=2s")], crash)
-        self.compare(moments, moments)
+        daemon, crash = self.start_single_server()
+        sender = self.start_backup([daemon], "--every=2s")
+
+        moments = self.write_during_faults([daemon], [sender], fail_server=crash)
+
+        self.assert_bucket_equals_model(moments)
 
 
 class Pruning(ModelCase):
-    def test_two_commands_keep_every_moment_of_the_period(self):
-        daemon, crash = self.single_node()
-        keep_ms = 250 * RESTORES + 1000
-        senders = [self.start_backup([daemon], "--every=1s",
-                                     "--keep=%dms" % keep_ms) for _ in range(2)]
-        moments = self.run_faults([daemon], senders, crash,  # until the first base is pruned
-                                  lambda: not any(self.folder.glob("*/base/%016d-*" % 0)))
+    def test_two_senders_that_prune_keep_every_moment_of_the_retention_period(self):
+        daemon, crash = self.start_single_server()
+        keep_ms = 250 * RESTORES + 1000  # a longer run keeps more moments to choose from
+        senders = [self.start_backup([daemon], "--every=1s", "--keep=%dms" % keep_ms)
+                   for _ in range(2)]
 
-        newest_ms = max(int(path.stem.split("-")[1]) for path in self.folder.glob("*/base/*.zst"))
-        self.compare(moments, [moment for moment in moments if moment[1] >= newest_ms - keep_ms]
-                     or moments[-1:])
+        def is_first_base_pruned():
+            return not any(self.folder.glob("*/base/%016d-*" % 0))  # it has revision 0
+        moments = self.write_during_faults([daemon], senders, fail_server=crash,
+                                           is_enough=is_first_base_pruned)
+
+        newest_base_ms = max(map(time_ms_of_base, self.folder.glob("*/base/*.zst")))
+        retained = [moment for moment in moments if moment.time_ms >= newest_base_ms - keep_ms]
+        self.assert_bucket_equals_model(moments, candidates=retained or moments[-1:])
         print(sum(sender.log().count("pruned") for sender in senders), "prunes", file=sys.stderr)
 
 
 class Cluster(ModelCase):
-    def test_restores_equal_the_model(self):
+    def test_restores_equal_the_model_although_nodes_sender_and_bucket_have_failed(self):
         group = open_site(self).group("n", **LONG_TIMEOUTS, **SETTINGS)
         nodes = [self.add_backup_dir(node) for node in group.nodes]
         group.start()
-        lost = []
+        sender = self.start_backup(nodes, "--every=2s")
+        killed = []
 
-        def lose_node():
-            """The lost node comes back, and the next is lost. The command begins with the first."""
-            if lost:
-                lost[-1].start()
-            lost.append(nodes[len(lost) % 3])
-            lost[-1].kill()
-        moments = self.run_faults(nodes, [self.start_backup(nodes, "--every=2s")], lose_node)
-        self.compare(moments, moments)
+        def kill_next_node():
+            """The node before comes back first. The sender begins with the first that is killed."""
+            if killed:
+                killed[-1].start()
+            killed.append(nodes[len(killed) % len(nodes)])
+            killed[-1].kill()
+        moments = self.write_during_faults(nodes, [sender], fail_server=kill_next_node)
+
+        self.assert_bucket_equals_model(moments)
 
 
 class Snapshots(ModelCase):
@@ -345,34 +372,40 @@ class Snapshots(ModelCase):
             writer.commit()
         return writer.moments
 
-    def wait_sent(self, sender, moments):
-        """Waits until the command's line can restore the last moment. Returns that line."""
-        def find_line():
-            lines = re.findall(r"sending the changes after (\w+)", sender.log())[-1:]
-            return next((span["history"] for span in self.spans() if span["history"] in lines
-                         and span["last_revision"] >= moments[-1][0]), None)
-        return sender.until(find_line)
+    def wait_for_timeline(self, sender, moments):
+        """Waits until the sender's timeline can restore the last moment. Returns its id."""
+        def find_timeline():
+            own = re.findall(r"sending the changes after (\w+)", sender.log())[-1:]
+            return next((span["history"] for span in self.spans() if span["history"] in own
+                         and span["last_revision"] >= moments[-1].revision), None)
+        return sender.until(find_timeline)
 
-    def test_each_line_equals_its_model(self):
-        self.use_encryption()
+    def boot_snapshot_of(self, daemon):
+        """The snapshot of a stopped server uses its revisions again. Another one skips some."""
+        is_stopped = self.random.random() < 0.5
+        if is_stopped:
+            daemon.stop()
+        snapshot = self.start_clone(daemon)
+        if is_stopped:
+            daemon.start()
+        return snapshot
+
+    def lose_machines(self, count):
+        """Each machine gets writes, and more of them after a snapshot. Then it is lost, and the
+        snapshot takes its place. Returns {timeline: its own moments} for the lost machines, and the
+        timeline and the last moment of the one that is left."""
         daemon = self.add_backup_dir(harness.Daemon()).start()
         sender = self.start_backup([daemon], "--every=2s")
         sender.until(lambda: self.can_restore(0))
-        moments, lines = [], {}
-        for _ in range(max(RESTORES // 4, 1)):
-            first = len(moments)
+        moments, lost = [], {}
+        for _ in range(count):
+            inherited = len(moments)
             moments = self.write(daemon, moments)
-            self.wait_sent(sender, moments)
+            self.wait_for_timeline(sender, moments)
 
-            # The snapshot of a stopped server uses its revisions again. Another one skips some.
-            if self.random.random() < 0.5:
-                daemon.stop()
-                snapshot = self.start_clone(daemon)
-                daemon.start()
-            else:
-                snapshot = self.start_clone(daemon)
-            lost = self.write(daemon, moments)
-            lines[self.wait_sent(sender, lost)] = lost[first:]
+            snapshot = self.boot_snapshot_of(daemon)
+            until_loss = self.write(daemon, moments)
+            lost[self.wait_for_timeline(sender, until_loss)] = until_loss[inherited:]
             sender.kill()
             daemon.kill()
 
@@ -381,21 +414,25 @@ class Snapshots(ModelCase):
                 moments = self.write(daemon, moments)
             sender = self.start_backup([daemon], "--every=2s")
             sender.until(lambda: "making the first base" in sender.log())
-            last = self.wait_sent(sender, moments)
-        lines[last] = moments[-1:]
+            current = self.wait_for_timeline(sender, moments)
         sender.kill()
+        return lost, current, moments[-1]
 
-        ended = time.time()
-        harness.until(lambda: time.time() > ended + 2 * SOON_MS / 1000)
-        self.assertEqual(self.restored_timelines(),
-                         {line: own[-1][2] for line, own in lines.items()})
-        del lines[last]
-        for line, own in lines.items():
-            revision, _, expected = self.random.choice(own)
-            self.assertEqual(self.restored_content("--history", line, "--until", revision),
-                             expected)
-            self.compare_versions(own, self.random.choice(own), "--history", line)
-        print("%d lines are equal" % (len(lines) + 1), file=sys.stderr)
+    def test_each_machine_that_is_replaced_by_its_snapshot_leaves_a_restorable_timeline(self):
+        self.use_encryption()
+
+        lost_timelines, current_timeline, last_moment = self.lose_machines(max(RESTORES // 4, 1))
+        wait_until_brief_keys_have_expired()
+
+        # A restore offers the end of each timeline, and can reach a random moment of the lost ones.
+        ends = {timeline: moments[-1].content for timeline, moments in lost_timelines.items()}
+        self.assertEqual(self.restored_timelines(), ends | {current_timeline: last_moment.content})
+        for timeline, moments in lost_timelines.items():
+            chosen, moment = ["--history", timeline], self.random.choice(moments)
+            self.assertEqual(self.restored_content(*chosen, "--until", moment.revision),
+                             moment.content)
+            self.assert_versions_equal_model(moments, self.random.choice(moments), *chosen)
+        print("%d lines are equal" % (len(lost_timelines) + 1), file=sys.stderr)
 
 
 class Freshness(ModelCase):
@@ -411,13 +448,12 @@ class Freshness(ModelCase):
         self.daemon.start()
         self.model, self.checks, self.sender = {}, 0, None
 
-    def begin(self):
-        """Backs up to a new place."""
+    def back_up_to_a_new_place(self):
         self.bucket = "%s%d" % (str(self.bucket).rstrip("0123456789"), self.checks)
-        self.restart("--every=1s")
+        self.restart_sender("--every=1s")
 
-    def restart(self, every):
-        """The command for a folder has the server's clock."""
+    def restart_sender(self, every):
+        """A sender that writes to a folder has the server's clock."""
         if self.sender:
             self.sender.stop()
         right = self.env
@@ -425,10 +461,11 @@ class Freshness(ModelCase):
             self.env = right | self.daemon.env
         self.sender = self.start_backup([self.daemon], every)
         self.env = right
-        self.check()
+        self.assert_restore_is_right_once_fresh()
 
     def write(self, surely=False):
-        for _ in range(self.random.randrange(surely, 4)):  # at times the server stays idle
+        """Unless `surely`, it may put nothing, so that the server stays idle, and may not flush."""
+        for _ in range(self.random.randrange(1 if surely else 0, 4)):
             key, value = "k%d" % self.random.randrange(20), self.random.randbytes(5000)
             self.assertLess(self.daemon.request("PUT", "/raw/" + key, value).status, 300)
             self.model[key.encode()] = value
@@ -439,84 +476,86 @@ class Freshness(ModelCase):
         stats = self.daemon.request("GET", "/stats").json()
         return stats["server"]["offsite_backup_at"] > since + self.offset_s
 
-    def check(self):
-        now = time.time() + 1  # a report may be delayed
+    def assert_restore_is_right_once_fresh(self):
+        now = time.time() + REPORT_DELAY_S
         self.sender.until(lambda: self.is_fresh(now))
         self.assertEqual({key: item[0] for key, item in self.restored_content().items()},
-                         self.model,
-                         self.sender.log())
+                         self.model, self.sender.log())
         self.checks += 1
 
-    def wait_for_log(self, text, count):
-        goal = self.sender.log().count(text) + count
-        self.sender.until(lambda: self.sender.log().count(text) >= goal)
-
-    def set_clock(self):
-        offsets = {0, 7200, -7200, 365 * 86400, -365 * 86400} - {self.offset_s}
+    def let_clock_jump(self):
+        offsets = {0, 2 * HOUR_S, -2 * HOUR_S, YEAR_S, -YEAR_S} - {self.offset_s}
         self.offset_s = self.random.choice(sorted(offsets))
         self.switches.set("clock_set", self.offset_s)
-        self.wait_for_log("is complete", 2)
+        wait_for_more_bases(self.sender, 2)
         self.assertNotIn("pruned", self.sender.log())
 
-    def run_clone(self):
+    def let_a_clone_interfere(self):
         # The clone lacks nothing, so it writes into the same folder.
         self.write(surely=True)
-        self.check()
+        self.assert_restore_is_right_once_fresh()
         clone = self.start_clone(self.daemon)
         clone.request("PUT", "/raw/of-the-clone", b"")
         other = self.start_backup([clone])
-        self.wait_for_log("back up to another place", 1)
+        wait_for_more_log_lines(self.sender, "back up to another place", 1)
         noticed = time.time()
         other.kill()
         clone.kill()
 
         self.write()
         harness.until(lambda: time.time() > noticed + 3)  # reports come every second
-        self.assertFalse(self.is_fresh(noticed + 1), self.sender.log())
+        self.assertFalse(self.is_fresh(noticed + REPORT_DELAY_S), self.sender.log())
         self.assertIn("choose one of these timelines",
                       self.assert_restore_fails(code=ToolExit.USAGE))
-        self.begin()
+        self.back_up_to_a_new_place()
 
-    def run_rounds(self, *faults):
+    def check_after_each_fault(self, more_faults):
+        """Causes the faults in random order, among writes. The clock and a clone are always among
+        them. After each, a restore must be right as soon as the metric says that it is fresh."""
         self.write()
-        self.begin()
-        faults = [self.set_clock, self.run_clone, *faults]
+        self.back_up_to_a_new_place()
+        faults = [self.let_clock_jump, self.let_a_clone_interfere, *more_faults]
         for _ in range(max(RESTORES // 10, 1)):
             for fault in self.random.sample(faults, len(faults)):
                 self.write()
                 fault()
                 self.write()
-                self.check()
+                self.assert_restore_is_right_once_fresh()
         print("%d restores with a fresh metric are equal" % self.checks, file=sys.stderr)
 
-    def test_in_a_folder(self):
-        def swap_disk():
-            """The other disk has an earlier state. No base is due that would hide that."""
-            self.restart("--every=24h")
-            harness.pause(self.sender.process)
-            other = shutil.copytree(self.bucket, self.dir / "other")
-            self.sender.process.send_signal(signal.SIGCONT)
-            self.write(surely=True)
-            self.check()
-            os.rename(self.bucket, self.dir / ("removed%d" % self.checks))
-            os.rename(other, self.bucket)
-            self.write()
-            self.check()
-            self.restart("--every=1s")
+    def swap_disk_for_an_older_one(self):
+        self.restart_sender("--every=24h")  # no base is due that would hide the loss
+        harness.pause(self.sender.process)
+        older = shutil.copytree(self.bucket, self.dir / "other")
+        self.sender.process.send_signal(signal.SIGCONT)
+        self.write(surely=True)
+        self.assert_restore_is_right_once_fresh()
 
+        os.rename(self.bucket, self.dir / ("removed%d" % self.checks))
+        os.rename(older, self.bucket)
+        self.write()
+
+        self.assert_restore_is_right_once_fresh()
+        self.restart_sender("--every=1s")
+
+    def test_a_fresh_metric_means_a_right_restore_from_a_disk_that_is_swapped(self):
         self.bucket = self.dir / "disk"
-        self.run_rounds(swap_disk)
 
-    def test_in_s3(self):
+        self.check_after_each_fault(more_faults=[self.swap_disk_for_an_older_one])
+
+    def apply_lifecycle_rule(self, s3, affected_keys):
+        """Adds all files, which later bases would use again, and half of the other objects."""
+        self.write(surely=True)
+        wait_for_more_bases(self.sender, 2)
+        chance = random.Random(self.random.random())  # the number of objects varies
+        affected_keys.update(key for key in list(s3.keys)
+                             if "/files/" in key or chance.random() < 0.5)
+        wait_for_more_log_lines(self.sender, "making ", 2)  # the first may follow an older listing
+
+    def test_a_fresh_metric_means_a_right_restore_from_s3_that_archives_and_expires(self):
         port = self.link.port if self.link else self.serve_as_s3(FolderAsS3(self.dir)).server_port
-        rule = self.serve_as_s3(Lifecycle(port))
+        s3 = self.serve_as_s3(Lifecycle(port))
 
-        def apply_rule(keys):
-            """It takes all files, which later bases would use again, and some other objects."""
-            self.write(surely=True)
-            self.wait_for_log("is complete", 2)
-            luck = random.Random(self.random.random())  # the number of objects varies
-            keys.update(key for key in list(rule.keys) if "/files/" in key or luck.random() < 0.5)
-            self.wait_for_log("making ", 2)  # the first may follow an earlier listing
-
-        self.run_rounds(lambda: apply_rule(rule.archived), lambda: apply_rule(rule.expired))
+        self.check_after_each_fault(more_faults=[
+            lambda: self.apply_lifecycle_rule(s3, s3.archived),
+            lambda: self.apply_lifecycle_rule(s3, s3.expired)])

@@ -1,5 +1,6 @@
 """No slip of the hand destroys anything. Each command of backup, restore and repair gets a wrong
-path, lacks an option, or gets another tool's unit or a time in the future."""
+path, lacks an option, or gets another tool's unit or a time in the future. offsite_case.py explains
+the words."""
 
 import os
 import pathlib
@@ -10,111 +11,101 @@ import time
 import pytest
 
 import harness
-from buckets import FolderAsS3, ServerCase, age_files, export, url_of, format_utc
-from exit_status import VarveExit
-from nemesis import fault_switches
+from buckets import FolderAsS3, age_files, export, format_utc, url_of
+from cli_case import DAY_S, HOUR_S, read_tree
+from exit_status import ToolExit, VarveExit
+from offsite_case import BASE_IS_COMPLETE, HUGE_REVISION, OffsiteCase, time_ms_of_base
 from programs import run_varve, run_varve_tool
 
-DAY_S = 86400
-ABSENT, REFUSED = 1, 4  # exit statuses of varve
-CANNOT = 3  # that of varve-tool, if it fails for another reason than damage
 
-
-def tree_of(folder):
-    """The content of all files below the folder, and the names of all folders."""
-    return {path: path.is_file() and path.read_bytes() for path in pathlib.Path(folder).rglob("*")}
-
-
-def time_of(base):
-    """The time in the name of a base, REVISION-TIME.zst, as messages print it."""
-    return format_utc(int(base.stem.split("-")[1]))
-
-
-class SlipCase(ServerCase):
-    def backup(self, *args):
+class SlipCase(OffsiteCase):
+    def varve_backup(self, *args):
+        """Returns the CompletedProcess."""
         return run_varve(url_of(self.daemon), "backup", *map(str, args))
 
-    def make_monday(self):
-        """Makes a single backup, and returns its folder."""
-        self.assertEqual(self.backup("monday").returncode, 0)
+    def make_single_backup(self):
+        """Makes a backup that is named "monday", and no bucket. Returns its folder."""
+        self.assertEqual(self.varve_backup("monday").returncode, VarveExit.OK)
         return pathlib.Path(self.daemon.backup_dir, "monday")
 
 
 @pytest.mark.quick
 class Guesses(SlipCase):
+    """`varve backup NAME` makes a backup, so a guessed subcommand could be taken for a name."""
+
     def test_a_guess_at_a_subcommand_makes_no_backup(self):
         guesses = ["list", "LIST", "status", "restore", "help", "show", "verify", "delete", "prune",
                    "create", "version", "restroe", "undo", "to"]
 
-        codes = {word: self.backup(word).returncode for word in guesses}
+        codes = {word: self.varve_backup(word).returncode for word in guesses}
 
-        self.assertEqual(codes, dict.fromkeys(guesses, 2))
+        self.assertEqual(codes, dict.fromkeys(guesses, VarveExit.USAGE))
         self.assertEqual(os.listdir(self.daemon.backup_dir), [])
 
     def test_ordinary_names_still_make_backups(self):
         names = ["before-restore", "daily", "list-2026", "test", "version2"]
 
         for name in names:
-            self.backup(name)
+            self.varve_backup(name)
 
         self.assertEqual(sorted(os.listdir(self.daemon.backup_dir)), names)
 
 
 class Pruning(SlipCase):
     @pytest.mark.quick
-    def test_a_keep_that_is_meant_in_months_is_refused(self):
-        options = [["--keep=6m"], ["--keep=59m", "--every=1h"], ["--keep=6M"], ["--keep=1y"],
-                   ["--keep=14"], ["--keep=0"]]
+    def test_a_keep_that_may_be_meant_in_months_or_has_no_valid_unit_is_refused(self):
+        """Other backup tools take 6m for six months. Here it would erase nearly all backups."""
+        for options in (["--keep=6m"], ["--keep=59m", "--every=1h"], ["--keep=6M"], ["--keep=1y"],
+                        ["--keep=14"], ["--keep=0"]):
+            done = self.varve_backup("to", self.folder, *options)
 
-        codes = [self.backup("to", self.folder, *each).returncode for each in options]
-
-        self.assertEqual(codes, [2] * len(options))
-        self.assertFalse(self.folder.exists())
+            self.assertEqual(done.returncode, VarveExit.USAGE, options)
+            self.assertFalse(self.folder.exists())
 
     @pytest.mark.quick
-    def test_the_folder_of_another_program_is_refused(self):
+    def test_the_folder_of_another_program_is_refused_instead_of_pruned(self):
         (self.folder / "files").mkdir(parents=True)
         (self.folder / "files" / ("ab" * 32)).write_text("named by its SHA-256, as ours are")
         age_files(self.folder)
-        before = tree_of(self.folder)
+        before = read_tree(self.folder)
 
-        done = self.backup("to", self.folder)
+        done = self.varve_backup("to", self.folder)
 
         self.assertIn(b"choose a new folder", done.stderr)
-        self.assertEqual(tree_of(self.folder), before)
+        self.assertEqual(read_tree(self.folder), before)
 
     def send_bases(self, count, days_apart):
-        """Sends bases, and moves the clock of all programs ahead between them. Returns its
-        switches."""
-        self.daemon.stop()
-        switches = fault_switches(self.daemon.dir)
-        self.env = self.daemon.env = switches.env()
-        self.daemon.start()
+        """Sends bases, and moves the clock of all programs ahead between them. Returns the switches
+        of that clock."""
+        switches = self.restart_daemon_with_faults()
+        self.env = self.daemon.env
         for number in range(count):
             switches.set("clock_set", number * days_apart * DAY_S)
             sender = self.start_backup([self.daemon], "--every=%dd" % (days_apart - 1),
                                        "--keep=90d")
-            sender.until(lambda: "is complete" in sender.log())
+            sender.until(lambda: BASE_IS_COMPLETE in sender.log())
             sender.stop()
         return switches
 
     def test_a_keep_in_minutes_prunes_no_base_that_is_over_a_day_old(self):
+        """It may be meant in months. The sender says so, and continues to back up."""
         self.send_bases(5, days_apart=2)
         bases = self.objects("base")
+        oldest_time = format_utc(time_ms_of_base(bases[0]))
 
         # Both pass the check at the start, and ask to keep only the newest three bases.
         for options in (["--keep=60m"], ["--keep=12m", "--every=12m"]):
             sender = self.start_backup([self.daemon], *options)
-            sender.until(lambda: "prun" in sender.log())
+            sender.until(lambda: "pruned" in sender.log() or "pruning" in sender.log())
             self.assertRegex(sender.log(), r"pruning has stopped: .* reach back to %s, .* means "
-                             r"minutes.* --keep \d+s" % time_of(bases[0]))
+                             r"minutes.* --keep \d+s" % oldest_time)
             self.put_and_wait_for_backup(sender, "the-backup-continues")
             sender.until(self.is_reported_failing)
             sender.stop()
 
         self.assertEqual(self.objects("base"), bases)
 
-    def test_the_same_keep_in_hours_prunes_and_says_which_bases_have_gone(self):
+    def test_a_keep_in_hours_prunes_old_bases_and_says_which_have_gone(self):
         self.send_bases(5, days_apart=2)
         bases = self.objects("base")
 
@@ -123,10 +114,12 @@ class Pruning(SlipCase):
 
         # Three stay: the period needs one step between bases, and the longest does not count.
         self.assertEqual(self.objects("base"), bases[2:])
-        self.assertRegex(sender.log(), "2 of them bases; .* " + time_of(bases[2]))
+        oldest_time_left = format_utc(time_ms_of_base(bases[2]))
+        self.assertRegex(sender.log(), "2 of them bases; .* " + oldest_time_left)
 
-    def prune_once(self, *args):
-        """Runs the command until it has pruned. It removes old uploads after old bases."""
+    def start_and_let_prune(self, *args):
+        """Returns a sender that has pruned. The sign is that an old upload is gone, which is
+        removed after any old bases."""
         upload = self.folder / "tmp" / ("0" * 16)
         upload.touch()
         age_files(self.folder)
@@ -134,31 +127,39 @@ class Pruning(SlipCase):
         sender.until(lambda: not upload.exists())
         return sender
 
-    def test_without_keep_only_one_base_goes_for_each_every(self):
-        # Eight bases, eight days apart, of which the default of 14 days needs only four.
-        switches = self.send_bases(8, days_apart=8)
+    def test_without_keep_a_base_is_pruned_only_when_a_new_one_was_due(self):
+        """Somebody who has forgotten a long --keep must not erase weeks of backups at once."""
+        count, days_apart = 8, 8
+        switches = self.send_bases(count, days_apart)
         bases = self.objects("base")
 
+        # Restarts alone remove nothing, although the default of 14 days needs only four bases.
         for _ in range(2):
-            self.prune_once().stop()
+            self.start_and_let_prune().stop()
         self.assertEqual(self.objects("base"), bases)
-        switches.set("clock_set", 8 * 8 * DAY_S)  # the next base is due
-        sender = self.prune_once()
-        sender.until(lambda: "pruned" in sender.log().partition("is complete")[2])
-        sender.stop()
-        self.prune_once().stop()
 
+        # When the next base is due, it displaces the oldest one, and a restart no further one.
+        switches.set("clock_set", count * days_apart * DAY_S)
+        sender = self.start_and_let_prune()
+        sender.until(lambda: "pruned" in sender.log().partition(BASE_IS_COMPLETE)[2])
+        sender.stop()
+        self.start_and_let_prune().stop()
         self.assertEqual(self.objects("base")[:-1], bases[1:])
-        self.prune_once("--keep=14d").stop()
+
+        # An explicit --keep prunes at once. It needs two steps of --every=7d, and the longest step
+        # does not count, so three steps stay, between four bases.
+        self.start_and_let_prune("--keep=14d").stop()
         self.assertEqual(len(self.objects("base")), 4)
 
 
 @pytest.mark.quick
 class Place(SlipCase):
-    def assert_refused(self, *places):
+    """Pruning deletes files, so `varve backup to` takes only an empty place or its own."""
+
+    def assert_refused_as_bucket(self, *places):
         for place in places:
             done = run_varve(url_of(self.daemon), "backup", "to", str(place), env=self.env)
-            self.assertEqual(done.returncode, REFUSED, done)
+            self.assertEqual(done.returncode, VarveExit.REFUSED, done)
             self.assertIn(b"choose a new folder", done.stderr)
 
     def test_a_folder_with_other_content_is_refused(self):
@@ -167,40 +168,40 @@ class Place(SlipCase):
         (notes / "todo.txt").touch()
         (deep / "a/b/c/d").mkdir(parents=True)
         (deep / "a/b/c/d/below-all-objects-of-a-bucket").touch()
-        self.make_monday()
-        before = tree_of(self.dir)
+        self.make_single_backup()
+        before = read_tree(self.dir), os.listdir(self.daemon.backup_dir)
 
-        self.assert_refused(notes, deep, self.daemon.backup_dir)
+        self.assert_refused_as_bucket(notes, deep, self.daemon.backup_dir)
 
-        self.assertEqual(tree_of(self.dir), before)
-        self.assertEqual(os.listdir(self.daemon.backup_dir), ["monday"])
+        self.assertEqual((read_tree(self.dir), os.listdir(self.daemon.backup_dir)), before)
 
     def test_a_store_and_all_places_within_it_are_refused(self):
         # The store that is compared is closed: an open one adds and removes files by itself.
-        monday, store = self.make_monday(), self.dir / "store"
-        self.assertEqual(run_varve_tool("restore", monday, store).returncode, 0)
+        backup, store = self.make_single_backup(), self.dir / "store"
+        self.assertEqual(run_varve_tool("restore", backup, store).returncode, ToolExit.OK)
         (self.dir / "link").symlink_to(store)
-        before = tree_of(store), tree_of(monday)
+        before = read_tree(store), read_tree(backup)
 
-        self.assert_refused(self.daemon.data_dir, store, store / "new", self.dir / "link/new",
-                            monday / "new")
+        self.assert_refused_as_bucket(self.daemon.data_dir, store, store / "new",
+                                      self.dir / "link/new", backup / "new")
 
-        self.assertEqual((tree_of(store), tree_of(monday)), before)
+        self.assertEqual((read_tree(store), read_tree(backup)), before)
 
-    def test_the_folders_of_another_backup_are_refused(self):
-        self.use_encryption()  # so that the name of its mark cannot be guessed
-        self.back_up_until(0).stop()
+    def test_the_inner_folders_of_another_bucket_are_refused_on_disk_and_in_s3(self):
+        self.use_encryption()  # so the name of the file that marks the bucket cannot be guessed
+        self.back_up_until(revision=0).stop()
         history = self.spans()[0]["history"]
-        self.serve_as_s3(FolderAsS3(self.dir))
-        before = tree_of(self.dir)
+        self.serve_as_s3(FolderAsS3(self.dir))  # the same folder is now s3://bucket/shop too
+        before = read_tree(self.dir)
 
-        for outer in (self.folder, "s3://bucket/shop"):
-            self.assert_refused(*("%s/%s" % (outer, inner) for inner in
-                                  ("files", "files/new", "tmp", history, history + "/new")))
+        for bucket in (self.folder, "s3://bucket/shop"):
+            for inner in ("files", "files/new", "tmp", history, history + "/new"):
+                self.assert_refused_as_bucket("%s/%s" % (bucket, inner))
 
-        self.assertEqual(tree_of(self.dir), before)
+        self.assertEqual(read_tree(self.dir), before)
 
     def test_a_new_disk_is_accepted_even_below_a_folder_named_files(self):
+        """A bucket has a folder of that name too, but this one is in no bucket."""
         self.bucket = self.dir / "files/disk"
         for folder in ("lost+found", ".snapshot"):
             (self.bucket / folder).mkdir(parents=True)
@@ -208,7 +209,7 @@ class Place(SlipCase):
 
         sender = self.start_backup([self.daemon])
 
-        sender.until(lambda: self.can_restore(0))
+        self.wait_until_restorable(sender, revision=0)
 
     def test_a_backup_with_a_stray_file_is_continued_even_before_its_first_object(self):
         self.folder.mkdir()
@@ -218,137 +219,153 @@ class Place(SlipCase):
         self.back_up_until(self.put("a")).stop()
         self.back_up_until(self.put("b")).stop()
 
-        self.assertEqual(list(self.restored_content()), [b"a", b"b"])
+        self.assertEqual(self.restored_keys(), [b"a", b"b"])
 
 
 @pytest.mark.quick
 class Replace(SlipCase):
+    """`self.store` is the daemon's directory, and has the key "a" at revision 1. `self.backup` is a
+    single backup of it. A replaced store is renamed to STORE.old-1."""
+
     def setUp(self):
         super().setUp()
-        self.put_and_flush("a")
-        self.monday, self.store = self.make_monday(), pathlib.Path(self.daemon.data_dir)
+        self.revision = self.put_and_flush("a")
+        self.backup, self.store = self.make_single_backup(), pathlib.Path(self.daemon.data_dir)
+        self.store_put_aside = self.store.with_name(self.store.name + ".old-1")
 
-    def replace(self, target, *args, source=None):
-        return run_varve_tool("restore", source or self.monday, target, "--replace",
+    def restore_with_replace(self, target, *args, source=None, code=ToolExit.OK):
+        """Restores `source`, or else self.backup. Returns all that the tool prints."""
+        done = run_varve_tool("restore", source or self.backup, target, "--replace",
                               *map(str, args))
+        self.assertEqual(done.returncode, code, done)
+        return done.stdout
 
-    def test_a_folder_that_is_not_just_a_store_stays_as_it_is(self):
-        self.back_up_until(1).stop()
+    def make_folder(self, name, *files):
+        (self.dir / name).mkdir()
+        for file in files:
+            (self.dir / name / file).write_text("MANIFEST-000005\n")  # as in RocksDB's CURRENT
+        return self.dir / name
+
+    def test_replace_refuses_a_target_that_is_not_just_a_store_and_changes_nothing(self):
+        self.back_up_until(self.revision).stop()
         self.daemon.stop()
-        notes, rocksdb = self.dir / "notes", self.dir / "rocksdb"
-        for folder, name in ((notes, ".profile"), (rocksdb, "000003.sst"), (rocksdb, "CURRENT")):
-            folder.mkdir(exist_ok=True)
-            (folder / name).write_text("MANIFEST-000005\n")
-        with_backups = shutil.copytree(self.store, self.dir / "with-backups")
-        shutil.copytree(self.monday, with_backups / "backups/monday")
-        second = shutil.copytree(self.monday, self.dir / "second")
-        before = tree_of(self.dir), tree_of(self.daemon.dir)
+        bucket, notes = self.folder, self.make_folder("notes", ".profile")
+        store_of_rocksdb = self.make_folder("rocksdb", "000003.sst", "CURRENT")
+        another_backup = shutil.copytree(self.backup, self.dir / "second")
+        store_with_backups = shutil.copytree(self.store, self.dir / "with-backups")
+        shutil.copytree(self.backup, store_with_backups / "backups/monday")
+        before = read_tree(self.dir), read_tree(self.daemon.dir)
 
-        for target in (self.store.parent, self.monday.parent, second, self.folder, notes,
-                       notes / ".profile", rocksdb, with_backups):
-            done = self.replace(target)
-            self.assertEqual(done.returncode, 3, done)
+        for target in (self.store.parent, self.backup.parent, another_backup, bucket, notes,
+                       notes / ".profile", store_of_rocksdb, store_with_backups):
+            self.restore_with_replace(target, code=ToolExit.OTHER_FAILURE)
 
-        self.assertTrue((tree_of(self.dir), tree_of(self.daemon.dir)) == before)
+        self.assertTrue((read_tree(self.dir), read_tree(self.daemon.dir)) == before)
 
-    def test_other_commands_leave_a_wrong_path_as_it_is(self):
+    def test_commands_with_swapped_or_wrong_paths_fail_and_change_no_data(self):
         self.daemon.stop()
-        home, monday, store = self.store.parent, self.monday, self.store
-        before = tree_of(home)
+        backup, store, home = self.backup, self.store, self.store.parent  # home has both
+        before = read_tree(home)
 
-        for command in (("restore", monday, store), ("restore", monday, home),
-                        ("restore", store, monday), ("restore", store, monday, "--replace"),
-                        ("drill", monday, store), ("drill", monday, home),
-                        ("backup", store, monday), ("backup", monday, self.dir / "new"),
-                        ("repair", monday, "--accept-data-loss"),
+        for command in (("restore", backup, store), ("restore", backup, home),
+                        ("restore", store, backup), ("restore", store, backup, "--replace"),
+                        ("drill", backup, store), ("drill", backup, home),
+                        ("backup", store, backup), ("backup", backup, self.dir / "new"),
+                        ("repair", backup, "--accept-data-loss"),
                         ("repair", home, "--accept-data-loss")):
             done = run_varve_tool(*command)
-            self.assertNotEqual(done.returncode, 0, done)
+            self.assertNotEqual(done.returncode, ToolExit.OK, done)
 
-        # Opening a store renews its manifest, and leaves an empty LOCK, but changes no data.
-        after = tree_of(home)
-        self.assertTrue(all(after[path] == content for path, content in before.items()
-                            if path.parent != store))
+        # Opening a store renews its manifest, so compare the store's keys, and all other files.
+        after = read_tree(home)
+        self.assertEqual([path for path in before
+                          if path.parent != store and after[path] != before[path]], [])
         self.assertEqual(list(export(store)), [b"a"])
 
-    def test_a_store_that_is_named_like_an_unfinished_copy_stays(self):
-        self.back_up_until(1).stop()
+    def test_a_users_store_that_is_named_like_an_unfinished_copy_is_not_removed(self):
+        """Each of these commands builds its result in TARGET.partial."""
+        self.back_up_until(self.revision).stop()
         self.daemon.stop()
-        target = self.dir / "new"
-        mine = shutil.copytree(self.store, self.dir / "new.partial",
-                               ignore=shutil.ignore_patterns("LOCK"))
-        before = tree_of(mine)
+        bucket, target = self.folder, self.dir / "new"
+        users_store = shutil.copytree(self.store, self.dir / "new.partial",
+                                      ignore=shutil.ignore_patterns("LOCK"))
+        before = read_tree(users_store)
 
         results = [run_varve_tool(*command, target) for command in (
-            ("restore", self.folder), ("restore", self.monday), ("drill", self.folder),
-            ("drill", self.monday), ("backup", self.store))]
+            ("restore", bucket), ("restore", self.backup), ("drill", bucket),
+            ("drill", self.backup), ("backup", self.store))]
 
-        self.assertTrue(tree_of(mine) == before)
+        self.assertTrue(read_tree(users_store) == before)
         for done in results:
-            self.assertEqual(done.returncode, CANNOT, done)
+            self.assertEqual(done.returncode, ToolExit.OTHER_FAILURE, done)
             self.assertIn(b"new.partial: already exists", done.stdout)
 
     def test_a_folder_without_a_store_gets_no_lock_file(self):
-        notes = self.dir / "notes"
-        notes.mkdir()
-        (notes / "todo.txt").touch()
+        notes = self.make_folder("notes", "todo.txt")
 
-        results = [run_varve_tool("repair", notes),
-                   run_varve_tool("backup", notes, self.dir / "new")]
+        repair = run_varve_tool("repair", notes)
+        backup = run_varve_tool("backup", notes, self.dir / "new")
 
-        self.assertEqual([done.returncode for done in results], [CANNOT, CANNOT])
+        self.assertEqual(repair.returncode, ToolExit.OTHER_FAILURE)
+        self.assertEqual(backup.returncode, ToolExit.OTHER_FAILURE)
         self.assertEqual(os.listdir(notes), ["todo.txt"])
 
-    def test_the_earlier_store_as_a_source_gets_advice_on_how_to_go_back(self):
-        self.put("after-monday")
+    def test_an_attempt_to_restore_the_replaced_store_gets_advice_that_works(self):
+        self.put("after-the-backup")
         self.daemon.stop()
-        self.replace(self.store)
-        earlier = self.store.with_name(self.store.name + ".old-1")
+        self.restore_with_replace(self.store)
 
-        done = self.replace(self.store, source=earlier)
+        message = self.restore_with_replace(self.store, source=self.store_put_aside,
+                                            code=ToolExit.OTHER_FAILURE)
 
-        self.assertEqual(done.returncode, CANNOT, done)
-        self.assertRegex(done.stdout, b"(?s)is a store, not a backup.*varve-tool backup.*rename")
-        run_varve_tool("backup", earlier, self.dir / "copy")  # as the message advises
-        self.replace(self.store, source=self.dir / "copy")
-        self.assertEqual(list(export(self.store)), [b"a", b"after-monday"])
+        self.assertRegex(message, b"(?s)is a store, not a backup.*varve-tool backup.*rename")
+        run_varve_tool("backup", self.store_put_aside, self.dir / "copy")  # as it advises
+        self.restore_with_replace(self.store, source=self.dir / "copy")
+        self.assertEqual(list(export(self.store)), [b"a", b"after-the-backup"])
 
-    def test_a_mount_point_gets_the_advice_for_a_single_server(self):
-        self.put("b")  # the store is now at revision 2
+    def test_a_store_at_a_mount_point_gets_the_advice_for_a_single_server(self):
+        """It cannot be renamed, so the operator has to empty it, and carry its revision over."""
+        revision = self.put("b")
         self.daemon.stop()
-        launcher = [*harness.require_namespaces("--mount"), "sh", "-c",
-                    'mount --bind "$0" "$0" && exec "$@"', self.store]
+        as_mount_point = [*harness.require_namespaces("--mount"), "sh", "-c",
+                          'mount --bind "$0" "$0" && exec "$@"', self.store]
 
-        done = subprocess.run([*launcher, harness.require_built("VARVE_TOOL"), "restore",
-                               self.monday, self.store, "--replace"],
+        done = subprocess.run([*as_mount_point, harness.require_built("VARVE_TOOL"), "restore",
+                               self.backup, self.store, "--replace"],
                               capture_output=True, check=False)
 
-        self.assertEqual(done.returncode, CANNOT, done)
-        self.assertRegex(done.stderr, b"mount point.* without --replace. Add --above 2,")
+        self.assertEqual(done.returncode, ToolExit.OTHER_FAILURE, done)
+        self.assertRegex(done.stderr,
+                         b"mount point.* without --replace. Add --above %d," % revision)
         self.assertNotIn(b"cluster", done.stderr)
 
+    def start_daemon_and_put(self):
+        """Returns the revision."""
+        return self.put("lock", daemon=self.daemon.start())
+
     def test_revisions_keep_growing_through_each_replacement(self):
+        """They serve as fencing tokens. A skip from the backup's own revision stays far below
+        HUGE_REVISION, so only the replaced store's revision can lead above it."""
         self.daemon.stop()
-        self.assertEqual(self.replace(self.store, "--above", 2 ** 50).returncode, 0)
-        revisions = []  # a skip from the backup's own revision would end below 2 ** 46
+        self.restore_with_replace(self.store, "--above", HUGE_REVISION)
+        revisions = [self.start_daemon_and_put()]
 
         for _ in range(2):
-            revisions.append(self.put("lock", daemon=self.daemon.start()))
             self.daemon.kill()
-            self.assertEqual(self.replace(self.store).returncode, 0)
-        revisions.append(self.put("lock", daemon=self.daemon.start()))
+            self.restore_with_replace(self.store)
+            revisions.append(self.start_daemon_and_put())
 
-        self.assertTrue(2 ** 50 < revisions[0] < revisions[1] < revisions[2], revisions)
+        self.assertTrue(HUGE_REVISION < revisions[0] < revisions[1] < revisions[2], revisions)
 
-    def test_a_damaged_table_does_not_hide_the_revision(self):
+    def test_a_missing_table_does_not_hide_the_revision_of_the_replaced_store(self):
         self.daemon.stop()
-        self.replace(self.store, "--above", 2 ** 50)
+        self.restore_with_replace(self.store, "--above", HUGE_REVISION)
         next(self.store.glob("*.sst")).unlink()
 
-        done = self.replace(self.store)
+        message = self.restore_with_replace(self.store)
 
-        self.assertNotIn(b"warning", done.stdout)
-        self.assertGreater(self.put("lock", daemon=self.daemon.start()), 2 ** 50)
+        self.assertNotIn(b"warning", message)
+        self.assertGreater(self.start_daemon_and_put(), HUGE_REVISION)
 
     def test_a_store_without_a_readable_revision_is_replaced_with_a_warning(self):
         self.daemon.stop()
@@ -356,63 +373,68 @@ class Replace(SlipCase):
         (self.store / "CURRENT").unlink()
         (self.store / "notes.txt").touch()
 
-        done = self.replace(self.store)
+        message = self.restore_with_replace(self.store)
 
-        self.assertEqual(done.returncode, 0, done)
-        self.assertRegex(done.stdout, b"warning: the revision of .* cannot be read")
+        self.assertRegex(message, b"warning: the revision of .* cannot be read")
         self.assertEqual(list(export(self.store)), [b"a"])
-        self.assertTrue(self.store.with_name(self.store.name + ".old-1").is_dir())
+        self.assertTrue(self.store_put_aside.is_dir())
 
     def test_the_restored_files_belong_to_the_owner_of_the_store(self):
         if os.geteuid() != 0:
             self.skipTest("only root restores the store of another user")
-        self.back_up_until(1).stop()
+        self.back_up_until(self.revision).stop()
         self.daemon.stop()
-        os.chown(self.store, 1234, 1234)
+        bucket, owner = self.folder, 1234
+        os.chown(self.store, owner, owner)
 
-        for source in (self.monday, self.folder):
-            self.assertEqual(self.replace(self.store, source=source).returncode, 0)
+        for source in (self.backup, bucket):
+            self.restore_with_replace(self.store, source=source)
 
-            self.assertEqual({path.stat().st_uid for path in self.store.iterdir()}, {1234}, source)
+            self.assertEqual({path.stat().st_uid for path in self.store.iterdir()}, {owner}, source)
 
 
 @pytest.mark.quick
 class Undo(SlipCase):
+    """The keys 0815 and user/1 were deleted, and then the key "later" was put."""
+
     def setUp(self):
         super().setUp()
-        sender = self.back_up_until(0)
+        sender = self.back_up_until(revision=0)
         self.put("0815")
-        self.before = self.put_and_wait_for_backup(sender, "user/1")
+        self.before_delete = self.put_and_wait_for_backup(sender, "user/1")
         self.daemon.request("DELETE", "/kv?start=0&end=z")
         self.put_and_wait_for_backup(sender, "later")
 
-    def test_all_keys_come_back_only_with_all(self):
+    def test_undo_restores_all_keys_only_with_the_option_all(self):
+        until = "--until", self.before_delete
+
         for selection in ([], [""], ["--all", "user/"]):
-            self.undo_into(self.daemon, *selection, "--until", self.before, code=VarveExit.USAGE)
+            self.undo_into(self.daemon, *selection, *until, code=VarveExit.USAGE)
         self.assertEqual(list(export(self.daemon)), [b"later"])
 
-        self.undo_into(self.daemon, "--all", "--until", self.before)
-
+        self.undo_into(self.daemon, "--all", *until)
         self.assertEqual(list(export(self.daemon)), [b"0815", b"later", b"user/1"])
 
-    def test_a_prefix_that_no_key_has_is_not_taken_for_nothing_to_undo(self):
-        said = self.undo_into(self.daemon, "usr/", "--until", self.before, code=ABSENT)
-        said_of_new_key = self.undo_into(self.daemon, "later", "--until", self.before, code=0)
+    def test_a_misspelt_prefix_is_not_taken_for_nothing_to_undo(self):
+        until = "--until", self.before_delete
 
-        self.assertIn("no key has this prefix", said)
-        self.assertIn("1 new, left alone", said_of_new_key)
+        of_typo = self.undo_into(self.daemon, "usr/", *until, code=VarveExit.NO_SUCH_KEY)
+        of_new_key = self.undo_into(self.daemon, "later", *until, code=VarveExit.OK)
 
-    def test_a_time_in_the_future_is_refused(self):
-        # The time of a zone east of Greenwich, with a Z.
-        local_time = format_utc(int(time.time() + 3600) * 1000)
+        self.assertIn("no key has this prefix", of_typo)
+        self.assertIn("1 new, left alone", of_new_key)
 
-        said = self.undo_into(self.daemon, "--all", "--overwrite", "--until", local_time,
-                              code=VarveExit.USAGE)
-        self.daemon.stop()
-        said_too = self.run_tool("restore", self.daemon.data_dir, "--replace", "--until",
-                                 local_time,
+    def test_undo_and_restore_refuse_a_time_in_the_future(self):
+        """That happens if somebody east of Greenwich writes their local time with a Z."""
+        in_an_hour = format_utc(int(time.time() + HOUR_S) * 1000)
+
+        of_undo = self.undo_into(self.daemon, "--all", "--overwrite", "--until", in_an_hour,
                                  code=VarveExit.USAGE)
+        self.daemon.stop()
+        of_restore = self.run_tool("restore", self.daemon.data_dir, "--replace", "--until",
+                                   in_an_hour, code=ToolExit.USAGE)
 
-        self.assertIn("is in the future", said)
-        self.assertIn("is in the future", said_too)
-        self.assertEqual(list(pathlib.Path(self.daemon.dir).glob("data.*")), [])
+        self.assertIn("is in the future", of_undo)
+        self.assertIn("is in the future", of_restore)
+        self.assertEqual(list(pathlib.Path(self.daemon.dir).glob("data.*")), [],
+                         "the store was put aside, or a copy is left")

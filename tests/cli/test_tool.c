@@ -4,6 +4,7 @@
  */
 #include <fcntl.h>
 #include <jansson.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,11 +15,14 @@
 #include "base/crc32c.h"
 #include "copy_rig.h"
 #include "must.h"
+#include "programs/tool/tool.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
-#define OUTPUT_BYTES_MAX ((size_t)1 << 20)
+#define OUTPUT_BYTES_MAX MIB(1)
+#define STORE_KEYS 600u /* each has a commit of its own, so this is the store's revision too */
 
 struct fixture {
     struct tmpdir dir;
@@ -33,7 +37,8 @@ static const char *path_of(struct fixture *f, const char *name)
     return tmpdir_path(&f->dir, name);
 }
 
-static void write_some(struct fixture *f, struct varve_db *db, unsigned from, unsigned to)
+/* Puts the keys with the numbers `from` to `to` - 1, each in a commit of its own. */
+static void put_keys(struct fixture *f, struct varve_db *db, unsigned from, unsigned to)
 {
     char key[16], value[64];
     for (unsigned i = from; i < to; i++) {
@@ -45,17 +50,17 @@ static void write_some(struct fixture *f, struct varve_db *db, unsigned from, un
     }
 }
 
-/* Creates a store with two tables, and closes it. */
-static void fixture_init(struct fixture *f)
+/* Creates the directory "store" with STORE_KEYS keys in two tables, and closes it. */
+static void make_closed_store(struct fixture *f)
 {
     struct varve_db *db = NULL;
     *f = (struct fixture){0};
     tmpdir_make(&f->dir);
     rig_options(&f->options);
     must_ok(varve_open(path_of(f, "store"), &f->options, &db, NULL));
-    write_some(f, db, 0, 500);
+    put_keys(f, db, 0, STORE_KEYS - 100);
     must_ok(varve_flush(db, true));
-    write_some(f, db, 500, 600);
+    put_keys(f, db, STORE_KEYS - 100, STORE_KEYS);
     must_ok(varve_close(db));
 }
 
@@ -66,12 +71,13 @@ static void fixture_deinit(struct fixture *f)
     tmpdir_remove(&f->dir);
 }
 
-/* Runs the tool with up to three arguments. Returns its exit code. */
-static int run_tool(struct fixture *f, const char *a, const char *b, const char *c)
+/* Runs varve-tool with these arguments in the fixture's directory. Returns its exit status. */
+#define run_tool(f, ...) run_tool_with(f, (const char *[]){"varve-tool", __VA_ARGS__, NULL})
+
+static int run_tool_with(struct fixture *f, const char **arguments)
 {
-    const char *tool = getenv("VARVE_TOOL");
-    must(tool != NULL);
-    char *const arguments[] = {(char *)"varve-tool", (char *)a, (char *)b, (char *)c, NULL};
+    char tool[PATH_MAX];
+    must(getenv("VARVE_TOOL") != NULL && realpath(getenv("VARVE_TOOL"), tool) != NULL);
     char output[TMPDIR_PATH_BYTES + 8];
     snprintf(output, sizeof output, "%s/out", f->dir.path);
     int status = 0;
@@ -80,10 +86,11 @@ static int run_tool(struct fixture *f, const char *a, const char *b, const char 
     must(child >= 0);
     if (child == 0) {
         int fd = open(output, O_WRONLY | O_CREAT | O_TRUNC, 0600);
-        if (fd < 0 || dup2(fd, STDOUT_FILENO) < 0 || dup2(fd, STDERR_FILENO) < 0)
-            _exit(126);
-        execv(tool, arguments);
-        _exit(127);
+        if (fd < 0 || dup2(fd, STDOUT_FILENO) < 0 || dup2(fd, STDERR_FILENO) < 0 ||
+            chdir(f->dir.path) != 0)
+            abort();
+        execv(tool, (char **)arguments);
+        abort();
     }
     must(waitpid(child, &status, 0) == child);
     must_ok(env_read_file(env_posix(), output, OUTPUT_BYTES_MAX, &f->output));
@@ -98,35 +105,45 @@ static void expect_output(struct fixture *f, const char *text)
                   (const char *)f->output.data);
 }
 
-/* State of the search for a file to corrupt: the last listed file whose name ends in `ending`. */
-struct flip {
-    const char *ending;
-    char name[64];
-};
-
-static enum varve_status flip_find(void *context, const char *name)
+/* Parses the output of the last run. The caller frees the result with json_decref. */
+static json_t *output_as_json(struct fixture *f)
 {
-    struct flip *flip = context;
-    size_t size = strlen(name), ending = strlen(flip->ending);
-    if (size >= ending && strcmp(name + size - ending, flip->ending) == 0)
-        snprintf(flip->name, sizeof flip->name, "%s", name);
+    json_t *json = json_loads((const char *)f->output.data, 0, NULL);
+    ck_assert_ptr_nonnull(json);
+    return json;
+}
+
+static bool exists(struct fixture *f, const char *name)
+{
+    return rig_path_exists(env_posix(), path_of(f, name));
+}
+
+#define NAME_BYTES 64
+
+/* If `name` is that of a table, copies it to `context`, which has NAME_BYTES. */
+static enum varve_status keep_name_of_table(void *context, const char *name)
+{
+    const char *ending = strrchr(name, '.');
+    if (ending != NULL && strcmp(ending, ".sst") == 0)
+        snprintf(context, NAME_BYTES, "%s", name);
     return VARVE_OK;
 }
 
-static void flip_byte(struct fixture *f, const char *dir, const char *ending)
+/* Flips a bit in the first block of one of the tables in the directory `dir`. */
+static void damage_a_table(struct fixture *f, const char *dir)
 {
-    struct flip flip = {.ending = ending};
-    char path[TMPDIR_PATH_BYTES + 96];
+    const uint64_t offset = 50; /* the header before the first block has 32 bytes */
+    char name[NAME_BYTES] = "", path[TMPDIR_PATH_BYTES + 96];
     struct env_file *file = NULL;
     uint8_t byte = 0;
     size_t size = 0;
-    must_ok(env_list(env_posix(), path_of(f, dir), flip_find, &flip));
-    ck_assert_str_ne(flip.name, "");
-    snprintf(path, sizeof path, "%s/%s/%s", f->dir.path, dir, flip.name);
+    must_ok(env_list(env_posix(), path_of(f, dir), keep_name_of_table, name));
+    ck_assert_str_ne(name, "");
+    snprintf(path, sizeof path, "%s/%s/%s", f->dir.path, dir, name);
     must_ok(env_open(env_posix(), path, ENV_OPEN_WRITE, &file));
-    must_ok(env_file_read(file, 50, &byte, 1, &size));
+    must_ok(env_file_read(file, offset, &byte, 1, &size));
     byte ^= 1;
-    must_ok(env_file_write(file, 50, varve_slice_of(&byte, 1)));
+    must_ok(env_file_write(file, offset, varve_slice_of(&byte, 1)));
     must_ok(env_file_close(file));
 }
 
@@ -155,127 +172,219 @@ static uint32_t digest_of(const char *dir)
     return digest.sum;
 }
 
-TEST(test_backup_and_restore)
+TEST(restored_backup_has_the_content_and_the_revision_of_the_store)
 {
     struct fixture f;
-    fixture_init(&f);
-    ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 0);
-    expect_output(&f, "revision 600");
-    ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "backup"), NULL), 0);
-    expect_output(&f, "intact");
-    ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "backup"), path_of(&f, "again")), 0);
-    ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "again"), NULL), 0);
-    expect_usable_copy(env_posix(), path_of(&f, "again"), &f.model, f.revision);
+    make_closed_store(&f);
 
-    ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 3);
-    expect_output(&f, "exists already");
-    ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "backup"), path_of(&f, "again")), 3);
-    flip_byte(&f, "backup", ".sst");
-    ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "backup"), NULL), 1);
-    expect_output(&f, ".sst");
-    ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "backup"), path_of(&f, "third")), 1);
-    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "third")));
+    ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), TOOL_OK);
+    expect_output(&f, "revision 600"); /* STORE_KEYS */
+    ck_assert_int_eq(run_tool(&f, "verify", "backup"), TOOL_OK);
+    expect_output(&f, "intact");
+    ck_assert_int_eq(run_tool(&f, "restore", "backup", path_of(&f, "restored")), TOOL_OK);
+
+    ck_assert_int_eq(run_tool(&f, "verify", "restored"), TOOL_OK);
+    expect_usable_copy(env_posix(), path_of(&f, "restored"), &f.model, f.revision);
     fixture_deinit(&f);
 }
 
-TEST(test_verifying_changes_nothing)
+TEST(backup_and_restore_do_not_overwrite_their_earlier_results)
 {
     struct fixture f;
-    struct varve_db *db = NULL;
-    char store[TMPDIR_PATH_BYTES];
-    fixture_init(&f);
-    snprintf(store, sizeof store, "%s", path_of(&f, "store"));
+    make_closed_store(&f);
+    ck_assert_int_eq(run_tool(&f, "backup", "store", "backup"), TOOL_OK);
+    ck_assert_int_eq(run_tool(&f, "restore", "backup", "restored"), TOOL_OK);
 
-    /* Write to the store and abandon it as in a crash, leaving frames in an unsealed segment. */
-    must_ok(db_open(store, &f.options, env_posix(), true, &db, NULL));
-    write_some(&f, db, 100, 150);
-    ck_assert_int_eq(run_tool(&f, "verify", store, NULL), 3);
+    ck_assert_int_eq(run_tool(&f, "backup", "store", "backup"), TOOL_CANNOT);
+    expect_output(&f, "exists already");
+    ck_assert_int_eq(run_tool(&f, "restore", "backup", "restored"), TOOL_CANNOT);
+
+    fixture_deinit(&f);
+}
+
+TEST(damaged_backup_fails_verify_and_restores_nothing)
+{
+    struct fixture f;
+    make_closed_store(&f);
+    ck_assert_int_eq(run_tool(&f, "backup", "store", "backup"), TOOL_OK);
+
+    damage_a_table(&f, "backup");
+
+    ck_assert_int_eq(run_tool(&f, "verify", "backup"), TOOL_DAMAGED);
+    expect_output(&f, ".sst");
+    ck_assert_int_eq(run_tool(&f, "restore", "backup", "restored"), TOOL_DAMAGED);
+    ck_assert(!exists(&f, "restored"));
+    fixture_deinit(&f);
+}
+
+/* Opens the store, and overwrites `commits` keys, which stay in the WAL. Returns the open store. */
+static struct varve_db *open_and_write_to_wal(struct fixture *f, unsigned commits)
+{
+    struct varve_db *db = NULL;
+    must_ok(db_open(path_of(f, "store"), &f->options, env_posix(), true, &db, NULL));
+    put_keys(f, db, 100, 100 + commits);
+    return db;
+}
+
+TEST(verify_refuses_a_store_that_is_open)
+{
+    struct fixture f;
+    make_closed_store(&f);
+    struct varve_db *db = open_and_write_to_wal(&f, /* commits */ 50);
+
+    ck_assert_int_eq(run_tool(&f, "verify", "store"), TOOL_CANNOT);
+
     expect_output(&f, "open");
     db_abandon(db);
-    uint32_t before = digest_of(store);
-    ck_assert_int_eq(run_tool(&f, "verify", "--json", store), 0);
-    ck_assert_uint_eq(digest_of(store), before);
-    must_ok(env_remove(env_posix(), path_of(&f, "store/LOCK")));
-    ck_assert_int_eq(run_tool(&f, "verify", "--json", store), 0);
-    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "store/LOCK")));
-
-    json_t *json = json_loads((const char *)f.output.data, 0, NULL);
-    ck_assert_ptr_nonnull(json);
-    ck_assert_str_eq(json_string_value(json_object_get(json, "kind")), "store");
-    ck_assert_str_eq(json_string_value(json_object_get(json, "status")), "OK");
-    ck_assert_int_eq(json_integer_value(json_object_get(json, "revision")), f.revision);
-    ck_assert_int_eq(json_integer_value(json_object_get(json, "frames")), 50);
-    ck_assert_int_eq(json_integer_value(json_object_get(json, "entries")), 600);
-    json_decref(json);
     fixture_deinit(&f);
 }
 
-TEST(test_reports_the_damaged_file)
+/* Opening such a store would replay and seal its WAL, and so alter what an operator examines. */
+TEST(verify_reads_the_wal_of_a_crashed_store_and_changes_no_file)
+{
+    const unsigned commits_in_wal = 50;
+    struct fixture f;
+    make_closed_store(&f);
+    db_abandon(open_and_write_to_wal(&f, commits_in_wal)); /* as in a crash */
+    const uint32_t before = digest_of(path_of(&f, "store"));
+
+    ck_assert_int_eq(run_tool(&f, "verify", "--json", "store"), TOOL_OK);
+    ck_assert_uint_eq(digest_of(path_of(&f, "store")), before);
+
+    /* It does not even create a missing lock file. */
+    must_ok(env_remove(env_posix(), path_of(&f, "store/LOCK")));
+    ck_assert_int_eq(run_tool(&f, "verify", "--json", "store"), TOOL_OK);
+    ck_assert(!exists(&f, "store/LOCK"));
+
+    json_t *report = output_as_json(&f);
+    ck_assert_str_eq(json_string_value(json_object_get(report, "kind")), "store");
+    ck_assert_str_eq(json_string_value(json_object_get(report, "status")), "OK");
+    ck_assert_int_eq(json_integer_value(json_object_get(report, "revision")), f.revision);
+    ck_assert_int_eq(json_integer_value(json_object_get(report, "frames")), commits_in_wal);
+    ck_assert_int_eq(json_integer_value(json_object_get(report, "entries")), STORE_KEYS);
+    json_decref(report);
+    fixture_deinit(&f);
+}
+
+TEST(verify_names_a_damaged_table_in_json_and_gives_advice_in_text)
 {
     struct fixture f;
-    fixture_init(&f);
-    flip_byte(&f, "store", ".sst");
-    ck_assert_int_eq(run_tool(&f, "verify", "--json", path_of(&f, "store")), 1);
-    json_t *json = json_loads((const char *)f.output.data, 0, NULL);
-    ck_assert_ptr_nonnull(json);
-    ck_assert_int_eq(json_integer_value(json_object_get(json, "problems")), 1);
-    const json_t *finding = json_array_get(json_object_get(json, "findings"), 0);
+    make_closed_store(&f);
+    damage_a_table(&f, "store");
+
+    ck_assert_int_eq(run_tool(&f, "verify", "--json", "store"), TOOL_DAMAGED);
+    json_t *report = output_as_json(&f);
+    ck_assert_int_eq(json_integer_value(json_object_get(report, "problems")), 1);
+    const json_t *finding = json_array_get(json_object_get(report, "findings"), 0);
     ck_assert_str_eq(json_string_value(json_object_get(finding, "kind")), "damaged");
     ck_assert(strstr(json_string_value(json_object_get(finding, "path")), ".sst") != NULL);
-    json_decref(json);
-    ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "store"), NULL), 1);
+    json_decref(report);
+
+    ck_assert_int_eq(run_tool(&f, "verify", "store"), TOOL_DAMAGED);
     expect_output(&f, "DAMAGED");
     expect_output(&f, "The totals below leave damaged tables out");
     expect_output(&f, "varve-tool repair --dry-run");
-    ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 1);
-    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "backup")));
     fixture_deinit(&f);
 }
 
-TEST(test_repair)
+TEST(damaged_store_gives_no_backup)
 {
     struct fixture f;
-    fixture_init(&f);
-    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 0);
+    make_closed_store(&f);
+    damage_a_table(&f, "store");
+
+    ck_assert_int_eq(run_tool(&f, "backup", "store", "backup"), TOOL_DAMAGED);
+
+    ck_assert(!exists(&f, "backup"));
+    fixture_deinit(&f);
+}
+
+TEST(repair_of_an_intact_store_has_nothing_to_do)
+{
+    struct fixture f;
+    make_closed_store(&f);
+
+    ck_assert_int_eq(run_tool(&f, "repair", "store"), TOOL_OK);
+
     expect_output(&f, "nothing to repair");
-    must_ok(env_remove(env_posix(), path_of(&f, "store/CURRENT")));
-    ck_assert_int_eq(run_tool(&f, "repair", "--dry-run", path_of(&f, "store")), 1);
-    expect_output(&f, "no loss found");
-    must_ok(env_remove(env_posix(), path_of(&f, "store/manifest-000001")));
-    ck_assert_int_eq(run_tool(&f, "repair", "--dry-run", path_of(&f, "store")), 1);
-    expect_output(&f, "data may be lost");
-    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "store/lost")));
-    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 0);
-    expect_output(&f, "repaired, no usable manifest found: data may be lost");
-
-    flip_byte(&f, "store", ".sst");
-    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "store"), NULL), 1);
-    expect_output(&f, "damaged blocks; revisions from 1 to 600, keys from \"key-0");
-    ck_assert_int_eq(run_tool(&f, "repair", "--stop-at-damage", path_of(&f, "store")), 3);
-    expect_output(&f, "no earlier state of the store is left");
-    ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "store"), NULL), 1);
-    ck_assert_int_eq(run_tool(&f, "repair", "--accept-data-loss", path_of(&f, "store")), 0);
-    expect_output(&f, "a key whose value was damaged is absent; where blocks or frames are lost");
-    ck_assert_int_eq(run_tool(&f, "check", "--deep", path_of(&f, "store")), 0);
-    ck_assert_int_eq(run_tool(&f, "repair", "--force", path_of(&f, "store")), 2);
-    ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "nowhere"), NULL), 3);
     fixture_deinit(&f);
 }
 
-TEST(test_usage)
+/* CURRENT only names the manifest. Without the manifest, nothing shows whether a table is gone. */
+TEST(dry_run_of_repair_rules_out_a_loss_without_current_but_not_without_the_manifest)
 {
     struct fixture f;
-    fixture_init(&f);
-    ck_assert_int_eq(run_tool(&f, NULL, NULL, NULL), 2);
-    ck_assert_int_eq(run_tool(&f, "mend", "/a", NULL), 2);
-    ck_assert_int_eq(run_tool(&f, "verify", NULL, NULL), 2);
-    ck_assert_int_eq(run_tool(&f, "verify", "/a", "/b"), 2);
-    ck_assert_int_eq(run_tool(&f, "backup", "--json", "/b"), 2);
-    ck_assert_int_eq(run_tool(&f, "--help", NULL, NULL), 0);
-    ck_assert_int_eq(run_tool(&f, "--version", NULL, NULL), 0);
-    ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "nowhere"), NULL), 3);
-    ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "nowhere"), path_of(&f, "x")), 3);
-    ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "nowhere"), path_of(&f, "x")), 3);
-    ck_assert(!rig_path_exists(env_posix(), path_of(&f, "nowhere")));
+    make_closed_store(&f);
+
+    must_ok(env_remove(env_posix(), path_of(&f, "store/CURRENT")));
+    ck_assert_int_eq(run_tool(&f, "repair", "--dry-run", "store"), TOOL_DAMAGED);
+    expect_output(&f, "no loss found");
+
+    must_ok(env_remove(env_posix(), path_of(&f, "store/manifest-000001")));
+    ck_assert_int_eq(run_tool(&f, "repair", "--dry-run", "store"), TOOL_DAMAGED);
+    expect_output(&f, "data may be lost");
+
+    ck_assert(!exists(&f, "store/lost")); /* a real repair would have created this folder */
+    fixture_deinit(&f);
+}
+
+/* Removes CURRENT and the manifest, and repairs the store, which then has all keys in one table. */
+static void expect_repair_rebuilds_the_manifest(struct fixture *f)
+{
+    must_ok(env_remove(env_posix(), path_of(f, "store/CURRENT")));
+    must_ok(env_remove(env_posix(), path_of(f, "store/manifest-000001")));
+    ck_assert_int_eq(run_tool(f, "repair", "store"), TOOL_OK);
+    expect_output(f, "repaired, no usable manifest found: data may be lost");
+}
+
+TEST(repair_gives_up_a_damaged_block_only_with_accept_data_loss)
+{
+    struct fixture f;
+    make_closed_store(&f);
+    expect_repair_rebuilds_the_manifest(&f); /* so one table has all revisions, 1 to STORE_KEYS */
+    damage_a_table(&f, "store");
+
+    /* These only report. There is no earlier state to stop at, since the damage is in a table. */
+    ck_assert_int_eq(run_tool(&f, "repair", "store"), TOOL_DAMAGED);
+    expect_output(&f, "damaged blocks; revisions from 1 to 600, keys from \"key-0");
+    ck_assert_int_eq(run_tool(&f, "repair", "--stop-at-damage", "store"), TOOL_CANNOT);
+    expect_output(&f, "no earlier state of the store is left");
+    ck_assert_int_eq(run_tool(&f, "verify", "store"), TOOL_DAMAGED);
+
+    ck_assert_int_eq(run_tool(&f, "repair", "--accept-data-loss", "store"), TOOL_OK);
+    expect_output(&f, "a key whose value was damaged is absent; where blocks or frames are lost");
+    ck_assert_int_eq(run_tool(&f, "check", "--deep", "store"), TOOL_OK);
+    fixture_deinit(&f);
+}
+
+TEST(wrong_commands_operands_and_options_are_usage_errors)
+{
+    struct fixture f;
+    make_closed_store(&f);
+
+    ck_assert_int_eq(run_tool(&f, /* no command */ NULL), TOOL_USAGE);
+    ck_assert_int_eq(run_tool(&f, "mend", "/a"), TOOL_USAGE);
+    ck_assert_int_eq(run_tool(&f, "verify"), TOOL_USAGE);
+    ck_assert_int_eq(run_tool(&f, "verify", "/a", "/b"), TOOL_USAGE);
+    ck_assert_int_eq(run_tool(&f, "backup", "--json", "/b"), TOOL_USAGE);
+    ck_assert_int_eq(run_tool(&f, "repair", "--force", "store"), TOOL_USAGE);
+
+    /* These two need no command. */
+    ck_assert_int_eq(run_tool(&f, "--help"), TOOL_OK);
+    ck_assert_int_eq(run_tool(&f, "--version"), TOOL_OK);
+    fixture_deinit(&f);
+}
+
+TEST(missing_directory_is_a_failure_other_than_damage_and_is_not_created)
+{
+    struct fixture f = {0};
+    tmpdir_make(&f.dir);
+
+    ck_assert_int_eq(run_tool(&f, "verify", "nowhere"), TOOL_CANNOT);
+    ck_assert_int_eq(run_tool(&f, "repair", "nowhere"), TOOL_CANNOT);
+    ck_assert_int_eq(run_tool(&f, "restore", "nowhere", "target"), TOOL_CANNOT);
+    ck_assert_int_eq(run_tool(&f, "backup", "nowhere", "target"), TOOL_CANNOT);
+
+    ck_assert(!exists(&f, "nowhere"));
     fixture_deinit(&f);
 }

@@ -11,6 +11,8 @@ title="the client"
 install_packages tmux || fail "no tmux"
 prepare
 export KEYS="${1:-1000000}" VARVE="$build/src/programs/varve"
-TMPDIR=$work run_pytest slow/scale/cli_bytes.py \
-    test_cli.Outcomes.test_exit_codes test_cli.Outcomes.test_retries || fail "see above"
+for tests in slow/scale/cli_bytes.py cli/test_cli_outcomes.py::ExitStatuses \
+    cli/test_cli_outcomes.py::Retries; do
+    TMPDIR=$work run_pytest "$tests" || fail "see above"
+done
 shown "$KEYS keys there and back, values of 0 to 16 MiB, exit codes 0 to 7, a terminal"

@@ -1,0 +1,159 @@
+"""Continuous backups while S3 fails or lies, and restores that are interrupted. offsite_case.py
+explains the words."""
+
+import os
+import re
+import signal
+import stat
+import subprocess
+import threading
+import time
+
+import pytest
+
+import harness
+from buckets import FolderAsS3, export, url_of
+from exit_status import ToolExit, VarveExit
+from offsite_case import REPORT_DELAY_S, OffsiteCase, SharedBackupCase, accept_all
+from programs import run_varve, varve_path
+
+pytestmark = pytest.mark.gate
+
+
+class Reports(OffsiteCase):
+    """The sender reports to the server up to what time a restore is possible. Alerts rely on it."""
+
+    def test_the_reported_time_never_covers_what_cannot_be_restored(self):
+        self.s3 = self.serve_as_s3(FolderAsS3(self.dir))
+
+        sender = self.check_that_changes_without_a_base_are_not_reported()
+        self.check_that_the_time_stands_still_while_the_bucket_is_down(sender)
+
+    def check_that_changes_without_a_base_are_not_reported(self):
+        self.s3.hook = lambda method, key: 403 if "/files/" in key else None
+        sender = self.start_backup([self.daemon])
+        sender.until(lambda: "403 Refused" in sender.log())
+
+        self.put_and_wait_for_backup(sender, "a")
+        self.assertEqual(self.reported_backup_time(), 0)
+
+        self.s3.hook = accept_all
+        sender.until(lambda: self.reported_backup_time() > 0)
+        return sender
+
+    def check_that_the_time_stands_still_while_the_bucket_is_down(self, sender):
+        self.s3.hook = lambda method, key: 403
+        revision = self.put("b")
+        latest_true_report = time.time() + REPORT_DELAY_S
+
+        sender.until(lambda: sender.log().count("changes are waiting") > 3)  # seconds pass
+        sender.until(lambda: self.reported_backup_time() <= latest_true_report)
+
+        self.s3.hook = accept_all
+        sender.until(lambda: self.can_restore(revision) and
+                     self.reported_backup_time() > latest_true_report)
+
+
+@pytest.mark.quick
+class UnreliableServer(SharedBackupCase):
+    def make_backup(self):
+        self.serve_as_s3(FolderAsS3(self.dir))
+        self.back_up_until(self.put_and_flush("a")).stop()
+
+    def setUp(self):
+        super().setUp()
+        self.s3 = self.serve_as_s3(FolderAsS3(self.dir))
+
+    def test_a_restore_succeeds_although_the_first_request_for_each_object_fails(self):
+        refused = set()
+
+        def refuse_each_object_once(_method, key):
+            if key in refused:
+                return None
+            refused.add(key)
+            return 503
+        self.s3.hook = refuse_each_object_once
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+
+    def test_a_restore_trusts_no_listing_that_may_be_incomplete(self):
+        """It would take the last object that it has seen for the end of the backup."""
+        flaws = {
+            "truncated": lambda page: page[:-5],
+            "no token for the next page": lambda page: re.sub("<Next.*Token>", "", page),
+            "declares entities": lambda page: '<!DOCTYPE a [<!ENTITY b "c">]>' + page,
+            "too deep": lambda page: page.replace("<Key>", "<a>" * 999 + "</a>" * 999 + "<Key>"),
+            "a web page": lambda page: "<html>Welcome</html>",
+        }
+        for name, flaw in flaws.items():
+            self.s3.change_page = flaw
+
+            message = self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
+
+            self.assertIn("not a complete listing", message, name)
+
+
+class Interruptions(OffsiteCase):
+    def setUp(self):
+        super().setUp()
+        self.s3 = self.serve_as_s3(FolderAsS3(self.dir))
+
+    def kill_restore_before_its_changes(self, store):
+        has_arrived, may_continue = self.hold_requests(self.s3, "/changes/")
+        with subprocess.Popen(self.tool_command("restore", store),
+                              env=harness.clean_env(self.env)) as restore:
+            harness.until(has_arrived.is_set)
+            restore.kill()
+        may_continue.set()
+
+    def test_a_killed_restore_leaves_no_usable_store_and_can_be_repeated(self):
+        """A store with only the base would look complete, but lack the newest writes."""
+        self.back_up_each_in_its_own_object(self.put("a"), "b")
+        (self.dir / "empty").mkdir()
+
+        for store in (self.dir / "empty", self.dir / "new"):
+            self.kill_restore_before_its_changes(store)
+            self.assertNotEqual(run_varve(str(store), "get", "a").returncode, VarveExit.OK)
+
+            self.run_tool("restore", store)
+            self.assertEqual(list(export(store)), [b"a", b"b"])
+            self.assertEqual([path for path in store.iterdir() if path.is_dir()], [])
+
+        self.assertEqual(list(self.dir.glob("*.partial")), [], "an unfinished copy is left")
+
+    def interrupt_once_a_table_is_in(self, folder, command, signal_number):
+        """Runs the command. The bucket is down from that moment on, so it cannot finish first."""
+        is_down = threading.Event()
+
+        def fail_after_table(_method, _key):
+            if any(folder.rglob("*.sst")):
+                is_down.set()
+            return 503 if is_down.is_set() else None
+        self.s3.hook = fail_after_table
+        with subprocess.Popen(command, env=harness.clean_env(self.env),
+                              stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+            harness.until(is_down.is_set)
+            process.send_signal(signal_number)
+        self.s3.hook = accept_all
+        self.assertNotEqual(process.returncode, 0)
+
+    def test_an_interrupted_command_leaves_no_decrypted_data(self):
+        self.use_encryption()
+        self.back_up_each_in_its_own_object(self.put_and_flush("a"), "b")
+        tmp = self.dir / "place"
+        tmp.mkdir()
+        self.env["TMPDIR"] = str(tmp)
+        drill, restore = self.tool_command("drill"), self.tool_command("restore", tmp / "store")
+        undo = [varve_path(), "--url", url_of(self.daemon), "backup", *self.key_args, "undo",
+                self.bucket, "a", "--until=2"]  # the revision of "b"
+
+        for command in (drill, restore, undo):
+            self.interrupt_once_a_table_is_in(tmp, command, signal.SIGTERM)
+            self.assertEqual(os.listdir(tmp), [], command)
+
+        # SIGKILL allows no cleanup. So the folder is private, and the next drill removes it.
+        self.interrupt_once_a_table_is_in(tmp, drill, signal.SIGKILL)
+        leftover, = tmp.iterdir()
+        self.assertEqual(stat.S_IMODE(leftover.stat().st_mode), 0o700)
+        self.run_tool("drill")
+        self.assertEqual(os.listdir(tmp), [])
