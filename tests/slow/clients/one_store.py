@@ -33,7 +33,7 @@ RECIPES = ["test_recipes.WithTokens.test_curl", "test_recipes.WithTokens.test_cc
 # - The test of OpenTofu looks at a lock, which has four more characters here.
 # - These tests and requests of the collection may fail, by a pattern for their names:
 EXCEPTIONS = {
-    "Batch that only reads|Range / First page": "each step of a move is a commit",
+    "Send a batch that only reads|List the first page": "each step of a move is a commit",
     "See what discarding damage would lose": "a node of any cluster fetches a store instead",
     "reading_batch_commits_nothing|checks_without_a_write|each_form_of_the_bounds":
         "the revision of a range without a tag is the sum of the groups'",
