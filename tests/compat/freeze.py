@@ -35,9 +35,10 @@ SMALL_KEYS = 2100  # with 32 bits each in the filter, their table has a partitio
 
 
 def ask(daemon, method, target, body=None, headers=(), status=200):
-    answer = daemon.request(method, target, body, headers)
-    assert answer.status == status, answer
-    return answer
+    """Sends a request, whose response must have this status."""
+    response = daemon.request(method, target, body, headers)
+    assert response.status == status, response
+    return response
 
 
 def commit(daemon, *ops, status=200):
@@ -192,6 +193,7 @@ def freeze_cluster(folder, stack):
     node.start()
     write_all_kinds(node, "logged/")
     set_map(("If-Match", tag), resp=f"127.0.0.1:{node.resp_port}")
+    # With a separate etcd, an entry of the log has at most 64 KiB, so this takes two.
     commit(node, put("in-parts", random.Random(1).randbytes(70 << 10)))
     expected = {"cluster": export(node, "?group=test")}
     export(node, "?group=test")  # its barrier writes a record from after the last commit

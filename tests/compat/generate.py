@@ -27,8 +27,9 @@ NEVER_REFUSED = {"X-Request-Id"}
 # because generators for OpenAPI 3.0 cannot read that.
 MAY_BE_NULL = {"encoding", "ttl", "ttl_ms"}
 
-BENT_TEXTS = ("", "x", "!", "-1", "0", "1.5", "1001", "99999999999999999999", "yes", "TRUE",
-              "x" * 200, "\u20ac")
+# Each parameter is tried with those of these texts that its schema forbids.
+ODD_TEXTS = ("", "x", "!", "-1", "0", "1.5", "1001", "99999999999999999999", "yes", "TRUE",
+             "x" * 200, "\u20ac")
 
 
 class Request(NamedTuple):
@@ -79,7 +80,7 @@ class Generator:
     def schema_of(self, parameter):
         return self.api.resolve(parameter["schema"])
 
-    def takes(self, schema, value):
+    def is_valid(self, schema, value):
         return jsonschema.Draft202012Validator(self.api.schema(schema)).is_valid(value)
 
     def plain(self, operation):
@@ -126,6 +127,7 @@ class Generator:
         return request._replace(query=query + [(parameter["name"], None if flag else text)])
 
     def valid(self, operation):
+        """Yields a request for each valid value of a parameter, example and media type."""
         yield self.plain(operation)
         for parameter in operation.parameters:
             if parameter.get("x-sharded"):
@@ -148,13 +150,14 @@ class Generator:
                     what="accepts " + media_type,
                     headers=[("Accept", media_type + ", */*;q=0.1")])
 
-    def bent_parameters(self, operation):
+    def invalid_parameters(self, operation):
+        """Yields requests with one invalid, unknown or repeated parameter."""
         for parameter in operation.parameters:
             if parameter["name"] in NEVER_REFUSED or parameter.get("x-sharded"):
                 continue
             schema = self.schema_of(parameter)
-            for text in BENT_TEXTS:
-                if not self.takes(schema, value_of_text(schema, text)):
+            for text in ODD_TEXTS:
+                if not self.is_valid(schema, value_of_text(schema, text)):
                     yield self.with_parameter(operation, parameter, text)
         if operation.path.startswith("/raw/"):  # it ignores unknown parameters
             return
@@ -163,20 +166,21 @@ class Generator:
         yield plain._replace(what="repeated parameter",
                              query=plain.query + [("colour", "1"), ("colour", "1")])
 
-    def bent_bodies(self, operation):
+    def invalid_bodies(self, operation):
+        """Yields requests whose body of JSON is an example with one error."""
         if JSON not in operation.bodies:
             return
         media_type = operation.bodies[JSON]
         schema = self.api.resolve(media_type["schema"])
         for name, example in examples_of(media_type).items():
-            for what, bent in bend(example):
-                if self.takes(schema, bent):
+            for what, invalid in with_one_error(example):
+                if self.is_valid(schema, invalid):
                     raise AssertionError("%s: %s of example %s is still valid"
                                          % (operation.id, what, name))
                 yield self.plain(operation)._replace(what=what, media_type=JSON,
-                                                     body=encode(JSON, bent))
+                                                     body=encode(JSON, invalid))
             text = encode(JSON, example)
-            for what, body in (("empty", b""), ("cut", text[:-1]), ("more behind", text + b"{}"),
+            for what, body in (("empty", b""), ("cut", text[:-1]), ("trailing data", text + b"{}"),
                                ("bad UTF-8", text.replace(b'":"', b'":"\xff', 1)),
                                ("repeated member", b'{"ops":[],' + text[1:].replace(
                                    b'"value"', b'"value":"","value"', 1))):
@@ -189,10 +193,10 @@ def encode(media_type, example):
     return json.dumps(example, separators=(",", ":")).encode()
 
 
-def bend(document):
+def with_one_error(document):
     """Yields (description, document) with one error somewhere in the document."""
     for where in places(document):
-        node = look(document, where)
+        node = node_at(document, where)
         if not may_be_null(document, where):
             yield "%s: null" % (where,), changed(document, where, None)
         yield "%s: a list in a list" % (where,), changed(document, where, [[]])
@@ -210,10 +214,11 @@ def bend(document):
 
 def may_be_null(document, where):
     return (bool(where) and where[-1] in MAY_BE_NULL and
-            look(document, where[:-1]).get("op") != "touch")
+            node_at(document, where[:-1]).get("op") != "touch")
 
 
 def places(node, where=()):
+    """Yields the path to each node of a JSON document, as a tuple of names and indexes."""
     yield where
     pairs = (node.items() if isinstance(node, dict)
              else enumerate(node) if isinstance(node, list) else ())
@@ -221,15 +226,16 @@ def places(node, where=()):
         yield from places(child, where + (name,))
 
 
-def look(document, where):
+def node_at(document, where):
     for name in where:
         document = document[name]
     return document
 
 
 def changed(document, where, value):
+    """A copy of the document, with `value` at this place."""
     if not where:
         return value
     document = copy.deepcopy(document)
-    look(document, where[:-1])[where[-1]] = value
+    node_at(document, where[:-1])[where[-1]] = value
     return document

@@ -1,9 +1,11 @@
-# Expected alerts, for `promtool test rules`.
+# Expected alerts, for `promtool test rules`. A series has a value for each minute: '5x30' repeats
+# 5, '0+60x30' grows by 60 each time, and '_x10' is absent. An entry of alert_rule_test without
+# exp_alerts says that this alert does not fire. The thresholds are in the rules themselves.
 rule_files:
   - ../../config/monitoring/varve.rules.yml
 evaluation_interval: 1m
 tests:
-  - name: a server that is well
+  - name: a healthy server raises no alert
     interval: 1m
     input_series:
       - {series: 'up{job="varve", instance="a"}', values: '1x30'}
@@ -68,7 +70,7 @@ tests:
       - {eval_time: 30m, alertname: VarveOffsiteBackupFailing}
       - {eval_time: 30m, alertname: VarveDataLost}
 
-  - name: a server of which all is wrong
+  - name: a server with every kind of trouble raises each alert
     interval: 1m
     input_series:
       - {series: 'up{job="varve", instance="a"}', values: '0x30'}
@@ -186,7 +188,7 @@ tests:
           - {labels: '{alertname="VarveServerErrors"}', value: 1}
           - {labels: '{alertname="VarveTokensRefused"}', value: 1}
 
-  - name: one slow sync a minute is no alert, also if there are only few others
+  - name: one slow sync a minute raises no alert, even if there are few others
     interval: 1m
     input_series:
       - {series: 'varve_wal_sync_duration_seconds_count', values: '0+12x30'}
@@ -223,7 +225,7 @@ tests:
     alert_rule_test:
       - {eval_time: 30m, alertname: VarveNotReady}
 
-  - name: a node that is well, and has fetched for a while
+  - name: a healthy node raises no alert, even after a download and brief trouble
     interval: 1m
     input_series:
       - {series: 'varve_state{instance="a", state="cut_off"}', values: '0x90'}
@@ -265,7 +267,7 @@ tests:
       - {eval_time: 70m, alertname: VarveSlotsDisputed}
       - {eval_time: 70m, alertname: VarveMoveUnfinished}
 
-  - name: a cluster in trouble
+  - name: a cluster with every kind of trouble raises each alert
     interval: 1m
     input_series:
       - {series: 'varve_cluster_ready{instance="a"}', values: '1x90'}

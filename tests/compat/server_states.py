@@ -2,7 +2,6 @@
 with damage, on a full disk."""
 
 import glob
-import hashlib
 import os
 import random
 import signal
@@ -10,16 +9,16 @@ import subprocess
 import time
 
 from harness import RAW, WAIT_TIMEOUT_S, Daemon
-from tokens import TOKENS, token_lines, write_private
+from tokens import TOKENS, bearer_token, token_lines, write_private
 
 # The keys in the examples of the document.
 KEYS = ("user/1", "user/2")
 
-READER = [("Authorization", "Bearer reader-0123456789abcdef")]
-OPERATOR = [("Authorization", "Bearer operator-0123456789abcdef")]
+READER_TOKEN, OPERATOR_TOKEN = "reader-0123456789abcdef", "operator-0123456789abcdef"
+READER, OPERATOR = bearer_token(READER_TOKEN), bearer_token(OPERATOR_TOKEN)
 
-FULL_BYTES = 12 << 20
-FILL_SIZES = (20000, 2000, 200, 20, 0)
+FULL_BYTES = 12 << 20  # the size of the file system that gets full
+FILL_SIZES = (20000, 2000, 200, 20, 0)  # ever smaller values fill its last gaps
 
 
 def give_backup_dir(daemon):
@@ -41,17 +40,14 @@ def without_console():
 def give_tokens(daemon):
     """Gives it the tokens READER and OPERATOR. OPERATOR has no read access."""
     path = os.path.join(daemon.dir, "tokens")
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w",
-              encoding="ascii") as file:
-        for name, scope, headers in (("reader", "read", READER), ("operator", "admin", OPERATOR)):
-            token = headers[0][1].removeprefix("Bearer ")
-            file.write("%s %s sha256:%s\n" % (name, scope,
-                                              hashlib.sha256(token.encode()).hexdigest()))
+    write_private(path, token_lines({"reader": ("read", READER_TOKEN),
+                                     "operator": ("admin", OPERATOR_TOKEN)}))
     daemon.args += ["--token-file", path]
     return daemon
 
 
 def guarded():
+    """A daemon that demands a token, and has no folder for backups."""
     return give_tokens(Daemon()).start()
 
 
@@ -66,6 +62,7 @@ def secured(token_name):
 
 
 def draining():
+    """A daemon that has got SIGTERM, and will still serve for ten minutes."""
     daemon = Daemon(env={"VARVE_DRAIN_DELAY": "10m"}).start()
     daemon.signal(signal.SIGTERM)
     daemon.until(lambda: not daemon.responds_ok("/health"))
@@ -102,7 +99,7 @@ def damaged():
     tables = glob.glob(os.path.join(daemon.data_dir, "*.sst"))
     for table in tables:
         with open(table, "r+b") as file:
-            file.seek(200)
+            file.seek(200)  # within the first value
             file.write(b"\xff" * 16)
     if len(tables) < 2:
         raise AssertionError("expected two tables to damage, found %r" % tables)
@@ -135,9 +132,9 @@ class Full(Daemon):
         space."""
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while True:
-            answer = ask()
-            if answer.status == 507 or time.monotonic() > deadline:
-                return answer
+            response = ask()
+            if response.status == 507 or time.monotonic() > deadline:
+                return response
             self.fill_up()
 
     def fill(self, value):

@@ -2,25 +2,31 @@
  * format 2, which was never released, must be refused and left as they are. The environment
  * variable VARVE_GOLDEN names the folder that has them, in one directory for each format.
  *
- * `test_golden DIRECTORY` writes the directory for a new format; add its name to `formats`. Never
- * regenerate an existing directory, and never change what `round_write` writes. */
+ * `test_golden DIRECTORY` writes the directory for a new format; add it to `stores` and `backups`.
+ * Never regenerate an existing directory, and never change what `round_write` writes. */
 #include <stdio.h>
 #include <unistd.h>
 
 #include "base/buf.h"
 #include "engine/repair/repair.h"
 #include "must.h"
+#include "sizes.h"
 #include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
-static const char *const formats[] = {"format-3"};
-#define FORMAT_COUNT ((int)(sizeof formats / sizeof formats[0]))
+/* The `name` is a directory below VARVE_GOLDEN. */
+struct golden {
+    const char *name;
+};
+static const struct golden stores[] = {{"format-3/closed"}, {"format-3/killed"}};
+static const struct golden backups[] = {{"format-3/backup"}};
 
 #define KEYS 240u
-#define ROUNDS 5u
+#define ROUNDS 5u                         /* each is one commit, so its number is its revision */
 #define EXPIRY_MS UINT64_C(7258118400000) /* in the year 2200 */
 #define PATH_BYTES 1024
+#define FILE_BYTES_MAX MIB(4)
 
 static char *join(char path[PATH_BYTES], const char *dir, const char *name)
 {
@@ -28,8 +34,8 @@ static char *join(char path[PATH_BYTES], const char *dir, const char *name)
     return path;
 }
 
-/* Adds keys with attributes to a round, and range deletions. Of these,
- * one stays in the manifest, one becomes point tombstones, and one is in the log. */
+/* Adds keys with attributes to a round, and a range deletion to the rounds 2 to 4. Of these, one
+ * stays in the manifest, one becomes point tombstones, and one is in the WAL. */
 static void ranges_write(struct varve_batch *batch, struct model *model, unsigned round)
 {
     static const uint8_t ranges[ROUNDS + 2][2] = {[2] = {20, 200}, {5, 9}, {230, 255}};
@@ -78,7 +84,7 @@ static void round_write(struct varve_db *db, struct model *model, unsigned round
 }
 
 /* Creates a store with one table in the last level, two tables in level 0 and two frames in the
- * log. Returns the open store. */
+ * WAL. Returns the open store. */
 static struct varve_db *store_write(const char *path, enum varve_compression bottom)
 {
     struct varve_options options;
@@ -111,10 +117,10 @@ struct copy {
     struct tmpdir to;
 };
 
-static void copy_init(struct copy *copy, const char *format, const char *name)
+/* Names the golden directory `name` as the source, and creates an empty target. */
+static void copy_init(struct copy *copy, const char *name)
 {
-    char dir[PATH_BYTES];
-    join(copy->from, join(dir, getenv("VARVE_GOLDEN"), format), name);
+    join(copy->from, getenv("VARVE_GOLDEN"), name);
     tmpdir_make(&copy->to);
 }
 
@@ -123,16 +129,23 @@ static enum varve_status copy_file(void *context, const char *name)
     struct copy *copy = context;
     char path[PATH_BYTES];
     struct buf content = {0};
-    must_ok(env_read_file(env_posix(), join(path, copy->from, name), 4 << 20, &content));
+    must_ok(env_read_file(env_posix(), join(path, copy->from, name), FILE_BYTES_MAX, &content));
     must_ok(env_replace_file(env_posix(), copy->to.path, tmpdir_path(&copy->to, name),
                              buf_slice(&content)));
     buf_deinit(&content);
     return VARVE_OK;
 }
 
+/* Copies the golden directory `name` to `copy->to`, which the caller removes. */
+static void copy_golden_store(struct copy *copy, const char *name)
+{
+    copy_init(copy, name);
+    must_ok(env_list(env_posix(), copy->from, copy_file, copy));
+}
+
 /* Checks that the store has the right values and revisions, and that its tables can be compacted
  * with new ones. */
-static void store_expect(const char *path)
+static void expect_golden_content_and_compact(const char *path)
 {
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
@@ -144,10 +157,11 @@ static void store_expect(const char *path)
     ck_assert_msg(varve_open(path, NULL, &db, &error) == VARVE_OK, "%s", error.text);
     rig_expect_model(db, &model);
 
+    /* The model has no attributes, so check those that ranges_write gives to its key 1. */
     struct varve_value value = {0};
     must_ok(varve_get(db, varve_slice_str("r\1"), NULL, &value));
     ck_assert_uint_eq(value.attributes.expires_at_ms, EXPIRY_MS + 1);
-    ck_assert_uint_eq(value.attributes.modified_at_ms, 1001);
+    ck_assert_uint_eq(value.attributes.modified_at_ms, 1000 + 1);
     varve_value_release(&value);
 
     round_write(db, &model, ROUNDS + 1);
@@ -157,95 +171,122 @@ static void store_expect(const char *path)
     model_deinit(&model);
 }
 
-TEST_LOOP(stores_open, 0, 2 * FORMAT_COUNT)
+TEST_EACH(store_of_a_released_format_opens_with_all_its_content, store, stores)
 {
     struct copy copy;
-    copy_init(&copy, formats[_i / 2], _i % 2 == 0 ? "closed" : "killed");
-    must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
-    store_expect(copy.to.path);
+    copy_golden_store(&copy, store->name);
+
+    expect_golden_content_and_compact(copy.to.path);
+
     tmpdir_remove(&copy.to);
 }
 
-static void no_loss_expect(void *context, const struct finding *finding, const char *line)
+static void fail_on_loss(void *context, const struct finding *finding, const char *line)
 {
     (void)context;
     ck_assert_msg(!finding->is_loss, "%s", line);
 }
 
-TEST_LOOP(stores_can_be_repaired_without_their_manifest, 0, 2 * FORMAT_COUNT)
+/* A repair reads the tables and the WAL without the manifest, so it must know old formats too. */
+TEST_EACH(store_of_a_released_format_is_repaired_without_its_manifest, store, stores)
 {
-    const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = no_loss_expect};
-    struct repair_result result;
     struct copy copy;
-    copy_init(&copy, formats[_i / 2], _i % 2 == 0 ? "closed" : "killed");
-    must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
+    copy_golden_store(&copy, store->name);
     must_ok(env_remove(env_posix(), tmpdir_path(&copy.to, "manifest-000001")));
-    ck_assert_int_eq(store_repair(env_posix(), copy.to.path, &options, &result, NULL), VARVE_OK);
-    store_expect(copy.to.path);
+
+    const struct repair_options options = {.mode = REPAIR_LOSSLESS, .found = fail_on_loss};
+    struct repair_result result;
+    ck_ok(store_repair(env_posix(), copy.to.path, &options, &result, NULL));
+
+    expect_golden_content_and_compact(copy.to.path);
     tmpdir_remove(&copy.to);
 }
 
-TEST_LOOP(backups_can_be_restored, 0, FORMAT_COUNT)
+TEST_EACH(backup_of_a_released_format_is_restored_with_all_its_content, backup, backups)
 {
     struct copy copy;
-    copy_init(&copy, formats[_i], "backup");
-    ck_assert_int_eq(varve_backup_restore(copy.from, copy.to.path, NULL, NULL), VARVE_OK);
-    store_expect(copy.to.path);
+    copy_init(&copy, backup->name);
+
+    ck_ok(varve_backup_restore(copy.from, copy.to.path, NULL, NULL));
+
+    expect_golden_content_and_compact(copy.to.path);
     tmpdir_remove(&copy.to);
 }
 
 /* Compares a file of the copy with its original. An open may add the lock file, which is empty. */
-static enum varve_status unchanged_expect(void *context, const char *name)
+static enum varve_status expect_file_unchanged(void *context, const char *name)
 {
     struct copy *copy = context;
     char path[PATH_BYTES];
     struct buf original = {0}, now = {0};
     if (strcmp(name, "LOCK") != 0)
-        ck_ok(env_read_file(env_posix(), join(path, copy->from, name), 4 << 20, &original));
-    ck_ok(env_read_file(env_posix(), tmpdir_path(&copy->to, name), 4 << 20, &now));
+        ck_ok(env_read_file(env_posix(), join(path, copy->from, name), FILE_BYTES_MAX, &original));
+    ck_ok(env_read_file(env_posix(), tmpdir_path(&copy->to, name), FILE_BYTES_MAX, &now));
     ck_assert_int_eq(varve_slice_compare(buf_slice(&original), buf_slice(&now)), 0);
     buf_deinit(&original);
     buf_deinit(&now);
     return VARVE_OK;
 }
 
-static void advice_expect(enum varve_status status, const struct varve_error *error)
+/* The message must name the way to move the data: an export with the old build. */
+static void expect_refusal_with_advice(enum varve_status status, const struct varve_error *error)
 {
     ck_status(status, VARVE_UNSUPPORTED);
     ck_assert_msg(strstr(error->text, "varve export") != NULL, "%s", error->text);
 }
 
-TEST(stores_of_an_earlier_format_are_refused_and_not_changed)
+/* Even this repair, which may give up data, must leave such a store alone. */
+static enum varve_status repair_accepting_loss(const char *path, struct varve_error *ret_error)
 {
-    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = no_loss_expect};
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS, .found = fail_on_loss};
     struct repair_result result;
+    return store_repair(env_posix(), path, &options, &result, ret_error);
+}
+
+TEST(store_of_an_unreleased_format_is_refused_by_open_verify_and_repair_and_not_changed)
+{
+    struct copy copy;
+    copy_golden_store(&copy, "format-2/killed");
+    const char *path = copy.to.path;
+
+    struct varve_db *db = NULL;
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
-    struct varve_db *db = NULL;
-    struct copy copy;
-    copy_init(&copy, "format-2", "killed");
-    must_ok(env_list(env_posix(), copy.from, copy_file, &copy));
+    expect_refusal_with_advice(varve_open(path, NULL, &db, &error), &error);
+    expect_refusal_with_advice(varve_verify(path, NULL, NULL, &report, &error), &error);
+    expect_refusal_with_advice(repair_accepting_loss(path, &error), &error);
 
-    advice_expect(varve_open(copy.to.path, NULL, &db, &error), &error);
-    advice_expect(varve_verify(copy.to.path, NULL, NULL, &report, &error), &error);
-    advice_expect(store_repair(env_posix(), copy.to.path, &options, &result, &error), &error);
-    must_ok(env_list(env_posix(), copy.from, unchanged_expect, &copy));
-    must_ok(env_list(env_posix(), copy.to.path, unchanged_expect, &copy));
-
-    /* Without the manifest, a repair must not take the other files for damaged ones. */
-    must_ok(env_remove(env_posix(), tmpdir_path(&copy.to, "manifest-000001")));
-    advice_expect(store_repair(env_posix(), copy.to.path, &options, &result, &error), &error);
-    ck_assert_int_eq(rmdir(tmpdir_path(&copy.to, "lost")), 0); /* it is empty */
-    must_ok(env_list(env_posix(), copy.to.path, unchanged_expect, &copy));
+    /* The first listing finds a file that is gone, and the second one that is new. */
+    must_ok(env_list(env_posix(), copy.from, expect_file_unchanged, &copy));
+    must_ok(env_list(env_posix(), path, expect_file_unchanged, &copy));
     tmpdir_remove(&copy.to);
 }
 
-TEST(backups_of_an_earlier_format_are_refused)
+/* Without the manifest, only the other files tell the format. They must not pass for damaged. */
+TEST(repair_refuses_a_store_of_an_unreleased_format_even_without_its_manifest)
 {
-    struct varve_error error = {0};
     struct copy copy;
-    copy_init(&copy, "format-2", "backup");
-    advice_expect(varve_backup_restore(copy.from, copy.to.path, NULL, &error), &error);
+    copy_golden_store(&copy, "format-2/killed");
+    must_ok(env_remove(env_posix(), tmpdir_path(&copy.to, "manifest-000001")));
+
+    struct varve_error error = {0};
+    expect_refusal_with_advice(repair_accepting_loss(copy.to.path, &error), &error);
+
+    /* A repair moves damaged files to lost/, and rmdir succeeds only if that is empty. */
+    ck_assert_int_eq(rmdir(tmpdir_path(&copy.to, "lost")), 0);
+    must_ok(env_list(env_posix(), copy.to.path, expect_file_unchanged, &copy));
+    tmpdir_remove(&copy.to);
+}
+
+TEST(backup_of_an_unreleased_format_is_refused)
+{
+    struct copy copy;
+    copy_init(&copy, "format-2/backup");
+
+    struct varve_error error = {0};
+    const enum varve_status status = varve_backup_restore(copy.from, copy.to.path, NULL, &error);
+
+    expect_refusal_with_advice(status, &error);
     tmpdir_remove(&copy.to);
 }
 

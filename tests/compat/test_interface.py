@@ -96,6 +96,7 @@ LISTS = (symbols, settings, commands, metrics)
 
 
 def freeze():
+    """Writes this build's interfaces to data/interface."""
     FROZEN.mkdir(exist_ok=True)
     for find in LISTS:
         lines = sorted(set(find()))
@@ -106,33 +107,40 @@ def freeze():
 
 
 class Release(unittest.TestCase):
-    def assert_none(self, changes, advice=ADVICE):
+    def assert_no_breaks(self, changes, advice=ADVICE):
         if changes:
             self.fail("\n  ".join([advice, *changes]))
 
     def assert_kept(self, find, advice=ADVICE):
+        """`find()` must still return each line of the frozen file that has its name."""
         promised = set((FROZEN / f"{find.__name__}.txt").read_text().splitlines())
-        self.assert_none([f"{line}: removed" for line in sorted(promised - set(find()))], advice)
+        removed = sorted(promised - set(find()))
+        self.assert_no_breaks([f"{line}: removed" for line in removed], advice)
 
-    def test_symbols(self):
+    def test_the_libraries_still_export_each_released_symbol(self):
         self.assert_kept(symbols, C_ADVICE)
 
-    def test_headers(self):
+    def test_the_headers_keep_each_released_type_layout_and_constant(self):
         promised = (FROZEN / "headers.txt").read_text()
-        self.assert_none(c_interface.breaking_changes(promised), C_ADVICE)
+        self.assert_no_breaks(c_interface.breaking_changes(promised), C_ADVICE)
 
-    def test_settings(self):
+    def test_varved_still_has_each_released_setting(self):
         self.assert_kept(settings)
 
-    def test_commands(self):
+    def test_the_programs_still_have_each_released_command_and_option(self):
         self.assert_kept(commands)
 
-    def test_metrics(self):
+    def test_each_released_metric_still_exists_with_its_type(self):
         self.assert_kept(metrics)
 
-    def test_openapi(self):
+    def test_openapi_has_no_change_that_breaks_a_client_of_the_release(self):
         promised = json.loads((FROZEN / "openapi.json").read_text())
-        self.assert_none(openapi_changes.breaking_changes(promised, openapi()))
+        self.assert_no_breaks(openapi_changes.breaking_changes(promised, openapi()))
+
+
+TEXT, NUMBER = {"type": "string"}, {"type": "integer"}
+WITH_OPTIONAL_PARAMETER = {"parameters": [{"in": "query", "name": "ttl"}]}
+WITH_REQUIRED_PARAMETER = {"parameters": [{"in": "query", "name": "ttl", "required": True}]}
 
 
 class Comparison(unittest.TestCase):
@@ -140,44 +148,60 @@ class Comparison(unittest.TestCase):
 
     @staticmethod
     def document(request=True, response=True, parameters=(), method="put", status="200"):
+        """A document with one operation. `request` and `response` are the schemas of its bodies."""
         operation = {"operationId": "put", "parameters": list(parameters),
                      "requestBody": {"content": {"text/json": {"schema": request}}},
                      "responses": {status: {"$ref": "#/components/done"}}}
         return {"paths": {"/": {method: operation}},
                 "components": {"done": {"content": {"text/json": {"schema": response}}}}}
 
-    def breaks(self, old, new):
+    def is_breaking(self, old, new):
+        """`old` and `new` are arguments for `document`."""
         return bool(openapi_changes.breaking_changes(self.document(**old), self.document(**new)))
 
-    def test_schemas(self):
-        text, number = {"type": "string"}, {"type": "integer"}
-        # Each row: the old schema, the new one, and where that change breaks a client.
-        for old, new, broken in (
-                (text, text | {"description": "new"}, ""),
-                (text, number, "request response"),
-                ({"properties": {"a": text}}, {"properties": {"a": text, "b": text}}, ""),
-                ({"properties": {"description": text}}, {"properties": {}}, "request response"),
-                ({"items": text}, {"items": number}, "request response"),
-                ({}, {"required": ["a"]}, "request"),
-                ({"required": ["a"]}, {}, "response"),
-                ({}, {"additionalProperties": False}, "request"),
-                ({"enum": [1]}, {"enum": [1, 2]}, ""),
-                ({"enum": [1, 2]}, {"enum": [1]}, "request response"),
-                ({"minimum": 1, "maximum": 5}, {"maximum": 6}, ""),
-                ({"maximum": 5}, {"maximum": 4}, "request response"),
-                ({"default": 1}, {"default": 2}, "request response"),
-                ({"oneOf": [text]}, {"oneOf": [number, text]}, ""),
-                ({"oneOf": [number, text]}, {"oneOf": [text]}, "request response"),
-                ({"allOf": [text]}, {"allOf": [text, {"minLength": 1}]}, "request")):
-            for where in ("request", "response"):
-                self.assertEqual(self.breaks({where: old}, {where: new}), where in broken,
-                                 (where, old, new))
+    def assert_breaks_in(self, places, old, new):
+        """The change of the schema must be a break in just these of "request" and "response"."""
+        found = [place for place in ("request", "response")
+                 if self.is_breaking({place: old}, {place: new})]
+        self.assertEqual(found, places, (old, new))
 
-    def test_operations(self):
-        optional = {"parameters": [{"in": "query", "name": "ttl"}]}
-        required = {"parameters": [{"in": "query", "name": "ttl", "required": True}]}
-        self.assertFalse(self.breaks({}, optional))
-        self.assertFalse(self.breaks(required, optional))
-        for old, new in ((optional, {}), (optional, required), ({}, required),
-                         ({}, {"method": "post"}), ({}, {"status": "204"})):
-            self.assertTrue(self.breaks(old, new), (old, new))
+    def test_a_schema_may_gain_prose_members_values_and_looser_limits(self):
+        for old, new in ((TEXT, TEXT | {"description": "new"}),
+                         ({"properties": {"a": TEXT}}, {"properties": {"a": TEXT, "b": TEXT}}),
+                         ({"enum": [1]}, {"enum": [1, 2]}),
+                         ({"minimum": 1, "maximum": 5}, {"maximum": 6}),
+                         ({"oneOf": [TEXT]}, {"oneOf": [NUMBER, TEXT]})):
+            self.assert_breaks_in([], old, new)
+
+    def test_another_type_or_default_and_any_loss_break_requests_and_responses(self):
+        for old, new in ((TEXT, NUMBER),
+                         ({"items": TEXT}, {"items": NUMBER}),
+                         ({"default": 1}, {"default": 2}),
+                         # Here "description" is the name of a member, and not prose.
+                         ({"properties": {"description": TEXT}}, {"properties": {}}),
+                         ({"enum": [1, 2]}, {"enum": [1]}),
+                         ({"maximum": 5}, {"maximum": 4}),
+                         ({"oneOf": [NUMBER, TEXT]}, {"oneOf": [TEXT]})):
+            self.assert_breaks_in(["request", "response"], old, new)
+
+    def test_a_new_restriction_breaks_only_requests(self):
+        for old, new in (({}, {"required": ["a"]}),
+                         ({}, {"additionalProperties": False}),
+                         ({"allOf": [TEXT]}, {"allOf": [TEXT, {"minLength": 1}]})):
+            self.assert_breaks_in(["request"], old, new)
+
+    def test_a_member_that_becomes_optional_breaks_only_responses(self):
+        self.assert_breaks_in(["response"], old={"required": ["a"]}, new={})
+
+    def test_a_parameter_may_be_added_or_become_optional(self):
+        self.assertFalse(self.is_breaking(old={}, new=WITH_OPTIONAL_PARAMETER))
+        self.assertFalse(self.is_breaking(old=WITH_REQUIRED_PARAMETER, new=WITH_OPTIONAL_PARAMETER))
+
+    def test_a_parameter_may_neither_go_nor_become_required(self):
+        self.assertTrue(self.is_breaking(old=WITH_OPTIONAL_PARAMETER, new={}))
+        self.assertTrue(self.is_breaking(old=WITH_OPTIONAL_PARAMETER, new=WITH_REQUIRED_PARAMETER))
+        self.assertTrue(self.is_breaking(old={}, new=WITH_REQUIRED_PARAMETER))
+
+    def test_another_method_or_status_is_a_break(self):
+        self.assertTrue(self.is_breaking(old={"method": "put"}, new={"method": "post"}))
+        self.assertTrue(self.is_breaking(old={"status": "200"}, new={"status": "204"}))

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.integration
 yaml = require_module("yaml")
 
 RULES = "config/monitoring/varve.rules.yml"
+RULES_TEST = "tests/compat/rules_test.yml"
 DASHBOARD = "config/monitoring/grafana-dashboard.json"
 SCRAPE_CONFIG = "config/monitoring/prometheus.yml"
 GUIDE = "config/guides/monitoring.md"
@@ -59,22 +60,45 @@ def dashboard_panels():
             for panel in (outer, *outer.get("panels", []))]
 
 
+def buckets_of(text, name, labels):
+    """Returns (upper bound, cumulative count) for each bucket of a histogram."""
+    return [(float(bound), int(count)) for bound, count in re.findall(
+        r'^%s_bucket\{%s,le="([^"]+)"\} (\d+)$' % (name, re.escape(labels)), text, re.M)]
+
+
+def possible_sums(buckets):
+    """The sums if all samples were at the lower bounds of their buckets, and at the upper ones."""
+    least = most = lower_bound = counted = 0
+    for upper_bound, cumulative in buckets:
+        samples = cumulative - counted
+        least += samples * lower_bound
+        most += samples * upper_bound if samples > 0 else 0  # the last bound is infinite
+        lower_bound, counted = upper_bound, cumulative
+    return least, most
+
+
+def alert_rules():
+    return [rule for group in read_yaml(RULES)["groups"] for rule in group["rules"]]
+
+
 class MetricsCase(Case):
+    """The shared daemon has served valid and invalid requests for every operation."""
+
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
         cls.api = OpenApi()
         for _ in range(2):
-            cls.send_some_of_all()
+            cls.send_requests_of_every_kind()
 
     @classmethod
-    def send_some_of_all(cls):
+    def send_requests_of_every_kind(cls):
         generator = Generator(cls.api)
         for operation in cls.api.operations():
             if operation.id == "followChanges":  # its streams have no end
                 cls.daemon.request("GET", "/changes?wait=0")
                 continue
-            for request in [*generator.valid(operation), *generator.bent_parameters(operation)]:
+            for request in [*generator.valid(operation), *generator.invalid_parameters(operation)]:
                 if ("wait", "300") in request.query:  # nothing would end the wait
                     continue
                 cls.daemon.request(operation.method, request.target(operation.path), request.body,
@@ -86,66 +110,65 @@ class MetricsCase(Case):
         return self.request("GET", "/metrics").body.decode()
 
     def types(self):
+        """Returns {name: type} of all metrics."""
         return dict(re.findall(r"^# TYPE (\w+) (\w+)$", self.metrics(), re.M))
 
 
 class Metrics(MetricsCase):
-    def test_promtool_after_traffic_of_every_kind(self):
+    def test_promtool_has_no_complaint_after_traffic_of_every_kind(self):
         status, output = run_tool("promtool", "check", "metrics", input=self.metrics().encode())
+
         self.assertEqual((status, output), (0, ""))
 
-    def test_promised_metrics_exist(self):
+    def test_all_promised_metrics_exist(self):
         self.assertEqual(set(PROMISED) - set(self.types()), set())
 
-    def test_types_match_the_names(self):
+    def test_a_name_ends_in_total_exactly_if_the_metric_is_a_counter(self):
         for name, kind in self.types().items():
-            with self.subTest(metric=name):
-                self.assertEqual(kind == "counter", name.endswith("_total"))
+            self.assertEqual(kind == "counter", name.endswith("_total"), name)
 
-    def test_histograms_begin_at_50_us(self):
+    def test_each_histogram_of_durations_has_a_bucket_for_50_microseconds(self):
         text = self.metrics()
+
         for name, kind in self.types().items():
             if kind == "histogram" and name.endswith("_seconds"):
-                with self.subTest(metric=name):
-                    self.assertRegex(text, r'%s_bucket\{[^}]*le="5e-05"\}' % name)
+                self.assertRegex(text, r'%s_bucket\{[^}]*le="5e-05"\}' % name)
 
-    def test_requests_and_their_times_have_the_same_labels(self):
+    def test_requests_are_counted_and_timed_by_the_same_method_route_and_code(self):
         text = self.metrics()
+
         counted = set(re.findall(r"^varve_http_requests_total(\{.*\}) \d+$", text, re.M))
         timed = set(re.findall(r"^varve_http_request_duration_seconds_count(\{.*\}) \d+$", text,
                                re.M))
+
         self.assertTrue(counted)
         self.assertEqual(counted, timed)
         for labels in counted:
             self.assertRegex(labels, r'^\{method="\w+",route="[^"]+",code="\d{3}"\}$')
 
-    def test_times_of_requests_add_up(self):
-        """The sum must lie between the lower and the upper bound that the buckets imply."""
-        text = self.metrics()
-        name = "varve_http_request_duration_seconds"
-        for labels, total in re.findall(r"^%s_sum\{(.*)\} (\S+)$" % name, text, re.M):
-            steps = [(float(bound), int(count)) for bound, count in re.findall(
-                r'^%s_bucket\{%s,le="([^"]+)"\} (\d+)$' % (name, re.escape(labels)), text, re.M)]
-            least = most = below = before = 0
-            for bound, count in steps:
-                least += (count - before) * below
-                most += (count - before) * bound if count > before else 0
-                below, before = bound, count
-            with self.subTest(labels=labels):
-                self.assertEqual([count for _, count in steps], sorted(n for _, n in steps))
-                self.assertIn("%s_count{%s} %d\n" % (name, labels, steps[-1][1]), text)
-                self.assertGreaterEqual(float(total) + 1e-6, least)
-                self.assertLessEqual(float(total), most)
+    def test_buckets_count_and_sum_of_the_request_durations_agree(self):
+        text, name = self.metrics(), "varve_http_request_duration_seconds"
 
-    def test_group_sizes_add_up(self):
+        for labels, total in re.findall(r"^%s_sum\{(.*)\} (\S+)$" % name, text, re.M):
+            buckets = buckets_of(text, name, labels)
+            counts = [count for _, count in buckets]
+            least, most = possible_sums(buckets)
+
+            self.assertEqual(counts, sorted(counts), "buckets are cumulative: " + labels)
+            self.assertIn("%s_count{%s} %d\n" % (name, labels, counts[-1]), text)
+            self.assertGreaterEqual(float(total) + 1e-6, least, labels)  # it may be rounded
+            self.assertLessEqual(float(total), most, labels)
+
+    def test_the_histogram_of_group_commits_counts_each_group_and_each_batch(self):
         def figure(name):
             return int(re.search(r"^%s (\d+)$" % name, self.metrics(), re.M)[1])
+
         self.assertGreater(figure("varve_wal_group_batches_count"), 0)
         self.assertEqual(figure("varve_wal_group_batches_count"), figure("varve_wal_groups_total"))
         self.assertEqual(figure("varve_wal_group_batches_sum"), figure("varve_batches_total"))
 
-    def check_names(self, text):
-        """Each metric that `text` names must exist."""
+    def assert_named_metrics_exist(self, text):
+        """Those that this daemon cannot have must at least be in the source."""
         types = self.types()
         named = set(METRIC.findall(text))
         self.assertTrue(named)
@@ -161,56 +184,61 @@ class Metrics(MetricsCase):
                 continue
             self.assertIn(name, types)
 
-    def test_rules_use_metrics_that_exist(self):
-        rules = [rule for group in read_yaml(RULES)["groups"] for rule in group["rules"]]
-        self.check_names("\n".join(rule["expr"] for rule in rules))
+    def test_the_alerts_use_only_metrics_that_exist(self):
+        self.assert_named_metrics_exist("\n".join(rule["expr"] for rule in alert_rules()))
 
-    def test_dashboard_uses_metrics_that_exist(self):
+    def test_the_dashboard_uses_only_metrics_that_exist(self):
         targets = [target for panel in dashboard_panels() for target in panel.get("targets", [])]
-        self.check_names("\n".join(target["expr"] for target in targets))
+
+        self.assert_named_metrics_exist("\n".join(target["expr"] for target in targets))
 
 
 class Config(unittest.TestCase):
-    def test_rules_are_valid(self):
-        status, output = run_tool("promtool", "check", "rules", RULES)
+    def assert_promtool_passes(self, *args):
+        status, output = run_tool("promtool", *args)
         self.assertEqual(status, 0, output)
 
-    def test_scrape_config_is_valid(self):
-        status, output = run_tool("promtool", "check", "config", SCRAPE_CONFIG)
-        self.assertEqual(status, 0, output)
+    def test_promtool_accepts_the_alerts(self):
+        self.assert_promtool_passes("check", "rules", RULES)
 
-    def test_rules_fire_as_expected(self):
-        status, output = run_tool("promtool", "test", "rules",
-                                  path_of("tests/compat/rules_test.yml"))
-        self.assertEqual(status, 0, output)
+    def test_promtool_accepts_the_scrape_configuration(self):
+        self.assert_promtool_passes("check", "config", SCRAPE_CONFIG)
 
-    def test_each_alert_is_tested(self):
-        alerts = {rule["alert"] for group in read_yaml(RULES)["groups"] for rule in group["rules"]}
-        tests = read_yaml("tests/compat/rules_test.yml")["tests"]
-        quiet = {entry["alertname"] for test in tests for entry in test.get("alert_rule_test", [])}
-        fired = {name for test in tests for check in test.get("promql_expr_test", [])
-                 for sample in check["exp_samples"]
-                 for name in re.findall(r'alertname="(\w+)"', sample["labels"])}
-        self.assertEqual((quiet, fired), (alerts, alerts))
+    def test_the_alerts_fire_as_rules_test_yml_expects(self):
+        self.assert_promtool_passes("test", "rules", path_of(RULES_TEST))
 
-    def test_each_alert_has_a_section_in_the_guide(self):
-        """The section begins with the alert's severity, and the alert points to it."""
-        rules = [rule for group in read_yaml(RULES)["groups"] for rule in group["rules"]]
+    def test_each_alert_has_a_case_in_which_it_fires_and_one_in_which_it_does_not(self):
+        alerts = {rule["alert"] for rule in alert_rules()}
+        cases = read_yaml(RULES_TEST)["tests"]
+
+        # The file lists silent alerts under alert_rule_test, and firing ones as samples of ALERTS.
+        silent = {entry["alertname"] for case in cases for entry in case.get("alert_rule_test", [])}
+        firing = {name for case in cases for check in case.get("promql_expr_test", [])
+                  for sample in check["exp_samples"]
+                  for name in re.findall(r'alertname="(\w+)"', sample["labels"])}
+
+        self.assertEqual(silent, alerts)
+        self.assertEqual(firing, alerts)
+
+    def test_each_alert_links_to_a_section_of_the_guide_that_begins_with_its_severity(self):
+        rules = alert_rules()
+
         sections = re.findall(r"^### (Varve\w+)\n\n\*\*(\w+)\.\*\*", read_text(GUIDE), re.M)
+
         self.assertCountEqual(
             sections, [(rule["alert"], rule["labels"]["severity"].title()) for rule in rules])
         for rule in rules:
             self.assertEqual(rule["annotations"].get("runbook"),
                              "monitoring.md#" + rule["alert"].lower())
 
-    def test_dashboard_panels_are_complete(self):
-        panels = [panel for panel in dashboard_panels() if panel["type"] != "row"]
+    def test_each_panel_of_the_dashboard_has_a_unique_id_a_query_and_a_unit(self):
         ids = [panel["id"] for panel in dashboard_panels()]
+
         self.assertEqual(len(ids), len(set(ids)))
-        for panel in panels:
-            with self.subTest(panel=panel["title"]):
-                self.assertTrue(panel["targets"])
-                self.assertTrue(panel["fieldConfig"]["defaults"]["unit"])
+        for panel in dashboard_panels():
+            if panel["type"] != "row":
+                self.assertTrue(panel["targets"], panel["title"])
+                self.assertTrue(panel["fieldConfig"]["defaults"]["unit"], panel["title"])
 
     def test_dashboard_hides_the_panels_for_clusters_in_a_collapsed_row(self):
         """They are empty for a single server. Grafana hides only the panels inside the row."""
@@ -240,7 +268,7 @@ class Prometheus(MetricsCase):
                  "--storage.tsdb.path", os.path.join(self.dir, "data"),
                  "--web.listen-address", "127.0.0.1:%d" % self.port],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.addCleanup(self.end)
+        self.addCleanup(self.stop_prometheus)
 
     def write_config(self):
         config = read_yaml(SCRAPE_CONFIG)
@@ -251,17 +279,19 @@ class Prometheus(MetricsCase):
         with open(os.path.join(self.dir, "prometheus.yml"), "w", encoding="utf-8") as file:
             yaml.safe_dump(config, file)
 
-    def end(self):
+    def stop_prometheus(self):
         self.process.terminate()
         self.process.wait()
 
-    def ask(self, path):
+    def get_from_prometheus(self, path):
         with urllib.request.urlopen("http://127.0.0.1:%d%s" % (self.port, path),
-                                    timeout=30) as answer:
-            return json.load(answer)["data"]
+                                    timeout=30) as response:
+            return json.load(response)["data"]
 
     def query(self, expression):
-        return self.ask("/api/v1/query?query=" + quote(expression, safe=""))["result"]
+        """Returns the samples. An invalid expression raises an error."""
+        path = "/api/v1/query?query=" + quote(expression, safe="")
+        return self.get_from_prometheus(path)["result"]
 
     def wait_for(self, expression):
         """Waits until Prometheus has a result, because it needs time to start and to scrape."""
@@ -279,9 +309,11 @@ class Prometheus(MetricsCase):
         with open(os.path.join(self.dir, "log"), encoding="utf-8") as log:
             self.fail("nothing for %s\n%s" % (expression, log.read()[-4000:]))
 
-    def test_scrape(self):
+    def test_prometheus_scrapes_every_kind_of_metric_and_drops_no_sample(self):
         up, = self.wait_for('up{job="varve"} == 1')
+
         self.assertEqual(up["metric"]["instance"], "127.0.0.1:%d" % self.daemon.port)
+        # The daemon has served all kinds of requests, and a flush and a compaction.
         for expression in (
                 'varve_build_info{version!=""}', 'varve_state{state="ok"} == 1',
                 'varve_puts_total > 0', 'varve_level_bytes{level="6"}',
@@ -290,23 +322,27 @@ class Prometheus(MetricsCase):
                 'histogram_quantile(0.5, varve_http_request_duration_seconds_bucket'
                 '{method="GET",code="200"}) > 0',
                 'sum(varve_compactions_total) > 0', 'process_resident_memory_bytes > 0'):
-            with self.subTest(expression=expression):
-                self.assertTrue(self.query(expression))
-        self.assertEqual(self.query("scrape_samples_scraped")[0]["value"][1],
-                         self.query("scrape_samples_post_metric_relabeling")[0]["value"][1])
+            self.assertTrue(self.query(expression), expression)
+        _time, scraped = self.query("scrape_samples_scraped")[0]["value"]
+        _time, kept = self.query("scrape_samples_post_metric_relabeling")[0]["value"]
+        self.assertEqual(kept, scraped)
 
-    def test_rules(self):
+    def test_the_scrape_configuration_loads_all_alerts(self):
         self.wait_for('up{job="varve"} == 1')
-        groups = self.ask("/api/v1/rules")["groups"]
+
+        groups = self.get_from_prometheus("/api/v1/rules")["groups"]
+
         loaded = {rule["name"] for group in groups for rule in group["rules"]}
-        self.assertEqual(loaded, {rule["alert"] for group in read_yaml(RULES)["groups"]
-                                  for rule in group["rules"]})
+        self.assertEqual(loaded, {rule["alert"] for rule in alert_rules()})
 
-    def test_expressions_of_the_dashboard(self):
-        """Prometheus must accept each expression, with its variables replaced."""
+    def test_prometheus_accepts_each_query_of_the_dashboard(self):
         self.wait_for('up{job="varve"} == 1')
+
         for panel in dashboard_panels():
             for target in panel.get("targets", []):
-                with self.subTest(panel=panel["title"], expression=target["expr"]):
-                    self.query(target["expr"].replace("$instance", ".*")
-                               .replace("$__rate_interval", "1m"))
+                # Grafana would replace these variables.
+                query = target["expr"].replace("$instance", ".*").replace("$__rate_interval", "1m")
+                try:
+                    self.query(query)
+                except urllib.error.HTTPError as error:
+                    self.fail("%s: %s: %s" % (panel["title"], query, error.read()))

@@ -156,7 +156,7 @@ class PageAgainstOpenApi(unittest.TestCase):
             self.assert_same(statuses_on_page(route), set(self.operations[route].responses), route)
 
     def test_table_of_common_statuses_explains_those_that_link_to_it(self):
-        links = re.findall(r"\[([\d, ]+)\]\(#common-statuses\)", PAGE)
+        links = re.findall(r"\[([\d, ]+)\]\(#common-statuses\)", PAGE)  # such as [404, 412](...)
 
         linked = {int(status) for link in links for status in link.split(",")}
 

@@ -17,7 +17,7 @@ import unittest
 import pytest
 
 from cluster import LONG_TIMEOUTS, open_site
-from harness import Daemon, b64, clean_env, until, varved_path
+from harness import ACCEPT_NDJSON, Daemon, b64, clean_env, until, varved_path
 from tokens import bearer_token, digest, write_private
 
 pytestmark = pytest.mark.quick
@@ -40,14 +40,15 @@ def content_of(lines, has_revisions=True):
         # An expiry shifts if this machine's clock is behind the one that wrote it.
         decade = time.gmtime(item["expires_at"]).tm_year // 10 if "expires_at" in item else None
         content[item.get("key") or item["key64"]] = [
-            item["value"], item["modified_at_ms"], decade, item["revision"] * has_revisions]
+            item["value"], item["modified_at_ms"], decade,
+            item["revision"] if has_revisions else None]
     return content
 
 
 def export(daemon, query=""):
-    answer = daemon.request("GET", "/kv/range" + query, None, [("Accept", "application/x-ndjson")])
-    assert answer.status == 200, answer.body
-    return answer.body.decode()
+    response = daemon.request("GET", "/kv/range" + query, None, ACCEPT_NDJSON)
+    assert response.status == 200, response.body
+    return response.body.decode()
 
 
 def read_packed(path):
@@ -68,7 +69,8 @@ def key_options(folder):
 
 
 class Released:
-    """The tests of one release. `folder` has its files."""
+    """The tests of one release. `folder` has its files. `self.expected` has the exports that the
+    release made: "last" at the end, "at_time" at the earlier "time", and "cluster" of its node."""
 
     folder = None
     maxDiff = 2000
@@ -77,12 +79,12 @@ class Released:
         self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.expected = read_packed(self.folder / "expected.json.gz")
 
-    def assert_content(self, lines, name, has_revisions=True):
+    def assert_equals_export(self, lines, name, has_revisions=True):
         found = content_of(lines, has_revisions)
         expected = content_of(self.expected[name], has_revisions)
         wrong = [key for key in found.keys() | expected.keys()
                  if found.get(key) != expected.get(key)]
-        self.assertEqual(sorted(wrong)[:20], [], "these keys differ")
+        self.assertEqual(sorted(wrong)[:20], [], "these keys differ, and maybe more")
 
     def restore(self, source, *options):
         """Returns an export of the restored store."""
@@ -90,30 +92,31 @@ class Released:
         run_program("varve-tool", "restore", copy, self.dir / "restored", *options)
         return run_program("varve", "--url", self.dir / "restored", "export")
 
-    def test_store(self):
+    def test_a_killed_store_of_the_release_verifies_opens_and_compacts_with_its_content(self):
         daemon = Daemon()
         self.addCleanup(daemon.remove)
         shutil.copytree(self.folder / "store", daemon.data_dir)
+
         run_program("varve-tool", "verify", daemon.data_dir)
-        self.assert_content(export(daemon.start()), "last")
+        self.assert_equals_export(export(daemon.start()), "last")
 
         self.assertEqual(daemon.request("POST", "/admin/compact?wait=true").status, 200)
-        self.assert_content(export(daemon), "last")
+        self.assert_equals_export(export(daemon), "last")
         daemon.stop()
 
-    def test_backup(self):
-        self.assert_content(self.restore("backup"), "at_time")
+    def test_a_backup_of_the_release_can_be_restored(self):
+        self.assert_equals_export(self.restore("backup"), "at_time")
 
-    # Keys that were written after the base get new revisions.
+    def test_a_bucket_of_the_release_can_be_restored_to_its_end(self):
+        """Keys that were written after its base get new revisions."""
+        self.assert_equals_export(self.restore("bucket"), "last", has_revisions=False)
 
-    def test_bucket(self):
-        self.assert_content(self.restore("bucket"), "last", has_revisions=False)
+    def test_a_bucket_of_the_release_can_be_restored_to_an_earlier_time(self):
+        restored = self.restore("bucket", "--until", self.expected["time"])
 
-    def test_bucket_to_a_time(self):
-        self.assert_content(self.restore("bucket", "--until", self.expected["time"]), "at_time",
-                            has_revisions=False)
+        self.assert_equals_export(restored, "at_time", has_revisions=False)
 
-    def start_node(self):
+    def start_node_on_the_released_log(self):
         """Starts the node's early store, on an etcd that has all which followed."""
         # The etcd is separate, because the test fills it before the node starts.
         site = open_site(self)
@@ -122,48 +125,56 @@ class Released:
         shutil.copytree(self.folder / "node", node.data_dir)
 
         until(etcd.serves, etcd.log_tail)
-        for revision, writes in enumerate(read_packed(self.folder / "log.json.gz"), 2):
+        log = read_packed(self.folder / "log.json.gz")
+        for revision, writes in enumerate(log, 2):  # a new etcd is at revision 1
             done = etcd.request("kv/txn", success=writes)
             self.assertEqual(int(done["header"]["revision"]), revision, done)
         return etcd, node.start()
 
-    @pytest.mark.full_only
-    def test_log_of_a_cluster(self):
-        etcd, node = self.start_node()
-        self.assert_content(export(node, "?group=test"), "cluster")
-
+    def add_peer_of_the_release(self, etcd, node, name):
+        """Gives etcd the record that the release's node has written, under another name. Returns
+        that peer as the node lists it."""
         def listed():
             try:
                 return {one["name"]: one for one in node.request("GET", "/cluster").json()["nodes"]}
             except OSError:
                 self.fail("the node has exited\n" + node.log_tail())
 
-        def add_peer(name):
-            etcd.request("kv/put", key=b64(b"varve/nodes/" + name.encode()),
-                         value=self.expected["record"])
-            return node.until(lambda: listed().get(name))
+        etcd.request("kv/put", key=b64(b"varve/nodes/" + name.encode()),
+                     value=self.expected["record"])
+        return node.until(lambda: listed().get(name))
 
-        # As in a rolling upgrade, two peers have the release's record, with its running hash. A
-        # node that has computed another hash fails. It has compared them once it lists a third.
-        for name in ("x", "y", "z"):
-            peer = add_peer(name)
-        self.assertEqual("release-" + peer["release"], self.folder.name)
+    @pytest.mark.full_only
+    def test_a_node_applies_the_log_of_the_release_exactly_as_the_release_did(self):
+        """In a rolling upgrade, nodes of both versions compare a running hash of what they have
+        applied. A node that differs from two others fails."""
+        etcd, node = self.start_node_on_the_released_log()
+        self.assert_equals_export(export(node, "?group=test"), "cluster")
+
+        # The node has compared the hashes of the first two peers once it lists the third.
+        peers = [self.add_peer_of_the_release(etcd, node, name) for name in ("x", "y", "z")]
+
+        self.assertEqual("release-" + peers[-1]["release"], self.folder.name)
         self.assertEqual(node.state(), "ready", node.log_tail())
         node.stop()
 
-    def test_encrypted_bucket(self):
+    def test_an_encrypted_bucket_of_the_release_can_be_restored(self):
         content = content_of(self.restore("encrypted", *key_options(self.dir)))
-        self.assertEqual(content["key"][0], b64(b"secret"))
 
-    def test_managed_tokens(self):
+        value, *_ = content["key"]
+        self.assertEqual(value, b64(b"secret"))  # see freeze_secured in freeze.py
+
+    def test_a_managed_token_of_the_release_keeps_its_rights(self):
+        """The list has the token "app", which may write only under app/."""
         daemon = guarded_daemon()
         self.addCleanup(daemon.remove)
         os.mkdir(daemon.data_dir + "-tokens", 0o700)
         write_private(daemon.data_dir + "-tokens/list", (self.folder / "tokens/list").read_text())
+
         daemon.start()
-        for key, status in ("app/1", 200), ("other", 403):
-            answer = daemon.request("PUT", "/raw/" + key, b"", bearer_token("app"))
-            self.assertEqual(answer.status, status)
+
+        self.assertEqual(daemon.request("PUT", "/raw/app/1", b"", bearer_token("app")).status, 200)
+        self.assertEqual(daemon.request("PUT", "/raw/other", b"", bearer_token("app")).status, 403)
 
 
 # A class of tests for each release, such as release_0_3_0.

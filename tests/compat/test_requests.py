@@ -13,7 +13,7 @@ import server_states
 from cluster import LONG_TIMEOUTS, open_site
 from documents import OpenApi
 from generate import JSON, Generator, encode
-from harness import Case, Daemon, Response, make_request, parse_head, require, require_module
+from harness import RAW, Case, Daemon, Response, make_request, parse_head, require, require_module
 from tokens import TOKENS, bearer, token_lines, write_private
 
 pytestmark = [pytest.mark.integration, pytest.mark.gate]
@@ -24,7 +24,7 @@ PROBLEM = "application/problem+json"
 NDJSON = "application/x-ndjson"  # the contentSchema of its schema describes each line
 # Response fields that may only occur where they are documented.
 OWN_FIELDS = ("ETag", "X-Varve-Revision", "Retry-After", "WWW-Authenticate", "Allow")
-GOOD = {200, 202, 204, 304, 412}  # statuses of valid requests, whose conditions may be false
+STATUSES_OF_VALID_REQUESTS = {200, 202, 204, 304, 412}  # a condition may be false
 
 # Documented responses that no request here causes, with the reason.
 NOT_PROVOKED = {
@@ -48,45 +48,47 @@ class Checker:
     def __init__(self, case, api, operation):
         self.case, self.api, self.operation = case, api, operation
 
-    def check(self, answer, method=None):
-        self.case.assertIn(answer.status, self.operation.responses, answer)
-        response = self.operation.responses[answer.status]
-        self.check_fields(answer, response)
-        if (method or self.operation.method) != "HEAD":
-            self.check_body(answer, response.get("content", {}))
-        return answer
+    def check(self, response, method=None):
+        """Fails unless the status, the header fields and the body are as documented."""
+        try:
+            self.case.assertIn(response.status, self.operation.responses, response)
+            documented = self.operation.responses[response.status]
+            self.check_fields(response, documented.get("headers", {}))
+            if (method or self.operation.method) != "HEAD":
+                self.check_body(response, documented.get("content", {}))
+        except (AssertionError, jsonschema.ValidationError) as error:
+            raise AssertionError(f"{self.operation.id} differs from OpenAPI: {error}") from None
 
-    def check_fields(self, answer, response):
-        documented = response.get("headers", {})
-        self.case.assertEqual(answer.header("X-Content-Type-Options"), "nosniff", answer)
+    def check_fields(self, response, documented):
+        self.case.assertEqual(response.header("X-Content-Type-Options"), "nosniff", response)
         for name, field in documented.items():
             field = self.api.resolve(field)
-            text = answer.header(name)
+            text = response.header(name)
             if text is None:
-                self.case.assertFalse(field.get("required", False), (name, answer))
+                self.case.assertFalse(field.get("required", False), (name, response))
                 continue
             schema = self.api.resolve(field["schema"])
             value = int(text) if schema.get("type") == "integer" else text
             jsonschema.validate(value, schema, jsonschema.Draft202012Validator)
         for name in OWN_FIELDS:
             if name not in documented:
-                self.case.assertIsNone(answer.header(name), (name, answer))
+                self.case.assertIsNone(response.header(name), (name, response))
 
-    def check_body(self, answer, content):
+    def check_body(self, response, content):
         if not content:
-            self.case.assertEqual(answer.body, b"", answer)
+            self.case.assertEqual(response.body, b"", response)
             return
-        media_type = (answer.header("Content-Type") or "").split(";")[0]
-        self.case.assertIn(media_type, content, answer)
+        media_type = (response.header("Content-Type") or "").split(";")[0]
+        self.case.assertIn(media_type, content, response)
         if media_type.endswith("json") and media_type != NDJSON:
-            jsonschema.validate(answer.json(), self.api.schema(content[media_type]["schema"]),
+            jsonschema.validate(response.json(), self.api.schema(content[media_type]["schema"]),
                                 jsonschema.Draft202012Validator)
         if media_type == NDJSON:
             lines = self.api.schema(content[media_type]["schema"]["contentSchema"])
-            for line in answer.body.decode().splitlines():
+            for line in response.body.decode().splitlines():
                 jsonschema.validate(json.loads(line), lines, jsonschema.Draft202012Validator)
         if media_type == PROBLEM:
-            self.case.assertIn(answer.json()["code"], content[media_type]["examples"], answer)
+            self.case.assertIn(response.json()["code"], content[media_type]["examples"], response)
 
 
 def kind_of(operation):
@@ -110,29 +112,33 @@ class RequestCase(Case):
         cls.operations = [operation for operation in cls.api.operations()
                           if kind_of(operation) == cls.kind]
 
-    def each_operation(self):
-        for operation in self.operations:
-            with self.subTest(operation=operation.id):
-                yield operation, Checker(self, self.api, operation)
+    def assert_documented(self, operation, response, method=None):
+        Checker(self, self.api, operation).check(response, method)
 
-    def ready(self):
+    def send_and_check(self, operation, request, daemon=None, headers=()):
+        """Returns the response, which must be one that OpenAPI documents for the operation."""
+        response = self.send(operation, request, daemon, headers)
+        self.assert_documented(operation, response)
+        return response
+
+    def reset_store(self):
         """Creates the keys of the examples, which expire later, and removes all backups."""
         for name in os.listdir(self.daemon.backup_dir):
             shutil.rmtree(os.path.join(self.daemon.backup_dir, name))
         for key in server_states.KEYS:
-            answer = self.request("PUT", "/kv/" + key + "?ttl=3600", b"Ada", server_states.RAW)
-            self.assertEqual(answer.status, 200, answer)
+            response = self.request("PUT", "/kv/" + key + "?ttl=3600", b"Ada", RAW)
+            self.assertEqual(response.status, 200, response)
 
     def follow(self, daemon, target, headers):
         """Returns the beginning of a stream. A long poll gets a change to end it."""
         with daemon.connect() as conn:
             conn.send(make_request("GET", target, None, headers))
             while "wait=300" in target and not select.select([conn.socket], [], [], 0.05)[0]:
-                self.ready()
-            answer = Response(*parse_head(conn.read_until(b"\r\n\r\n")), b"")
-            answer.body = conn.read_exactly(int(answer.header("Content-Length") or
+                self.reset_store()
+            response = Response(*parse_head(conn.read_until(b"\r\n\r\n")), b"")
+            response.body = conn.read_exactly(int(response.header("Content-Length") or
                                                 int(conn.read_until(b"\r\n"), 16)))
-            return answer
+            return response
 
     def send(self, operation, request, daemon=None, headers=()):
         if operation.path.startswith("/admin/backups/") and daemon is None:
@@ -146,54 +152,62 @@ class RequestCase(Case):
 
 
 class Generated(RequestCase):
-    def test_valid_requests(self):
-        for operation, checker in self.each_operation():
-            for request in self.generator.valid(operation):
-                with self.subTest(request=request.what):
-                    self.ready()
-                    answer = checker.check(self.send(operation, request))
-                    self.assertIn(answer.status, GOOD, answer)
-
-    def test_cursors(self):
-        scan = next(operation for operation in self.operations if operation.id == "scanRange")
-        self.ready()
-        plain = self.generator.plain(scan)
-        query = [("prefix", "user/"), ("limit", "1")]
-        page = self.send(scan, plain._replace(query=query)).json()
-        self.assertTrue(page["truncated"])
+    def test_each_valid_request_is_accepted_and_gets_a_documented_response(self):
         for operation in self.operations:
-            if operation.path == scan.path:
-                request = plain._replace(query=[("cursor", page["next_cursor"])])
-                answer = Checker(self, self.api, operation).check(self.send(operation, request))
-                self.assertEqual(answer.status, 200, answer)
+            for request in self.generator.valid(operation):
+                self.reset_store()
 
-    def test_invalid_parameters(self):
-        self.ready()
-        for operation, checker in self.each_operation():
-            for request in self.generator.bent_parameters(operation):
-                with self.subTest(request=request.what):
-                    answer = checker.check(self.send(operation, request))
-                    self.assertEqual(answer.status, 400, answer)
+                response = self.send_and_check(operation, request)
 
-    def test_invalid_bodies(self):
-        for operation, checker in self.each_operation():
-            for request in self.generator.bent_bodies(operation):
-                with self.subTest(request=request.what):
-                    answer = checker.check(self.send(operation, request))
-                    self.assertEqual(answer.status, 400, answer)
+                self.assertIn(response.status, STATUSES_OF_VALID_REQUESTS,
+                              (operation.id, request.what, response))
 
-    def test_head_is_get_without_a_body(self):
-        for operation, checker in self.each_operation():
-            if operation.method != "GET":
-                continue
-            self.ready()
-            target = self.generator.plain(operation).target(operation.path)
-            got = self.send(operation, self.generator.plain(operation))
-            answer = checker.check(self.request("HEAD", target), method="HEAD")
-            self.assertEqual((answer.status, answer.header("Content-Type"), answer.header("ETag")),
-                             (got.status, got.header("Content-Type"), got.header("ETag")))
+    def test_a_real_cursor_gets_a_documented_response(self):
+        """The generator cannot make up a valid cursor, so this test takes one from a first page."""
+        self.reset_store()  # it has two keys under user/
+        first_page = self.request("GET", "/kv/range?prefix=user/&limit=1").json()
+        self.assertTrue(first_page["truncated"])
+        with_cursor = [("cursor", first_page["next_cursor"])]
 
-    def test_other_methods(self):
+        for operation in self.operations:
+            if operation.path == "/kv/range":  # GET and HEAD
+                request = self.generator.plain(operation)._replace(query=with_cursor)
+                response = self.send_and_check(operation, request)
+
+                self.assertEqual(response.status, 200, response)
+
+    def test_each_invalid_parameter_gets_a_documented_400(self):
+        self.reset_store()
+
+        for operation in self.operations:
+            for request in self.generator.invalid_parameters(operation):
+                response = self.send_and_check(operation, request)
+
+                self.assertEqual(response.status, 400, (operation.id, request.what, response))
+
+    def test_each_invalid_body_gets_a_documented_400(self):
+        for operation in self.operations:
+            for request in self.generator.invalid_bodies(operation):
+                response = self.send_and_check(operation, request)
+
+                self.assertEqual(response.status, 400, (operation.id, request.what, response))
+
+    def test_head_has_the_status_media_type_and_etag_of_get(self):
+        def outline(response):
+            return response.status, response.header("Content-Type"), response.header("ETag")
+
+        for operation in (one for one in self.operations if one.method == "GET"):
+            self.reset_store()
+            request = self.generator.plain(operation)
+
+            get = self.send(operation, request)
+            head = self.request("HEAD", request.target(operation.path))
+
+            self.assert_documented(operation, head, method="HEAD")
+            self.assertEqual(outline(head), outline(get), operation.id)
+
+    def allowed_methods(self):
+        """Returns {path: its methods}."""
         allowed = {}
         for operation in self.operations:
             methods = allowed.setdefault(operation.path, set())
@@ -202,26 +216,31 @@ class Generated(RequestCase):
         allowed["/kv/range"] |= {"PUT", "DELETE"}
         allowed["/kv/batch"] |= {"GET", "HEAD", "PUT", "DELETE"}
         allowed["/raw/{key}"] |= {"LOCK", "UNLOCK"}  # OpenAPI has no place for them
-        for path, methods in allowed.items():
-            for method in {"GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"} - methods:
-                with self.subTest(path=path, method=method):
-                    answer = self.request(method, path.replace("{key}", "a"))
-                    self.assertEqual(answer.status, 405, answer)
-                    if method != "HEAD":
-                        self.assert_problem(answer, 405, "method_not_allowed")
-                    self.assertEqual(set(answer.header("Allow").split(", ")), methods)
+        return allowed
 
-    def test_paths_that_do_not_exist(self):
+    def test_an_undocumented_method_gets_405_with_the_allowed_ones(self):
+        for path, allowed in self.allowed_methods().items():
+            for method in {"GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"} - allowed:
+                response = self.request(method, path.replace("{key}", "a"))
+
+                self.assertEqual(response.status, 405, (method, path, response))
+                self.assertEqual(set(response.header("Allow").split(", ")), allowed, path)
+                if method != "HEAD":  # its response has no body
+                    self.assert_problem(response, 405, "method_not_allowed")
+
+    def test_a_path_that_only_resembles_a_documented_one_gets_404(self):
         for path in ("/", "/nowhere", "/kv2", "/health/", "/admin", "/admin/flush/",
                      "/openapi.yaml"):
-            with self.subTest(path=path):
-                self.assert_problem(self.request("GET", path), 404, "no_such_path")
+            response = self.request("GET", path)
+
+            self.assertEqual(response.status, 404, path)
+            self.assert_problem(response, 404, "no_such_path")
 
 
 class HttpLayer(Case):
     """Responses that are sent before a handler runs."""
 
-    requests = {
+    REQUESTS_BY_STATUS = {
         400: b"GET /health HTTP/1.1\r\nno colon\r\nHost: localhost\r\n\r\n",
         413: b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n"
              b"Content-Length: 99999999999999999999999\r\n\r\n",
@@ -230,18 +249,24 @@ class HttpLayer(Case):
         505: b"GET /health HTTP/2.0\r\nHost: localhost\r\n\r\n",
     }
 
-    def test_responses_match_the_table_of_codes(self):
-        text = OpenApi().document["info"]["description"]
-        self.assertEqual({int(status) for status in re.findall(r"^\| (\d{3}) \|", text, re.M)},
-                         set(self.requests))
-        for status, request in self.requests.items():
-            with self.subTest(status=status), self.connect() as conn:
+    def test_the_introduction_of_openapi_lists_exactly_these_statuses(self):
+        introduction = OpenApi().document["info"]["description"]
+
+        in_table = {int(status) for status in re.findall(r"^\| (\d{3}) \|", introduction, re.M)}
+
+        self.assertEqual(in_table, set(self.REQUESTS_BY_STATUS))
+
+    def test_a_malformed_request_gets_a_bare_response_that_closes_the_connection(self):
+        """No handler has run, so there is no problem document and no request id."""
+        for status, request in self.REQUESTS_BY_STATUS.items():
+            with self.connect() as conn:
                 conn.send(request)
-                answer = conn.response()
-                self.assertEqual(answer.status, status, answer)
-                self.assertTrue(answer.says_close(), answer)
-                self.assertIsNone(answer.header("Content-Type"), answer)
-                self.assertIsNone(answer.header("X-Request-Id"), answer)
+                response = conn.response()
+
+            self.assertEqual(response.status, status, response)
+            self.assertTrue(response.says_close(), response)
+            self.assertIsNone(response.header("Content-Type"), response)
+            self.assertIsNone(response.header("X-Request-Id"), response)
 
 
 class Documented(RequestCase):
@@ -258,7 +283,8 @@ class Documented(RequestCase):
             if daemon is not None:
                 daemon.remove()
 
-    def world(self, make):
+    def daemon_in_state(self, make):
+        """The daemon from this function of server_states, which is started only once."""
         if make not in self.made:
             self.made[make] = make()
         require(self.made[make], "no file system can be mounted")
@@ -267,8 +293,10 @@ class Documented(RequestCase):
     def plain(self, operation, **changes):
         return self.generator.plain(operation)._replace(**changes)
 
+    # Each of the following methods tries to cause one status, and returns the response.
+
     def success(self, operation):
-        self.ready()
+        self.reset_store()
         return self.send(operation, self.plain(operation))
 
     def done(self, operation):
@@ -276,12 +304,12 @@ class Documented(RequestCase):
 
     def batch(self, operation):
         """The example has the condition that a key is absent."""
-        self.ready()
+        self.reset_store()
         self.request("DELETE", "/kv/user/2")
         return self.send(operation, self.plain(operation))
 
     def not_modified(self, operation):
-        self.ready()
+        self.reset_store()
         return self.send(operation, self.plain(operation, headers=[("If-None-Match", "*")]))
 
     def bad_request(self, operation):
@@ -290,12 +318,14 @@ class Documented(RequestCase):
                                                    headers=[("X-Method-Override", "TRACE")]))
 
     def unauthorized(self, operation):
-        return self.send(operation, self.plain(operation), self.world(server_states.guarded))
+        return self.send(operation, self.plain(operation),
+                         self.daemon_in_state(server_states.guarded))
 
     def forbidden(self, operation):
         reads = operation.method in ("GET", "HEAD") and not operation.path.startswith("/admin/")
         who = server_states.OPERATOR if reads else server_states.READER
-        return self.send(operation, self.plain(operation), self.world(server_states.guarded), who)
+        return self.send(operation, self.plain(operation),
+                         self.daemon_in_state(server_states.guarded), who)
 
     def not_found(self, operation):
         plain = self.plain(operation)
@@ -305,15 +335,15 @@ class Documented(RequestCase):
 
     def turned_off(self, operation):
         return self.send(operation, self.plain(operation),
-                         self.world(server_states.without_console))
+                         self.daemon_in_state(server_states.without_console))
 
     def not_acceptable(self, operation):
         return self.send(operation, self.plain(operation, headers=[("Accept", "image/png")]))
 
     def conflict(self, operation):
         if operation.path.startswith("/admin/backups"):  # this server has no folder for them
-            return self.send(operation, self.plain(operation), self.world(server_states.guarded),
-                             server_states.OPERATOR)
+            return self.send(operation, self.plain(operation),
+                             self.daemon_in_state(server_states.guarded), server_states.OPERATOR)
         self.success(operation)
         if operation.id == "writeBatch":
             body = {"ops": [{"op": "add", "key": server_states.KEYS[0]}]}
@@ -322,11 +352,11 @@ class Documented(RequestCase):
         return self.send(operation, self.plain(operation, **query))
 
     def partial(self, operation, first=1):
-        self.ready()
+        self.reset_store()
         return self.send(operation, self.plain(operation, headers=[("Range", "bytes=%d-" % first)]))
 
-    def outside(self, operation):
-        return self.partial(operation, 1000)
+    def range_not_satisfiable(self, operation):
+        return self.partial(operation, first=1000)  # beyond the end of the value
 
     def gone(self, operation):
         plain = self.plain(operation)
@@ -351,6 +381,7 @@ class Documented(RequestCase):
             return conn.response(operation.method)
 
     def target_too_long(self, operation):
+        """The limit is 15 KiB."""
         plain = self.plain(operation)
         return self.send(operation, plain._replace(query=plain.query + [("q", "x" * 16000)]))
 
@@ -362,7 +393,7 @@ class Documented(RequestCase):
         return self.send(operation, self.plain(operation, headers=[("A", "a" * 17000)]))
 
     def failed(self, operation):
-        daemon = self.world(server_states.damaged)
+        daemon = self.daemon_in_state(server_states.damaged)
         if operation.id == "writeBatch":
             body = {"ops": [{"op": "get", "key": server_states.KEYS[0]}]}
             return self.send(operation, self.plain(operation, body=encode(JSON, body)), daemon)
@@ -376,12 +407,13 @@ class Documented(RequestCase):
 
     def unavailable(self, operation):
         if operation.path.startswith("/health"):  # which no limit keeps out
-            return self.send(operation, self.plain(operation), self.world(server_states.draining))
-        return self.send(operation, self.plain(operation), self.world(server_states.Crowded),
-                         server_states.READER)
+            return self.send(operation, self.plain(operation),
+                             self.daemon_in_state(server_states.draining))
+        return self.send(operation, self.plain(operation),
+                         self.daemon_in_state(server_states.Crowded), server_states.READER)
 
     def no_space(self, operation):
-        daemon = self.world(server_states.full)
+        daemon = self.daemon_in_state(server_states.full)
         request = self.plain(operation)
         if 507 not in operation.responses or operation.id in MAKE_ROOM:
             return self.send(operation, request, daemon)
@@ -391,7 +423,8 @@ class Documented(RequestCase):
         304: not_modified, 400: bad_request, 401: unauthorized, 403: forbidden, 404: not_found,
         406: not_acceptable, 409: conflict, 411: length_required, 412: precondition_failed,
         413: too_large, 414: target_too_long, 415: unsupported_media_type, 431: header_too_large,
-        410: gone, 500: failed, 503: unavailable, 507: no_space, 206: partial, 416: outside,
+        410: gone, 500: failed, 503: unavailable, 507: no_space, 206: partial,
+        416: range_not_satisfiable,
     }
     by_operation = {("flush", 200): done, ("compact", 200): done, ("writeBatch", 200): batch,
                     ("console", 404): turned_off}
@@ -402,111 +435,149 @@ class Documented(RequestCase):
             how = self.by_status.get(status) or Documented.success
         return how(self, operation)
 
-    def test_each_documented_response(self):
-        for operation, checker in self.each_operation():
-            for status in sorted(set(operation.responses) | set(self.by_status)):
-                with self.subTest(status=status):
-                    answer = checker.check(self.provoke(operation, status))
-                    if (operation.id, status) in NOT_PROVOKED:
-                        self.assertNotEqual(answer.status, status, answer)
-                    elif status == 507 and operation.id in MAKE_ROOM:
-                        pass
-                    elif operation.responses.get(status, {}).get("x-sharded"):
-                        pass  # OfCluster causes these
-                    elif status in operation.responses:
-                        self.assertEqual(answer.status, status, answer)
+    def can_be_provoked(self, operation, status):
+        """False if the attempt at this documented status may get another one."""
+        if status == 507 and operation.id in MAKE_ROOM:
+            return False
+        return not operation.responses[status].get("x-sharded")  # OfCluster causes these
 
-    def test_omitted_responses_are_documented(self):
+    def test_each_documented_status_occurs_and_no_attempt_causes_an_undocumented_one(self):
+        """Each operation gets the attempt for every known status, also for those it should lack."""
+        for operation in self.operations:
+            for status in sorted(set(operation.responses) | set(self.by_status)):
+                response = self.provoke(operation, status)
+
+                self.assert_documented(operation, response)
+                if (operation.id, status) in NOT_PROVOKED:
+                    self.assertNotEqual(response.status, status, "remove it from NOT_PROVOKED")
+                elif status in operation.responses and self.can_be_provoked(operation, status):
+                    self.assertEqual(response.status, status, (operation.id, response))
+
+    def test_the_list_of_responses_that_are_not_provoked_has_no_outdated_entry(self):
         documented = {(operation.id, status) for operation in self.operations
                       for status in operation.responses}
+
         self.assertEqual(set(NOT_PROVOKED) - documented, set())
 
 
 class OfTokens(RequestCase):
     kind = "admin/token"
 
-    def test_responses(self):
+    def test_a_server_without_authentication_refuses_to_manage_tokens(self):
+        for operation in self.operations:
+            response = self.send_and_check(operation, self.generator.plain(operation))
+
+            self.assertEqual(response.status, 409, operation.id)
+
+    def start_daemon_with_tokens(self):
         daemon = Daemon()
         self.addCleanup(daemon.remove)
         write_private(daemon.dir + "/tokens", token_lines(TOKENS))
         daemon.args += ["--token-file", daemon.dir + "/tokens"]
-        daemon.start()
+        return daemon.start()
 
-        repeated = {"createToken": 409, "revokeToken": 404}
-        for operation, checker in self.each_operation():
-            plain, root = self.generator.plain(operation), bearer("root")
-            bent = [*self.generator.bent_parameters(operation),
-                    *self.generator.bent_bodies(operation)]
-            self.assertEqual(checker.check(self.send(operation, plain)).status, 409)
-            for request, headers, status in (
-                    *((one, root, 400) for one in bent), (plain, (), 401),
-                    (plain, bearer("both"), 403), (plain, root, 200),
-                    (plain, root, repeated.get(operation.id, 200))):
-                answer = checker.check(self.send(operation, request, daemon, headers))
-                self.assertEqual(answer.status, status, (request.what, answer))
+    def test_the_operations_on_tokens_need_an_administrator_and_respond_as_documented(self):
+        daemon = self.start_daemon_with_tokens()
+        administrator, without_admin_scope = bearer("root"), bearer("both")
+        # The second time, the name is taken, or the token is gone. The others can be repeated.
+        status_when_repeated = {"createToken": 409, "revokeToken": 404}
+
+        def assert_status(status, operation, request, headers):
+            response = self.send_and_check(operation, request, daemon, headers)
+            self.assertEqual(response.status, status, (operation.id, request.what, response))
+
+        for operation in self.operations:
+            for invalid in (*self.generator.invalid_parameters(operation),
+                            *self.generator.invalid_bodies(operation)):
+                assert_status(400, operation, invalid, administrator)
+
+            valid = self.generator.plain(operation)
+            assert_status(401, operation, valid, headers=())
+            assert_status(403, operation, valid, without_admin_scope)
+            assert_status(200, operation, valid, administrator)
+            assert_status(status_when_repeated.get(operation.id, 200), operation, valid,
+                          administrator)
 
 
 class OfCluster(RequestCase):
     kind = "cluster"
 
-    def test_a_single_node_has_none(self):
-        for operation, checker in self.each_operation():
-            answer = checker.check(self.send(operation, self.generator.plain(operation)))
-            self.assert_problem(answer, 404, "no_such_path")
+    def test_a_single_server_has_none_of_the_routes_of_a_cluster(self):
+        for operation in self.operations:
+            response = self.send_and_check(operation, self.generator.plain(operation))
 
-    def test_responses_of_a_node(self):
+            self.assert_problem(response, 404, "no_such_path")
+
+    def assert_responds(self, operation_id, status, body=None, headers=(), node=None, **path):
+        """Sends a request to self.node. Returns the response, which must be as documented."""
+        operation, = [one for one in self.operations if one.id == operation_id]
+        response = (node or self.node).request(operation.method, operation.path.format(**path),
+                                               body, headers)
+        self.assert_documented(operation, response)
+        self.assertEqual(response.status, status, response)
+        return response
+
+    def test_a_node_responds_as_documented_to_each_operation_of_a_cluster(self):
         site = open_site(self)
         tokens = site.dir + "/tokens"
         write_private(tokens, token_lines({"all": ("read,write,admin,peer", "all")}))
-        node, = site.group("test", 1, node_name="a", token_file=tokens,
-                           **LONG_TIMEOUTS).start().nodes
-        node.token = "all"  # the requests of a move need the scope peer
-        operations = {operation.id: operation for operation in self.operations}
+        self.node, = site.group("test", 1, node_name="a", token_file=tokens,
+                                **LONG_TIMEOUTS).start().nodes
+        self.node.token = "all"  # the requests of a move need the scope peer
 
-        def ask(operation_id, status, body=None, headers=(), node=node, **path):
-            operation = operations[operation_id]
-            answer = node.request(operation.method, operation.path.format(**path), body, headers)
-            Checker(self, self.api, operation).check(answer)
-            self.assertEqual(answer.status, status, answer)
-            return answer
+        self.check_the_operations_on_members(site)
+        self.check_that_the_files_of_a_checkpoint_and_no_others_are_served()
+        self.check_that_the_slot_map_is_written_only_under_a_condition()
+        self.check_that_requests_for_another_group_or_an_unknown_move_are_refused()
 
-        self.assertEqual(ask("getCluster", 200).json()["state"], "ready")
-        ask("removeNode", 404, name="absent")
-        node.until(lambda: node.cluster_stats()["nodes"] == 1)
-        ask("removeNode", 409, name="a")
-        ask("initCluster", 200)
+    def check_the_operations_on_members(self, site):
+        self.assertEqual(self.assert_responds("getCluster", 200).json()["state"], "ready")
+        self.assert_responds("removeNode", 404, name="absent")
+        self.node.until(lambda: self.node.cluster_stats()["nodes"] == 1)
+        self.assert_responds("removeNode", 409, name="a")  # it is the only one
+        self.assert_responds("initCluster", 200)
 
         # A node that is not the first of its hosts, and is in no cluster, must not create one.
         second = site.group("other", 2, **LONG_TIMEOUTS).nodes[1].start(wait=False)
         second.until(lambda: second.responds_ok("/health/live"))
-        ask("initCluster", 409, node=second)
+        self.assert_responds("initCluster", 409, node=second)
 
-        ask("raiseFormat", 200)
-        checkpoint = ask("createCheckpoint", 200).json()
+        self.assert_responds("raiseFormat", 200)
+
+    def check_that_the_files_of_a_checkpoint_and_no_others_are_served(self):
+        checkpoint = self.assert_responds("createCheckpoint", 200).json()
+
         for file in checkpoint["files"]:
-            answer = ask("getCheckpointFile", 200, id=checkpoint["id"], file=file["name"])
-            self.assertEqual(len(answer.body), file["bytes"])
-        ask("getCheckpointFile", 404, id=checkpoint["id"], file="../../CURRENT")
-        ask("getCheckpointFile", 404, id="absent", file=checkpoint["files"][0]["name"])
+            response = self.assert_responds("getCheckpointFile", 200, id=checkpoint["id"],
+                                          file=file["name"])
+            self.assertEqual(len(response.body), file["bytes"])
+        self.assert_responds("getCheckpointFile", 404, id=checkpoint["id"], file="../../CURRENT")
+        self.assert_responds("getCheckpointFile", 404, id="absent",
+                             file=checkpoint["files"][0]["name"])
 
-        ask("getSlots", 404)
-        slots = {"groups": {name: [{"url": node.url}]
-                            for name in ("test", "other")}, "slots": [[0, 16383, "test"]]}
-        ask("putSlots", 428, slots)
-        ask("putSlots", 400, {}, [("If-None-Match", "*")])
-        tag = ask("putSlots", 200, slots, [("If-None-Match", "*")]).header("ETag")
-        ask("putSlots", 412, slots, [("If-None-Match", "*")])
-        self.assertEqual(ask("getSlots", 200).json(), slots)
-        ask("getSlots", 304, None, [("If-None-Match", tag)])
-        for operation in self.api.operations():
-            if 421 not in operation.responses:
-                continue
+    def check_that_the_slot_map_is_written_only_under_a_condition(self):
+        slot_map = {"groups": {name: [{"url": self.node.url}] for name in ("test", "other")},
+                    "slots": [[0, 16383, "test"]]}  # all of them
+        if_absent = [("If-None-Match", "*")]
+        self.assert_responds("getSlots", 404)
+
+        self.assert_responds("putSlots", 428, slot_map)
+        self.assert_responds("putSlots", 400, {}, if_absent)
+        tag = self.assert_responds("putSlots", 200, slot_map, if_absent).header("ETag")
+        self.assert_responds("putSlots", 412, slot_map, if_absent)
+
+        self.assertEqual(self.assert_responds("getSlots", 200).json(), slot_map)
+        self.assert_responds("getSlots", 304, None, [("If-None-Match", tag)])
+
+    def check_that_requests_for_another_group_or_an_unknown_move_are_refused(self):
+        for operation in (one for one in self.api.operations() if 421 in one.responses):
+            parameters_by_status = {421: ("group", "other")}
+            if operation.path in ("/kv/range", "/changes"):  # a move reads through these
+                parameters_by_status[409] = ("move", "none")
             plain = self.generator.plain(operation)
-            cases = [(421, ("group", "other"))]
-            cases += [(409, ("move", "none"))] * (operation.path in ("/kv/range", "/changes"))
-            for status, parameter in cases:
+
+            for status, parameter in parameters_by_status.items():
                 request = plain._replace(query=plain.query + [parameter],
                                          headers=[*plain.headers, ("X-Varve-Forward", "no")])
-                answer = self.send(operation, request, node)
-                Checker(self, self.api, operation).check(answer)
-                self.assertEqual(answer.status, status, (operation.id, answer))
+                response = self.send_and_check(operation, request, self.node)
+                self.assertEqual(response.status, status, (operation.id, response))

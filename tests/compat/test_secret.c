@@ -43,16 +43,19 @@ static void setup(void)
     must_ok(secret_parse(varve_slice_str(SECRET), &secret, NULL));
 }
 
-TEST(the_tokens_are_those_of_the_first_release)
+TEST(a_secret_gives_the_same_tokens_as_in_the_first_release)
 {
-    char token[SECRET_TEXT_BYTES];
-    secret_token(&secret, 0, SECRET_TOKEN_ADMIN, token);
-    ck_assert_str_eq(token, ADMIN_TOKEN);
-    secret_token(&secret, 0, SECRET_TOKEN_PEER, token);
-    ck_assert_str_eq(token, PEER_TOKEN);
+    const size_t first_key = 0; /* a secret file has more than one during a rotation */
+    char admin_token[SECRET_TEXT_BYTES], peer_token[SECRET_TEXT_BYTES];
+
+    secret_token(&secret, first_key, SECRET_TOKEN_ADMIN, admin_token);
+    secret_token(&secret, first_key, SECRET_TOKEN_PEER, peer_token);
+
+    ck_assert_str_eq(admin_token, ADMIN_TOKEN);
+    ck_assert_str_eq(peer_token, PEER_TOKEN);
 }
 
-static void ca_expect(const char *cluster, const char *expected)
+static void expect_ca(const char *cluster, const char *expected)
 {
     struct buf text = {0};
     must_ok(secret_append_cas(&secret, cluster, &text, NULL));
@@ -61,10 +64,10 @@ static void ca_expect(const char *cluster, const char *expected)
     buf_deinit(&text);
 }
 
-TEST(the_cas_are_those_of_the_first_release)
+TEST(a_secret_gives_the_same_ca_certificates_as_in_the_first_release)
 {
-    ca_expect(NULL, http_ca);
-    ca_expect("shop", etcd_ca);
+    expect_ca(/* cluster */ NULL, http_ca);
+    expect_ca(/* cluster */ "shop", etcd_ca);
 }
 
 int main(void)

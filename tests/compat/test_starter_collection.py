@@ -77,6 +77,7 @@ class Runs(ProcessCase):
         return self.daemon.request("GET", "/kv/range").json()["items"]
 
     def test_two_runs_leave_the_store_as_it_was(self):
+        # The collection writes under postman-demo/. These keys are next to that, or like its own.
         for key in ("greeting", "postman-demo", "postman-demo0", "user/1/settings"):
             self.daemon.request("PUT", "/kv/" + key, b"of somebody else", RAW)
         before = self.stored_items()
@@ -96,6 +97,7 @@ class Runs(ProcessCase):
         self.assertEqual(self.stored_items(), [])
 
     def test_saved_examples_have_the_status_and_members_of_real_responses(self):
+        """Values such as revisions differ from run to run, so only the outline is compared."""
         report = os.path.join(self.daemon.dir, "report.json")
 
         self.run_collection("--reporters", "cli,json", "--reporter-json-export", report)
