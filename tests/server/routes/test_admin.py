@@ -1,261 +1,303 @@
-"""Health, statistics, metrics, version and administration."""
+"""The routes for operators: health, version, statistics, metrics, flushes and compactions."""
 
 import glob
 import os
 import re
 import subprocess
-import unittest
 
 import pytest
 
-from harness import Case, Daemon, b64, percent, require_program, url64
+from constants import KEY_BYTES_MAX
+from harness import TOP, ProcessCase, percent, require_program, url64
+from route_case import TABLE_HEADER_BYTES, RouteCase, start_own_daemon
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
-METRIC_LINE = re.compile(r'[a-zA-Z_:][a-zA-Z0-9_:]*(\{[^{}]*\})? [-+0-9.eEinfNa]+\Z')
-METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+PROMETHEUS_SAMPLE_LINE = re.compile(r'[a-zA-Z_:][a-zA-Z0-9_:]*(\{[^{}]*\})? [-+0-9.eEinfNa]+\Z')
+PROMETHEUS_TEXT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
-class Service(Case):
-    def test_health(self):
+class Service(RouteCase):
+    def metrics_text(self):
+        return self.request("GET", "/metrics").body.decode()
+
+    def test_a_healthy_server_says_so_on_each_health_route(self):
         for target in ("/health", "/health/ready"):
             answer = self.request("GET", target)
+
             self.assertEqual((answer.status, answer.json()), (200, {"status": "ok"}), answer)
             self.assertEqual(answer.header("Content-Type").split(";")[0], "application/json")
         self.assertEqual(self.request("GET", "/health/live").status, 200)
 
-    def test_version(self):
+    def test_version_is_a_json_object_with_a_three_part_number(self):
         answer = self.request("GET", "/version")
+
         self.assertEqual(answer.status, 200)
         self.assertRegex(answer.body.decode(), r"[0-9]+\.[0-9]+\.[0-9]+")
         self.assertIsInstance(answer.json(), dict)
 
-    def test_stats(self):
-        answer = self.request("GET", "/stats")
-        self.assertEqual(answer.status, 200)
-        document = answer.json()
-        for member in ("server", "config", "ops", "memtable", "wal", "levels"):
-            self.assertIn(member, document)
-        self.assertIsInstance(document["levels"], list)
+    def test_health_and_version_are_served_to_clients_that_accept_json(self):
+        for target in ("/health", "/version"):
+            for accept in ("*/*", "application/json"):
+                answer = self.request("GET", target, headers=[("Accept", accept)])
 
-    def test_every_row_of_the_table_of_figures_is_in_both_formats(self):
-        path = os.path.join(os.path.dirname(__file__), "../../../src/service/metrics/metrics.c")
-        with open(path, encoding="utf-8") as source:
-            rows = re.findall(r'\{"(\w+)",\s+"(\w+)",\s+"(varve_\w+)"', source.read())
-        self.assertGreater(len(rows), 50)
-        stats = self.request("GET", "/stats").json()
-        text = self.request("GET", "/metrics").body.decode()
-        self.assertNotIn("cluster", stats)
-        self.assertNotIn("varve_cluster", text)
-        for group, member, name in [row for row in rows if row[0] != "cluster"]:
-            self.assertIn(member, stats[group])
-            self.assertIn("\n%s " % name, text)
+                self.assertEqual(answer.status, 200, (target, accept))
 
-    def test_stats_of_compactions(self):
-        for _ in range(2):
-            self.put(self.key(), b"v")
-            self.assertEqual(self.request("POST", "/admin/compact?wait=true").status, 200)
-        document = self.request("GET", "/stats").json()
-        merged = document["compaction"]["by_reason"]
-        self.assertEqual(sum(one["count"] for one in merged),
-                         document["compaction"]["compactions"])
-        self.assertEqual(sum(one["bytes_written"] for one in merged),
-                         document["compaction"]["bytes_written"])
-        self.assertIn("manual", {one["reason"] for one in merged})
-        self.assertGreaterEqual(document["compaction"]["tables_merged"], 2)  # one for each put
-        for member in ("write", "write_with_wal", "read", "runs_per_get",
-                       "blocks_per_get", "space"):
-            self.assertGreaterEqual(document["amplification"][member], 0)
-        self.assertGreater(document["amplification"]["write"], 0)
-        self.assertGreater(document["amplification"]["live_bytes_estimate"], 0)
-        self.assertIn("false_positive_rate", document["bloom"])
-        self.assertEqual(document["stalls"]["state"], "none")
-        self.assertEqual(document["stalls"]["cause"], "nothing")
-        text = self.request("GET", "/metrics").body.decode()
-        for one in merged:
-            self.assertIn('varve_compactions_total{level="%d",reason="%s"} ' %
-                          (one["level"], one["reason"]), text)
-        self.assertIn('varve_write_stall{state="none"} 1\n', text)
-        self.assertIn('varve_write_stall_cause{cause="tiers"} 0\n', text)
-
-    def test_a_denser_sparse_index_makes_tables_larger(self):
-        def table_bytes(interval):
-            daemon = Daemon(["--block-restart-interval=%d" % interval, "--compression=none"])
-            self.addCleanup(daemon.remove)
-            ops = [{"op": "put", "key": "x" * 100 + str(i), "value": ""} for i in range(1000)]
-            daemon.start().request("POST", "/kv/batch", {"ops": ops})
-            daemon.request("POST", "/admin/flush?wait=true")
-            return sum(map(os.path.getsize, glob.glob(daemon.data_dir + "/*.sst")))
-
-        # An indexed key is stored whole. Any other leaves out the 100 bytes that it shares.
-        self.assertGreater(table_bytes(1), 2 * table_bytes(16))
-
-    def test_stats_as_prometheus(self):
-        for target, headers in (("/stats?format=prometheus", ()),
-                                ("/stats", [("Accept", "text/plain")])):
-            answer = self.request("GET", target, headers=headers)
-            self.assertEqual(answer.status, 200)
-            self.assertEqual(answer.header("Content-Type"), METRICS_TYPE)
-            self.assertIn(b"# TYPE varve_", answer.body)
-
-    def test_stats_with_bad_parameters(self):
-        for query, name in (("format=xml", "format"), ("format=", "format"), ("colour=1", "colour"),
-                            ("format=prometheus&format=prometheus", "format")):
-            self.assert_rejected_but_open("GET", "/stats?" + query, 400, names=name)
-
-    def test_metrics_form(self):
-        answer = self.request("GET", "/metrics")
-        self.assertEqual(answer.status, 200)
-        self.assertEqual(answer.header("Content-Type"), METRICS_TYPE)
-        text = answer.body.decode()
-        self.assertTrue(text.endswith("\n"))
-        names = []
-        for line in text.splitlines():
-            if line and not line.startswith("#"):
-                self.assertRegex(line, METRIC_LINE)
-                names.append(re.split(r"[ {]", line)[0])
-        own = [name for name in names if name.startswith("varve_")]
-        self.assertTrue(own)
-        samples = [line.rpartition(" ")[0] for line in text.splitlines()
-                   if not line.startswith("#")]
-        self.assertEqual(len(samples), len(set(samples)), "a sample is there twice")
-
-    @pytest.mark.full_only
-    def test_metrics_under_promtool(self):
-        promtool = require_program("promtool")
-        result = subprocess.run([promtool, "check", "metrics"],
-                                input=self.request("GET", "/metrics").body,
-                                capture_output=True, check=False)
-        output = (result.stdout + result.stderr).decode()
-        self.assertEqual((result.returncode, output.strip()), (0, ""))
-
-    def test_counters_grow(self):
-        def total():
-            text = self.request("GET", "/metrics").body.decode()
-            return {line.rpartition(" ")[0]: float(line.rpartition(" ")[2])
-                    for line in text.splitlines()
-                    if not line.startswith("#") and "_total" in line.split(" ")[0].split("{")[0]}
-        before = total()
-        for _ in range(10):
-            self.put(self.key(), b"v")
-            self.get(self.key())
-        after = total()
-        self.assertTrue(before)
-        self.assertTrue(any(after[name] >= before[name] + 10 for name in before), (before, after))
-        for name, value in before.items():
-            self.assertGreaterEqual(after[name], value, name)
-
-    def test_unknown_parameters_are_named(self):
+    def test_an_unknown_parameter_is_refused_and_named(self):
         for target in ("/health", "/health/live", "/health/ready", "/metrics", "/version",
                        "/stats"):
             self.assert_rejected_but_open("GET", target + "?colour=1", 400, names="colour")
 
-    def test_flush(self):
+    # Statistics and metrics.
+
+    def test_stats_have_their_main_sections(self):
+        answer = self.request("GET", "/stats")
+
+        self.assertEqual(answer.status, 200)
+        stats = answer.json()
+        for section in ("server", "config", "ops", "memtable", "wal", "levels"):
+            self.assertIn(section, stats)
+        self.assertIsInstance(stats["levels"], list)
+
+    def test_every_figure_of_a_single_server_is_in_both_stats_and_metrics(self):
+        """metrics.c has a table with a row {section, member, metric, ...} for each figure."""
+        source = (TOP / "src/service/metrics/metrics.c").read_text(encoding="utf-8")
+        rows = re.findall(r'\{"(\w+)",\s+"(\w+)",\s+"(varve_\w+)"', source)
+        self.assertGreater(len(rows), 50, "the pattern no longer finds the rows of the table")
+
+        stats, metrics = self.stats(), self.metrics_text()
+
+        for section, member, metric in rows:
+            if section != "cluster":
+                self.assertIn(member, stats[section])
+                self.assertIn("\n%s " % metric, metrics)
+        self.assertNotIn("cluster", stats)
+        self.assertNotIn("varve_cluster", metrics)
+
+    def put_and_compact_twice(self):
+        """The second compaction has to merge two tables, because both have the same key."""
+        for _ in range(2):
+            self.put(self.key(), b"v")
+            self.compact()
+
+    def test_compactions_are_counted_by_reason_and_add_up_to_the_totals(self):
+        self.put_and_compact_twice()
+
+        totals = self.stats()["compaction"]
+        metrics = self.metrics_text()
+
+        rows = totals["by_reason"]
+        self.assertIn("manual", {row["reason"] for row in rows})
+        self.assertEqual(sum(row["count"] for row in rows), totals["compactions"])
+        self.assertEqual(sum(row["bytes_written"] for row in rows), totals["bytes_written"])
+        self.assertGreaterEqual(totals["tables_merged"], 2)  # one table for each put
+        for row in rows:
+            self.assertIn('varve_compactions_total{level="%d",reason="%s"} '
+                          % (row["level"], row["reason"]), metrics)
+
+    def test_stats_show_amplification_and_bloom_filters_after_a_compaction(self):
+        self.put_and_compact_twice()
+
+        stats = self.stats()
+
+        for kind in ("write", "write_with_wal", "read", "runs_per_get", "blocks_per_get", "space"):
+            self.assertGreaterEqual(stats["amplification"][kind], 0, kind)
+        self.assertGreater(stats["amplification"]["write"], 0)
+        self.assertGreater(stats["amplification"]["live_bytes_estimate"], 0)
+        self.assertIn("false_positive_rate", stats["bloom"])
+
+    def test_a_compacted_store_reports_no_write_stall(self):
+        self.put_and_compact_twice()
+
+        stalls, metrics = self.stats()["stalls"], self.metrics_text()
+
+        self.assertEqual((stalls["state"], stalls["cause"]), ("none", "nothing"))
+        # In the metrics, the label that applies has the value 1, and the others have 0.
+        self.assertIn('varve_write_stall{state="none"} 1\n', metrics)
+        self.assertIn('varve_write_stall_cause{cause="tiers"} 0\n', metrics)
+
+    def test_stats_come_in_the_format_of_prometheus_on_request(self):
+        by_parameter = self.request("GET", "/stats?format=prometheus")
+        by_accept = self.request("GET", "/stats", headers=[("Accept", "text/plain")])
+
+        for answer in (by_parameter, by_accept):
+            self.assertEqual(answer.status, 200)
+            self.assertEqual(answer.header("Content-Type"), PROMETHEUS_TEXT_TYPE)
+            self.assertIn(b"# TYPE varve_", answer.body)
+
+    def test_stats_refuse_an_invalid_or_repeated_format(self):
+        for query in ("format=xml", "format=", "format=prometheus&format=prometheus"):
+            self.assert_rejected_but_open("GET", "/stats?" + query, 400, names="format")
+
+    def test_metrics_are_valid_prometheus_text_with_each_series_once(self):
+        answer = self.request("GET", "/metrics")
+
+        self.assertEqual(answer.status, 200)
+        self.assertEqual(answer.header("Content-Type"), PROMETHEUS_TEXT_TYPE)
+        text = answer.body.decode()
+        self.assertTrue(text.endswith("\n"))
+        samples = [line for line in text.splitlines() if not line.startswith("#")]
+        for line in filter(None, samples):
+            self.assertRegex(line, PROMETHEUS_SAMPLE_LINE)
+        self.assertTrue(any(line.startswith("varve_") for line in samples))
+        series = [line.rpartition(" ")[0] for line in samples]  # names with labels, no values
+        self.assertEqual(len(series), len(set(series)), "a series is there twice")
+
+    @pytest.mark.full_only
+    def test_promtool_has_no_complaint_about_the_metrics(self):
+        promtool = require_program("promtool")
+
+        result = subprocess.run([promtool, "check", "metrics"], input=self.metrics_text(),
+                                capture_output=True, text=True, check=False)
+
+        self.assertEqual((result.returncode, (result.stdout + result.stderr).strip()), (0, ""))
+
+    def test_a_scraper_that_prefers_openmetrics_gets_prometheus_text(self):
+        accept = ("application/openmetrics-text;version=1.0.0,application/openmetrics-text;"
+                  "version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1")
+
+        answer = self.request("GET", "/metrics", headers=[("Accept", accept)])
+
+        self.assertEqual((answer.status, answer.header("Content-Type")),
+                         (200, PROMETHEUS_TEXT_TYPE))
+
+    def read_counters(self):
+        """Returns {series: value} for the metrics with "_total" in their names."""
+        samples = (line.rpartition(" ") for line in self.metrics_text().splitlines()
+                   if not line.startswith("#"))
+        return {series: float(value) for series, _, value in samples
+                if "_total" in series.split("{")[0]}
+
+    def test_counters_grow_with_requests_and_never_fall(self):
+        rounds = 10
+        before = self.read_counters()
+        self.assertTrue(before)
+
+        for _ in range(rounds):
+            self.put(self.key(), b"v")
+            self.get(self.key())
+
+        after = self.read_counters()
+        self.assertTrue(any(after[name] >= before[name] + rounds for name in before),
+                        (before, after))
+        for name in before:
+            self.assertGreaterEqual(after[name], before[name], name)
+
+    # Flushes and compactions.
+
+    def test_a_flush_gets_202_at_once_or_200_after_waiting(self):
         self.put(self.key(), b"v")
-        answer = self.request("POST", "/admin/flush")
-        self.assertEqual(answer.status, 202, answer)
-        answer = self.request("POST", "/admin/flush?wait=true")
-        self.assertEqual(answer.status, 200, answer)
+
+        started = self.request("POST", "/admin/flush")
+        finished = self.request("POST", "/admin/flush?wait=true")
+
+        self.assertEqual((started.status, finished.status), (202, 200), (started, finished))
         self.assertEqual(self.get(self.key()), b"v")
 
-    def test_flush_with_an_empty_body(self):
+    def test_a_flush_may_have_an_empty_body(self):
         self.assertEqual(self.request("POST", "/admin/flush", b"").status, 202)
         self.assertEqual(self.request("POST", "/admin/flush?wait=false", b"").status, 202)
 
-    def test_flush_with_bad_parameters(self):
-        for query, name in (("wait=yes", "wait"), ("wait=", "wait"), ("colour=1", "colour"),
-                            ("wait=true&wait=true", "wait")):
-            self.assert_rejected("POST", "/admin/flush?" + query, 400, names=name)
+    def test_a_flush_refuses_and_names_an_invalid_parameter(self):
+        for query, parameter in (("wait=yes", "wait"), ("wait=", "wait"), ("colour=1", "colour"),
+                                 ("wait=true&wait=true", "wait")):
+            self.assert_rejected("POST", "/admin/flush?" + query, 400, names=parameter)
 
-    def test_compact(self):
-        for n in range(20):
-            self.put(self.key("%02d" % n), b"v%d" % n)
-        self.assertEqual(self.request("POST", "/admin/compact").status, 202)
-        start, end = percent(self.key("05")), percent(self.key("15"))
-        for query in ("", "&start=" + start, "&end=" + end, "&start=%s&end=%s" % (start, end),
-                      "&start64=" + url64(self.key("05")), "&end64=" + url64(self.key("15")),
-                      "&start=&end=", "&start=%s&end64=%s" % (start, url64(self.key("15")))):
-            answer = self.request("POST", "/admin/compact?wait=true" + query)
-            self.assertEqual((answer.status, answer.json()), (200, {"status": "done"}), query)
-        for n in range(20):
-            self.assertEqual(self.get(self.key("%02d" % n)), b"v%d" % n)
+    def test_a_flush_refuses_the_bounds_that_a_compaction_takes(self):
+        for query, parameter in (("start=a", "start"), ("end=a", "end"), ("end64=YQ", "end64")):
+            self.assert_rejected("POST", "/admin/flush?" + query, 400, names=parameter)
 
-    def test_compact_of_a_range_keeps_other_tables(self):
-        """Of two tables in level 0 that do not overlap, only the requested one is compacted."""
-        def level0_runs():
-            return self.daemon.request("GET", "/stats").json()["levels"][0]["runs"]
-        self.assertEqual(self.request("POST", "/admin/compact?wait=true").status, 200)
+    def test_reads_see_the_newest_write_or_delete_among_several_tables(self):
+        """Turn N writes the value N to the keys from N on, and becomes a table of its own."""
+        last_turn, last_key = 5, 19
+        for turn in range(last_turn + 1):
+            self.batch([self.put_op(str(key), b"%d" % turn) for key in range(turn, last_key + 1)])
+            self.delete(self.key(str(last_key)))  # its put is in the same table
+            if turn == 3:
+                self.delete(self.key("0"))  # its put is in an older table
+            self.flush()
+
+        live_keys = range(1, last_key)
+        for key in live_keys:
+            self.assertEqual(self.get(self.key(str(key))), b"%d" % min(key, last_turn), key)
+        self.assertIsNone(self.get(self.key("0")))
+        self.assertIsNone(self.get(self.key(str(last_key))))
+        self.assertEqual(len(self.scan_own_keys()["items"]), len(live_keys))
+
+    def test_a_smaller_block_restart_interval_makes_tables_larger(self):
+        """The key at a restart point is stored whole. Any other key leaves out the bytes that it
+        shares with the one before it, which here are nearly all."""
+        ops = [{"op": "put", "key": "x" * 100 + str(i), "value": ""} for i in range(1000)]
+
+        def table_bytes(restart_interval):
+            daemon = start_own_daemon(self, "--block-restart-interval=%d" % restart_interval,
+                                      "--compression=none")
+            daemon.request("POST", "/kv/batch", {"ops": ops})
+            daemon.request("POST", "/admin/flush?wait=true")
+            return sum(map(os.path.getsize, glob.glob(daemon.data_dir + "/*.sst")))
+
+        self.assertGreater(table_bytes(restart_interval=1), 2 * table_bytes(restart_interval=16))
+
+    def test_a_compaction_takes_each_form_of_bounds_and_keeps_all_values(self):
+        values = {self.key("%02d" % n): b"v%d" % n for n in range(20)}
+        for key, value in values.items():
+            self.put(key, value)
+        start, end = "&start=" + percent(self.key("05")), "&end=" + percent(self.key("15"))
+        start64, end64 = "&start64=" + url64(self.key("05")), "&end64=" + url64(self.key("15"))
+
+        self.assertEqual(self.request("POST", "/admin/compact").status, 202)  # it does not wait
+        for bounds in ("", start, end, start + end, start64, end64, "&start=&end=", start + end64):
+            answer = self.request("POST", "/admin/compact?wait=true" + bounds)
+            self.assertEqual((answer.status, answer.json()), (200, {"status": "done"}), bounds)
+
+        self.assertEqual({key: self.get(key) for key in values}, values)
+
+    def test_a_compaction_of_a_range_leaves_tables_outside_it_in_level_0(self):
+        self.compact()  # empties level 0
         for name in ("a", "z"):
             self.put(self.key(name), b"v")
-            self.assertEqual(self.request("POST", "/admin/flush?wait=true").status, 200)
-        self.assertEqual(level0_runs(), 2)
-        query = "wait=true&start=%s&end=%s" % (percent(self.key("a")), percent(self.key("b")))
-        self.assertEqual(self.request("POST", "/admin/compact?" + query).status, 200)
-        self.assertEqual(level0_runs(), 1)
+            self.flush()
+        self.assertEqual(self.stats()["levels"][0]["runs"], 2)
 
-    def test_compact_with_bad_parameters(self):
-        for query, name in (("wait=yes", "wait"), ("start=b&end=a", "start"),
-                            ("start=a&end=a", "start"), ("start=a&start64=YQ", "start"),
-                            ("end64=*", "end64"), ("start=" + "k" * 4097, "start"),
-                            ("end=" + "k" * 4097, "end"), ("prefix=a", "prefix"),
-                            ("end=a&end=b", "end")):
-            self.assert_rejected("POST", "/admin/compact?" + query, 400, names=name)
-        for query in ("start=a", "end=a", "end64=YQ"):
-            self.assert_rejected("POST", "/admin/flush?" + query, 400, names=query.split("=")[0])
+        only_a = "start=%s&end=%s" % (percent(self.key("a")), percent(self.key("b")))
+        answer = self.request("POST", "/admin/compact?wait=true&" + only_a)
 
-    def test_reads_after_repeated_flushes(self):
-        """New values, old values and deletions are correct across memtable and tables."""
-        for turn in range(6):
-            self.batch([{"op": "put", "key": "%s%d" % (self.prefix, n), "value": b64(b"%d" % turn)}
-                        for n in range(turn, 20)])
-            self.delete(self.key("19"))
-            if turn == 3:
-                self.delete(self.key("0"))
-            self.assertEqual(self.request("POST", "/admin/flush?wait=true").status, 200)
-        for n in range(1, 19):
-            self.assertEqual(self.get(self.key(str(n))), b"%d" % min(n, 5))
-        self.assertIsNone(self.get(self.key("19")))
-        self.assertIsNone(self.get(self.key("0")))
-        items = self.scan("prefix=" + self.prefix)["items"]
-        self.assertEqual(len(items), 18)
+        self.assertEqual(answer.status, 200)
+        self.assertEqual(self.stats()["levels"][0]["runs"], 1)  # the table with "z"
 
-    def test_accept_of_json_resources(self):
-        for target in ("/health", "/version"):
-            self.assertEqual(self.request("GET", target, headers=[("Accept", "*/*")]).status, 200)
-            self.assertEqual(
-                self.request("GET", target, headers=[("Accept", "application/json")]).status, 200)
-
-    def test_metrics_for_a_scraper(self):
-        accept = ("application/openmetrics-text;version=1.0.0,application/openmetrics-text;"
-                  "version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1")
-        answer = self.request("GET", "/metrics", headers=[("Accept", accept)])
-        self.assertEqual((answer.status, answer.header("Content-Type")), (200, METRICS_TYPE))
+    def test_a_compaction_refuses_and_names_an_invalid_parameter(self):
+        too_long = "k" * (KEY_BYTES_MAX + 1)
+        for mistake, query, parameter in (
+                ("not a boolean", "wait=yes", "wait"),
+                ("start above end", "start=b&end=a", "start"),
+                ("an empty range", "start=a&end=a", "start"),
+                ("a bound in both forms", "start=a&start64=YQ", "start"),
+                ("not base64", "end64=*", "end64"),
+                ("start is too long", "start=" + too_long, "start"),
+                ("end is too long", "end=" + too_long, "end"),
+                ("this route has no prefix", "prefix=a", "prefix"),
+                ("a repeated bound", "end=a&end=b", "end")):
+            with self.subTest(mistake):
+                self.assert_rejected("POST", "/admin/compact?" + query, 400, names=parameter)
 
 
-class DamagedTable(unittest.TestCase):
-    """A table with one damaged byte: its keys fail, everything else works, and /health reports
-    the damage."""
-
-    def setUp(self):
-        self.daemon = Daemon().start()
-        self.addCleanup(self.daemon.remove)
-
-    def put(self, key):
-        answer = self.daemon.request("PUT", "/kv/" + key, b"v" * 100,
-                                     [("Content-Type", "application/octet-stream")])
-        self.assertEqual(answer.status, 200, answer)
-
-    def damage(self):
-        self.put("a")
-        self.put("b")
+class DamagedTable(ProcessCase):
+    def write_damaged_table(self, keys):
+        """Flushes these keys to a table, damages its only block, and returns the table's path."""
+        for key in keys:
+            self.put(key, b"v" * 100)
         self.assertEqual(self.daemon.request("POST", "/admin/flush?wait=true").status, 200)
         table, = glob.glob(os.path.join(self.daemon.data_dir, "*.sst"))
         with open(table, "r+b") as file:
-            file.seek(32)  # the first block, behind the header
+            file.seek(TABLE_HEADER_BYTES)
             file.write(b"\xff")
         return table
 
-    def assert_told(self):
+    def assert_fails_with_corruption(self, method, target):
+        answer = self.daemon.request(method, target)
+        self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"), answer)
+
+    def assert_health_and_metrics_report_one_damaged_table(self):
         health = self.daemon.request("GET", "/health")
         self.assertEqual((health.status, health.json()["status"]), (200, "damaged"), health)
         self.assertIn("some keys", health.json()["reason"])
@@ -264,21 +306,22 @@ class DamagedTable(unittest.TestCase):
         self.assertIn("\nvarve_tables_damaged 1\n", metrics)
         self.assertIn('\nvarve_state{state="damaged"} 1\n', metrics)
 
-    def test_damaged_table_is_quarantined(self):
-        table = self.damage()
-        self.put("b")  # a table that overlaps nothing would be moved without being read
-        for _ in range(2):
-            answer = self.daemon.request("POST", "/admin/compact?wait=true")
-            self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"), answer)
+    def test_a_damaged_table_fails_only_its_own_keys_and_stays_marked_after_a_restart(self):
+        table = self.write_damaged_table(keys=("lost", "rewritten"))
+        self.put("rewritten", b"new")  # without an overlap, compaction would not read the table
+
+        for _ in ("finds the damage", "knows of it"):
+            self.assert_fails_with_corruption("POST", "/admin/compact?wait=true")
+        self.put("rewritten", b"newer")  # writes still work
+
         self.assertIn("discard-damaged", self.daemon.request("GET", "/health").json()["reason"])
-        self.put("b")
-        for _ in range(2):
-            self.assert_told()
-            answer = self.daemon.request("GET", "/kv/a")
-            self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"), answer)
-            self.assertEqual(self.daemon.request("GET", "/kv/b").status, 200)
-            self.assertEqual(self.daemon.request("GET", "/kv/none").status, 404)
+        for _ in ("before a restart", "after a restart"):
+            self.assert_health_and_metrics_report_one_damaged_table()
+            self.assert_fails_with_corruption("GET", "/kv/lost")
+            self.assertEqual(self.get("rewritten"), b"newer")
+            self.assertIsNone(self.get("unwritten"))
             self.daemon.stop()
-            self.assertEqual(self.daemon.log().count(table + " is damaged at byte 32"), 1)
+            finding = "%s is damaged at byte %d" % (table, TABLE_HEADER_BYTES)
+            self.assertEqual(self.daemon.log().count(finding), 1)  # in the log of all processes
             self.daemon.start()
         self.daemon.wait_for_log_lines(table + " is marked as damaged")

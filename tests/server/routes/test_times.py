@@ -6,99 +6,125 @@ import time
 import pytest
 
 from resp import CommandCase
+from route_case import RouteCase
 
 pytestmark = pytest.mark.quick
 
-OLD_MS = 1234567890123
-LATEST_MS = 2**48 - 1
-NDJSON = "application/x-ndjson"
+LONG_AGO_MS = 1234567890123  # in 2009
+MODIFIED_AT_MS_MAX = 2**48 - 1  # VARVE_MODIFIED_AT_MS_MAX
 
 
-class Times(CommandCase):
-    def item(self, name):
-        return self.request("GET", "/kv/" + self.prefix + name).json()
+class Times(CommandCase, RouteCase):
+    def put_op_with_time(self, name, modified_at_ms, value=b"1"):
+        return self.put_op(name, value) | {"modified_at_ms": modified_at_ms}
 
-    def put_old(self, name, modified_at_ms=OLD_MS):
-        self.batch([self.put_op(name, b"1") | {"modified_at_ms": modified_at_ms}])
-
-    def changes(self, revision, query=""):
-        """The changes of this test, beginning with those of `revision`."""
+    def changes_from(self, revision, query=""):
+        """The changes of this test's keys, beginning with those of `revision`."""
         return self.request("GET", "/changes?wait=0&prefix=%s&since=%d%s"
                             % (self.prefix, revision - 1, query)).json()["changes"]
 
-    def stream(self, query=""):
-        return self.request("GET", "/kv/range?prefix=" + self.prefix + query,
-                            headers=[("Accept", NDJSON)]).body
-
     @pytest.mark.full_only
-    def test_every_form_has_the_time_of_the_commit(self):
-        before = int(time.time() * 1000)
+    def test_every_way_to_read_a_key_shows_the_time_of_its_commit(self):
+        before_ms = int(time.time() * 1000)
         revision = self.put(self.key("k"), b"v")
-        modified = self.item("k")["modified_at_ms"]
-        self.assertTrue(before <= modified <= time.time() * 1000, (before, modified))
+        commit_ms = self.get_item("k")["modified_at_ms"]
+        self.assertTrue(before_ms <= commit_ms <= time.time() * 1000, (before_ms, commit_ms))
+
         for query in ("", "&keys_only=true", "&encoding=utf8"):
-            items = [self.scan("prefix=" + self.prefix + query)["items"][0],
-                     json.loads(self.stream(query).splitlines()[0]),
-                     self.batch([self.op("get", "k")])["results"][0],
-                     self.changes(revision, query)[0]]
-            self.assertEqual([item["modified_at_ms"] for item in items], [modified] * 4)
-            self.assertEqual(items[3]["time_ms"], modified)
+            items = {"page": self.scan_own_keys(query)["items"][0],
+                     "stream": json.loads(self.export_own_keys(query).splitlines()[0]),
+                     "batch": self.batch([self.op("get", "k")])["results"][0],
+                     "change": self.changes_from(revision, query)[0]}
 
-    def test_each_line_of_a_commit_has_its_time(self):
-        revision = self.batch([self.put_op("a", b""), self.op("delete", "b"),
-                               self.put_op("c", bytes(100000)) | {"modified_at_ms": OLD_MS},
+            for way, item in items.items():
+                self.assertEqual(item["modified_at_ms"], commit_ms, (way, query))
+            self.assertEqual(items["change"]["time_ms"], commit_ms)
+
+    def test_each_change_has_the_time_of_its_commit_and_each_put_its_own_as_well(self):
+        large = bytes(100000)  # such a line of the feed is written in parts
+        revision = self.batch([self.put_op("a", b""),
+                               self.op("delete", "b"),
+                               self.put_op_with_time("c", LONG_AGO_MS, large),
                                {"op": "delete_range", "prefix": self.prefix + "d"}])["revision"]
-        now, changes = self.item("a")["modified_at_ms"], self.changes(revision)
-        self.assertEqual([(change["time_ms"], change.get("modified_at_ms")) for change in changes],
-                         [(now, now), (now, None), (now, OLD_MS), (now, None)])
+        commit_ms = self.get_item("a")["modified_at_ms"]
 
-    def test_a_put_may_give_it(self):
-        for given in (1, LATEST_MS):
-            self.put_old("k", given)
-            self.assertEqual(self.item("k")["modified_at_ms"], given)
-        wrong = [self.put_op("k", b"") | {"modified_at_ms": given}
-                 for given in (0, -1, LATEST_MS + 1, 1.5, "1")]
-        wrong += [self.op(kind, "k", modified_at_ms=1) for kind in ("add", "touch", "delete")]
-        for op in wrong:
-            self.assert_rejected("POST", "/kv/batch", 400, {"ops": [op]},
-                                 names="/ops/0/modified_at_ms")
+        changes = self.changes_from(revision)
 
-    def test_a_get_after_a_put_shows_only_a_given_time(self):
-        self.put_old("a")
-        results = self.batch([self.put_op("a", b""), self.op("get", "a"),
-                              self.put_op("b", b"") | {"modified_at_ms": OLD_MS},
-                              self.op("get", "b")])["results"]
-        self.assertEqual([result.get("modified_at_ms") for result in results[1::2]], [None, OLD_MS])
+        self.assertEqual([(change["op"], change["time_ms"], change.get("modified_at_ms"))
+                          for change in changes],
+                         [("put", commit_ms, commit_ms), ("delete", commit_ms, None),
+                          ("put", commit_ms, LONG_AGO_MS), ("delete_range", commit_ms, None)])
 
-    def test_an_import_keeps_it(self):
-        self.put_old("k")
-        exported = self.stream()
+    def test_a_put_may_give_any_time_of_change_from_1_to_the_maximum(self):
+        for given in (1, MODIFIED_AT_MS_MAX):
+            self.batch([self.put_op_with_time("k", given)])
+
+            self.assertEqual(self.get_item("k")["modified_at_ms"], given)
+
+    def test_a_time_of_change_that_is_out_of_range_or_no_integer_is_refused(self):
+        for given in (0, -1, MODIFIED_AT_MS_MAX + 1, 1.5, "1"):
+            self.assert_batch_rejected([self.put_op_with_time("k", given)], 400,
+                                       names="/ops/0/modified_at_ms")
+
+    def test_only_a_put_may_give_a_time_of_change(self):
+        for kind in ("add", "touch", "delete"):
+            self.assert_batch_rejected([self.op(kind, "k", modified_at_ms=1)], 400,
+                                       names="/ops/0/modified_at_ms")
+
+    def test_a_get_of_its_own_batchs_put_shows_a_time_only_if_the_put_gave_one(self):
+        """The time of the commit is not known yet when the batch is evaluated."""
+        self.batch([self.put_op_with_time("plain", LONG_AGO_MS)])  # this old time must not show
+
+        _, plain, _, timed = self.batch([
+            self.put_op("plain", b""), self.op("get", "plain"),
+            self.put_op_with_time("timed", LONG_AGO_MS), self.op("get", "timed")])["results"]
+
+        self.assertIsNone(plain.get("modified_at_ms"))
+        self.assertEqual(timed["modified_at_ms"], LONG_AGO_MS)
+
+    def test_an_import_keeps_the_exported_time_of_change(self):
+        self.batch([self.put_op_with_time("k", LONG_AGO_MS)])
+        exported = self.export_own_keys()
         self.delete(self.key("k"))
-        self.assertEqual(self.request("POST", "/kv/batch", exported,
-                                      [("Content-Type", NDJSON)]).status, 200)
-        self.assertEqual(self.item("k")["modified_at_ms"], OLD_MS)
+
+        self.assertEqual(self.post_ndjson_batch(exported).status, 200)
+
+        self.assertEqual(self.get_item("k")["modified_at_ms"], LONG_AGO_MS)
+
+    def time_of_change_after(self, conn, write):
+        """Gives a key the time LONG_AGO_MS and an expiry, applies `write`, and returns the key's
+        time then. `write` is a Redis command or a batch operation, both without the key. It must
+        give the key a new revision."""
+        old = self.batch([self.put_op_with_time("k", LONG_AGO_MS) | {"ttl": 1000}])["revision"]
+        if isinstance(write, dict):
+            self.batch([write | {"key": self.prefix + "k"}])
+        else:
+            name, *arguments = write.split()
+            conn.call(name, self.prefix + "k", *arguments)
+        item = self.get_item("k")
+        self.assertGreater(item["revision"], old, write)
+        return item["modified_at_ms"]
 
     @pytest.mark.full_only
-    def test_only_a_new_value_changes_it(self):
+    def test_a_change_of_only_the_expiry_keeps_the_time_of_change(self):
         conn, later = self.resp(), int(time.time()) + 9000
-        keeping = ["expire 9000", "persist", "pexpire 9000000", "expireat %d" % later,
-                   "pexpireat %d001" % later, "getex ex 9000", "getex persist", {"op": "touch"}]
-        changing = ["set 1", "set 1 keepttl", "incr", "append 1", "setrange 0 2", {"op": "add"}]
-        for command in keeping + changing:
-            revision = self.batch([self.put_op("k", b"1")
-                                   | {"modified_at_ms": OLD_MS, "ttl": 1000}])["revision"]
-            if isinstance(command, dict):
-                self.batch([command | {"key": self.prefix + "k"}])
-            else:
-                name, *arguments = command.split()
-                conn.call(name, self.prefix + "k", *arguments)
-            item = self.item("k")
-            self.assertGreater(item["revision"], revision, command)
-            self.assertEqual(item["modified_at_ms"] == OLD_MS, command in keeping, command)
 
-    def test_a_restart_keeps_it(self):
+        for write in ("expire 9000", "persist", "pexpire 9000000", "expireat %d" % later,
+                      "pexpireat %d001" % later, "getex ex 9000", "getex persist", {"op": "touch"}):
+            self.assertEqual(self.time_of_change_after(conn, write), LONG_AGO_MS, write)
+
+    @pytest.mark.full_only
+    def test_each_write_of_the_value_renews_the_time_of_change(self):
+        conn = self.resp()
+
+        for write in ("set 1", "set 1 keepttl", "incr", "append 1", "setrange 0 2", {"op": "add"}):
+            self.assertGreater(self.time_of_change_after(conn, write), LONG_AGO_MS, write)
+
+    def test_the_times_of_items_and_changes_survive_a_kill(self):
         revision = self.put(self.key("k"), b"v")
-        before = self.item("k"), self.changes(revision)
+        before = self.get_item("k"), self.changes_from(revision)
+
         self.daemon.kill()
         self.daemon.start()
-        self.assertEqual((self.item("k"), self.changes(revision)), before)
+
+        self.assertEqual((self.get_item("k"), self.changes_from(revision)), before)

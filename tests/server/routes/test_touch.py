@@ -5,161 +5,196 @@ import time
 
 import pytest
 
-from harness import Case, Daemon, b64, budget_choose
+from constants import MIB
+from harness import b64, budget_choose
+from route_case import ABSENT_REVISION, CLOCK_TOLERANCE_S, RouteCase, start_own_daemon
 from tokens import AccessCase
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 
-class Touch(Case):
-    def item(self, name):
-        return self.request("GET", "/kv/" + self.prefix + name).json()
-
+class Touch(RouteCase):
     @pytest.mark.full_only
-    def test_sets_the_expiry_and_keeps_the_value(self):
-        revision = self.put(self.key("k"), b"\0value", "?ttl=100")
-        for lifetime, seconds in (({"ttl": 9000}, 9000), ({"ttl_ms": 3000500}, 3000), ({}, None)):
-            answer = self.batch([self.op("touch", "k", **lifetime)])
-            item = self.item("k")
+    def test_a_touch_sets_or_removes_the_expiry_and_keeps_the_value(self):
+        value = b"\0value"
+        old_revision = self.put(self.key("k"), value, "?ttl=100")
+
+        for ttl, seconds in (({"ttl": 9000}, 9000), ({"ttl_ms": 3_000_500}, 3000), ({}, None)):
+            answer = self.batch([self.op("touch", "k", **ttl)])
+
+            item = self.get_item("k")
             self.assertEqual(answer["results"], [{"op": "touch"}])
-            self.assertEqual((item["value"], item["revision"]),
-                             (b64(b"\0value"), answer["revision"]))
-            self.assertGreater(item["revision"], revision)
-            revision = item["revision"]
-            if seconds:
-                self.assertAlmostEqual(item["expires_at"], time.time() + seconds, delta=120)
+            self.assertEqual((item["value"], item["revision"]), (b64(value), answer["revision"]))
+            self.assertGreater(item["revision"], old_revision)
+            old_revision = item["revision"]
+            if ttl:
+                self.assertAlmostEqual(item["expires_at"], time.time() + seconds,
+                                       delta=CLOCK_TOLERANCE_S)
             else:
                 self.assertNotIn("expires_at", item)
 
-    def test_the_key_expires(self):
+    def test_a_touched_key_expires_and_another_touch_cannot_revive_it(self):
         self.put(self.key("k"), b"v")
+
         self.batch([self.op("touch", "k", ttl_ms=20)])
+
         self.daemon.until(lambda: self.get(self.key("k")) is None)
-        self.assert_rejected("POST", "/kv/batch", 412, {"ops": [self.op("touch", "k", ttl=100)]})
+        self.assert_batch_rejected([self.op("touch", "k", ttl=100)], 412)
 
-    def test_sees_earlier_writes(self):
-        got = self.batch([self.put_op("k", b"new"), self.op("touch", "k", ttl=9000),
-                          self.op("get", "k")])["results"][2]
-        self.assertEqual((got["value"], got["expires_at"]),
-                         (b64(b"new"), self.item("k")["expires_at"]))
+    def test_a_touch_applies_to_a_value_that_its_own_batch_has_put(self):
+        _, _, got = self.batch([self.put_op("k", b"new"), self.op("touch", "k", ttl=9000),
+                                self.op("get", "k")])["results"]
 
-    def test_an_absent_key_fails_like_a_check(self):
+        self.assertEqual(got["value"], b64(b"new"))
+        self.assertEqual(got["expires_at"], self.get_item("k")["expires_at"])
+
+    def test_a_touch_of_an_absent_key_fails_the_batch_like_a_check(self):
         revision = self.put(self.key("k"), b"v")
-        for name in ("absent", "k"):
-            ops = [self.op("check", "k", revision=revision), self.op("delete", "k"),
-                   self.op("touch", name, ttl=100)]
-            problem = self.assert_rejected("POST", "/kv/batch", 412, {"ops": ops},
-                                           code="precondition_failed")
-            self.assertEqual(problem["failed_ops"], [{"index": 2, "current_revision": 0}])
-        self.assertEqual(self.item("k")["revision"], revision)
 
-    def test_a_check_guards_it(self):
+        for case, touched in (("never written", "absent"), ("deleted by the same batch", "k")):
+            with self.subTest(case):
+                ops = [self.op("check", "k", revision=revision), self.op("delete", "k"),
+                       self.op("touch", touched, ttl=100)]
+                problem = self.assert_batch_rejected(ops, 412, code="precondition_failed")
+
+                self.assertEqual(problem["failed_ops"],
+                                 [{"index": 2, "current_revision": ABSENT_REVISION}])
+        self.assertEqual(self.get_item("k")["revision"], revision)  # the delete was not applied
+
+    def test_a_failed_check_after_a_touch_is_reported_with_its_own_index(self):
         revision = self.put(self.key("k"), b"v")
+
         ops = [self.op("touch", "k", ttl=100), self.op("check", "k", revision=revision + 1)]
-        problem = self.assert_rejected("POST", "/kv/batch", 412, {"ops": ops})
+        problem = self.assert_batch_rejected(ops, 412)
+
         self.assertEqual(problem["failed_ops"], [{"index": 1, "current_revision": revision}])
 
-    def test_the_feed_shows_a_put(self):
+    def test_the_change_feed_shows_a_touch_as_a_put_of_the_whole_item(self):
         revision = self.put(self.key("k"), b"v")
-        self.batch([self.op("touch", "k", ttl=9000)])
-        change, = self.request("GET", "/changes?wait=0&since=%d&key=%sk"
-                               % (revision, self.prefix)).json()["changes"]
-        self.assertLessEqual((self.item("k") | {"op": "put"}).items(), change.items())
 
-    def test_mistakes(self):
+        self.batch([self.op("touch", "k", ttl=9000)])
+
+        target = "/changes?wait=0&since=%d&key=%sk" % (revision, self.prefix)
+        change, = self.request("GET", target).json()["changes"]
+        expected = self.get_item("k") | {"op": "put"}
+        self.assertEqual({member: change.get(member) for member in expected}, expected)
+
+    def test_a_touch_takes_nothing_but_one_positive_time_to_live(self):
         for members in ({"value": ""}, {"ttl": 0}, {"ttl": 1, "ttl_ms": 1}, {"expires_at": 1},
                         {"revision": 1}, {"by": 1}):
-            self.assert_rejected("POST", "/kv/batch", 400,
-                                 {"ops": [self.op("touch", "k", **members)]},
-                                 code="invalid_body")
+            with self.subTest(**members):
+                self.assert_batch_rejected([self.op("touch", "k", **members)], 400,
+                                           code="invalid_body")
 
     @pytest.mark.full_only
-    def test_never_brings_back_an_older_value(self):
-        """Touches run beside adds, so a touch that wrote a stale value would lose a count."""
+    def test_a_touch_beside_other_writers_never_brings_back_an_older_value(self):
+        """A touch writes the value again. If it wrote a stale one, an add would be lost."""
+        adders = touchers = 4
         rounds = budget_choose(20, 100, 5000)
+        self.put(self.key("n"), b"0")
 
         def repeat(kind):
             for _ in range(rounds):
                 self.batch([self.op(kind, "n")], "?sync=false")
 
-        self.put(self.key("n"), b"0")
-        with concurrent.futures.ThreadPoolExecutor(8) as pool:
-            list(pool.map(repeat, ["add", "touch"] * 4))
-        self.assertEqual(self.get(self.key("n")), b"%d" % (4 * rounds))
+        with concurrent.futures.ThreadPoolExecutor(adders + touchers) as pool:
+            list(pool.map(repeat, ["add"] * adders + ["touch"] * touchers))
 
-    def test_limit_of_bytes(self):
-        daemon = Daemon(["--max-value-bytes=2MiB", "--sync=false"])
-        self.addCleanup(daemon.remove)
-        daemon.start()
-        for key in "ab":
-            self.assertEqual(daemon.request("PUT", "/raw/" + key, bytes(2 << 20)).status // 100, 2)
-        ops = [{"op": "touch", "key": key, "ttl": 100} for key in "ab"]
-        self.assertEqual(daemon.request("POST", "/kv/batch", {"ops": ops[:1]}).status, 200)
-        self.assert_problem(daemon.request("POST", "/kv/batch", {"ops": ops}), 413,
-                            "batch_too_large", "/ops/1")
+        self.assertEqual(self.get(self.key("n")), b"%d" % (adders * rounds))
 
+    def test_the_values_that_one_batch_touches_are_limited_to_max_value_bytes(self):
+        """A touch copies its value into the commit, so a short request could take much memory."""
+        self.daemon = start_own_daemon(self, "--max-value-bytes=2MiB", "--sync=false")
+        for name in "ab":
+            self.put(self.key(name), bytes(2 * MIB))
+        touch_a, touch_b = self.op("touch", "a", ttl=100), self.op("touch", "b", ttl=100)
 
-class Scopes(AccessCase):
-    def test_touch_shows_no_value_and_needs_only_write(self):
-        body = {"ops": [{"op": "put", "key": "k", "value": ""}, {"op": "touch", "key": "k"}]}
-        self.assertEqual([self.request(name, "POST", "/kv/batch", body).status
-                          for name in ("reader", "writer")], [403, 200])
-        self.assertEqual(self.request("reader", "POST", "/kv/batch",
-                                      {"ops": body["ops"][1:]}).status, 403)
+        self.batch([touch_a])  # succeeds
+        self.assert_batch_rejected([touch_a, touch_b], 413, code="batch_too_large", names="/ops/1")
 
 
-class CheckValue(Case):
-    def check(self, name, value):
+class CheckValue(RouteCase):
+    def check_value_op(self, name, value):
         return self.op("check", name, value=b64(value))
 
-    def failed_ops(self, *ops):
-        return self.assert_rejected("POST", "/kv/batch", 412, {"ops": ops})["failed_ops"]
-
-    def test_compares_the_bytes(self):
+    def test_a_check_of_a_value_holds_for_exactly_the_stored_bytes(self):
         revision = self.put(self.key("k"), b"mine")
         self.put(self.key("empty"), b"")
-        self.batch([self.check("k", b"mine"), self.check("empty", b"")])
-        for name, value, current in (("k", b"min", revision), ("k", b"mine!", revision),
-                                     ("k", b"", revision), ("absent", b"", 0)):
-            self.assertEqual(self.failed_ops(self.put_op("result", b"1"), self.check(name, value)),
-                             [{"index": 1, "current_revision": current}])
+
+        self.batch([self.check_value_op("k", b"mine"), self.check_value_op("empty", b"")])
+        for case, name, value, current_revision in (
+                ("shorter", "k", b"min", revision), ("longer", "k", b"mine!", revision),
+                ("empty", "k", b"", revision),
+                ("an absent key is not empty", "absent", b"", ABSENT_REVISION)):
+            with self.subTest(case):
+                ops = [self.put_op("result", b"1"), self.check_value_op(name, value)]
+                self.assertEqual(self.assert_batch_rejected(ops, 412)["failed_ops"],
+                                 [{"index": 1, "current_revision": current_revision}])
+
         self.assertIsNone(self.get(self.key("result")))
 
-    def test_sees_the_state_before_the_batch(self):
+    def test_a_check_of_a_value_ignores_the_writes_of_its_own_batch(self):
         self.put(self.key("k"), b"old")
-        self.failed_ops(self.put_op("k", b"new"), self.check("k", b"new"))
-        self.batch([self.op("delete", "k"), self.check("k", b"old")])
 
-    def test_beside_a_check_of_a_revision(self):
+        self.assert_batch_rejected([self.put_op("k", b"new"), self.check_value_op("k", b"new")],
+                                   412)
+        self.batch([self.op("delete", "k"), self.check_value_op("k", b"old")])  # succeeds
+
+    def test_a_failed_check_of_a_revision_is_told_from_a_check_of_a_value(self):
         revision = self.put(self.key("k"), b"v")
-        self.assertEqual(self.failed_ops(self.check("k", b"v"), self.op("check", "k", revision=0),
-                                         self.put_op("result", b"")),
-                         [{"index": 1, "current_revision": revision}])
-        self.assert_rejected("POST", "/kv/batch", 400, names="not both",
-                             body={"ops": [self.op("check", "k", value="", revision=revision)]})
+
+        ops = [self.check_value_op("k", b"v"), self.op("check", "k", revision=ABSENT_REVISION),
+               self.put_op("result", b"")]
+        problem = self.assert_batch_rejected(ops, 412)
+
+        self.assertEqual(problem["failed_ops"], [{"index": 1, "current_revision": revision}])
+
+    def test_one_check_cannot_have_both_a_value_and_a_revision(self):
+        revision = self.put(self.key("k"), b"v")
+
+        self.assert_batch_rejected([self.op("check", "k", value="", revision=revision)], 400,
+                                   names="not both")
 
     @pytest.mark.full_only
-    def test_no_write_follows_the_end_of_the_value(self):
-        def write_while_it_holds():
-            last, ops = 0, [self.check("lock", b"mine"), self.op("add", "count")]
+    def test_writes_guarded_by_a_locks_value_survive_renewals_and_stop_at_its_loss(self):
+        """A renewal changes the lock's revision but not its value, so it must fail no writer. Once
+        the value has changed, no guarded write may be committed."""
+        still_mine = self.check_value_op("lock", b"mine")
+        self.put(self.key("lock"), b"mine")
+
+        def write_until_refused():
+            """Returns the revision of the last write that was accepted."""
+            last, ops = 0, [still_mine, self.op("add", "count")]
             with self.connect() as conn:
                 while (answer := conn.request("POST", "/kv/batch", {"ops": ops})).status == 200:
                     last = answer.json()["revision"]
             self.assertEqual(answer.status, 412, answer)
             return last
 
-        self.put(self.key("lock"), b"mine")
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            writers = [pool.submit(write_while_it_holds) for _ in range(3)]
+            writers = [pool.submit(write_until_refused) for _ in range(3)]
             for _ in range(budget_choose(20, 100, 5000)):
-                self.batch([self.check("lock", b"mine"), self.op("touch", "lock", ttl=9000)])
+                self.batch([still_mine, self.op("touch", "lock", ttl=9000)])
             self.assertFalse(any(writer.done() for writer in writers))
-            ended = self.put(self.key("lock"), b"yours")
-        self.assertLess(max(writer.result() for writer in writers), ended)
+            lost_at_revision = self.put(self.key("lock"), b"yours")
+
+        self.assertLess(max(writer.result() for writer in writers), lost_at_revision)
 
 
-class CheckValueScopes(AccessCase):
-    def test_needs_read(self):
+class Scopes(AccessCase):
+    def status_of_batch(self, token, ops):
+        return self.request(token, "POST", "/kv/batch", {"ops": ops}).status
+
+    def test_a_touch_needs_only_write_because_it_shows_no_value(self):
+        put, touch = {"op": "put", "key": "k", "value": ""}, {"op": "touch", "key": "k"}
+
+        self.assertEqual(self.status_of_batch("reader", [put, touch]), 403)
+        self.assertEqual(self.status_of_batch("writer", [put, touch]), 200)
+        self.assertEqual(self.status_of_batch("reader", [touch]), 403)
+
+    def test_a_check_of_a_value_needs_read(self):
+        """Otherwise a token that may only write could test its guesses of a value."""
         ops = [{"op": "check", "key": "k", "value": ""}, {"op": "delete", "key": "k"}]
-        self.assertEqual([self.request(name, "POST", "/kv/batch", {"ops": ops}).status
-                          for name in ("writer", "both")], [403, 412])
+
+        self.assertEqual(self.status_of_batch("writer", ops), 403)
+        self.assertEqual(self.status_of_batch("both", ops), 412)  # allowed, but the key is absent
