@@ -3,7 +3,7 @@
 import concurrent.futures
 import re
 
-from harness import ACCEPT_NDJSON, Case, Daemon
+from harness import ACCEPT_NDJSON, Case, Daemon, percent
 
 NDJSON = [("Content-Type", "application/x-ndjson")]  # header fields of a request
 
@@ -18,6 +18,10 @@ class RouteCase(Case):
 
     def kv_path(self, name=""):
         return "/kv/" + self.prefix + name
+
+    def under(self, name=""):
+        """Returns the query for this test's keys that begin with `name`."""
+        return "prefix=" + percent(self.key(name))
 
     def get_item(self, name=""):
         """Returns the JSON response to a GET of a key that must exist."""

@@ -1,39 +1,45 @@
-"""GET /changes in its three forms, and reads that wait.
+"""GET /changes in its three forms (NDJSON, Server-Sent Events, long poll), and reads that wait.
 
 No test sleeps to let a request arrive: /stats counts those that wait.
 """
 
+import concurrent.futures
 import json
+import os
 import random
 import re
 import signal
 import socket
-import threading
+import tempfile
 
 import pytest
 
-from harness import (RECENT_MS, Case, Daemon, Response, b64, budget_choose, make_request,
-                     not_under_tsan, parse_head, until)
-from tokens import digest, write_private
+from constants import KIB, MIB
+from harness import (RECENT_MS, Response, b64, budget_choose, make_request, not_under_tsan,
+                     parse_head, until)
+from route_case import RouteCase, start_own_daemon
+from tokens import bearer_token, digest, write_private
 
 pytestmark = pytest.mark.concurrent
 
-EVENTS = [("Accept", "text/event-stream")]
-OTHER_HISTORY = "0123456789abcdef"
+EVENT_STREAM = "text/event-stream"
+ACCEPT_EVENTS = [("Accept", EVENT_STREAM)]
+OTHER_HISTORY = "0123456789abcdef"  # the id of another store
 
 
 class Stream:
-    """The lines of a follower. The id of an event becomes the member "id".
+    """The lines of a follower, of which the first is "start". The id of a Server-Sent Event becomes
+    the member "id".
 
     Heartbeats are left out unless the query asks for them. On a slow machine one may come between
     any two commits."""
 
     def __init__(self, daemon, query="", headers=(), conn=None):
-        self.conn, self.text = conn or daemon.connect(), b""
+        self.conn, self.unread = conn or daemon.connect(), b""
         self.conn.send(make_request("GET", "/changes?" + query, None, headers))
         self.head = Response(*parse_head(self.conn.read_until(b"\r\n\r\n")), b"")
         assert self.head.status == 200, self.head
-        self.end = b"\n\n" if self.head.header("Content-Type") == EVENTS[0][1] else b"\n"
+        self.has_events = self.head.header("Content-Type") == EVENT_STREAM
         self.shows_heartbeats = "heartbeat=" in query
 
     def __iter__(self):
@@ -45,15 +51,19 @@ class Stream:
             return line if self.shows_heartbeats or line["op"] != "progress" else None
         return until(wanted_line, "only heartbeats arrive")
 
+    def read_chunk(self):
+        size = int(self.conn.read_until(b"\r\n"), 16)
+        return self.conn.read_exactly(size + len(b"\r\n"))[:size]
+
     def read_line(self):
-        parts = [self.text]
-        while self.end not in b"".join(parts[-2:]):
-            parts.append(self.conn.read_exactly(int(self.conn.read_until(b"\r\n"), 16) + 2)[:-2])
+        separator, parts = b"\n\n" if self.has_events else b"\n", [self.unread]
+        while separator not in b"".join(parts[-2:]):
+            parts.append(self.read_chunk())
             if not parts[-1]:
                 assert not any(parts), "the stream ends inside a line"
                 raise StopIteration
-        line, _, self.text = b"".join(parts).partition(self.end)
-        if self.end == b"\n":
+        line, _, self.unread = b"".join(parts).partition(separator)
+        if not self.has_events:
             return json.loads(line)
         event = re.fullmatch(rb"(?:id: (.+)\n)?data: (.+)", line)
         return json.loads(event[2]) | ({"id": event[1].decode()} if event[1] else {})
@@ -61,15 +71,13 @@ class Stream:
     def take(self, count):
         return [next(self) for _ in range(count)]
 
-    def through(self, op):
-        lines = self.take(1)
-        while lines[-1]["op"] != op:
-            lines += self.take(1)
-        return lines
+
+MORE, LAST = "more lines of the same commit or snapshot follow", "a follower may resume here"
 
 
-def brief(lines):
-    return [(line["op"], line.get("key"), line.get("revision"), line.get("more", False))
+def summary(lines):
+    """Returns (op, key, revision, MORE or LAST) for each line."""
+    return [(line["op"], line.get("key"), line.get("revision"), MORE if line.get("more") else LAST)
             for line in lines]
 
 
@@ -77,10 +85,14 @@ def put(key, value=b"v", **members):
     return {"op": "put", "key": key, "value": b64(value), **members}
 
 
-class FeedCase(Case):
-    """Each test has a daemon of its own."""
+def delete(key):
+    return {"op": "delete", "key": key}
 
-    token = []
+
+class FeedCase(RouteCase):
+    """Each test starts a daemon of its own, whose store is empty and has the revision 0."""
+
+    authorization = []  # header fields for each request that a helper sends
 
     @classmethod
     def setUpClass(cls):
@@ -89,20 +101,16 @@ class FeedCase(Case):
     def setUp(self):
         pass
 
-    def start(self, *args):
-        self.daemon = Daemon(args)
-        self.addCleanup(self.daemon.remove)
+    def start_daemon(self, *args):
+        self.daemon = start_own_daemon(self, *args)
         self.addCleanup(lambda: self.daemon.alive() and self.daemon.stop())
-        self.daemon.start()
         self.history = self.stats()["store"]["history"]
 
     def request(self, method, target, body=None, headers=()):
-        return self.daemon.request(method, target, body, [*self.token, *headers])
+        return self.daemon.request(method, target, body, [*self.authorization, *headers])
 
-    def stats(self):
-        return self.request("GET", "/stats").json()
-
-    def write(self, *ops):
+    def commit(self, *ops):
+        """Applies these operations as one batch, and returns its revision."""
         return self.batch(list(ops), "?sync=false")["revision"]
 
     def follow(self, query="", headers=(), conn=None):
@@ -110,311 +118,453 @@ class FeedCase(Case):
         self.addCleanup(stream.conn.close)
         return stream
 
-    def slow_connection(self):
+    def connect_with_small_buffer(self):
+        """The server soon has to wait for such a client if that does not read."""
         conn = self.connect()
-        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
+        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 128 * KIB)
         return conn
 
     def poll(self, query):
+        """Returns the JSON response to a long poll that does not wait."""
         answer = self.request("GET", "/changes?wait=0&" + query)
         self.assertEqual(answer.status, 200, answer)
         return answer.json()
 
-    def until_waiting(self, count):
+    def wait_for_subscribers(self, count):
+        """Waits until exactly this many streams and waiting reads are open."""
         self.daemon.until(lambda: self.stats()["server"]["waiting"]["now"] == count,
                           "not %d requests wait" % count)
 
-    def hold(self, target, headers=()):
-        """Sends a request, and returns its connection once the request waits."""
+    def send_waiting_get(self, target, headers=()):
+        """Sends a GET, and returns its connection once the request waits."""
         before, conn = self.stats()["server"]["waiting"]["now"], self.connect()
         self.addCleanup(conn.close)
         conn.send(make_request("GET", target, None, headers))
-        self.until_waiting(before + 1)
+        self.wait_for_subscribers(before + 1)
         return conn
 
-    def known(self, target):
+    def if_changed(self, target):
+        """Returns an If-None-Match field with the current ETag of `target`."""
         return [("If-None-Match", self.request("GET", target).header("ETag"))]
 
 
 @pytest.mark.quick
 class Forms(FeedCase):
     @pytest.mark.full_only
-    def test_commits_arrive_in_order(self):
-        self.start()
+    def test_a_stream_has_each_commit_in_order_and_only_the_part_within_its_prefix(self):
+        self.start_daemon()
         stream = self.follow("prefix=a/")
-        self.assertEqual([stream.head.header(n) for n in ("Cache-Control", "X-Accel-Buffering")],
-                         ["no-store", "no"])
         self.assertEqual(next(stream), {"op": "start", "history": self.history, "revision": 0})
-        a = self.write(put("a/1", ttl_ms=900001))
-        self.assertEqual(next(stream), {"op": "put", **self.request("GET", "/kv/a/1").json(),
-                                        "time_ms": RECENT_MS})
-        b = self.write(put("a/2"), {"op": "delete", "key": "a/absent"}, put("b"))
-        c = self.write({"op": "delete_range", "start": "a", "end": "c"})
-        self.assertEqual(brief(stream.take(2)),
-                         [("put", "a/2", b, True), ("delete", "a/absent", b, False)])
-        self.assertEqual(next(stream),
-                         {"op": "delete_range", "start": "a/", "end": "a0", "revision": c,
-                          "time_ms": RECENT_MS})
-        self.assertEqual(brief(self.poll("since=%s.%d&key=a/2" % (self.history, a))["changes"]),
-                         [("put", "a/2", b, False), ("delete", "a/2", c, False)])
-        self.assertEqual(self.follow("since=0&key=z&heartbeat=1").take(2)[1],
-                         {"op": "progress", "revision": c})
+        # A proxy must neither cache the stream nor hold its lines back.
+        self.assertEqual(stream.head.header("Cache-Control"), "no-store")
+        self.assertEqual(stream.head.header("X-Accel-Buffering"), "no")
 
-    def test_bounds_narrow_the_prefix(self):
-        self.start()
-        self.write(put("a/1"), put("a/2"), put("b"))
+        self.commit(put("a/1", ttl_ms=900001))
+        item = self.request("GET", "/kv/a/1").json()
+        self.assertEqual(next(stream), {"op": "put", **item, "time_ms": RECENT_MS})
 
-        def changed_keys(bounds):
-            return [change["key"] for change in self.poll("since=0&" + bounds)["changes"]]
+        batch = self.commit(put("a/2"), delete("a/absent"), put("outside"))
+        deletion = self.commit({"op": "delete_range", "start": "a", "end": "c"})
+        self.assertEqual(summary(stream.take(2)),
+                         [("put", "a/2", batch, MORE), ("delete", "a/absent", batch, LAST)])
+        # The range is narrowed to the prefix. "a0" is the first key behind it.
+        self.assertEqual(next(stream), {"op": "delete_range", "start": "a/", "end": "a0",
+                                        "revision": deletion, "time_ms": RECENT_MS})
 
-        self.assertEqual(changed_keys("prefix=a/&start=a/2"), ["a/2"])
-        self.assertEqual(self.request("GET", "/changes?wait=0&prefix=a/&start=b").status, 400)
+    @pytest.mark.full_only
+    def test_a_follower_of_one_key_sees_a_range_deletion_as_a_delete_of_that_key(self):
+        self.start_daemon()
+        position = "%s.%d" % (self.history, self.commit(put("a/1")))
+        batch = self.commit(put("a/2"), delete("a/absent"), put("b"))
+        deletion = self.commit({"op": "delete_range", "start": "a", "end": "c"})
 
-    def test_initial_keys_are_one_snapshot(self):
-        self.start("--max-streams=1", "--response-min-rate=0")
+        changes = self.poll("key=a/2&since=" + position)["changes"]
+
+        self.assertEqual(summary(changes),
+                         [("put", "a/2", batch, LAST), ("delete", "a/2", deletion, LAST)])
+
+    @pytest.mark.full_only
+    def test_a_heartbeat_moves_a_follower_past_the_commits_of_other_keys(self):
+        self.start_daemon()
+        self.commit(put("a"))
+        last = self.commit({"op": "delete_range", "start": "a", "end": "c"})
+
+        _, heartbeat = self.follow("since=0&key=z&heartbeat=1").take(2)
+
+        self.assertEqual(heartbeat, {"op": "progress", "revision": last})
+
+    def test_bounds_narrow_the_prefix_but_must_leave_something_of_it(self):
+        self.start_daemon()
+        self.commit(put("a/1"), put("a/2"), put("b"))
+
+        narrowed = self.poll("since=0&prefix=a/&start=a/2")
+        outside = self.request("GET", "/changes?wait=0&prefix=a/&start=b")
+
+        self.assertEqual([change["key"] for change in narrowed["changes"]], ["a/2"])
+        self.assertEqual(outside.status, 400)
+
+    def test_the_initial_keys_are_one_snapshot_and_a_commit_meanwhile_follows_them(self):
+        """The values exceed the socket buffers, so the last key is overwritten before it has been
+        sent."""
+        self.start_daemon("--max-streams=1", "--response-min-rate=0")
         value = random.randbytes(300000)
-        old = [self.write(put("k%02d" % i, value)) for i in range(40)]
-        stream = self.follow("initial=true", conn=self.slow_connection())
-        self.assertEqual(brief(stream.take(1)), [("start", None, old[-1], True)])
+        revisions = {key: self.commit(put(key, value)) for key in ("k%02d" % i for i in range(40))}
+        snapshot = max(revisions.values())
+
+        stream = self.follow("initial=true", conn=self.connect_with_small_buffer())
+        self.assertEqual(summary(stream.take(1)), [("start", None, snapshot, MORE)])
         self.assertEqual(self.stats()["server"]["scans"]["streams_now"], 1)
-        new = self.write(put("k39"))
-        lines = stream.take(42)
-        self.assertEqual(brief(lines), [("put", "k%02d" % i, old[i], True) for i in range(40)] +
-                         [("synced", None, old[-1], False), ("put", "k39", new, False)])
-        self.assertTrue(all(line["value"] == b64(value) for line in lines[:40]))
-        self.assertEqual(self.follow("initial=true&key=k00&keys_only=true").take(2)[1],
-                         {"op": "put", "key": "k00", "size": len(value), "revision": old[0],
-                          "modified_at_ms": RECENT_MS, "more": True})
+        overwrite = self.commit(put("k39"))
 
-    def test_events_have_ids_on_positions(self):
-        self.start()
-        a, b = self.write(put("a")), self.write(put("b"), put("c"))
-        ids = {n: "%s.%d" % (self.history, n) for n in (a, b)}
-        lines = self.follow("initial=true", [*EVENTS, ("Last-Event-ID", ids[a])]).take(3)
-        self.assertEqual([(line["op"], line.get("id")) for line in lines],
-                         [("start", ids[a]), ("put", None), ("put", ids[b])])
-        lines = self.follow("initial=true&key=a",
-                            [*EVENTS, ("Last-Event-ID", OTHER_HISTORY + ".1")]).take(4)
-        self.assertEqual(lines[0], {"op": "reset", "code": "history_changed"})
-        self.assertEqual([(line["op"], line.get("id")) for line in lines[1:]],
-                         [("start", None), ("put", None), ("synced", ids[b])])
+        initial = stream.take(len(revisions))
+        self.assertEqual(summary(initial),
+                         [("put", key, revision, MORE) for key, revision in revisions.items()])
+        self.assertTrue(all(line["value"] == b64(value) for line in initial))
+        self.assertEqual(summary(stream.take(2)),
+                         [("synced", None, snapshot, LAST), ("put", "k39", overwrite, LAST)])
 
-    def test_no_value_breaks_a_line(self):
-        self.start()
-        streams = [self.follow("encoding=json", headers) for headers in ((), EVENTS)]
-        texts = ['{"a":\n\n1}', "\u00e4\n" * 100000, '"%s"' % ("x" * (3 << 20))]
-        for text in texts:
-            self.write(put("k", text.encode()))
+        # That follower no longer counts towards max_streams, so another can get its snapshot.
+        _, line = self.follow("initial=true&key=k00&keys_only=true").take(2)
+        self.assertEqual(line, {"op": "put", "key": "k00", "size": len(value), "more": True,
+                                "revision": revisions["k00"], "modified_at_ms": RECENT_MS})
+
+    def test_an_event_stream_resumes_at_last_event_id_and_has_ids_only_between_commits(self):
+        """A browser reconnects with the same URL and the last id that it has seen. So that id must
+        win over initial=true, and must never lie within a commit."""
+        self.start_daemon()
+        first = "%s.%d" % (self.history, self.commit(put("a")))
+        second = "%s.%d" % (self.history, self.commit(put("b"), put("c")))
+
+        events = self.follow("initial=true", [*ACCEPT_EVENTS, ("Last-Event-ID", first)]).take(3)
+
+        self.assertEqual([(event["op"], event.get("id")) for event in events],
+                         [("start", first), ("put", None), ("put", second)])
+
+    def test_an_event_stream_with_an_id_of_another_store_is_reset_to_the_initial_keys(self):
+        self.start_daemon()
+        self.commit(put("a"))
+        now = "%s.%d" % (self.history, self.commit(put("b"), put("c")))
+        foreign_id = ("Last-Event-ID", OTHER_HISTORY + ".1")
+
+        reset, *events = self.follow("initial=true&key=a", [*ACCEPT_EVENTS, foreign_id]).take(4)
+
+        self.assertEqual(reset, {"op": "reset", "code": "history_changed"})
+        self.assertEqual([(event["op"], event.get("id")) for event in events],
+                         [("start", None), ("put", None), ("synced", now)])
+
+    def test_neither_line_feeds_in_a_value_nor_its_size_break_a_line_or_an_event(self):
+        """With encoding=json, a document is embedded as it is, unless it has a line feed."""
+        self.start_daemon()
+        streams = [self.follow("encoding=json"), self.follow("encoding=json", ACCEPT_EVENTS)]
+        document_with_empty_line, long_text = '{"a":\n\n1}', "\u00e4\n" * 100000
+        huge_string = "x" * (3 * MIB)
+
+        for text in (document_with_empty_line, long_text, json.dumps(huge_string)):
+            self.commit(put("k", text.encode()))
+
         for stream in streams:
-            self.assertTrue([line["value"] for line in stream.take(4)[1:]] ==
-                            [*texts[:2], texts[2][1:-1]])
+            _, *puts = stream.take(4)
+            self.assertTrue([line["value"] for line in puts]
+                            == [document_with_empty_line, long_text, huge_string])
 
     @pytest.mark.full_only
-    def test_long_poll_ends_with_a_whole_commit(self):
-        self.start()
-        held = self.hold("/changes?prefix=a&wait=300")
-        a, b = self.write(put("z")), self.write(put("a1"), put("a2"), put("a3"))
-        self.assertEqual(len(held.response().json()["changes"]), 3)
-        large = [self.write(put("large", bytes(2 << 20))) for _ in range(4)]
-        for query, count, revision in (("since=0&limit=1", 1, a), ("since=0&limit=2", 4, b),
-                                       ("since=0", 6, large[1]), ("since=0&key=y", 0, large[3])):
-            page = self.poll(query)
-            self.assertEqual((len(page["changes"]), page["revision"]), (count, revision), query)
+    def test_a_long_poll_waits_for_a_commit_in_its_range_or_else_until_its_time_is_up(self):
+        self.start_daemon()
+        waiting = self.send_waiting_get("/changes?prefix=a&wait=300")
+
+        self.commit(put("outside"))
+        last = self.commit(put("a1"), put("a2"), put("a3"))
+
+        self.assertEqual([change["key"] for change in waiting.response().json()["changes"]],
+                         ["a1", "a2", "a3"])
         self.assertEqual(self.request("GET", "/changes?wait=1").json(),
-                         {"changes": [], "history": self.history, "revision": large[3]})
+                         {"changes": [], "history": self.history, "revision": last})
 
     @pytest.mark.full_only
-    def test_refusals(self):
-        self.start()
-        for query in ("since=", "since=x", "since=1.1", "since=%s." % OTHER_HISTORY, "key=",
-                      "since=" + "9" * 20, "since=0&initial=true", "wait=0&initial=true",
-                      "wait=0&heartbeat=1", "wait=301", "limit=1", "wait=0&limit=1001",
-                      "heartbeat=0", "key=a&prefix=a", "start=b&end=a", "reverse=true"):
-            self.assert_rejected_but_open("GET", "/changes?" + query, 400, code="invalid_parameter")
-        for since in ("1", OTHER_HISTORY + ".0", "0" * 16 + ".0"):
-            problem = self.assert_rejected_but_open("GET", "/changes?since=" + since, 410,
-                                                    code="history_changed")
-            self.assertEqual((problem["history"], problem["oldest_revision"]), (self.history, 0))
+    def test_a_long_poll_ends_with_the_whole_commit_that_reaches_its_limit_or_4_mib(self):
+        self.start_daemon()
+        one_change = self.commit(put("z"))
+        three_changes = self.commit(put("a1"), put("a2"), put("a3"))
+        large = [self.commit(put("large", bytes(2 * MIB))) for _ in range(4)]
+
+        for case, query, change_count, position in (
+                ("the limit is between commits", "limit=1", 1, one_change),
+                ("the limit is within a commit", "limit=2", 1 + 3, three_changes),
+                ("the second large value exceeds 4 MiB", "", 1 + 3 + 2, large[1]),
+                ("nothing matches, so all is skipped", "key=y", 0, large[-1])):
+            with self.subTest(case):
+                page = self.poll("&".join(filter(None, ("since=0", query))))
+
+                self.assertEqual((len(page["changes"]), page["revision"]), (change_count, position))
+
+
+@pytest.mark.quick
+@pytest.mark.full_only
+class Refusals(RouteCase):
+    """No test writes to the daemon that these share, so its store has the revision 0."""
+
+    def tearDown(self):
+        self.daemon.until(lambda: self.stats()["server"]["waiting"]["now"] == 0,
+                          "a refused request still counts as waiting")
+
+    def test_an_invalid_parameter_of_changes_gets_400(self):
+        for mistake, queries in {
+                "since is not HISTORY.REVISION": ["since=", "since=x", "since=1.1",
+                                                  "since=%s." % OTHER_HISTORY, "since=" + "9" * 20],
+                "out of range": ["key=", "wait=301", "wait=0&limit=1001", "heartbeat=0",
+                                 "start=b&end=a"],
+                "they exclude each other": ["since=0&initial=true", "key=a&prefix=a"],
+                "only for streams": ["wait=0&initial=true", "wait=0&heartbeat=1"],
+                "only for long polls": ["limit=1"],
+                "only for /kv/range": ["reverse=true"]}.items():
+            for query in queries:
+                with self.subTest(mistake, query=query):
+                    self.assert_rejected_but_open("GET", "/changes?" + query, 400,
+                                                  code="invalid_parameter")
+
+    def test_a_position_that_this_store_never_had_gets_410_and_where_to_begin_instead(self):
+        history = self.stats()["store"]["history"]
+
+        for case, since in {"a future revision": "1", "another history": OTHER_HISTORY + ".0",
+                            "a history of zeros": "0" * 16 + ".0"}.items():
+            with self.subTest(case):
+                problem = self.assert_rejected_but_open("GET", "/changes?since=" + since, 410,
+                                                        code="history_changed")
+
+                self.assertEqual((problem["history"], problem["oldest_revision"]), (history, 0))
+
+    def test_a_count_cannot_wait_and_no_read_for_more_than_300_seconds(self):
         self.assert_rejected_but_open("GET", "/kv/range?wait=1&count_only=true", 400)
         self.assert_rejected_but_open("GET", "/kv/k?wait=301", 400)
-        self.until_waiting(0)
 
 
 @pytest.mark.quick
 class WaitingReads(FeedCase):
-    def test_commit_in_the_range_ends_the_wait(self):
-        self.start()
-        self.write(put("k"), put("lock"), put("p/1"))
-        held = [self.hold("/kv/k?wait=300", self.known("/kv/k")), self.hold("/kv/new?wait=300"),
-                self.hold("/kv/lock?wait=300", [("If-None-Match", "*")]),
-                self.hold("/kv/range?prefix=q/&wait=300"),
-                self.hold("/kv/range?prefix=p/&wait=300", self.known("/kv/range?prefix=p/"))]
-        self.write(put("k2"), put("lock"), put("q0"), {"op": "delete", "key": "p/absent"})
-        last = self.write(put("k"), put("new"), {"op": "delete", "key": "lock"}, put("q/1"),
-                          put("p/2"))
-        self.assertEqual([(a.status, a.json().get("revision")) for a in
-                          (conn.response() for conn in held)],
-                         [(200, last), (200, last), (404, None), (200, last), (200, last)])
-        self.assertEqual(held[0].request("GET", "/kv/k?wait=300").status, 200)
-        self.until_waiting(0)
+    def test_a_waiting_read_ends_only_with_the_commit_that_it_waits_for(self):
+        self.start_daemon()
+        self.commit(put("k"), put("lock"), put("p/1"))
+        for_change = self.send_waiting_get("/kv/k?wait=300", self.if_changed("/kv/k"))
+        for_creation = self.send_waiting_get("/kv/new?wait=300")
+        for_deletion = self.send_waiting_get("/kv/lock?wait=300", [("If-None-Match", "*")])
+        for_first_item = self.send_waiting_get("/kv/range?prefix=q/&wait=300")
+        for_other_page = self.send_waiting_get("/kv/range?prefix=p/&wait=300",
+                                               self.if_changed("/kv/range?prefix=p/"))
+
+        self.commit(put("k2"), put("lock"), put("q0"), delete("p/absent"))  # only near misses
+        awaited = self.commit(put("k"), put("new"), delete("lock"), put("q/1"), put("p/2"))
+
+        for conn in (for_change, for_creation, for_first_item, for_other_page):
+            answer = conn.response()
+            self.assertEqual((answer.status, answer.json().get("revision")), (200, awaited), answer)
+        self.assert_problem(for_deletion.response(), 404)
+        # The connection can be used again, and a read of a key that exists does not wait.
+        self.assertEqual(for_change.request("GET", "/kv/k?wait=300").status, 200)
+        self.wait_for_subscribers(0)
 
     @pytest.mark.full_only
-    def test_expiry_ends_the_wait(self):
-        self.start()
-        self.write(put("lock", ttl_ms=300), put("s/a/1", ttl_ms=600), put("s/b", ttl=900))
-        self.assertEqual(self.request("GET", "/kv/lock?wait=300", None,
-                                      [("If-None-Match", "*")]).status, 404)
-        target = "/kv/range?prefix=s/&delimiter=/"
-        page = self.request("GET", target)
-        if page.json()["count"] == 2:
-            page = self.request("GET", target + "&wait=300", None,
-                                [("If-None-Match", page.header("ETag"))])
-        self.assertEqual([item["key"] for item in page.json()["items"]], ["s/b"])
+    def test_an_expiry_ends_the_wait_although_it_is_no_commit(self):
+        self.start_daemon()
+        self.commit(put("lock", ttl_ms=300), put("s/folder/1", ttl_ms=600), put("s/stays", ttl=900))
+        listing = "/kv/range?prefix=s/&delimiter=/"
+
+        lock = self.request("GET", "/kv/lock?wait=300", headers=[("If-None-Match", "*")])
+        page = self.request("GET", listing)
+        if page.json()["count"] == 2:  # on a slow machine, the folder's key may be gone already
+            page = self.request("GET", listing + "&wait=300",
+                                headers=[("If-None-Match", page.header("ETag"))])
+
+        self.assertEqual(lock.status, 404)
+        self.assertEqual([item["key"] for item in page.json()["items"]], ["s/stays"])
 
     @pytest.mark.full_only
-    def test_waiting_is_neither_latency_nor_overdue(self):
-        self.start("--stream-timeout=1s", "--stream-idle=1s", "--idle-timeout=1s")
-        stream, page = self.follow(), self.hold("/kv/range?wait=3")
-        self.assertEqual(self.request("GET", "/kv/k?wait=3").status, 404)
-        self.assertEqual(page.response().json()["items"], [])
-        sums = re.findall(r'^varve_http_request_duration_seconds_sum\{.*"/kv.*\} (\S+)$',
-                          self.request("GET", "/metrics").body.decode(), re.M)
-        self.assertLess(sum(map(float, sums)), 3)  # of six seconds
-        self.write(put("k"))
-        self.assertEqual(stream.take(2)[1]["key"], "k")
+    def test_waiting_counts_neither_towards_timeouts_nor_as_latency(self):
+        wait_s = 3  # longer than each of the timeouts
+        self.start_daemon("--stream-timeout=1s", "--stream-idle=1s", "--idle-timeout=1s")
+        stream = self.follow()
+
+        range_read = self.send_waiting_get("/kv/range?wait=%d" % wait_s)
+        self.assertEqual(self.request("GET", "/kv/k?wait=%d" % wait_s).status, 404)
+        self.assertEqual(range_read.response().json()["items"], [])
+
+        latency_sums = re.findall(r'^varve_http_request_duration_seconds_sum\{.*"/kv.*\} (\S+)$',
+                                  self.request("GET", "/metrics").body.decode(), re.M)
+        self.assertLess(sum(map(float, latency_sums)), wait_s)  # so neither wait is included
+        self.commit(put("k"))
+        _, change = stream.take(2)  # the stream is still open
+        self.assertEqual(change["key"], "k")
 
 
 class Ends(FeedCase):
-    def test_shutdown_ends_all_before_the_drain_delay(self):
-        self.start("--drain-delay=60s")
+    """How and when the server ends or refuses a follower."""
+
+    def test_a_shutdown_ends_all_followers_and_waits_without_waiting_for_the_drain_delay(self):
+        self.start_daemon("--drain-delay=60s")
         self.addCleanup(self.daemon.wait_for_exit)
         self.addCleanup(self.daemon.signal, signal.SIGINT)  # cuts the delay short
         stream = self.follow()
-        poll, read = self.hold("/changes?wait=300"), self.hold("/kv/k?wait=300")
+        poll = self.send_waiting_get("/changes?wait=300")
+        read = self.send_waiting_get("/kv/k?wait=300")
+
         self.daemon.signal(signal.SIGTERM)
+
         self.assertEqual(list(stream)[1:], [{"op": "end", "code": "draining"}])
-        self.assertEqual((poll.response().json()["changes"], read.response().status), ([], 404))
-        self.assertEqual([line["op"] for line in self.follow("", EVENTS)], ["start", "end"])
+        self.assertEqual(poll.response().json()["changes"], [])
+        self.assertEqual(read.response().status, 404)
+        # During the delay the server still takes requests, but they do not wait either.
+        self.assertEqual([line["op"] for line in self.follow("", ACCEPT_EVENTS)], ["start", "end"])
         self.assertEqual(self.request("GET", "/kv/k?wait=300").status, 404)
 
-    def start_with_tokens(self, *args):
-        """Returns the token file, its line for root, and the header of the token for "a"."""
-        folder = Daemon()
-        self.addCleanup(folder.remove)
-        path, root = folder.dir + "/tokens", "root read,write,admin %s\n" % digest("root")
-        write_private(path, root + "app read %s prefix=a\n" % digest("app"))
-        self.token, app = [("Authorization", "Bearer root")], [("Authorization", "Bearer app")]
-        self.start("--token-file", path, *args)
-        return path, root, app
+    ROOT_TOKEN_LINE = "root read,write,admin %s\n" % digest("root")
 
-    def test_one_token_gets_half_of_the_places(self):
-        _, _, app = self.start_with_tokens("--max-connections=16")
-        streams = [self.follow("prefix=a", app) for _ in range(6)]
+    def start_with_tokens_root_and_app(self, *args):
+        """The token "app" may read the prefix "a". The helpers' own requests use "root"."""
+        self.token_file = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "tokens")
+        write_private(self.token_file,
+                      self.ROOT_TOKEN_LINE + "app read %s prefix=a\n" % digest("app"))
+        self.authorization = bearer_token("root")
+        self.start_daemon("--token-file", self.token_file, *args)
+
+    def test_one_token_gets_only_half_of_the_places_for_followers(self):
+        self.start_with_tokens_root_and_app("--max-connections=16")
+        places = 16 * 3 // 4  # followers may have three quarters of the connections
+        app = bearer_token("app")
+
+        streams = [self.follow("prefix=a", app) for _ in range(places // 2)]
+
         for target in ("/changes?key=a", "/kv/a?wait=1"):
             self.assert_problem(self.daemon.request("GET", target, None, app), 503, "busy")
-        self.hold("/kv/k?wait=300", self.token)
-        streams[0].conn.close()
-        self.until_waiting(6)
+        self.send_waiting_get("/kv/k?wait=300", bearer_token("root"))  # another token gets one
+
+        # Once one of its streams has ended, the token can open another.
+        streams.pop().conn.close()
+        self.wait_for_subscribers(len(streams) + 1)  # with that of root
         self.follow("prefix=a", app)
 
-    def test_revoked_token(self):
-        path, root, app = self.start_with_tokens()
-        stream, other = self.follow("prefix=a", app), self.follow("", self.token)
-        held = [self.hold(target + "wait=300", app)
-                for target in ("/changes?key=a&", "/kv/a?", "/kv/range?prefix=a&")]
-        write_private(path, root)
-        self.daemon.signal(signal.SIGHUP)
-        self.assertEqual(list(stream)[1:], [{"op": "end", "code": "invalid_token"}])
-        for conn in held:
-            self.assert_problem(conn.response(), 401, "invalid_token")
-        self.write(put("a"))
-        self.assertEqual(other.take(2)[1]["key"], "a")
+    def test_revoking_a_token_ends_its_streams_and_waiting_reads_but_no_others(self):
+        self.start_with_tokens_root_and_app()
+        app = bearer_token("app")
+        app_stream, root_stream = self.follow("prefix=a", app), self.follow("", self.authorization)
+        app_reads = [self.send_waiting_get(target + "wait=300", app)
+                     for target in ("/changes?key=a&", "/kv/a?", "/kv/range?prefix=a&")]
 
-    def test_quarter_of_the_connections_stays_free(self):
-        self.start("--max-connections=16")
-        conns = [self.follow().conn for _ in range(10)]
-        conns += [self.hold("/kv/k?wait=300"), self.hold("/changes?wait=300")]
+        write_private(self.token_file, self.ROOT_TOKEN_LINE)
+        self.daemon.signal(signal.SIGHUP)
+
+        self.assertEqual(list(app_stream)[1:], [{"op": "end", "code": "invalid_token"}])
+        for conn in app_reads:
+            self.assert_problem(conn.response(), 401, "invalid_token")
+        self.commit(put("a"))
+        _, change = root_stream.take(2)
+        self.assertEqual(change["key"], "a")
+
+    def test_followers_and_waiting_reads_leave_a_quarter_of_the_connections_free(self):
+        """Otherwise they could lock out the very writer that they wait for."""
+        self.start_daemon("--max-connections=16")
+        places = 16 * 3 // 4
+
+        conns = [self.follow().conn for _ in range(places - 2)]
+        conns += map(self.send_waiting_get, ("/kv/k?wait=300", "/changes?wait=300"))
+
         for target in ("/changes", "/changes?wait=1", "/kv/k?wait=1", "/kv/range?wait=1"):
             self.assert_problem(self.request("GET", target), 503, "busy")
-        self.assertEqual(self.poll("")["changes"], [])
+        self.assertEqual(self.poll("")["changes"], [])  # a poll that does not wait is served
+
         for conn in conns:
             conn.close()
-        self.until_waiting(0)
-        self.assertEqual([self.stats()["changes"][n] for n in ("followers", "watches")], [0, 0])
+        self.wait_for_subscribers(0)
+        changes = self.stats()["changes"]
+        self.assertEqual((changes["followers"], changes["watches"]), (0, 0))
 
-    def test_follower_that_falls_behind_is_told(self):
-        self.start("--changes-keep-bytes=1MiB", "--memtable-bytes=1MiB", "--stream-idle=10m")
-        stream = self.follow(conn=self.slow_connection())
-        written = [self.write(put("k", random.randbytes(1 << 18))) for _ in range(80)]
-        self.request("POST", "/admin/flush?wait=true")
-        self.daemon.until(lambda: self.stats()["changes"]["oldest_revision"] > written[60])
+    def test_a_follower_that_falls_behind_the_kept_changes_is_told_and_sees_no_gap(self):
+        self.start_daemon("--changes-keep-bytes=1MiB", "--memtable-bytes=1MiB", "--stream-idle=10m")
+        stream = self.follow(conn=self.connect_with_small_buffer())
+
+        # The server discards at least the first 15 of 20 MiB, far more than sockets can buffer.
+        revisions = [self.commit(put("k", random.randbytes(256 * KIB))) for _ in range(20 * 4)]
+        self.flush()
+        self.daemon.until(lambda: self.stats()["changes"]["oldest_revision"] > revisions[15 * 4])
+
         self.assert_rejected("GET", "/changes?since=0", 410, code="history_gone")
-        _, *lines, end = stream
-        self.assertEqual([line["revision"] for line in lines], written[:len(lines)])
+        _, *puts, end = stream
+        self.assertEqual([line["revision"] for line in puts], revisions[:len(puts)])
         self.assertEqual(end, {"op": "end", "code": "history_gone"})
 
-    def test_follower_that_reads_nothing_is_cut(self):
-        self.start("--stream-idle=1s")
-        self.follow(conn=self.slow_connection())
-        self.write(put("k", bytes(1 << 20)))
-        self.until_waiting(0)
+    def test_a_follower_that_reads_nothing_is_disconnected_after_stream_idle(self):
+        self.start_daemon("--stream-idle=1s")
+        self.follow(conn=self.connect_with_small_buffer())
+
+        self.commit(put("k", bytes(MIB)))  # more than its buffer takes
+
+        self.wait_for_subscribers(0)
 
     @not_under_tsan("test_quotas.py has the same wait")
-    def test_long_poll_is_charged_to_the_response_budget(self):
-        self.start("--responses-in-flight-bytes=1MiB", "--response-min-rate=0")
+    def test_a_long_poll_waits_for_response_memory_but_a_stream_does_not(self):
+        self.start_daemon("--responses-in-flight-bytes=1MiB", "--response-min-rate=0")
         self.poll("")
-        self.write(put("k", bytes(12 << 20)))
-        with self.slow_connection() as first:
-            first.send(make_request("GET", "/changes?since=0&wait=0"))
-            first.read_until(b"\r\n\r\n")
+        self.commit(put("k", bytes(12 * MIB)))  # exceeds that memory, and the socket buffers
+        long_poll = make_request("GET", "/changes?since=0&wait=0")
+
+        with self.connect_with_small_buffer() as stalled:
+            stalled.send(long_poll)
+            stalled.read_until(b"\r\n\r\n")  # it never reads the body, which keeps the memory
             second = self.enterContext(self.connect())
-            second.send(make_request("GET", "/changes?since=0&wait=0"))
+            second.send(long_poll)
+
             self.daemon.until(lambda: self.stats()["server"]["requests_in_line"] == 1)
-            self.assertEqual(self.follow("since=0").take(2)[1]["key"], "k")
+            _, change = self.follow("since=0").take(2)
+            self.assertEqual(change["key"], "k")
+
         self.assertEqual(second.response().json()["changes"][0]["key"], "k")
 
 
 class Copies(FeedCase):
-    def test_copies_equal_the_store_beside_writers_and_hang_ups(self):
-        self.start("--memtable-bytes=256KiB")
-        copies = {}
+    def commit_random_batches(self, seed):
+        source = random.Random(seed)
 
-        def write(source):
-            for _ in range(budget_choose(50, 200, 5000)):
-                self.write(*(put("k%d" % source.randrange(50), source.randbytes(
-                    source.choice((1, 900, 40000)))) if source.random() < 0.9 else
-                    {"op": "delete_range", "prefix": "k%d" % source.randrange(10)}
-                    for _ in range(source.randint(1, 4))))
+        def random_op():
+            if source.random() < 0.9:
+                return put("k%d" % source.randrange(50),
+                           source.randbytes(source.choice((1, 900, 40000))))
+            return {"op": "delete_range", "prefix": "k%d" % source.randrange(10)}
 
-        def copy(name, headers):
-            items, source, query = {}, random.Random(name), "initial=true"
-            while "last" not in items:
-                stream, pending = Stream(self.daemon, query, headers), []
-                for line in stream:
-                    pending.append(line)
-                    if "more" not in line:
-                        for each in pending:
-                            apply(items, each)
-                        query, pending = "since=%s.%d" % (self.history, line["revision"]), []
-                    if "last" in items or source.random() < 0.02:
-                        break
-                stream.conn.close()
-            copies[name] = items
+        for _ in range(budget_choose(50, 200, 5000)):
+            self.commit(*(random_op() for _ in range(source.randint(1, 4))))
 
-        writers = [threading.Thread(target=write, args=(random.Random(i),)) for i in range(3)]
-        readers = [threading.Thread(target=copy, args=each) for each in enumerate(((), EVENTS))]
-        for thread in writers + readers:
-            thread.start()
-        for thread in writers:
-            thread.join()
-        self.write(put("last"))
-        for thread in readers:
-            thread.join()
+    def copy_with_random_disconnects(self, last_key, headers, seed):
+        """Follows the store until `last_key` arrives, and returns {key: value in base64}. Like a
+        real client, it applies only whole commits, and resumes after the last of those."""
+        items, source, query = {}, random.Random(seed), "initial=true"
+        while last_key not in items:
+            stream, pending = Stream(self.daemon, query, headers), []
+            for line in stream:
+                pending.append(line)
+                if "more" not in line:
+                    for change in pending:
+                        apply_change(items, change)
+                    query, pending = "since=%s.%d" % (self.history, line["revision"]), []
+                if last_key in items or source.random() < 0.02:
+                    break
+            stream.conn.close()
+        return items
+
+    def test_followers_that_often_disconnect_and_resume_end_with_an_exact_copy(self):
+        self.start_daemon("--memtable-bytes=256KiB")  # so that there are many flushes
+
+        with concurrent.futures.ThreadPoolExecutor(max_workers=3 + 2) as pool:
+            writers = [pool.submit(self.commit_random_batches, seed) for seed in range(3)]
+            by_lines = pool.submit(self.copy_with_random_disconnects, "last", (), seed=0)
+            by_events = pool.submit(self.copy_with_random_disconnects, "last", ACCEPT_EVENTS, seed=1)
+            concurrent.futures.wait(writers)
+            self.commit(put("last"))
+
+        for writer in writers:
+            writer.result()  # raises its failure
         store = {item["key"]: item["value"] for item in self.scan("")["items"]}
-        self.assertTrue(copies == {0: store, 1: store})
+        self.assertTrue(by_lines.result() == store, "the copy by NDJSON differs")
+        self.assertTrue(by_events.result() == store, "the copy by Server-Sent Events differs")
 
 
-def apply(items, line):
+def apply_change(items, line):
     if line["op"] == "put":
         items[line["key"]] = line["value"]
     elif line["op"] == "delete_range":

@@ -5,187 +5,149 @@ import random
 import pytest
 
 import listings
-from harness import RECENT_MS, Case, Daemon, b64, budget_choose, percent, url64
+from constants import KEY_BYTES_MAX, MIB
+from harness import RECENT_MS, b64, budget_choose, percent, url64
+from route_case import RouteCase, start_own_daemon
 
 pytestmark = pytest.mark.quick
 
-PAGE_DEFAULT = 100
-PAGE_MAX = 1000
-PAGE_BYTES_MAX = 4 << 20
+PAGE_ITEMS_DEFAULT = 100  # LIMIT_RANGE_ITEMS_DEFAULT
+PAGE_ITEMS_MAX = 1000  # LIMIT_RANGE_ITEMS_MAX
+PAGE_BYTES_MAX = 4 * MIB  # LIMIT_RANGE_PAGE_BYTES
+
+A0_TO_L0 = ["%s0" % letter for letter in "abcdefghijkl"]
 
 
-class RangeCase(Case):
-    """Twelve keys, a0 to l0, with a prefix of the test."""
+class RangeCase(RouteCase):
+    def put_keys(self, names):
+        """Gives each of these keys its name as its value."""
+        self.batch([self.put_op(name, name.encode()) for name in names])
 
-    def setUp(self):
-        super().setUp()
-        self.names = ["%s0" % letter for letter in "abcdefghijkl"]
-        self.batch([{"op": "put", "key": self.prefix + name, "value": b64(name.encode())}
-                    for name in self.names])
-
-    def found(self, query):
-        """The names of the keys that a scan returns, in order."""
-        page = self.scan(query)
-        return [item["key"].removeprefix(self.prefix) for item in page["items"]]
+    def listed(self, query):
+        """The names of the keys on the first page, in order."""
+        return self.names_of(self.scan(query)["items"])
 
     def bounds(self, start, end):
         return "start=%s&end=%s" % (percent(self.key(start)), percent(self.key(end)))
 
-    def below(self):
-        return "prefix=" + percent(self.key())
+    def pages(self, query):
+        """Follows the cursors, and returns all pages. Each request repeats the query."""
+        pages = [self.scan(query)]
+        while pages[-1]["truncated"]:
+            pages.append(self.scan(query + "&cursor=" + pages[-1]["next_cursor"]))
+        return pages
 
-    def all_pages(self, query, limit):
-        """The names of the keys of all pages in order. Each page except the last one must have
-        `limit` items."""
-        names, cursor = [], ""
-        while True:
-            page = self.scan("%s&limit=%d%s" % (query, limit, cursor))
-            names += [item["key"].removeprefix(self.prefix) for item in page["items"]]
-            if not page["truncated"]:
-                return names
+    def items_of_all_pages(self, query, limit):
+        """Each page but the last must have exactly `limit` items."""
+        pages = self.pages("%s&limit=%d" % (query, limit))
+        for page in pages[:-1]:
             self.assertEqual(page["count"], limit)
-            cursor = "&cursor=" + percent(page["next_cursor"].encode())
+        return [item for page in pages for item in page["items"]]
+
+    def assert_range_rejected(self, query, code=None, names=None):
+        self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, code=code, names=names)
 
 
 class Range(RangeCase):
+    # Bounds.
+
     def test_start_is_inclusive_and_end_exclusive(self):
-        self.assertEqual(self.found(self.bounds("b0", "e0")), ["b0", "c0", "d0"])
-        self.assertEqual(self.found(self.bounds("b00", "e00")), ["c0", "d0", "e0"])
+        self.put_keys(A0_TO_L0)
 
-    def test_items_of_a_page(self):
-        page = self.scan(self.bounds("c0", "d0"))
-        item = page["items"][0]
-        self.assertEqual(item,
-                         {"key": self.prefix + "c0", "value": b64(b"c0"), "encoding": "base64",
-                          "revision": item["revision"], "modified_at_ms": RECENT_MS})
-        self.assertGreaterEqual(page["revision"], item["revision"])
-        self.assertIs(page["truncated"], False)
+        self.assertEqual(self.listed(self.bounds("b0", "e0")), ["b0", "c0", "d0"])
+        self.assertEqual(self.listed(self.bounds("b00", "e00")), ["c0", "d0", "e0"])
 
-    def test_prefix(self):
-        self.assertEqual(self.found(self.below()), self.names)
-        self.assertEqual(self.found("prefix=" + percent(self.key("c"))), ["c0"])
-        self.assertEqual(self.found("prefix=" + percent(self.key("c0"))), ["c0"])
-        self.assertEqual(self.found("prefix=" + percent(self.key("c00"))), [])
+    def test_a_prefix_matches_the_keys_that_begin_with_it_or_equal_it(self):
+        self.put_keys(A0_TO_L0)
 
-    def test_prefix_of_highest_bytes(self):
-        keys = [b"\xff\xff\xff" + name for name in (b"", b"\0", b"a", b"\xff", b"\xff\xff")]
+        self.assertEqual(self.listed(self.under()), A0_TO_L0)
+        self.assertEqual(self.listed(self.under("c")), ["c0"])
+        self.assertEqual(self.listed(self.under("c0")), ["c0"])
+        self.assertEqual(self.listed(self.under("c00")), [])
+
+    def test_a_prefix_of_only_0xff_bytes_is_listed_in_both_directions(self):
+        """No key sorts behind all keys with such a prefix, so its range has no upper bound."""
+        prefix = b"\xff\xff\xff"
+        keys = [prefix + ending for ending in (b"", b"\0", b"a", b"\xff", b"\xff\xff")]
         for key in keys:
             self.put(key, b"v")
-        page = self.scan("prefix64=" + url64(b"\xff\xff\xff"))
-        self.assertEqual([item["key64"] for item in page["items"]], [url64(key) for key in keys])
-        page = self.scan("prefix64=" + url64(b"\xff\xff\xff") + "&reverse=true&limit=2")
-        self.assertEqual([item["key64"] for item in page["items"]],
-                         [url64(key) for key in reversed(keys)][:2])
-        for key in keys:
-            self.delete(key)
+            self.addCleanup(self.delete, key)
 
-    def test_bounds_as_base64(self):
+        forward = self.scan("prefix64=" + url64(prefix))["items"]
+        last_two = self.scan("prefix64=" + url64(prefix) + "&reverse=true&limit=2")["items"]
+
+        self.assertEqual([item["key64"] for item in forward], [url64(key) for key in keys])
+        self.assertEqual([item["key64"] for item in last_two], [url64(keys[-1]), url64(keys[-2])])
+
+    def test_each_bound_may_be_given_in_base64(self):
+        self.put_keys(A0_TO_L0)
         start, end = url64(self.key("b0")), url64(self.key("e0"))
-        self.assertEqual(self.found("start64=%s&end64=%s" % (start, end)), ["b0", "c0", "d0"])
-        self.assertEqual(self.found("prefix64=" + url64(self.key("c"))), ["c0"])
-        self.assertEqual(self.found("start64=%s&end=%s" % (start, percent(self.key("c0")))), ["b0"])
 
-    def test_bounds_are_form_decoded(self):
-        self.put(self.key("x y"), b"")
-        self.assertEqual(self.found("prefix=" + self.prefix + "x+y"), ["x y"])
+        self.assertEqual(self.listed("start64=%s&end64=%s" % (start, end)), ["b0", "c0", "d0"])
+        self.assertEqual(self.listed("prefix64=" + url64(self.key("c"))), ["c0"])
+        self.assertEqual(self.listed("start64=%s&end=%sc0" % (start, self.prefix)), ["b0"])
 
-    def test_empty_bound_is_no_bound(self):
-        rest = "&end=" + percent(self.key("c0")) + "&reverse=true&limit=2"
-        self.assertEqual(self.found("start=" + rest), ["b0", "a0"])
-        self.assertEqual(self.found("start64=" + rest), ["b0", "a0"])
-        self.assertEqual(self.found("start=%s&end=&limit=2" % percent(self.key("k0"))),
-                         ["k0", "l0"])
+    def test_a_plus_in_a_bound_is_a_space(self):
+        self.put_keys(["x y"])
+
+        self.assertEqual(self.listed("prefix=" + self.prefix + "x+y"), ["x y"])
+
+    def test_an_empty_bound_is_no_bound(self):
+        self.put_keys(A0_TO_L0)
+        two_below_c0 = "&end=%sc0&reverse=true&limit=2" % self.prefix
+
+        self.assertEqual(self.listed("start=" + two_below_c0), ["b0", "a0"])
+        self.assertEqual(self.listed("start64=" + two_below_c0), ["b0", "a0"])
+        self.assertEqual(self.listed("start=%sk0&end=&limit=2" % self.prefix), ["k0", "l0"])
         for query in ("prefix=", "start=&end=", "prefix64=", "start64=&end64=", ""):
-            self.assertTrue(self.scan(query)["items"])
+            self.assertTrue(self.scan(query)["items"], query)
 
-    def test_equal_bounds_are_empty(self):
+    def test_equal_bounds_give_an_empty_page(self):
+        self.put_keys(A0_TO_L0)
+
         page = self.scan(self.bounds("c0", "c0"))
+
         self.assertEqual((page["items"], page["truncated"]), ([], False))
 
-    def test_start_after_end(self):
-        self.assert_rejected_but_open("GET", "/kv/range?" + self.bounds("d0", "c0"), 400)
-        self.assert_rejected_but_open("GET", "/kv/range?reverse=true&" + self.bounds("d0", "c0"),
-                                      400)
+    def test_a_start_above_the_end_is_refused_even_in_reverse(self):
+        self.assert_range_rejected(self.bounds("d0", "c0"))
+        self.assert_range_rejected(self.bounds("d0", "c0") + "&reverse=true")
 
     def test_a_bound_in_both_of_its_forms_is_refused(self):
         for query in ("start=a&start64=YQ", "end=a&end64=YQ", "prefix=a&prefix64=YQ",
                       "after=a&after64=YQ"):
-            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400)
+            self.assert_range_rejected(query)
 
-    def test_bad_base64_bounds(self):
+    def test_a_bound_that_is_not_canonical_base64url_is_refused(self):
         for query in ("start64=Y", "end64=*", "prefix64=YR", "start64=YQ=", "end64=a%2Bb"):
-            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400)
+            self.assert_range_rejected(query)
 
-    def test_long_bounds(self):
-        key = self.key("m") + b"x" * (4096 - len(self.key("m")))
+    def test_bounds_may_be_as_long_as_the_longest_key(self):
+        key = self.key("m").ljust(KEY_BYTES_MAX, b"x")
         self.put(key, b"long")
-        query = "start64=%s&end64=%s" % (url64(key[:-1]), url64(key[:-1] + b"y"))
-        self.assertEqual(self.found(query), [key.decode().removeprefix(self.prefix)])
 
-    def test_limits(self):
-        for limit in (1, 2, 11, 12, 13, PAGE_MAX):
-            page = self.scan("%s&limit=%d" % (self.below(), limit))
-            self.assertEqual(page["count"], min(limit, 12))
-            self.assertEqual(page["truncated"], limit < 12, limit)
+        page = self.scan("start64=%s&end64=%s" % (url64(key[:-1]), url64(key[:-1] + b"y")))
 
-    def test_limits_that_are_refused(self):
-        for text in ("0", "1001", "-1", "", "abc", "1.5", "1e2", "%2B5", "5x", "0x5", "%205",
-                     "99999999999999999999", "18446744073709551617", "4294967297"):
-            self.assert_rejected_but_open("GET", "/kv/range?limit=" + text, 400, names="limit")
+        self.assertEqual([item["key"] for item in page["items"]], [key.decode()])
 
-    def test_default_and_maximum_limit(self):
-        for start in (0, 500):
-            self.batch([{"op": "put", "key": "%sn/%04d" % (self.prefix, number), "value": ""}
-                        for number in range(start, start + 500 + (start > 0))])
-        below = "prefix=" + percent(self.key("n/"))
-        self.assertEqual(self.scan(below)["count"], PAGE_DEFAULT)
-        page = self.scan(below + "&limit=1000")
-        self.assertEqual((page["count"], page["truncated"]), (PAGE_MAX, True))
-        page = self.scan(below + "&limit=1000&cursor=" + percent(page["next_cursor"].encode()))
-        self.assertEqual((page["count"], page["truncated"]), (1, False))
-
-    def test_reverse(self):
-        self.assertEqual(self.found(self.below() + "&reverse=true"), self.names[::-1])
-        self.assertEqual(self.found(self.bounds("b0", "e0") + "&reverse=true"), ["d0", "c0", "b0"])
-        self.assertEqual(self.found(self.below() + "&reverse=false"), self.names)
-
-    def test_reverse_with_another_value(self):
-        for text in ("", "1", "yes", "TRUE"):
-            self.assert_rejected_but_open("GET", "/kv/range?reverse=" + text, 400, names="reverse")
-            self.assert_rejected_but_open("GET", "/kv/range?keys_only=" + text, 400,
-                                          names="keys_only")
-
-    def test_keys_only(self):
-        page = self.scan(self.below() + "&keys_only=true")
-        self.assertEqual([sorted(item) for item in page["items"]],
-                         [["key", "modified_at_ms", "revision", "size"]] * 12)
-        self.assertEqual(page["items"][0]["size"], len("a0"))
-        self.assertEqual([item["key"] for item in page["items"]],
-                         [self.prefix + name for name in self.names])
-
-    def test_after_a_key(self):
+    def test_after_lists_only_the_keys_behind_it(self):
         """To poll a growing range, a client requests the keys after the last known one."""
-        after = "&after=" + percent(self.key("j0"))
-        self.assertEqual(self.found(self.below() + after), ["k0", "l0"])
-        self.assertEqual(self.found(self.below() + "&after64=" + url64(self.key("l0"))), [])
-        self.assertEqual(self.found(self.below() + "&after=!"), self.names)
-        self.assertEqual(self.found(self.below() + "&after=~"), [])
-        self.assertEqual(self.all_pages(self.below() + "&after=" + percent(self.key("b0")), 3),
-                         self.names[2:])
+        self.put_keys(A0_TO_L0)
+        after = self.under() + "&after="
+
+        self.assertEqual(self.listed(after + self.prefix + "j0"), ["k0", "l0"])
+        self.assertEqual(self.listed(self.under() + "&after64=" + url64(self.key("l0"))), [])
+        self.assertEqual(self.listed(after + "!"), A0_TO_L0)  # it sorts before the test's prefix
+        self.assertEqual(self.listed(after + "~"), [])  # and this behind it
+        paged = self.items_of_all_pages(after + self.prefix + "b0", limit=3)
+        self.assertEqual(self.names_of(paged), A0_TO_L0[A0_TO_L0.index("c0"):])
 
     def test_in_reverse_after_continues_below_the_key(self):
-        query = self.below() + "&reverse=true&after=" + percent(self.key("c0"))
+        self.put_keys(A0_TO_L0)
 
-        self.assertEqual(self.found(query), ["b0", "a0"])
+        query = self.under() + "&reverse=true&after=" + percent(self.key("c0"))
 
-    def test_a_cursor_of_folders_is_refused_if_equal_bounds_replace_its_prefix(self):
-        """Without the prefix, the rest of the keys would be listed as one folder further up."""
-        cursor = self.scan(self.below() + "&delimiter=/&limit=1")["next_cursor"]
-        equal_bounds = "start=%s&end=%s0" % (self.prefix, self.prefix.removesuffix("/"))
-
-        self.assert_rejected("GET", "/kv/range?%s&delimiter=/&cursor=%s" % (equal_bounds, cursor),
-                             400,
-                             code="invalid_cursor")
+        self.assertEqual(self.listed(query), ["b0", "a0"])
 
     def test_random_combinations_of_bounds_equal_the_model(self):
         base = "random-listings-"
@@ -193,261 +155,380 @@ class Range(RangeCase):
 
         listings.check_over_http(self, self.request, base, count=budget_choose(150, 1500, 15000))
 
-    def test_delimiter_groups_keys_like_directories(self):
-        folders = ["", "a/1", "a/2", "a//", "b", "b/", "c/x/y", "d\xff", "d\xff/z", "e"]
-        self.batch([{"op": "put", "key64": url64(self.key("f/") + name.encode("latin-1")),
-                     "value": ""} for name in folders])
-        start = self.prefix + "f/"
-        level = [{"key": start}, {"prefix": start + "a/"}, {"key": start + "b"},
-                 {"prefix": start + "b/"}, {"prefix": start + "c/"},
-                 {"key64": url64(start.encode() + b"d\xff")},
-                 {"prefix64": url64(start.encode() + b"d\xff/")}, {"key": start + "e"}]
-        query = "keys_only=true&delimiter=/&prefix=" + percent(start.encode())
-        for way, expected in (("", level), ("&reverse=true", level[::-1])):
-            for limit in range(1, 10):
-                items, cursor = [], ""
-                while True:
-                    page = self.scan("%s%s&limit=%d%s" % (query, way, limit, cursor))
-                    items += [{name: item[name] for name in item if name not in
-                               ("size", "revision", "modified_at_ms")} for item in page["items"]]
-                    if not page["truncated"]:
-                        break
-                    cursor = "&cursor=" + page["next_cursor"]
-                self.assertEqual(items, expected, (way, limit))
-        flat = query.replace("&delimiter=/", "")
-        for made, used in ((query, flat), (flat, query)):  # keys would be left out, or repeated
-            cursor = self.scan(made + "&limit=2")["next_cursor"]
-            self.assert_rejected_but_open("GET", "/kv/range?%s&cursor=%s" % (used, cursor), 400,
-                                          code="invalid_cursor")
-        self.assert_rejected_but_open("GET", "/kv/range?delimiter=", 400, names="delimiter")
-        self.assert_rejected_but_open("GET", "/kv/range?count_only=true&delimiter=/", 400,
-                                      names="delimiter")
+    # The size of a page.
 
-    def test_page_with_a_matching_tag(self):
-        target = "/kv/range?" + self.below()
-        tag = self.request("GET", target).header("ETag")
-        answer = self.request("GET", target, headers=[("If-None-Match", tag)])
-        self.assertEqual((answer.status, answer.body, answer.header("ETag")), (304, b"", tag))
+    def test_a_page_is_truncated_only_if_more_keys_follow_its_limit(self):
+        self.put_keys(A0_TO_L0)
+        keys = len(A0_TO_L0)
+
+        for limit in (1, 2, keys - 1, keys, keys + 1, PAGE_ITEMS_MAX):
+            page = self.scan("%s&limit=%d" % (self.under(), limit))
+
+            self.assertEqual((page["count"], page["truncated"]), (min(limit, keys), limit < keys))
+
+    def test_a_limit_must_be_plain_digits_from_1_to_the_maximum(self):
+        out_of_range = ["0", str(PAGE_ITEMS_MAX + 1), "-1", "9" * 20]
+        one_after_an_overflow = [str(2**64 + 1), str(2**32 + 1)]
+        not_plain_digits = ["", "abc", "1.5", "1e2", "%2B5", "5x", "0x5", "%205"]
+
+        for text in out_of_range + one_after_an_overflow + not_plain_digits:
+            self.assert_range_rejected("limit=" + text, names="limit")
+
+    def test_a_page_has_100_items_by_default_and_up_to_1000_on_request(self):
+        self.put_keys(["%04d" % number for number in range(PAGE_ITEMS_MAX + 1)])
+
+        default = self.scan(self.under())
+        largest, rest = self.pages("%s&limit=%d" % (self.under(), PAGE_ITEMS_MAX))
+
+        self.assertEqual(default["count"], PAGE_ITEMS_DEFAULT)
+        self.assertEqual((largest["count"], largest["truncated"]), (PAGE_ITEMS_MAX, True))
+        self.assertEqual((rest["count"], rest["truncated"]), (1, False))
+
+    def test_large_values_end_a_page_early_unless_only_keys_are_listed(self):
+        names = list("012345")
+        self.assertGreater(len(names) * MIB, PAGE_BYTES_MAX)
+        for name in names:
+            self.put(self.key(name), bytes(MIB))
+
+        pages = self.pages(self.under())
+        keys_only = self.scan(self.under() + "&keys_only=true")
+
+        self.assertGreaterEqual(len(pages), 2)
+        self.assertEqual([name for page in pages for name in self.names_of(page["items"])], names)
+        self.assertEqual(keys_only["count"], len(names))
+
+    def test_a_value_that_is_larger_than_a_page_gets_a_page_of_its_own(self):
+        for name in "ab":
+            self.put(self.key(name), bytes(2 * PAGE_BYTES_MAX))
+
+        first = self.scan(self.under())
+        second = self.scan("cursor=" + first["next_cursor"])
+
+        self.assertEqual((first["count"], first["truncated"]), (1, True))
+        self.assertEqual((second["count"], second["truncated"]), (1, False))
+
+    # The items of a page.
+
+    def test_an_item_has_its_key_value_encoding_revision_and_time(self):
+        self.put_keys(A0_TO_L0)
+
+        page = self.scan(self.bounds("c0", "d0"))
+
+        item, = page["items"]
+        self.assertEqual(item,
+                         {"key": self.prefix + "c0", "value": b64(b"c0"), "encoding": "base64",
+                          "revision": item["revision"], "modified_at_ms": RECENT_MS})
+        self.assertGreaterEqual(page["revision"], item["revision"])
+        self.assertIs(page["truncated"], False)
+
+    def test_an_item_has_the_revision_of_its_last_write_and_the_page_at_least_that(self):
+        self.put_keys(A0_TO_L0)
+        revision = self.put(self.key("a0"), b"new")
+
+        page = self.scan(self.under())
+
+        self.assertEqual(page["items"][0]["revision"], revision)
+        self.assertGreaterEqual(page["revision"], revision)
+
+    def test_reverse_lists_the_same_range_in_descending_order(self):
+        self.put_keys(A0_TO_L0)
+
+        self.assertEqual(self.listed(self.under() + "&reverse=true"), A0_TO_L0[::-1])
+        self.assertEqual(self.listed(self.bounds("b0", "e0") + "&reverse=true"), ["d0", "c0", "b0"])
+        self.assertEqual(self.listed(self.under() + "&reverse=false"), A0_TO_L0)
+
+    def test_keys_only_shows_the_size_of_each_value_instead_of_the_value(self):
+        self.put_keys(A0_TO_L0)
+
+        items = self.scan(self.under() + "&keys_only=true")["items"]
+
+        self.assertEqual(self.names_of(items), A0_TO_L0)
+        for item in items:
+            self.assertEqual(sorted(item), ["key", "modified_at_ms", "revision", "size"])
+            self.assertEqual(item["size"], len(b"a0"))
+
+    def test_with_encoding_utf8_only_binary_values_come_in_base64(self):
+        for name, value in {"ascii": b"a0", "binary": b"\xff", "text": "é".encode()}.items():
+            self.put(self.key(name), value)
+
+        items = self.scan(self.under() + "&encoding=utf8")["items"]
+
+        self.assertEqual([(item["value"], item["encoding"]) for item in items],
+                         [("a0", "utf8"), (b64(b"\xff"), "base64"), ("é", "utf8")])
+
+    def test_deleted_keys_are_not_listed(self):
+        self.put_keys(A0_TO_L0)
+        deleted = ("c0", "l0")  # one in the middle, and the last
+        remaining = [name for name in A0_TO_L0 if name not in deleted]
+
+        for name in deleted:
+            self.delete(self.key(name))
+
+        self.assertEqual(self.listed(self.under()), remaining)
+        self.assertIs(self.scan("%s&limit=%d" % (self.under(), len(remaining)))["truncated"], False)
+
+    def test_a_full_page_is_not_truncated_if_only_deleted_keys_follow(self):
+        self.put_keys(A0_TO_L0)
+        for name in A0_TO_L0[3:]:
+            self.delete(self.key(name))
+
+        page = self.scan(self.under() + "&limit=3")
+
+        self.assertEqual((page["count"], page["truncated"]), (3, False))
+
+    def test_keys_come_in_the_order_of_their_unsigned_bytes(self):
+        source = random.Random(7)
+        keys = {self.key() + bytes(source.choices(b"\0\x01/az\x7f\x80\xff", k=source.randint(1, 6)))
+                for _ in range(200)}
+        for key in keys:
+            self.put(key, b"")
+
+        items = self.items_of_all_pages(self.under(), limit=37)  # so that there are several pages
+
+        self.assertEqual([item.get("key64") or url64(item["key"].encode()) for item in items],
+                         [url64(key) for key in sorted(keys)])
+
+    def test_an_empty_store_has_an_empty_page_for_any_query(self):
+        daemon = start_own_daemon(self)
+
+        for query in ("", "?reverse=true", "?start=a&end=b", "?prefix=a&limit=1"):
+            page = daemon.request("GET", "/kv/range" + query).json()
+
+            self.assertEqual(page, {"items": [], "count": 0, "truncated": False,
+                                    "revision": page["revision"]})
+        daemon.stop()
+
+    # Folders.
+
+    def test_a_delimiter_lists_each_folder_once_in_pages_of_any_size_and_either_order(self):
+        names = [b"", b"a/1", b"a/2", b"a//", b"b", b"b/", b"c/x/y", b"d\xff", b"d\xff/z", b"e"]
+        self.batch([{"op": "put", "key64": url64(self.key() + name), "value": ""} for name in names])
+        top = self.prefix
+        level = [{"key": top}, {"prefix": top + "a/"}, {"key": top + "b"}, {"prefix": top + "b/"},
+                 {"prefix": top + "c/"}, {"key64": url64(self.key() + b"d\xff")},
+                 {"prefix64": url64(self.key() + b"d\xff/")}, {"key": top + "e"}]
+
+        def without_attributes(item):
+            return {member: value for member, value in item.items()
+                    if member not in ("size", "revision", "modified_at_ms")}
+
+        for order, expected in (("", level), ("&reverse=true", level[::-1])):
+            for limit in range(1, len(level) + 2):
+                query = self.under() + "&keys_only=true&delimiter=/" + order
+                items = self.items_of_all_pages(query, limit)
+
+                self.assertEqual(list(map(without_attributes, items)), expected, (order, limit))
+
+    def test_a_cursor_is_refused_if_the_delimiter_is_added_or_left_out(self):
+        """Keys would be skipped or repeated."""
+        self.put_keys(["", "a/1", "a/2", "b"])
+        keys = self.under() + "&keys_only=true"
+        folders = keys + "&delimiter=/"
+
+        for first_query, next_query in ((folders, keys), (keys, folders)):
+            cursor = self.scan(first_query + "&limit=2")["next_cursor"]
+
+            self.assert_range_rejected(next_query + "&cursor=" + cursor, code="invalid_cursor")
+
+    def test_a_cursor_of_folders_is_refused_if_equal_bounds_replace_its_prefix(self):
+        """Without the prefix, the rest of the keys would be listed as one folder further up."""
+        self.put_keys(A0_TO_L0)
+        cursor = self.scan(self.under() + "&delimiter=/&limit=1")["next_cursor"]
+        # These cover the same keys as the prefix, because "0" follows "/".
+        equal_bounds = "start=%s&end=%s0" % (self.prefix, self.prefix.removesuffix("/"))
+
+        self.assert_range_rejected("%s&delimiter=/&cursor=%s" % (equal_bounds, cursor),
+                                   code="invalid_cursor")
+
+    def test_a_delimiter_must_not_be_empty_and_does_not_apply_to_a_count(self):
+        self.assert_range_rejected("delimiter=", names="delimiter")
+        self.assert_range_rejected("count_only=true&delimiter=/", names="delimiter")
+
+    # The ETag of a page.
+
+    def get_if_changed(self, target, etag):
+        return self.request("GET", target, headers=[("If-None-Match", etag)])
+
+    def test_a_page_gets_304_until_one_of_its_keys_is_deleted(self):
+        self.put_keys(A0_TO_L0)
+        target = "/kv/range?" + self.under()
+        etag = self.request("GET", target).header("ETag")
+
+        unchanged = self.get_if_changed(target, etag)
         self.delete(self.key("a0"))
-        answer = self.request("GET", target, headers=[("If-None-Match", tag)])
-        self.assertEqual((answer.status, answer.json()["count"]), (200, 11))
-        self.assert_rejected_but_open("GET", target, 400, headers=[("If-None-Match", "42")],
-                                      names="If-None-Match")
+        changed = self.get_if_changed(target, etag)
+
+        self.assertEqual((unchanged.status, unchanged.body, unchanged.header("ETag")),
+                         (304, b"", etag))
+        self.assertEqual((changed.status, changed.json()["count"]), (200, len(A0_TO_L0) - 1))
+
+    def test_an_etag_without_quotes_is_refused(self):
+        self.assert_rejected_but_open("GET", "/kv/range?" + self.under(), 400,
+                                      headers=[("If-None-Match", "42")], names="If-None-Match")
 
     @pytest.mark.full_only
-    def test_page_is_known_until_it_changes(self):
-        """Writes elsewhere do not matter, but an expired key and a key after the page do."""
-        folder = self.prefix + "f/"
-        target = "/kv/range?limit=2&delimiter=/&prefix=" + folder
+    def test_the_etag_of_a_page_ignores_writes_that_the_page_does_not_show(self):
+        target = "/kv/range?limit=2&delimiter=/&" + self.under("f/")
+        self.put_keys(["f/folder/1", "f/key"])
+        etag = self.request("GET", target).header("ETag")
 
-        def write(name, query=""):
-            self.put((folder + name).encode(), b"v", query)
+        self.put_keys(["outside"])
+        self.put_keys(["f/folder/2"])  # the page shows only the name of that folder
 
-        def poll(tag=None):
-            headers = [("If-None-Match", tag)] if tag else []
-            answer = self.request("GET", target, headers=headers)
-            return answer.status, answer.header("ETag")
-        write("a/1")
-        write("b")
-        _, tag = poll()
-        self.put(self.key("elsewhere"), b"v")
-        write("a/2")
-        self.assertEqual(poll(tag), (304, tag))
+        answer = self.get_if_changed(target, etag)
+        self.assertEqual((answer.status, answer.header("ETag")), (304, etag))
 
-        def tag_before_expiry():
-            write("b", "?ttl_ms=300")
+    @pytest.mark.full_only
+    def test_the_etag_of_a_page_changes_with_anything_that_the_page_shows(self):
+        target = "/kv/range?limit=2&delimiter=/&" + self.under()
+        self.put_keys(["a/1"])
+
+        def etag_with_expiring_key():
+            """It is repeated if the key has expired before the page was read."""
+            self.put(self.key("b"), b"v", "?ttl_ms=300")
             answer = self.request("GET", target)
             return answer.json()["count"] == 2 and answer.header("ETag")
 
-        def await_expiry():
-            self.daemon.until(lambda: self.get((folder + "b").encode()) is None)
+        etag = self.daemon.until(etag_with_expiring_key)
+        changes = {
+            "an item expires": lambda: self.daemon.until(lambda: self.get(self.key("b")) is None),
+            "an item is added": lambda: self.put_keys(["c"]),
+            "a key behind the page makes it truncated": lambda: self.put_keys(["d"]),
+            "an item gets a new revision": lambda: self.put_keys(["c"])}
 
-        tag = self.daemon.until(tag_before_expiry)
-        for change in (await_expiry, lambda: write("c"), lambda: write("d"), lambda: write("c")):
+        for case, change in changes.items():
             change()
-            status, new = poll(tag)
-            self.assertEqual(status, 200)
-            self.assertNotEqual(new, tag)
-            tag = new
 
-    def test_utf8_encoding(self):
-        self.put(self.key("text"), "é".encode())
-        self.put(self.key("binary"), b"\xff")
-        items = self.scan(self.below() + "&encoding=utf8")["items"]
-        found = {item["key"].removeprefix(self.prefix): (item["value"], item["encoding"])
-                 for item in items}
-        self.assertEqual(found["a0"], ("a0", "utf8"))
-        self.assertEqual(found["text"], ("é", "utf8"))
-        self.assertEqual(found["binary"], ("/w==", "base64"))
+            answer = self.get_if_changed(target, etag)
+            self.assertEqual(answer.status, 200, case)
+            self.assertNotEqual(answer.header("ETag"), etag, case)
+            etag = answer.header("ETag")
 
-    def test_unknown_and_repeated_parameters(self):
-        for query, name in (("colour=1", "colour"), ("limit=1&limit=1", "limit"), ("raw", "raw"),
-                            ("start=a&start=a", "start"), ("sync=true", "sync"), ("key=a", "key"),
-                            ("encoding=hex", "encoding")):
-            self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, names=name)
+    # Other mistakes.
 
-    def test_accept(self):
+    def test_reverse_and_keys_only_take_only_true_or_false(self):
+        for parameter in ("reverse", "keys_only"):
+            for text in ("", "1", "yes", "TRUE"):
+                self.assert_range_rejected("%s=%s" % (parameter, text), names=parameter)
+
+    def test_an_unknown_repeated_or_invalid_parameter_is_refused_and_named(self):
+        for query, parameter in (("colour=1", "colour"), ("limit=1&limit=1", "limit"),
+                                 ("raw", "raw"), ("start=a&start=a", "start"),
+                                 ("sync=true", "sync"), ("key=a", "key"),
+                                 ("encoding=hex", "encoding")):
+            self.assert_range_rejected(query, names=parameter)
+
+    def test_a_client_that_accepts_neither_json_nor_ndjson_gets_406(self):
         self.assertEqual(self.request("GET", "/kv/range", headers=[("Accept", "*/*")]).status, 200)
         for accept in ("application/octet-stream", "text/plain"):
             self.assert_rejected_but_open("GET", "/kv/range", 406, headers=[("Accept", accept)])
 
-    def test_deleted_keys_are_not_returned(self):
-        self.delete(self.key("c0"))
-        self.delete(self.key("l0"))
-        rest = [name for name in self.names if name not in ("c0", "l0")]
-        self.assertEqual(self.found(self.below()), rest)
-        page = self.scan(self.below() + "&limit=10")
-        self.assertIs(page["truncated"], False)
-
-    def test_truncated_ignores_deleted_keys(self):
-        for name in self.names[3:]:
-            self.delete(self.key(name))
-        page = self.scan(self.below() + "&limit=3")
-        self.assertEqual((page["count"], page["truncated"]), (3, False))
-
-    def test_keys_come_in_byte_order(self):
-        source = random.Random(7)
-        names = {bytes(source.choices(b"\0\x01/az\x7f\x80\xff", k=source.randint(1, 6)))
-                 for _ in range(200)}
-        for name in names:
-            self.put(self.key("o/") + name, b"")
-        keys, cursor = [], ""
-        while True:
-            page = self.scan("limit=37&prefix=" + percent(self.key("o/")) + cursor)
-            keys += [item.get("key64") or url64(item["key"].encode()) for item in page["items"]]
-            if not page["truncated"]:
-                break
-            cursor = "&cursor=" + page["next_cursor"]
-        self.assertEqual(keys, [url64(self.key("o/") + name) for name in sorted(names)])
-
-    def test_revision_of_a_page(self):
-        revision = self.put(self.key("a0"), b"new")
-        page = self.scan(self.below())
-        self.assertGreaterEqual(page["revision"], revision)
-        self.assertEqual(page["items"][0]["revision"], revision)
-
-    def test_page_ends_at_its_bytes(self):
-        for number in range(6):
-            self.put(self.key("p/%d" % number), bytes(1 << 20))
-        pages, names, cursor = 0, [], ""
-        while True:
-            page = self.scan("prefix=" + percent(self.key("p/")) + cursor)
-            names += [item["key"][-1] for item in page["items"]]
-            pages += 1
-            if not page["truncated"]:
-                break
-            cursor = "&cursor=" + page["next_cursor"]
-        self.assertEqual("".join(names), "012345")
-        self.assertGreaterEqual(pages, 2)
-        self.assertEqual(self.scan("prefix=%s&keys_only=true" % percent(self.key("p/")))["count"],
-                         6)
-
-    def test_page_has_at_least_one_item(self):
-        for number in range(2):
-            self.put(self.key("q/%d" % number), bytes(2 * PAGE_BYTES_MAX))
-        page = self.scan("prefix=" + percent(self.key("q/")))
-        self.assertEqual((page["count"], page["truncated"]), (1, True))
-        page = self.scan("cursor=" + page["next_cursor"])
-        self.assertEqual((page["count"], page["truncated"]), (1, False))
-
-    def test_empty_store(self):
-        daemon = Daemon().start()
-        try:
-            for query in ("", "?reverse=true", "?start=a&end=b", "?prefix=a&limit=1"):
-                page = daemon.request("GET", "/kv/range" + query).json()
-                self.assertEqual(page, {"items": [], "count": 0, "truncated": False,
-                                        "revision": page["revision"]})
-            daemon.stop()
-        finally:
-            daemon.remove()
-
 
 class Cursors(RangeCase):
-    def first(self, query=None, limit=4):
-        page = self.scan("%s&limit=%d" % (query or self.below(), limit))
-        self.assertTrue(page["truncated"])
-        return page["next_cursor"]
+    """Each test has the keys A0_TO_L0."""
 
-    def refuse_cursor(self, query):
-        self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, code="invalid_cursor")
+    def setUp(self):
+        super().setUp()
+        self.put_keys(A0_TO_L0)
 
-    def test_pages_of_every_size_are_complete(self):
-        for limit in range(1, 14):
-            self.assertEqual(self.all_pages(self.below(), limit), self.names, limit)
-            self.assertEqual(self.all_pages(self.below() + "&reverse=true", limit),
-                             self.names[::-1])
+    def cursor_after(self, last_name, query):
+        """Returns "cursor=..." from a first page of four keys, which must end with `last_name`."""
+        page = self.scan(query + "&limit=4")
+        self.assertEqual((self.names_of(page["items"])[-1], page["truncated"]), (last_name, True))
+        return "cursor=" + page["next_cursor"]
 
-    def test_cursor_carries_bounds_and_direction(self):
-        cursor = self.first(self.bounds("b0", "k0") + "&reverse=true")
-        self.assertEqual(self.found("cursor=" + cursor), ["f0", "e0", "d0", "c0", "b0"])
-        cursor = self.first()
-        self.assertEqual(self.found("cursor=" + cursor), self.names[4:])
+    def test_pages_of_every_size_have_each_key_once(self):
+        for limit in range(1, len(A0_TO_L0) + 2):
+            forward = self.items_of_all_pages(self.under(), limit)
+            backward = self.items_of_all_pages(self.under() + "&reverse=true", limit)
 
-    def test_bounds_may_be_repeated(self):
-        for query in (self.below(), self.below() + "&reverse=true", self.bounds("a0", "z"),
-                      self.bounds("a0", "z") + "&reverse=true"):
-            cursor = self.first(query)
-            self.assertEqual(self.found(query + "&cursor=" + cursor),
-                             self.found("cursor=" + cursor))
+            self.assertEqual(self.names_of(forward), A0_TO_L0, limit)
+            self.assertEqual(self.names_of(backward), A0_TO_L0[::-1], limit)
 
-    def test_other_bounds_or_direction(self):
-        cursor = "&cursor=" + self.first()
-        for query in ("prefix=" + percent(self.key("a")), "start=a", "end=z", "reverse=true",
-                      "prefix=x", self.bounds("a0", "z")):
-            self.refuse_cursor(query + cursor)
-        cursor = "&cursor=" + self.first(self.bounds("a0", "z") + "&reverse=true")
+    def test_a_cursor_alone_keeps_the_bounds_and_the_direction(self):
+        forward = self.cursor_after("d0", self.under())
+        backward = self.cursor_after("g0", self.bounds("b0", "k0") + "&reverse=true")
+
+        self.assertEqual(self.listed(forward), A0_TO_L0[A0_TO_L0.index("e0"):])
+        self.assertEqual(self.listed(backward), ["f0", "e0", "d0", "c0", "b0"])
+
+    def test_the_bounds_and_the_direction_may_be_repeated_with_the_cursor(self):
+        for bounds in (self.under(), self.bounds("a0", "z")):
+            for query, last_name in ((bounds, "d0"), (bounds + "&reverse=true", "i0")):
+                cursor = self.cursor_after(last_name, query)
+
+                self.assertEqual(self.listed(query + "&" + cursor), self.listed(cursor))
+
+    def test_a_bound_may_be_repeated_in_its_other_encoding(self):
+        cursor = self.cursor_after("d0", self.under())
+
+        listed = self.listed("prefix64=%s&%s" % (url64(self.key()), cursor))
+
+        self.assertEqual(listed, A0_TO_L0[A0_TO_L0.index("e0"):])
+
+    def test_a_cursor_is_refused_with_other_bounds_or_the_other_direction(self):
+        of_prefix = self.cursor_after("d0", self.under())
+        of_reversed_bounds = self.cursor_after("i0", self.bounds("a0", "z") + "&reverse=true")
+
+        for query in (self.under("a"), "start=a", "end=z", "reverse=true", "prefix=x",
+                      self.bounds("a0", "z")):
+            self.assert_range_rejected(query + "&" + of_prefix, code="invalid_cursor")
         for query in (self.bounds("a0", "y"), self.bounds("b0", "z"), "reverse=false",
-                      self.below()):
-            self.refuse_cursor(query + cursor)
+                      self.under()):
+            self.assert_range_rejected(query + "&" + of_reversed_bounds, code="invalid_cursor")
 
-    def test_limit_and_form_may_change(self):
-        cursor = "cursor=" + self.first()
-        self.assertEqual(self.found(cursor + "&limit=1"), ["e0"])
-        self.assertEqual(self.found(cursor + "&limit=1000"), self.names[4:])
+    def test_the_limit_and_the_form_of_the_items_may_change_between_pages(self):
+        cursor = self.cursor_after("d0", self.under())
+
+        self.assertEqual(self.listed(cursor + "&limit=1"), ["e0"])
+        self.assertEqual(self.listed(cursor + "&limit=1000"), A0_TO_L0[A0_TO_L0.index("e0"):])
         self.assertNotIn("value", self.scan(cursor + "&keys_only=true")["items"][0])
         self.assertEqual(self.scan(cursor + "&encoding=utf8")["items"][0]["value"], "e0")
 
-    def test_resumes_after_a_deleted_last_key(self):
-        cursor = self.first()
+    def test_a_cursor_resumes_behind_its_last_key_even_if_that_was_deleted(self):
+        cursor = self.cursor_after("d0", self.under())
+
         self.delete(self.key("d0"))
         self.delete(self.key("e0"))
-        self.put(self.key("d00"), b"between")
-        self.put(self.key("c00"), b"before")
-        self.assertEqual(self.found("cursor=" + cursor)[:2], ["d00", "f0"])
+        self.put(self.key("c00"), b"already passed")
+        self.put(self.key("d00"), b"still ahead")
 
-    def test_resumes_strictly_before_the_last_key_in_reverse(self):
-        cursor = self.first(self.below() + "&reverse=true")
-        self.put(self.key("i0\0"), b"passed")
-        self.put(self.key("h1"), b"ahead")
-        self.assertEqual(self.found("cursor=" + cursor)[:2], ["h1", "h0"])
+        self.assertEqual(self.listed(cursor)[:2], ["d00", "f0"])
 
-    def test_cursor_can_be_reused(self):
-        cursor = "cursor=" + self.first()
-        self.assertEqual(self.found(cursor), self.found(cursor))
+    def test_in_reverse_a_cursor_resumes_strictly_below_its_last_key(self):
+        cursor = self.cursor_after("i0", self.under() + "&reverse=true")
 
-    def test_extended_cursor(self):
-        cursor = self.first()
-        for tail in ("A", "AA", "AAA", "AAAA", "=", "==", "%00", "%20", "%0A", cursor):
-            self.refuse_cursor("cursor=" + cursor + tail)
+        self.put(self.key("i0\0"), b"already passed")  # the smallest key above "i0"
+        self.put(self.key("h1"), b"still ahead")
 
-    def test_invalid_cursors(self):
-        for text in ("x", "AAAA", "null", "%00", "%FF%FF", "A" * 1000, "e30", "MQ", "..%2F.."):
-            self.refuse_cursor("cursor=" + text)
+        self.assertEqual(self.listed(cursor)[:2], ["h1", "h0"])
 
-    def test_cursor_with_the_longest_keys(self):
-        keys = [b"\xfe" * 4095 + bytes([last]) for last in (1, 2, 3)]
+    def test_a_cursor_can_be_used_twice(self):
+        cursor = self.cursor_after("d0", self.under())
+
+        self.assertEqual(self.listed(cursor), self.listed(cursor))
+
+    def test_a_cursor_with_anything_appended_is_refused(self):
+        cursor = self.cursor_after("d0", self.under())
+
+        for tail in ("A", "AA", "AAA", "AAAA", "=", "==", "%00", "%20", "%0A",
+                     cursor.removeprefix("cursor=")):
+            self.assert_range_rejected(cursor + tail, code="invalid_cursor")
+
+    def test_a_made_up_cursor_is_refused(self):
+        for text in ("x", "AAAA", "null", "%00", "%FF%FF", "A" * 1000, url64(b"{}"), url64(b"1"),
+                     "..%2F.."):
+            self.assert_range_rejected("cursor=" + text, code="invalid_cursor")
+
+    def test_a_cursor_can_hold_the_longest_key_and_a_long_bound(self):
+        keys = [b"\xfe" * (KEY_BYTES_MAX - 1) + bytes([last]) for last in (1, 2, 3)]
         for key in keys:
             self.put(key, b"")
-        page = self.scan("limit=1&prefix64=" + url64(b"\xfe" * 3000))
+            self.addCleanup(self.delete, key)
+
+        page = self.scan("limit=1&prefix64=" + url64(keys[0][:3000]))
         for key in keys[1:]:
             page = self.scan("limit=1&cursor=" + page["next_cursor"])
             self.assertEqual(page["items"][0]["key64"], url64(key))
-        self.assertIs(page["truncated"], False)
-        for key in keys:
-            self.delete(key)
 
-    def test_cursor_with_equal_meaning_of_bounds(self):
-        """The next request may repeat a bound in its other encoding."""
-        cursor = self.first()
-        self.assertEqual(self.found("prefix64=%s&cursor=%s" % (url64(self.key()), cursor)),
-                         self.names[4:])
+        self.assertIs(page["truncated"], False)

@@ -1,87 +1,91 @@
 """Responses to reads: 304, HEAD compared with GET, all forms of Accept and of the query."""
 
+import string
+
 import pytest
 
-from harness import Case, b64, make_request, percent, url64
+from constants import KEY_BYTES_MAX, VALUE_BYTES_MAX
+from harness import ACCEPT_NDJSON, b64, key_member, make_request, percent, url64
+from route_case import ABSENT_REVISION, RouteCase
 
 pytestmark = pytest.mark.quick
 
-FORMS = (("?raw", '"%d"'), ("", '"%d-json"'), ("?encoding=utf8", '"%d-utf8"'))
+# The query for each representation of a key, and the format of its ETag with the revision.
+ETAG_FORMATS = {"?raw": '"%d"', "": '"%d-json"', "?encoding=utf8": '"%d-utf8"'}
 
 
-class NotModified(Case):
+class NotModified(RouteCase):
     def setUp(self):
         super().setUp()
-        self.old = self.put(self.key(), b"old")
+        self.old_revision = self.put(self.key(), b"old")
         self.revision = self.put(self.key(), b"now")
 
-    def asked(self, query, *values, method="GET"):
-        return self.request(method, "/kv/" + self.prefix + query, None,
-                            [("If-None-Match", value) for value in values])
+    def read(self, query="", if_none_match=(), method="GET"):
+        """Reads this test's key. Each text of `if_none_match` is a header field of its own."""
+        return self.request(method, self.kv_path() + query, None,
+                            [("If-None-Match", text) for text in if_none_match])
 
-    def unchanged(self, query, tag, *values):
+    def assert_304(self, query, if_none_match):
+        """Both GET and HEAD must get a 304 with the current ETag."""
         for method in ("GET", "HEAD"):
-            answer = self.asked(query, *values, method=method)
-            self.assertEqual((answer.status, answer.body), (304, b""), (query, values, answer))
-            self.assertEqual(answer.header("ETag"), tag % self.revision)
+            answer = self.read(query, if_none_match, method)
+            self.assertEqual((answer.status, answer.body), (304, b""),
+                             (query, if_none_match, answer))
+            self.assertEqual(answer.header("ETag"), ETAG_FORMATS[query] % self.revision)
             self.assertTrue(answer.header("X-Request-Id"))
             self.assertIn(answer.header("X-Varve-Revision"), (None, str(self.revision)))
 
-    def changed(self, query, *values):
-        for method in ("GET", "HEAD"):
-            answer = self.asked(query, *values, method=method)
-            self.assertEqual(answer.status, 200, (query, values, answer))
+    def test_the_tag_of_the_current_revision_gets_304_in_each_representation(self):
+        for query, etag_format in ETAG_FORMATS.items():
+            self.assert_304(query, if_none_match=[etag_format % self.revision])
 
-    def test_tag_of_each_representation(self):
-        for query, tag in FORMS:
-            self.unchanged(query, tag, tag % self.revision)
+    def test_the_etag_of_an_earlier_read_gets_304(self):
+        for query in ETAG_FORMATS:
+            self.assert_304(query, if_none_match=[self.read(query).header("ETag")])
 
-    def test_tag_from_a_read(self):
-        for query, tag in FORMS:
-            self.unchanged(query, tag, self.asked(query).header("ETag"))
+    def test_a_star_gets_304_if_the_key_exists(self):
+        for query in ETAG_FORMATS:
+            self.assert_304(query, if_none_match=["*"])
 
-    def test_any(self):
-        for query, tag in FORMS:
-            self.unchanged(query, tag, "*")
+    def test_the_current_tag_gets_304_anywhere_in_a_list_or_in_a_second_field(self):
+        for query, etag_format in ETAG_FORMATS.items():
+            current, old = etag_format % self.revision, etag_format % self.old_revision
 
-    def test_lists_and_several_fields(self):
-        for query, tag in FORMS:
-            now, old = tag % self.revision, tag % self.old
-            self.unchanged(query, tag, "%s, %s" % (old, now))
-            self.unchanged(query, tag, "%s,,%s" % (now, old))
-            self.unchanged(query, tag, old, now)
+            self.assert_304(query, if_none_match=["%s, %s" % (old, current)])
+            self.assert_304(query, if_none_match=["%s,,%s" % (current, old)])
+            self.assert_304(query, if_none_match=[old, current])
 
-    def test_other_revisions(self):
-        for query, tag in FORMS:
-            for revision in (self.old, self.revision + 1, 0, self.revision * 10):
-                self.changed(query, tag % revision)
-            self.changed(query, '"x"')
-            self.changed(query, '""')
+    def test_any_other_tag_gets_the_value(self):
+        same_first_digits = self.revision * 10
+        revisions = (self.old_revision, self.revision + 1, ABSENT_REVISION, same_first_digits)
 
-    def test_malformed(self):
-        for value in ("", "42", '"42', '"42" "43"', '*, "42"', "* *"):
-            answer = self.asked("", value)
-            self.assert_problem(answer, 400, names="If-None-Match")
+        for query, etag_format in ETAG_FORMATS.items():
+            for etag in [etag_format % revision for revision in revisions] + ['"x"', '""']:
+                for method in ("GET", "HEAD"):
+                    self.assertEqual(self.read(query, [etag], method).status, 200, (query, etag))
 
-    def test_absent_key(self):
-        for value in ("*", '"1"'):
-            answer = self.request("GET", "/kv/%sabsent" % self.prefix, None,
-                                  [("If-None-Match", value)])
+    def test_a_malformed_if_none_match_is_refused_and_named(self):
+        for text in ("", "42", '"42', '"42" "43"', '*, "42"', "* *"):
+            self.assert_problem(self.read(if_none_match=[text]), 400, names="If-None-Match")
+
+    def test_an_absent_key_gets_404_whatever_if_none_match_says(self):
+        for text in ("*", '"1"'):
+            answer = self.request("GET", self.kv_path("absent"), None, [("If-None-Match", text)])
+
             self.assert_problem(answer, 404)
 
-    def test_connection_continues_after_a_304(self):
-        with self.connect() as conn:
-            request = make_request("GET", "/kv/" + self.prefix, None, [("If-None-Match", "*")])
-            conn.send((request + make_request("GET", "/health/live")) * 5)
-            for _ in range(5):
-                self.assertEqual(conn.response().status, 304)
-                self.assertEqual(conn.response().status, 200)
+    def test_pipelined_requests_are_served_after_a_304(self):
+        conn, pairs = self.enterContext(self.connect()), 5
+        not_modified = make_request("GET", self.kv_path(), None, [("If-None-Match", "*")])
+
+        conn.send((not_modified + make_request("GET", "/health/live")) * pairs)
+
+        self.assertEqual([conn.response().status for _ in range(2 * pairs)], [304, 200] * pairs)
 
     def test_a_304_announces_no_body_and_keeps_its_connection(self):
         """Node's fetch would wait for that body, and open a new connection for each poll."""
         self.put(self.key("long"), b"t" * 100000)  # too long to be encoded just for its length
-        targets = ["/kv/%s%s%s" % (self.prefix, name, query) for name in ("", "long")
-                   for query in ("", "?raw", "?encoding=utf8")]
+        targets = [self.kv_path(name) + query for name in ("", "long") for query in ETAG_FORMATS]
         targets += ["/raw/" + self.prefix, "/kv/range?prefix=" + self.prefix]
 
         with self.connect() as conn:
@@ -93,259 +97,296 @@ class NotModified(Case):
                     self.assertEqual((answer.status, answer.header("Content-Length")), (304, "0"))
                     self.assertFalse(answer.says_close(), (method, target))
 
-    def test_tag_changes_with_each_write(self):
-        tags = set()
+    def test_each_write_changes_the_etag_even_if_the_value_is_the_same(self):
+        etags = []
+
         for _ in range(10):
             self.put(self.key(), b"same")
-            tags.add(self.asked("").header("ETag"))
-        self.assertEqual(len(tags), 10)
+            etags.append(self.read().header("ETag"))
 
-    def test_tag_stays_without_a_write(self):
-        tag = self.asked("").header("ETag")
+        self.assertEqual(len(set(etags)), len(etags), etags)
+
+    def test_the_etag_survives_other_writes_a_flush_and_a_compaction(self):
+        etag = self.read().header("ETag")
+
         self.put(self.key("other"), b"x")
-        self.assertEqual(self.request("POST", "/admin/flush?wait=true").status, 200)
-        self.assertEqual(self.request("POST", "/admin/compact?wait=true").status, 200)
-        self.assertEqual(self.asked("").header("ETag"), tag)
+        self.flush()
+        self.compact()
+
+        self.assertEqual(self.read().header("ETag"), etag)
 
 
-class HeadBesideGet(Case):
-    def same(self, target, headers=(), but=()):
-        full = self.request("GET", target, None, headers)
+class HeadBesideGet(RouteCase):
+    def assert_head_matches_get(self, target, headers=(), same_length=True):
+        """HEAD must get the status and the header fields of GET, and no body."""
+        get = self.request("GET", target, None, headers)
         with self.connect() as conn:
             head = conn.request("HEAD", target, None, headers)
+            # A body would be taken for the beginning of the next response.
             self.assertEqual(conn.request("GET", "/health/live").status, 200)
-        self.assertEqual(head.status, full.status, target)
-        for name in {"content-type", "content-length", "etag", "x-varve-revision",
-                     "x-content-type-options", "allow"} - set(but):
-            self.assertEqual(head.header(name), full.header(name), (target, name))
+
+        self.assertEqual(head.status, get.status, target)
+        fields = ["Content-Type", "ETag", "X-Varve-Revision", "X-Content-Type-Options", "Allow"]
+        for name in fields + (["Content-Length"] if same_length else []):
+            self.assertEqual(head.header(name), get.header(name), (target, name))
         self.assertTrue(head.header("X-Request-Id"))
 
-    def test_keys(self):
+    def test_head_matches_get_for_each_way_to_read_a_key(self):
         self.put(self.key(), b"\xff" * 1000)
+
         for query in ("", "?raw", "?encoding=utf8", "?encoding=base64"):
-            self.same("/kv/" + self.prefix + query)
-        self.same("/kv?key=" + percent(self.key()))
-        self.same("/kv?raw&key64=" + url64(self.key()))
-        self.same("/kv/" + self.prefix, [("Accept", "application/octet-stream")])
+            self.assert_head_matches_get(self.kv_path() + query)
+        self.assert_head_matches_get("/kv?key=" + percent(self.key()))
+        self.assert_head_matches_get("/kv?raw&key64=" + url64(self.key()))
+        self.assert_head_matches_get(self.kv_path(), [("Accept", "application/octet-stream")])
 
-    def test_largest_value(self):
-        self.put(self.key(), bytes(16 << 20))
-        self.same("/kv/" + self.prefix)
-        self.same("/kv/" + self.prefix + "?raw")
-        self.delete(self.key())
+    def test_head_matches_get_for_the_largest_value(self):
+        self.put(self.key(), bytes(VALUE_BYTES_MAX))
+        self.addCleanup(self.delete, self.key())
 
-    def test_length_is_that_of_get(self):
-        """Or there is no Content-Length, because the length of a long text as JSON is not known
-        in advance."""
-        for size in (0, 1, 2, 3, 4, 5, 1000, 1000001):
-            for value in (b"t" * size, b"\n" * size, b"\xff" * size):
-                self.put(self.key(), value, "?ttl=1000" if size % 2 else "")
+        self.assert_head_matches_get(self.kv_path())
+        self.assert_head_matches_get(self.kv_path() + "?raw")
+
+    def test_head_has_the_exact_length_of_get_or_for_a_long_text_none(self):
+        """The length of text in JSON depends on its escapes, and a long one is not encoded just to
+        measure it. An expiry adds members, and base64 pads by the size modulo 3."""
+        long_size, expires = 1000001, "?ttl=1000"
+        for size, ttl in ((0, ""), (1, expires), (2, ""), (3, expires), (4, ""), (5, expires),
+                          (1000, ""), (long_size, expires)):
+            for byte in (b"t", b"\n", b"\xff"):  # plain text, text to escape, and no text
+                self.put(self.key(), byte * size, ttl)
+
                 for query in ("", "?raw", "?encoding=utf8"):
-                    full = self.request("GET", "/kv/" + self.prefix + query)
-                    head = self.request("HEAD", "/kv/" + self.prefix + query)
-                    self.assertEqual(head.status, 200)
-                    length = str(len(full.body))
-                    if size > 10000 and "utf8" in query:
-                        length = None
-                    self.assertEqual(head.header("Content-Length"), length, (size, query))
+                    get = self.request("GET", self.kv_path() + query)
+                    head = self.request("HEAD", self.kv_path() + query)
 
-    def test_ranges(self):
-        for number in range(3):
-            self.put(self.key(str(number)), b"v")
+                    is_unknown = (size, query) == (long_size, "?encoding=utf8")
+                    self.assertEqual((head.status, head.header("Content-Length")),
+                                     (200, None if is_unknown else str(len(get.body))),
+                                     (size, byte, query))
+
+    def test_head_matches_get_for_a_page(self):
+        for name in "abc":
+            self.put(self.key(name), b"v")
+
         for query in ("", "&limit=2", "&encoding=utf8"):
-            self.same("/kv/range?prefix=" + self.prefix + query)
-        # Only a scan could determine the length. So there is none, and the connection closes.
-        for query, kind in (("&count_only=true", "json"), ("", "x-ndjson")):
+            self.assert_head_matches_get("/kv/range?prefix=" + self.prefix + query)
+
+    def test_head_of_a_count_or_a_stream_has_no_length_and_closes_the_connection(self):
+        """Only a scan of the whole range could determine the length."""
+        self.put(self.key("a"), b"v")
+
+        for query, kind in (("&count_only=true", "application/json"), ("", "application/x-ndjson")):
             with self.connect() as conn:
                 answer = conn.request("HEAD", "/kv/range?prefix=" + self.prefix + query, None,
-                                      [("Accept", "application/" + kind)])
-                self.assertEqual((answer.status, answer.header("Content-Type")),
-                                 (200, "application/" + kind))
+                                      [("Accept", kind)])
+
+                self.assertEqual((answer.status, answer.header("Content-Type")), (200, kind))
                 self.assertIsNone(answer.header("Content-Length"))
                 self.assertIsNone(answer.header("Transfer-Encoding"))
                 self.assertTrue(answer.says_close())
                 self.assertTrue(conn.wait_closed())
 
-    def test_service(self):
+    def test_head_matches_get_on_the_routes_for_operators(self):
         for target in ("/health", "/health/live", "/health/ready", "/version", "/openapi.json"):
-            self.same(target)
+            self.assert_head_matches_get(target)
         for target in ("/stats", "/metrics", "/stats?format=prometheus"):
-            self.same(target, but=["content-length"])
+            self.assert_head_matches_get(target, same_length=False)  # the figures keep changing
 
-    def test_errors(self):
-        for target in ("/kv/" + self.prefix, "/none", "/kv/", "/kv/%zz", "/kv/a?colour=1",
+    def test_head_gets_the_same_errors_as_get(self):
+        """Each problem document has its own request id, so the lengths are not compared."""
+        for target in (self.kv_path("absent"), "/none", "/kv/", "/kv/%zz", "/kv/a?colour=1",
                        "/kv/range?limit=0", "/stats?format=x", "/admin/flush"):
-            self.same(target, but=["content-length"])
-        self.same("/kv/a", [("Accept", "text/plain")], but=["content-length"])
+            self.assert_head_matches_get(target, same_length=False)
+        self.assert_head_matches_get("/kv/a", [("Accept", "text/plain")], same_length=False)
 
 
-class AcceptForms(Case):
+class AcceptForms(RouteCase):
     """tests/unit/service/message/test_headers.c has all spellings of the field."""
 
     def setUp(self):
         super().setUp()
         self.put(self.key(), b"v")
 
-    def kind(self, *values):
-        answer = self.request("GET", "/kv/" + self.prefix, None,
-                              [("Accept", value) for value in values])
+    def chosen_form(self, *accept_fields):
+        """Reads this test's key. Returns "json" or "raw" for the response's form, or 406."""
+        answer = self.request("GET", self.kv_path(), None,
+                              [("Accept", text) for text in accept_fields])
         if answer.status == 406:
             self.assert_problem(answer, 406)
-            return None
-        self.assertEqual(answer.status, 200, (values, answer))
-        kind = answer.header("Content-Type").split(";")[0].rpartition("/")[2]
-        if kind == "json":
+            return 406
+        self.assertEqual(answer.status, 200, (accept_fields, answer))
+        if answer.header("Content-Type").split(";")[0] == "application/json":
             self.assertEqual(answer.json()["value"], b64(b"v"))
-        else:
-            self.assertEqual((answer.body, answer.header("X-Content-Type-Options")),
-                             (b"v", "nosniff"))
-        return kind
+            return "json"
+        self.assertEqual(answer.header("Content-Type"), "application/octet-stream")
+        self.assertEqual((answer.body, answer.header("X-Content-Type-Options")), (b"v", "nosniff"))
+        return "raw"
 
-    def test_none(self):
-        self.assertEqual(self.kind(), "json")
+    def test_without_accept_a_key_comes_as_json(self):
+        self.assertEqual(self.chosen_form(), "json")
 
-    def test_several_fields_are_one_list(self):
-        self.assertEqual(self.kind("text/html", "application/json"), "json")
-        self.assertEqual(self.kind("text/html", "application/octet-stream"), "octet-stream")
-        self.assertIsNone(self.kind("text/html", "image/png"))
+    def test_several_accept_fields_are_one_list(self):
+        self.assertEqual(self.chosen_form("text/html", "application/json"), "json")
+        self.assertEqual(self.chosen_form("text/html", "application/octet-stream"), "raw")
+        self.assertEqual(self.chosen_form("text/html", "image/png"), 406)
 
-    def test_greater_weight_wins(self):
-        for json, raw, kind in (("0.9", "0.8", "json"), ("0.8", "0.9", "octet-stream"),
-                                ("0.001", "0", "json"), ("0", "0.001", "octet-stream"),
-                                ("1", "0.999", "json"), ("0.999", "1.0", "octet-stream")):
-            for order in (0, 1):
-                values = ["application/json;q=" + json, "application/octet-stream;q=" + raw]
-                self.assertEqual(self.kind(", ".join(values[::-1] if order else values)), kind)
+    def test_the_greater_weight_wins_in_either_order(self):
+        for json_weight, raw_weight, winner in (("0.9", "0.8", "json"), ("0.8", "0.9", "raw"),
+                                                ("0.001", "0", "json"), ("0", "0.001", "raw"),
+                                                ("1", "0.999", "json"), ("0.999", "1.0", "raw")):
+            json = "application/json;q=" + json_weight
+            raw = "application/octet-stream;q=" + raw_weight
 
-    def test_most_specific_range_decides(self):
-        self.assertEqual(self.kind("application/json;q=0, */*"), "octet-stream")
-        self.assertEqual(self.kind("application/*;q=0.1, application/octet-stream;q=0"), "json")
-        self.assertEqual(self.kind("*/*;q=0, application/json"), "json")
-        self.assertIsNone(self.kind("application/*;q=0, */*"))
+            for accept in (json + ", " + raw, raw + ", " + json):
+                self.assertEqual(self.chosen_form(accept), winner, accept)
 
-    def test_named_type_beats_a_wildcard(self):
-        self.assertEqual(self.kind("*/*, application/octet-stream"), "octet-stream")
-        answer = self.request("GET", "/kv/range?limit=1", None,
-                              [("Accept", "application/x-ndjson, */*")])
-        self.assertEqual(answer.header("Content-Type"), "application/x-ndjson")
+    def test_the_most_specific_media_range_gives_a_type_its_weight(self):
+        self.assertEqual(self.chosen_form("application/json;q=0, */*"), "raw")
+        self.assertEqual(self.chosen_form("application/*;q=0.1, application/octet-stream;q=0"),
+                         "json")
+        self.assertEqual(self.chosen_form("*/*;q=0, application/json"), "json")
+        self.assertEqual(self.chosen_form("application/*;q=0, */*"), 406)
 
-    def test_default_of_java_8(self):
-        self.assertEqual(self.kind("text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"), "json")
+    def test_a_named_type_beats_a_wildcard_of_the_same_weight(self):
+        listing = self.request("GET", "/kv/range?limit=1", None,
+                               [("Accept", "application/x-ndjson, */*")])
 
-    def test_space_and_empty_members(self):
-        for value in ("application/json ; q=0.5", " application/json ", ",application/json,",
-                      "application/json;Q=0.5", "\tapplication/json\t;\tq=1"):
-            self.assertEqual(self.kind(value), "json", value)
+        self.assertEqual(listing.header("Content-Type"), "application/x-ndjson")
+        self.assertEqual(self.chosen_form("*/*, application/octet-stream"), "raw")
 
-    def test_raw_parameter_beats_accept(self):
+    def test_the_malformed_default_accept_of_java_8_gets_json(self):
+        accept = "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2"
+
+        self.assertEqual(self.chosen_form(accept), "json")
+
+    def test_white_space_empty_members_and_the_case_of_q_do_not_matter(self):
+        for accept in ("application/json ; q=0.5", " application/json ", ",application/json,",
+                       "application/json;Q=0.5", "\tapplication/json\t;\tq=1"):
+            self.assertEqual(self.chosen_form(accept), "json", accept)
+
+    def test_the_parameter_raw_overrides_accept(self):
         for accept in ("application/json", "text/plain", "*/*"):
-            answer = self.request("GET", "/kv/%s?raw" % self.prefix, None, [("Accept", accept)])
+            answer = self.request("GET", self.kv_path() + "?raw", None, [("Accept", accept)])
+
             self.assertEqual((answer.status, answer.body), (200, b"v"), accept)
 
-    def test_vary_names_accept(self):
-        key = "/kv/" + self.prefix
-        tag = self.request("GET", key).header("ETag")
-        for target, status, field in ((key, 200, "Accept"), (key + "?encoding=utf8", 200, "Accept"),
-                                      (key + "absent", 404, "Accept"), (key + "?raw", 200, None),
-                                      ("/kv/range", 200, "Accept"), ("/stats", 200, "Accept"),
-                                      ("/stats?format=json", 200, None), ("/metrics", 200, None)):
+    def test_every_response_that_depends_on_accept_says_so_in_vary(self):
+        """Otherwise a cache could serve JSON to a client that has asked for the raw value."""
+        path = self.kv_path()
+        etag = self.request("GET", path).header("ETag")
+
+        for target, headers, status in (
+                (path, [], 200), (path + "?encoding=utf8", [], 200), (path + "absent", [], 404),
+                (path, [("Accept", "application/octet-stream")], 200),
+                (path, [("Accept", "image/png")], 406), (path, [("If-None-Match", etag)], 304),
+                ("/kv/range", [], 200), ("/kv/range", ACCEPT_NDJSON, 200), ("/stats", [], 200)):
+            for method in ("GET", "HEAD"):
+                answer = self.request(method, target, headers=headers)
+
+                self.assertEqual((answer.status, answer.header("Vary")), (status, "Accept"),
+                                 (method, target, headers))
+
+    def test_a_response_whose_form_the_url_fixes_has_no_vary(self):
+        for target in (self.kv_path() + "?raw", "/stats?format=json", "/metrics"):
             for method in ("GET", "HEAD"):
                 answer = self.request(method, target)
-                self.assertEqual((answer.status, answer.header("Vary")), (status, field), target)
-        for accept, status in (("application/octet-stream", 200), ("image/png", 406)):
-            answer = self.request("GET", key, headers=[("Accept", accept)])
-            self.assertEqual((answer.status, answer.header("Vary")), (status, "Accept"))
-        answer = self.request("GET", key, headers=[("If-None-Match", tag)])
-        self.assertEqual((answer.status, answer.header("Vary")), (304, "Accept"))
-        answer = self.request("GET", "/kv/range", headers=[("Accept", "application/x-ndjson")])
-        self.assertEqual((answer.status, answer.header("Vary")), (200, "Accept"))
+
+                self.assertEqual((answer.status, answer.header("Vary")), (200, None), target)
 
 
-class QueryForms(Case):
+class QueryForms(RouteCase):
     def setUp(self):
         super().setUp()
         self.put(self.key(), b"v")
 
-    def test_empty_query(self):
-        self.assertEqual(self.request("GET", "/kv/" + self.prefix + "?").status, 200)
-        self.assertEqual(self.request("GET", "/health?").status, 200)
-        self.assertEqual(self.request("GET", "/kv/range?").status, 200)
+    def test_a_question_mark_without_parameters_is_accepted(self):
+        for path in (self.kv_path(), "/health", "/kv/range"):
+            self.assertEqual(self.request("GET", path + "?").status, 200, path)
 
-    def test_names_are_decoded(self):
-        for query in ("%72aw", "r%61w", "%72%61%77"):
-            answer = self.request("GET", "/kv/%s?%s" % (self.prefix, query))
-            self.assertEqual(answer.body, b"v", query)
-        self.assert_rejected_but_open("GET", "/kv/%s?%%72aw&raw" % self.prefix, 400, names="raw")
+    def test_the_names_of_parameters_are_percent_decoded(self):
+        for spelling_of_raw in ("%72aw", "r%61w", "%72%61%77"):
+            answer = self.request("GET", self.kv_path() + "?" + spelling_of_raw)
 
-    def test_values_are_decoded(self):
-        answer = self.request("GET", "/kv/%s?encoding=%%75tf8" % self.prefix)
-        self.assertEqual(answer.json()["value"], "v")
+            self.assertEqual(answer.body, b"v", spelling_of_raw)
+
+    def test_the_values_of_parameters_are_percent_decoded(self):
+        as_utf8 = self.request("GET", self.kv_path() + "?encoding=%75tf8")
+
+        self.assertEqual(as_utf8.json()["value"], "v")
         self.assertEqual(self.request("GET", "/kv/range?limit=%31").status, 200)
 
-    def test_every_bad_digit_of_an_escape(self):
-        digits = set(b"0123456789abcdefABCDEF")
-        with self.connect() as conn:
-            for byte in range(0x21, 0x7f):
-                if byte in digits or byte in b"#?":
-                    continue
-                for form in (b"%%%c0" % byte, b"%%0%c" % byte):
-                    answer = conn.request("GET", b"/kv/a" + form + b"?raw")
-                    self.assert_problem(answer, 400)
-
-    def test_every_escape_in_a_bound(self):
-        """Each percent-encoded byte stands for itself."""
-        with self.connect() as conn:
-            for byte in range(256):
-                key = self.key("x") + bytes([byte])
-                conn.send(make_request("PUT", "/kv/%s?sync=false" % percent(key), {"value": ""}))
-                self.assertEqual(conn.response().status, 200)
-                answer = conn.request("GET", "/kv/range?start=%s&limit=1" % percent(key))
-                item = answer.json()["items"][0]
-                found = item["key"].encode() if "key" in item else None
-                self.assertTrue(found == key or item.get("key64") == url64(key), item)
-
-    def test_repeated_parameter_of_either_form(self):
+    def test_a_repeated_parameter_is_refused_in_any_spelling(self):
         for query in ("key=a&key=a", "key64=YQ&key64=YQ", "key=a&%6bey=a"):
             self.assert_rejected_but_open("GET", "/kv?" + query, 400, names=query.partition("=")[0])
+        self.assert_rejected_but_open("GET", self.kv_path() + "?%72aw&raw", 400, names="raw")
 
-    def test_fragment_is_part_of_nothing(self):
+    def test_no_character_but_a_hexadecimal_digit_is_taken_in_an_escape(self):
+        conn = self.enterContext(self.connect())
+        visible = string.ascii_letters + string.digits + string.punctuation
+        ends_the_path = "#?"
+
+        for character in sorted(set(visible) - set(string.hexdigits + ends_the_path)):
+            for escape in ("%" + character + "0", "%0" + character):
+                self.assert_problem(conn.request("GET", "/kv/a" + escape + "?raw"), 400)
+
+    def test_each_percent_encoded_byte_in_a_bound_stands_for_itself(self):
+        conn = self.enterContext(self.connect())
+        for byte in range(256):
+            key = self.key("x") + bytes([byte])
+            put = conn.request("PUT", "/kv/%s?sync=false" % percent(key), {"value": ""})
+            self.assertEqual(put.status, 200)
+
+            page = conn.request("GET", "/kv/range?start=%s&limit=1" % percent(key)).json()
+
+            (member, text), = key_member(key).items()  # "key" or "key64"
+            self.assertEqual(page["items"][0].get(member), text, page)
+
+    def test_a_fragment_is_never_dropped_from_a_key(self):
         """Clients never send a fragment. If one does, it is refused or belongs to the key."""
-        answer = self.request("GET", "/kv/%s#x" % self.prefix)
+        answer = self.request("GET", self.kv_path() + "#x")
+
         self.assertIn(answer.status, (400, 404))
 
 
-class LargestKeys(Case):
-    def test_longest_key_in_every_place(self):
-        key = self.key() + b"k" * (4096 - len(self.key()))
-        text = key.decode()
-        answer = self.request("PUT", "/kv?key64=" + url64(key), {"value": b64(b"v")})
-        self.assertEqual(answer.json()["key"], text)
-        for target in ("/kv/" + text, "/kv?key=" + text, "/kv?key64=" + url64(key)):
+class LargestKeys(RouteCase):
+    def test_the_longest_key_works_in_every_place_that_takes_a_key(self):
+        text = self.prefix.ljust(KEY_BYTES_MAX, "k")
+        key64 = url64(text.encode())
+
+        put = self.request("PUT", "/kv?key64=" + key64, {"value": b64(b"v")})
+        self.assertEqual(put.json()["key"], text)
+
+        for target in ("/kv/" + text, "/kv?key=" + text, "/kv?key64=" + key64):
             self.assertEqual(self.request("GET", target).json()["key"], text)
             self.assertEqual(self.request("HEAD", target).status, 200)
-        for query in ("prefix=" + text, "prefix64=" + url64(key),
-                      "start=" + text + "&limit=1", "start64=" + url64(key) + "&limit=1"):
-            self.assertEqual(self.scan(query)["items"][0]["key"], text)
-        results = self.batch([{"op": "get", "key": text}, {"op": "get", "key64": url64(key)},
+        for bound in ("prefix=" + text, "prefix64=" + key64,
+                      "start=" + text + "&limit=1", "start64=" + key64 + "&limit=1"):
+            self.assertEqual(self.scan(bound)["items"][0]["key"], text)
+
+        results = self.batch([{"op": "get", "key": text}, {"op": "get", "key64": key64},
                               {"op": "delete", "key": text}])["results"]
-        self.assertEqual([result.get("value") for result in results], [b64(b"v")] * 2 + [None])
+        self.assertEqual([result.get("value") for result in results], [b64(b"v"), b64(b"v"), None])
         self.assertEqual(self.request("GET", "/kv/" + text).status, 404)
 
-    def test_one_byte_more_in_every_place(self):
-        key = b"k" * 4097
-        for op in ({"op": "get"}, {"op": "delete"}, {"op": "check", "revision": 0},
+    def test_each_operation_of_a_batch_refuses_a_key_that_is_one_byte_too_long(self):
+        key = b"k" * (KEY_BYTES_MAX + 1)
+
+        for op in ({"op": "get"}, {"op": "delete"}, {"op": "check", "revision": ABSENT_REVISION},
                    {"op": "put", "value": ""}):
             for member, text in (("key", key.decode()), ("key64", url64(key))):
                 problem = self.assert_rejected_but_open("POST", "/kv/batch", 400,
                                                         {"ops": [{**op, member: text}]})
+
                 self.assertEqual(problem["errors"][0]["pointer"], "/ops/0/" + member)
 
-    def test_longest_key_of_characters_of_several_bytes(self):
-        """The length limit counts bytes, not characters."""
-        key = ("\u20ac" * 1365 + "x").encode()
-        self.assertEqual(len(key), 4096)
-        self.put(key, b"v")
-        self.assertEqual(self.get(key), b"v")
-        self.batch([{"op": "delete", "key": key.decode()}])
+    def test_the_limit_on_a_key_counts_bytes_and_not_characters(self):
+        longest = "€" * (KEY_BYTES_MAX // 3) + "x"  # the euro sign has three bytes
+        self.assertEqual(len(longest.encode()), KEY_BYTES_MAX)
+
+        self.put(longest.encode(), b"v")
+        self.assertEqual(self.get(longest.encode()), b"v")
+        self.batch([{"op": "delete", "key": longest}])
+
         self.assert_rejected_but_open("POST", "/kv/batch", 400,
-                                      {"ops": [{"op": "get", "key": key.decode() + "x"}]})
+                                      {"ops": [{"op": "get", "key": longest + "x"}]})
