@@ -1,14 +1,15 @@
 """Concurrent histories of HTTP and RESP with kills are linearizable. VARVE_BUDGET sets their
 number."""
 
+import collections
 import dataclasses
-import os
+import itertools
 import random
 import unittest
 
 import pytest
 
-from harness import SEED, Daemon, budget_choose, free_port, varved_path
+from harness import SEED, Daemon, budget_choose, free_port
 from history import record
 from linear import Violation, check
 from order import Order
@@ -16,78 +17,83 @@ from stream import check_stream
 
 pytestmark = pytest.mark.concurrent
 
-# histories, requests per history, kills per history
-BUDGETS = {"small": (2, 600, 2), "": (4, 2000, 3), "long": (50, 2000, 4)}
-# Small memtables, so that kills also interrupt WAL rotations, flushes and compactions.
-ENV = {"VARVE_MEMTABLE_ENTRIES": "1000"}
-MUTANTS = budget_choose(2, 3, 8)  # per history; each costs half as much as its check
+HISTORIES = budget_choose(2, 4, 50)
+REQUESTS_PER_HISTORY = budget_choose(600, 2000, 2000)
+KILLS_PER_HISTORY = budget_choose(2, 3, 4)
+MUTANTS_PER_HISTORY = budget_choose(2, 3, 8)  # each costs half as much as the check of its history
 
 
 class Histories(unittest.TestCase):
     """All histories use the same store, but each has its own keys."""
 
     def setUp(self):
-        varved_path()
-        self.seed = SEED
+        # Memtables are small, so that kills also interrupt WAL rotations, flushes and compactions.
         resp_port = free_port()
-        self.daemon = Daemon(env=ENV | {"VARVE_RESP_LISTEN": "127.0.0.1:%d" % resp_port})
-        self.daemon.resp_port = resp_port
+        self.daemon = Daemon(env={"VARVE_MEMTABLE_ENTRIES": "1000",
+                                  "VARVE_RESP_LISTEN": "127.0.0.1:%d" % resp_port})
+        self.daemon.resp_port = resp_port  # so `record` sends some requests as Redis commands
         self.addCleanup(self.daemon.remove)
         self.daemon.start()
 
-    def test_histories_with_kills_are_linearizable(self):
-        histories, requests, kills = BUDGETS[os.environ.get("VARVE_BUDGET", "")]
-        source, order = random.Random(self.seed), Order()
-        judged = unanswered = planted = commands = 0
-        for number in range(histories):
+    def test_concurrent_clients_see_one_linearizable_store_while_it_is_killed(self):
+        """VARVE_SEED repeats the same requests, though not the same timing."""
+        source, order, totals = random.Random(SEED), Order(), collections.Counter()
+
+        for number in range(HISTORIES):
             seed = source.getrandbits(32)
-            keys, history, commits = record(self.daemon, "h%d" % number, requests, seed,
-                                            ["kill"] * kills)
-            with self.subTest(seed=self.seed, number=number):
-                check(history, keys)
-                order.check(history)
-                check_stream(history, commits)
-                self.assertFalse(any(commit.is_snapshot for commit in commits),
-                                 "a position did not survive a kill")
-                planted += self.plant(keys, history, random.Random(seed))
-            judged += len(history)
-            commands += sum(op.is_command for op in history)
-            unanswered += sum(op.outcome is None for op in history)
-        print("%d histories, %d kills, %d requests, %d by RESP, %d unanswered: linearizable; "
-              "%d violations injected, all detected (seed %d)"
-              % (histories, histories * kills, judged, commands, unanswered, planted, self.seed))
-        self.assertGreater(planted, 0)
-        self.assertGreater(commands, 0)
+            keys, history, followed = record(self.daemon, "h%d" % number, REQUESTS_PER_HISTORY,
+                                             seed, kinds=["kill"] * KILLS_PER_HISTORY)
+
+            with self.subTest(seed=SEED, history=number):
+                check(history, keys)  # some order of the requests explains all responses
+                order.check(history)  # so do the revisions, across all histories
+                check_stream(history, followed)  # a follower has got each commit once
+                self.assertFalse(any(commit.is_snapshot for commit in followed),
+                                 "the follower had to begin again after a kill")
+                totals["stale reads injected and detected"] += \
+                    self.assert_injected_stale_reads_are_detected(keys, history, seed)
+            totals.update({"requests": len(history),
+                           "by RESP": sum(op.is_command for op in history),
+                           "unanswered": sum(op.outcome is None for op in history)})
+
+        print("%d histories, %d kills, %s (seed %d)"
+              % (HISTORIES, HISTORIES * KILLS_PER_HISTORY,
+                 ", ".join("%d %s" % (count, what) for what, count in totals.items()), SEED))
+        # Otherwise the test would show less than it claims.
+        self.assertGreater(totals["stale reads injected and detected"], 0)
+        self.assertGreater(totals["by RESP"], 0)
         self.daemon.stop()
 
-    def plant(self, keys, history, source):
-        """Several times, replaces one result of a history by an outdated one, which must be
-        detected."""
-        planted = 0
-        for op in source.sample(history, len(history)):
-            result = stale_result(history, op)
-            if not result:
-                continue
+    def assert_injected_stale_reads_are_detected(self, keys, history, seed):
+        """Shows that the checkers can fail on a real history. Each mutant of it has one read with
+        an outdated result. Returns the number of mutants."""
+        reads = ((op, stale_result(history, op))
+                 for op in random.Random(seed).sample(history, len(history)))
+        chosen = list(itertools.islice(((op, stale) for op, stale in reads if stale),
+                                       MUTANTS_PER_HISTORY))
+        for op, stale in chosen:
             mutant = list(history)
-            mutant[op.number] = dataclasses.replace(op, outcome=("done", 0, [result]))
-            for judge in (lambda: check(mutant, keys), lambda: Order().check(mutant)):
-                with self.assertRaises(Violation, msg=str(mutant[op.number])):
-                    judge()
-            planted += 1
-            if planted == MUTANTS:
-                break
-        return planted
+            mutant[op.number] = dataclasses.replace(op, outcome=("done", 0, [stale]))
+            with self.assertRaises(Violation, msg=str(mutant[op.number])):
+                check(mutant, keys)
+            with self.assertRaises(Violation, msg=str(mutant[op.number])):
+                Order().check(mutant)
+        return len(chosen)
 
 
 def stale_result(history, op):
     """An outdated result for a read, or None. Its value was certainly overwritten before the
     read started, by an acknowledged write with a higher revision."""
-    if op.parts[0][0] != "get" or len(op.parts) > 1 or op.condition or not op.outcome:
+    (kind, key, *_), *other_parts = op.parts
+    if kind != "get" or other_parts or op.condition or not op.outcome:
         return None
-    key = op.parts[0][1]
-    before = sorted((other.outcome[1], other.parts[0]) for other in history
-                    if len(other.parts) == 1 and other.parts[0][1] == key and other.writes()
-                    and other.end < op.begin and other.outcome and other.outcome[0] == "done"
-                    and not other.is_command)
-    stale = [("value", part[2], revision) for revision, part in before[:-1] if part[0] == "put"]
+
+    def is_earlier_write_of_key(other):
+        return (len(other.parts) == 1 and other.parts[0][1] == key and other.writes()
+                and other.end < op.begin and other.outcome and other.outcome[0] == "done"
+                and not other.is_command)  # the reply to a command has no revision
+
+    writes = sorted((other.outcome[1], other.parts[0])
+                    for other in filter(is_earlier_write_of_key, history))
+    stale = [("value", part[2], revision) for revision, part in writes[:-1] if part[0] == "put"]
     return stale[-1] if stale else None
