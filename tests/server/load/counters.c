@@ -19,8 +19,8 @@
 
 #define CLIENTS_MAX 256u
 #define COUNTERS_MAX 10000u
-#define BATCH_ONE_IN 4u
-#define DIGITS_MAX 20u
+#define BATCH_ONE_IN 4u /* one write in so many is a batch for two counters */
+#define DIGITS_MAX 20u  /* of a number of 64 bits */
 
 struct run {
     const char *address;
@@ -35,8 +35,8 @@ struct client {
     const struct run *run;
     struct http_client http;
     uint64_t random;
-    uint64_t *added; /* acknowledged increments of each counter */
-    uint64_t refused;
+    uint64_t *added;  /* acknowledged increments of each counter */
+    uint64_t refused; /* writes that got 412 */
     bool failed;
 };
 
@@ -48,12 +48,14 @@ struct reading {
     uint64_t revision;
 };
 
+/* Returns a random number from 0 to `below` - 1. */
 static unsigned draw(struct client *client, unsigned below)
 {
     client->random = http_mix64(client->random);
     return (unsigned)(client->random % below);
 }
 
+/* Prints the failure, marks the client as failed, and returns false. */
 static bool fail(struct client *client, const char *what, const struct http_response *response)
 {
     fprintf(stderr, "%s: status %d, %.*s\n", what, response->status, (int)response->body_bytes,
@@ -81,6 +83,7 @@ static bool read_counter(struct client *client, unsigned counter, struct reading
     return true;
 }
 
+/* Writes a request that increments the counter in `old`, if that has not changed. */
 static void compose_put(struct client *client, const struct reading *old, struct text *request)
 {
     char digits[DIGITS_MAX + 1] = "";
@@ -95,6 +98,7 @@ static void compose_put(struct client *client, const struct reading *old, struct
                 bytes, digits);
 }
 
+/* Writes a request that increments the two counters in `old`, if neither has changed. */
 static void compose_batch(struct client *client, const struct reading *old, struct text *request)
 {
     struct text body = {0};
@@ -111,7 +115,8 @@ static void compose_batch(struct client *client, const struct reading *old, stru
     text_deinit(&body);
 }
 
-/* Tries to increment one counter, or two of them in one commit. */
+/* Tries to increment one counter, or two of them in one commit. Returns false after a failure, but
+ * not if another client has changed a counter first. */
 static bool increment(struct client *client)
 {
     struct reading old[2] = {0};
@@ -150,8 +155,8 @@ static void *client_work(void *argument)
 
 /* Returns how many counters differ from their number of acknowledged increments. Adds the values of
  * all counters to `*ret_found`, and all acknowledged increments to `*ret_added`. */
-static unsigned compare(const struct run *run, struct client *clients, uint64_t *ret_found,
-                        uint64_t *ret_added)
+static unsigned count_wrong_counters(const struct run *run, struct client *clients,
+                                     uint64_t *ret_found, uint64_t *ret_added)
 {
     unsigned wrong = 0;
     for (unsigned c = 0; c < run->counters_count; c++) {
@@ -160,7 +165,7 @@ static unsigned compare(const struct run *run, struct client *clients, uint64_t 
         for (unsigned i = 0; i < run->clients_count; i++)
             added += clients[i].added[c];
         if (!read_counter(&clients[0], c, &now) || now.number != added) {
-            fprintf(stderr, "counter %u is %llu, acknowledged were %llu increments\n", c,
+            fprintf(stderr, "counter %u is %llu, but %llu increments were acknowledged\n", c,
                     (unsigned long long)now.number, (unsigned long long)added);
             wrong++;
         }
@@ -170,6 +175,7 @@ static unsigned compare(const struct run *run, struct client *clients, uint64_t 
     return wrong;
 }
 
+/* Runs the clients, compares the counters, and returns the program's exit status. */
 static int run_all(struct run *run)
 {
     pthread_t threads[CLIENTS_MAX];
@@ -193,7 +199,7 @@ static int run_all(struct run *run)
         refused += clients[i].refused;
         failed |= clients[i].failed;
     }
-    unsigned wrong = failed ? 0 : compare(run, clients, &found, &added);
+    unsigned wrong = failed ? 0 : count_wrong_counters(run, clients, &found, &added);
     printf("%u clients, %u counters, %u s: %llu increments acknowledged, %llu found, %llu refused "
            "for a change in between, %u counters wrong\n",
            run->clients_count, run->counters_count, run->seconds, (unsigned long long)added,

@@ -27,22 +27,27 @@ import sys
 import time
 import traceback
 
-from harness import RAW, SEED, ClosedError, Connection, ProtocolError, make_request
+from constants import BODY_BYTES_MAX, KIB, MIB, VALUE_BYTES_MAX
+from harness import CHUNKED, JSON, RAW, SEED, ClosedError, Connection, ProtocolError, make_request
 from resp import Resp, pack
 
 WARM_UP_S = 30  # long enough to fill the memtables, and the buffers of each connection
-SETTLE_S = 120
+SETTLE_S = 120  # the longest wait for the daemon to close the connections of a round
 TRIM_S = 7  # by then an idle daemon has returned its free memory to the system
-BODIES, READERS, FLOOD_AT_ONCE = 100, 40, 300
-BIG_BYTES = 4 << 20
-HEALTHY_PAUSE_S = 0.02
+SLOW_BODIES, SLOW_READERS, FLOOD_CONNECTIONS = 100, 40, 300  # connections of each kind at once
+BIG_BYTES = 4 * MIB  # of the values that slow readers ask for
+OVERLONG = 200000  # bytes; far beyond the limits on a header and on a line
+TERABYTE = 1 << 40
+HEALTHY_PAUSE_S = 0.02  # between two requests of the normal client
 SLICES = 20  # slow clients send at this many different times of a second
 
 LARGE_GETS = [make_request("GET", target)
               for target in ("/kv/big?raw", "/kv/big", "/kv/range?prefix=big")]
+# This request follows each malformed one. If it ever runs, the key "hidden" exists afterwards.
 HIDDEN = b"PUT /kv/hidden HTTP/1.1\r\nHost: localhost\r\n" \
          b"Content-Type: application/octet-stream\r\n" \
          b"Content-Length: 1\r\n\r\nx"
+# Header fields and bodies for which a proxy and the server could disagree on the request's end.
 SMUGGLING = (
     (b"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n", b"0\r\n\r\n"),
     (b"Transfer-Encoding: chunked\r\nContent-Length: 0\r\n", b"0\r\n\r\n"),
@@ -63,14 +68,14 @@ SMUGGLING = (
 
 
 class Attack:
-    """The arguments of all attackers."""
+    """What each kind of client gets: the port, when to stop, and its own random numbers."""
 
     def __init__(self, port, seconds, seed):
         self.port = port
         self.end = time.monotonic() + seconds
         self.random = random.Random(seed)
 
-    def goes_on(self):
+    def is_running(self):
         return time.monotonic() < self.end
 
     def connect(self, receive_bytes=None):
@@ -87,15 +92,15 @@ class Attack:
         peer.setblocking(False)
         return peer
 
-    def hold(self, count, open_one, touch):
-        """Keeps this many connections open. Once a second calls touch() for each, which returns
+    def hold(self, count, open_one, poke):
+        """Keeps this many connections open. Once a second calls poke() for each, which returns
         whether the connection is still open. Returns how many the daemon has closed."""
         ended, held = 0, [None] * count
         try:
-            while self.goes_on():
+            while self.is_running():
                 for part in range(SLICES):
                     for at in range(part, count, SLICES):
-                        if held[at] and not touch(held[at]):
+                        if held[at] and not poke(held[at]):
                             held[at].close()
                             held[at] = None
                             ended += 1
@@ -119,44 +124,50 @@ def trickle(peer, data):
         return False
 
 
+# Each kind of client is a function of an Attack and a number of connections. It returns a figure
+# for the report, and raises an error if the daemon has responded wrongly.
+
 def slow_senders(attack, count):
-    def touch(peer):
+    """Sends a header that never ends. Returns how many connections the daemon has closed."""
+    def poke(peer):
         return trickle(peer, attack.random.choice((b"G", b"x", b"a: b\r\n")))
-    return attack.hold(count, attack.connect, touch)
+    return attack.hold(count, attack.connect, poke)
 
 
 def slow_bodies(attack, count):
+    """Announces a body, and sends one byte of it per second."""
     def open_one():
         peer = attack.connect()
         if peer:
-            length = attack.random.choice((10, 100000, 16 << 20))
+            length = attack.random.choice((10, 100000, VALUE_BYTES_MAX))
             trickle(peer, make_request("PUT", "/kv/slow", None, RAW + [("Content-Length", length)]))
         return peer
     return attack.hold(count, open_one, lambda peer: trickle(peer, b"x"))
 
 
 def slow_readers(attack, count, requests=LARGE_GETS):
+    """Asks for megabytes, and reads 512 bytes of them per second."""
     def open_one():
         peer = attack.connect(receive_bytes=4096)
         if peer:
             trickle(peer, attack.random.choice(requests))
         return peer
 
-    def touch(peer):
+    def poke(peer):
         try:
             return peer.recv(512) != b""
         except BlockingIOError:
             return True
         except OSError:
             return False
-    return attack.hold(count, open_one, touch)
+    return attack.hold(count, open_one, poke)
 
 
 def flood(attack, count, whole=make_request("GET", "/health"), half=b"PUT /kv/a HTTP/1.1\r\nHos"):
     """Opens connections and closes them: normally, by a reset, with half a request, or without a
     request."""
     opened, held = 0, []
-    while attack.goes_on():
+    while attack.is_running():
         peer = attack.connect()
         if peer:
             opened += 1
@@ -168,7 +179,7 @@ def flood(attack, count, whole=make_request("GET", "/health"), half=b"PUT /kv/a 
                 trickle(peer, half)
         if len(held) > count or not peer:
             for old in held:
-                if attack.random.random() < 0.5:
+                if attack.random.random() < 0.5:  # then the close sends a reset
                     old.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 old.close()
             held = []
@@ -181,7 +192,7 @@ def flood(attack, count, whole=make_request("GET", "/health"), half=b"PUT /kv/a 
 def smugglers(attack, _):
     """Sends requests that contain hidden requests, which must never be answered."""
     sent = 0
-    while attack.goes_on():
+    while attack.is_running():
         head, body = attack.random.choice(SMUGGLING)
         data = b"PUT /kv/seen HTTP/1.1\r\nHost: localhost\r\n" + head + b"\r\n" + body + HIDDEN
         try:
@@ -201,22 +212,23 @@ def smugglers(attack, _):
 def giants(attack, _):
     """Sends far too large headers and bodies, as many at once as possible."""
     sent = 0
-    chunk = b"40000\r\n" + bytes(0x40000) + b"\r\n"
-    while attack.goes_on():
+    chunk = b"%x\r\n%s\r\n" % (256 * KIB, bytes(256 * KIB))
+    too_many_chunks = (BODY_BYTES_MAX + 8 * MIB) // (256 * KIB)
+    while attack.is_running():
         data = attack.random.choice((
-            make_request("GET", "/health", None, [("X-Big", "x" * 200000)]),
+            make_request("GET", "/health", None, [("X-Big", "x" * OVERLONG)]),
             make_request("GET", "/health", None, [("X-%d" % n, "x") for n in range(20000)]),
-            make_request("GET", "/kv/" + "x" * 200000),
-            make_request("PUT", "/kv/a", None, RAW + [("Content-Length", 1 << 40)]) + bytes(200000),
-            make_request("PUT", "/kv/a", bytes(8 << 20), [("Content-Type", "application/json")]),
-            make_request("PUT", "/kv/a", "[" * (4 << 20), [("Content-Type", "application/json")]),
-            make_request("PUT", "/kv/a", chunk * 160, RAW + [("Transfer-Encoding", "chunked")]),
-            make_request("POST", "/kv/batch", b'{"ops":[' + b"{}," * (1 << 20))))
+            make_request("GET", "/kv/" + "x" * OVERLONG),
+            make_request("PUT", "/kv/a", bytes(OVERLONG), RAW + [("Content-Length", TERABYTE)]),
+            make_request("PUT", "/kv/a", bytes(8 * MIB), JSON),
+            make_request("PUT", "/kv/a", "[" * (4 * MIB), JSON),
+            make_request("PUT", "/kv/a", chunk * too_many_chunks, CHUNKED),
+            make_request("POST", "/kv/batch", b'{"ops":[' + b"{}," * MIB)))
         try:
             with Connection(attack.port) as conn:
                 conn.send(data)
                 if conn.response().status < 400:
-                    raise AssertionError("taken: %r" % data[:200])
+                    raise AssertionError("the daemon has accepted %r" % data[:200])
         except (OSError, ProtocolError):
             pass  # refused while the request was sent
         sent += 1
@@ -225,10 +237,10 @@ def giants(attack, _):
 
 
 def healthy(attack, _):
-    """A normal client. Returns the latency of each of its requests in ms."""
+    """A normal client, which reads and writes in turn. Returns its sorted latencies in ms."""
     took = []
     conn = Connection(attack.port)
-    while attack.goes_on():
+    while attack.is_running():
         key = "/kv/healthy%d" % (len(took) % 100)
         if len(took) % 2:
             method, target, body, headers = "PUT", key, b"v" * 100, RAW
@@ -247,6 +259,7 @@ def healthy(attack, _):
 # The same kinds of clients on resp_listen.
 
 def slow_commands(attack, count):
+    """Begins a command, and sends one more byte of it per second."""
     def open_one():
         peer = attack.connect()
         if peer:
@@ -270,18 +283,18 @@ def command_flood(attack, count):
 def giant_commands(attack, _):
     """Sends far too large commands. The commands that are hidden in them must never run."""
     sent, hidden, line = 0, pack("set", "hidden", "x"), b"PUT hidden 1\nx"
-    while attack.goes_on():
+    while attack.is_running():
         data = attack.random.choice((
-            b"*2\r\n$3\r\nGET\r\n$%d\r\n" % (1 << 40) + hidden * 9999, b"*99999999\r\n" + hidden,
-            b"PING " + b"x" * 200000 + b"\r\n" + hidden, b"PUT a %d\n" % (1 << 40) + line * 99999,
-            b"GET " + b"k" * 200000 + line,
+            b"*2\r\n$3\r\nGET\r\n$%d\r\n" % TERABYTE + hidden * 9999, b"*99999999\r\n" + hidden,
+            b"PING " + b"x" * OVERLONG + b"\r\n" + hidden, b"PUT a %d\n" % TERABYTE + line * 99999,
+            b"GET " + b"k" * OVERLONG + line,
             pack("multi") + hidden + b"*99999999\r\n" + pack("exec")))
         try:
             with Connection(attack.port) as conn:
                 conn.send(data)
                 conn.shutdown_write()
                 if not re.search(rb"(?m)^(-|ERROR )", conn.read_to_end()):
-                    raise AssertionError("taken: %r" % data[:200])
+                    raise AssertionError("the daemon has accepted %r" % data[:200])
         except OSError:
             pass  # refused while the command was sent
         sent += 1
@@ -290,9 +303,10 @@ def giant_commands(attack, _):
 
 
 def healthy_commands(attack, _):
+    """A normal client, which must read what it has written. Returns its sorted latencies in ms."""
     took = []
     with Resp(attack.port) as conn:
-        while attack.goes_on():
+        while attack.is_running():
             value, begin = b"%d" % len(took), time.monotonic()
             replies = conn.pipeline([("set", "healthy", value), ("get", "healthy")])
             took.append((time.monotonic() - begin) * 1000)
@@ -303,18 +317,21 @@ def healthy_commands(attack, _):
 
 
 def http_clients(senders):
+    """Returns {name: (function, number of connections)}. Those with 0 use one at a time."""
     return {"healthy": (healthy, 0), "slow_senders": (slow_senders, senders),
-            "slow_bodies": (slow_bodies, BODIES), "slow_readers": (slow_readers, READERS),
-            "flood": (flood, FLOOD_AT_ONCE), "smugglers": (smugglers, 0), "giants": (giants, 0)}
+            "slow_bodies": (slow_bodies, SLOW_BODIES), "slow_readers": (slow_readers, SLOW_READERS),
+            "flood": (flood, FLOOD_CONNECTIONS), "smugglers": (smugglers, 0), "giants": (giants, 0)}
 
 
 def command_clients(senders):
+    """The same for resp_listen."""
     return {"healthy": (healthy_commands, 0), "slow_senders": (slow_commands, senders),
-            "slow_readers": (slow_reply_readers, READERS), "flood": (command_flood, FLOOD_AT_ONCE),
-            "giants": (giant_commands, 0)}
+            "slow_readers": (slow_reply_readers, SLOW_READERS),
+            "flood": (command_flood, FLOOD_CONNECTIONS), "giants": (giant_commands, 0)}
 
 
-def in_process(work, attack, count, pipe):
+def run_client(work, attack, count, pipe):
+    """Runs in a process of its own, and sends the result or the failure through `pipe`."""
     try:
         pipe.send(("ok", work(attack, count)))
     except (ClosedError, ProtocolError, OSError, AssertionError):
@@ -331,7 +348,7 @@ class Round:
         for number, (name, (work, count)) in enumerate(clients.items()):
             ours, theirs = multiprocessing.Pipe()
             attack = Attack(port, seconds, seed + number)
-            process = multiprocessing.Process(target=in_process, args=(work, attack, count, theirs))
+            process = multiprocessing.Process(target=run_client, args=(work, attack, count, theirs))
             process.start()
             theirs.close()
             self.running.append((name, process, ours))
@@ -350,6 +367,7 @@ class Round:
 
 
 def percentile(values, share):
+    """`values` must be sorted."""
     return values[min(len(values) - 1, int(len(values) * share))]
 
 
@@ -370,16 +388,16 @@ class Usage:
                 self.descriptors.append(kind)
         self.descriptors.sort()
         with open("/proc/%d/statm" % pid, encoding="ascii") as file:
-            self.memory = int(file.read().split()[1]) * resource.getpagesize()
+            self.memory_bytes = int(file.read().split()[1]) * resource.getpagesize()
 
     def leaked_since(self, before):
         """Fewer descriptors are no error: `before` may have seen a folder while it was synced."""
         return collections.Counter(self.descriptors) - collections.Counter(before.descriptors)
 
 
-def settled(port, pid, before=None):
-    """The resources once only this connection is open and no descriptor is left over, or after
-    a timeout."""
+def usage_once_settled(port, pid, before=None):
+    """Returns the Usage once all other connections are closed and no descriptor is left over
+    since `before`, or else after SETTLE_S."""
     deadline = time.monotonic() + SETTLE_S
     with Connection(port) as conn:
         while True:
@@ -391,21 +409,23 @@ def settled(port, pid, before=None):
             time.sleep(0.1)
 
 
-def attack_once(port, pid, seconds, senders, lockstep, before, resp_port=None):
-    """Returns (errors, the round, the resources after it)."""
-    seed = SEED
-    marching = subprocess.Popen([*lockstep, "--address", "127.0.0.1:%d" % port,
-                                 "--seconds", str(int(seconds))], stdout=subprocess.PIPE,
-                                stderr=subprocess.STDOUT, text=True)
-    clients = command_clients(senders) if resp_port else http_clients(senders)
-    attack = Round(resp_port or port, seconds, clients, seed)
+def attack_and_check(port, pid, seconds, slow_sender_count, lockstep, before, resp_port=None):
+    """Runs all kinds of clients and the command `lockstep` at once. Then checks that the daemon is
+    ready, has run no hidden request, and has no more descriptors than in the Usage `before`.
+    Returns (a list of errors, the Round, the Usage after it)."""
+    lockstep_process = subprocess.Popen(
+        [*lockstep, "--address", "127.0.0.1:%d" % port, "--seconds", str(int(seconds))],
+        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    clients = (command_clients if resp_port else http_clients)(slow_sender_count)
+    attack = Round(resp_port or port, seconds, clients, SEED)
     attack.finish()
-    output = marching.communicate()[0].strip()
+    output = lockstep_process.communicate()[0].strip()
     attack.results["lockstep"] = output
+
     errors = list(attack.errors)
-    if marching.returncode != 0:
+    if lockstep_process.returncode != 0:
         errors.append("lockstep: " + output)
-    after = settled(port, pid, before)
+    after = usage_once_settled(port, pid, before)
     if after.leaked_since(before):
         errors.append("descriptors before: %s, after: %s" % (before.descriptors,
                                                              after.descriptors))
@@ -413,17 +433,18 @@ def attack_once(port, pid, seconds, senders, lockstep, before, resp_port=None):
         if conn.request("GET", "/health/ready").status != 200:
             errors.append("not ready afterwards")
         if conn.request("GET", "/kv/hidden").status != 404:
-            errors.append("a hidden request was taken")
+            errors.append("a hidden request has run")
     return errors, attack, after
 
 
-def prepare(port):
+def put_large_values(port):
+    """Puts the keys "big", "big1" and "big2", which the slow readers ask for."""
     with Connection(port) as conn:
-        for number in range(3):
-            conn.request("PUT", "/kv/big%s" % (number or ""), random.randbytes(BIG_BYTES), RAW)
+        for key in ("big", "big1", "big2"):
+            conn.request("PUT", "/kv/" + key, random.randbytes(BIG_BYTES), RAW)
 
 
-def raise_limit():
+def raise_open_files_limit():
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
@@ -440,20 +461,23 @@ def main():
     parser.add_argument("--growth-mib-max", type=float, default=16)
     parser.add_argument("--resp-port", type=int)
     arguments = parser.parse_args()
+
     port = int(arguments.address.rpartition(":")[2])
     lockstep = [arguments.lockstep, "--clients", str(arguments.clients)]
-    raise_limit()
-    prepare(port)
-    before = settled(port, arguments.pid)
+    raise_open_files_limit()
+    put_large_values(port)
+    before = usage_once_settled(port, arguments.pid)
+
     errors, usages = [], []
     for seconds in (WARM_UP_S, arguments.seconds):
-        more, attack, _ = attack_once(port, arguments.pid, seconds, arguments.senders, lockstep,
-                                      before, arguments.resp_port)
+        more, attack, _ = attack_and_check(port, arguments.pid, seconds, arguments.senders,
+                                           lockstep, before, arguments.resp_port)
         errors += more
         time.sleep(TRIM_S)
         usages.append(Usage(arguments.pid))
+
     base, after = usages
-    growth = (after.memory - base.memory) / (1 << 20)
+    growth = (after.memory_bytes - base.memory_bytes) / MIB
     if growth > arguments.growth_mib_max:
         errors.append("memory grew by %.1f MiB" % growth)
     took = attack.results.pop("healthy", None)
@@ -466,8 +490,8 @@ def main():
     for name, result in attack.results.items():
         print("%s: %s" % (name, result))
     print("memory: %.1f MiB at first, %.1f after %d s, %.1f after %d s more; descriptors: %d"
-          % (before.memory / (1 << 20), base.memory / (1 << 20), WARM_UP_S,
-             after.memory / (1 << 20), arguments.seconds, len(after.descriptors)))
+          % (before.memory_bytes / MIB, base.memory_bytes / MIB, WARM_UP_S,
+             after.memory_bytes / MIB, arguments.seconds, len(after.descriptors)))
     for error in errors:
         print("FAILED: " + error)
     return 1 if errors else 0

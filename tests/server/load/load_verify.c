@@ -24,10 +24,11 @@
 #include <jansson.h>
 
 #define PREFIX "load/"
-#define KEY_BYTES (sizeof PREFIX - 1 + 16)
-#define PAGE_LIMIT 1000
-#define ABSENT_SHARE 16
-#define BATCH_MAX 10000u
+#define KEY_BYTES (sizeof PREFIX - 1 + 16) /* with 16 hexadecimal digits */
+#define PAGE_LIMIT 1000                    /* the most items that the server puts into a page */
+#define ABSENT_SHARE 16                    /* one absent key is read for so many that exist */
+#define BATCH_MAX 10000u /* the most operations that the server takes in a batch */
+#define BODY_BYTES_PRINTED_MAX 300u
 
 struct load {
     const char *address;
@@ -39,6 +40,8 @@ struct load {
     struct http_client client;
 };
 
+/* Returns the number in the key with this index. An index of `count` or more gives an absent key.
+ */
 static uint64_t key_number(const struct load *load, uint64_t index)
 {
     return http_mix64(index ^ http_mix64(load->seed) << 32);
@@ -59,16 +62,21 @@ static void make_value(const struct load *load, uint64_t number, uint8_t *ret_va
     }
 }
 
+/* Prints a failure, with the response unless that is NULL. Returns -1. */
 static int complain(const char *what, const char *key, const struct http_response *response)
 {
     fprintf(stderr, "%s %s", what, key);
     if (response)
         fprintf(stderr, ": %d %.*s", response->status,
-                (int)(response->body_bytes < 300 ? response->body_bytes : 300), response->body);
+                (int)(response->body_bytes < BODY_BYTES_PRINTED_MAX ? response->body_bytes
+                                                                    : BODY_BYTES_PRINTED_MAX),
+                response->body);
     fprintf(stderr, "\n");
     return -1;
 }
 
+/* Puts the keys with the indexes from `from` to before `to`. Here and below, `value` is a buffer
+ * for one value, and the result is 0 or, after a printed failure, -1. */
 static int load_batch(struct load *load, uint64_t from, uint64_t to, uint8_t *value)
 {
     struct text body = {0};
@@ -148,10 +156,10 @@ static int check_page(struct load *load, const struct http_response *response,
     json_t *page = json_loadb(response->body, response->body_bytes, 0, NULL);
     const json_t *items = json_object_get(page, "items");
     if (!json_is_array(items))
-        result = complain("no page", "", response);
+        result = complain("the response is not a page", "", response);
     for (size_t i = 0; result == 0 && i < json_array_size(items); i++) {
         if (*index == load->count)
-            result = complain("a key too many is shown on a page", "", response);
+            result = complain("a page has more keys than were loaded", "", response);
         else
             result =
                 check_item(load, json_array_get(items, i), numbers[(*index)++], value, &scratch);
@@ -166,6 +174,7 @@ static int check_page(struct load *load, const struct http_response *response,
     return result;
 }
 
+/* Lists all keys, and compares them with the sorted `numbers` of the keys that were loaded. */
 static int verify_pages(struct load *load, const uint64_t *numbers, uint8_t *value)
 {
     uint64_t start = http_now_us();
@@ -203,6 +212,7 @@ static int verify_pages(struct load *load, const uint64_t *numbers, uint8_t *val
     return result;
 }
 
+/* Reads one key, which must have its value if `present`, and must be absent otherwise. */
 static int verify_one(struct load *load, uint64_t number, bool present, uint8_t *value)
 {
     struct http_response response = {0};
@@ -229,10 +239,11 @@ static int verify_random(struct load *load, uint8_t *value)
     uint64_t absent = 0;
     for (uint64_t i = 0; i < load->random_count && load->count > 0; i++) {
         uint64_t index = http_mix64(i ^ load->seed << 20) % load->count;
-        if (verify_one(load, key_number(load, index), true, value) != 0)
+        if (verify_one(load, key_number(load, index), /* present */ true, value) != 0)
             return -1;
         if (i % ABSENT_SHARE == 0) {
-            if (verify_one(load, key_number(load, load->count + index), false, value) != 0)
+            if (verify_one(load, key_number(load, load->count + index), /* present */ false,
+                           value) != 0)
                 return -1;
             absent++;
         }

@@ -22,9 +22,11 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define ROUND_SECONDS_MAX 10u
+#define ROUND_SECONDS_DEFAULT 10u
 #define CLIENTS_MAX 16384u
 #define EVENTS_MAX 1024
+#define FAILURES_PRINTED_MAX 5u
+#define ROUNDS_MIN 2u /* the first round only collects the responses to connect_all's requests */
 #define RESPONSE_BYTES_MAX 4096u
 
 struct client {
@@ -50,6 +52,7 @@ struct run {
     uint64_t failures;
 };
 
+/* Builds the PUT that this client sends in each round. */
 static void prepare_request(struct run *run, unsigned number)
 {
     struct text body = {0};
@@ -57,7 +60,7 @@ static void prepare_request(struct run *run, unsigned number)
     snprintf(target, sizeof target, "/kv/lockstep/%05u", number);
     text_format(&body, "{\"value\":\"");
     for (unsigned i = 0; i < run->value_bytes / 3; i++)
-        text_append(&body, "bG9j", 4);
+        text_append(&body, "bG9j", 4); /* three bytes in base64 */
     text_format(&body, "\"}");
     text_append_request(&run->clients[number].request, "PUT", target, "application/json", body.data,
                         body.bytes);
@@ -67,7 +70,7 @@ static void prepare_request(struct run *run, unsigned number)
 /* Counts a failure and closes the client's connection. Later rounds skip this client. */
 static void fail_client(struct run *run, struct client *client, const char *why)
 {
-    if (run->failures < 5)
+    if (run->failures < FAILURES_PRINTED_MAX)
         fprintf(stderr, "round %llu, client %u: %s\n", (unsigned long long)run->rounds,
                 (unsigned)(client - run->clients), why);
     run->failures++;
@@ -120,6 +123,7 @@ static int connect_all(struct run *run)
     return 0;
 }
 
+/* Reads what has arrived for this client, and checks the response once it is complete. */
 static void receive_response(struct run *run, struct client *client)
 {
     ssize_t got = recv(client->fd, client->response + client->received,
@@ -136,17 +140,17 @@ static void receive_response(struct run *run, struct client *client)
     switch (http_response_parse(client->response, client->received, &response, &bytes)) {
     case HTTP_MORE:
         if (client->received == RESPONSE_BYTES_MAX)
-            fail_client(run, client, "an answer that is far too long");
+            fail_client(run, client, "the response is far too long");
         return;
     case HTTP_MALFORMED:
-        fail_client(run, client, "an answer that is no HTTP");
+        fail_client(run, client, "the response is not HTTP");
         return;
     case HTTP_WHOLE:
         break;
     }
     if (response.status != 200 || response.closes || bytes != client->received ||
         client->answered) {
-        fail_client(run, client, "not one answer 200 that keeps the connection");
+        fail_client(run, client, "expected exactly one response, with 200 and without a close");
         return;
     }
     client->answered = true;
@@ -161,7 +165,7 @@ static bool run_round(struct run *run)
     for (unsigned i = 0; i < run->clients_count; i++)
         if (run->clients[i].fd >= 0 && run->clients[i].answered)
             send_request(run, &run->clients[i]);
-    bool any = run->waiting > 0;
+    const bool has_clients = run->waiting > 0;
     while (run->waiting > 0) {
         uint64_t spent = http_now_us() - start;
         if (spent >= run->round_us_max)
@@ -176,14 +180,15 @@ static bool run_round(struct run *run)
     }
     for (unsigned i = 0; i < run->clients_count; i++)
         if (run->clients[i].fd >= 0 && !run->clients[i].answered)
-            fail_client(run, &run->clients[i], "no answer in time");
+            fail_client(run, &run->clients[i], "no response in time");
     uint64_t took = http_now_us() - start;
     if (took > run->longest_us)
         run->longest_us = took;
     run->rounds++;
-    return any;
+    return has_clients;
 }
 
+/* Runs rounds until the time is up, and returns the program's exit status. */
 static int run_all(struct run *run)
 {
     run->clients = calloc(run->clients_count, sizeof *run->clients);
@@ -192,7 +197,7 @@ static int run_all(struct run *run)
         return 1;
     uint64_t start = http_now_us();
     uint64_t end = start + (uint64_t)run->seconds * 1000000u;
-    while ((run->rounds < 2 || http_now_us() < end) && run_round(run))
+    while ((run->rounds < ROUNDS_MIN || http_now_us() < end) && run_round(run))
         continue;
     double seconds = (double)(http_now_us() - start) / 1e6;
     printf("%u clients: %llu rounds, %.0f requests/s, longest round %.1f ms, %llu failures\n",
@@ -228,7 +233,7 @@ int main(int argc, char **argv)
                       .clients_count = 128,
                       .seconds = 30,
                       .value_bytes = 99,
-                      .round_us_max = ROUND_SECONDS_MAX * 1000000u};
+                      .round_us_max = ROUND_SECONDS_DEFAULT * 1000000u};
     for (int flag = 0; (flag = getopt_long(argc, argv, "", options, NULL)) != -1;) {
         if (flag == 'a')
             run.address = optarg;
@@ -245,6 +250,8 @@ int main(int argc, char **argv)
     }
     if (optind != argc || run.clients_count == 0 || run.clients_count > CLIENTS_MAX)
         return usage();
+
+    /* Each client needs a descriptor. */
     struct rlimit files = {0};
     if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
         files.rlim_cur = files.rlim_max;
