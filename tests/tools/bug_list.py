@@ -468,7 +468,8 @@ BUGS = [
      "server/http/test_quotas.py::EndOfAWait::test_a_node_without_space_cuts_its_exports"),
     ("other-keys-overfill-a-cache", "service/core/eviction.c",
      "bytes_estimated(evictor, index) >", "bytes_at_most(evictor, &evictor->estimates[index]) >",
-     "server/routes/test_caches.py::Eviction::test_writes_of_other_keys_hold_up_no_put"),
+     "server/routes/test_caches.py::Eviction::"
+     "test_writes_outside_a_full_cache_do_not_make_its_puts_wait"),
     ("tombstones-are-nobodys", "service/core/work.c",
      "status == VARVE_OK && ranges->amount > 0", "status == VARVE_OK && ranges->amount > 100",
      "server/http/test_quotas.py::OneNode::"

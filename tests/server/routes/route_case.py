@@ -19,7 +19,7 @@ class RouteCase(Case):
     def kv_path(self, name=""):
         return "/kv/" + self.prefix + name
 
-    def under(self, name=""):
+    def prefix_query(self, name=""):
         """Returns the query for this test's keys that begin with `name`."""
         return "prefix=" + percent(self.key(name))
 

@@ -553,7 +553,8 @@ class Copies(FeedCase):
         with concurrent.futures.ThreadPoolExecutor(max_workers=3 + 2) as pool:
             writers = [pool.submit(self.commit_random_batches, seed) for seed in range(3)]
             by_lines = pool.submit(self.copy_with_random_disconnects, "last", (), seed=0)
-            by_events = pool.submit(self.copy_with_random_disconnects, "last", ACCEPT_EVENTS, seed=1)
+            by_events = pool.submit(self.copy_with_random_disconnects, "last", ACCEPT_EVENTS,
+                                    seed=1)
             concurrent.futures.wait(writers)
             self.commit(put("last"))
 

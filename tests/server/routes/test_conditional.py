@@ -225,8 +225,9 @@ class ConditionalWrites(RouteCase):
 
             winner, *losers = sorted(answers, key=lambda answer: answer.status)
             self.assertEqual(winner.status, 200)
-            self.assertEqual([(lost.status, lost.json().get("current_revision")) for lost in losers],
-                             [(412, winner.json()["revision"])] * (clients - 1))
+            for loser in losers:
+                self.assertEqual((loser.status, loser.json().get("current_revision")),
+                                 (412, winner.json()["revision"]))
 
     def test_concurrent_increments_by_compare_and_set_lose_no_update(self):
         clients, increments_each = 8, 10

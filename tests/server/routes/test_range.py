@@ -60,10 +60,10 @@ class Range(RangeCase):
     def test_a_prefix_matches_the_keys_that_begin_with_it_or_equal_it(self):
         self.put_keys(A0_TO_L0)
 
-        self.assertEqual(self.listed(self.under()), A0_TO_L0)
-        self.assertEqual(self.listed(self.under("c")), ["c0"])
-        self.assertEqual(self.listed(self.under("c0")), ["c0"])
-        self.assertEqual(self.listed(self.under("c00")), [])
+        self.assertEqual(self.listed(self.prefix_query()), A0_TO_L0)
+        self.assertEqual(self.listed(self.prefix_query("c")), ["c0"])
+        self.assertEqual(self.listed(self.prefix_query("c0")), ["c0"])
+        self.assertEqual(self.listed(self.prefix_query("c00")), [])
 
     def test_a_prefix_of_only_0xff_bytes_is_listed_in_both_directions(self):
         """No key sorts behind all keys with such a prefix, so its range has no upper bound."""
@@ -133,10 +133,10 @@ class Range(RangeCase):
     def test_after_lists_only_the_keys_behind_it(self):
         """To poll a growing range, a client requests the keys after the last known one."""
         self.put_keys(A0_TO_L0)
-        after = self.under() + "&after="
+        after = self.prefix_query() + "&after="
 
         self.assertEqual(self.listed(after + self.prefix + "j0"), ["k0", "l0"])
-        self.assertEqual(self.listed(self.under() + "&after64=" + url64(self.key("l0"))), [])
+        self.assertEqual(self.listed(self.prefix_query() + "&after64=" + url64(self.key("l0"))), [])
         self.assertEqual(self.listed(after + "!"), A0_TO_L0)  # it sorts before the test's prefix
         self.assertEqual(self.listed(after + "~"), [])  # and this behind it
         paged = self.items_of_all_pages(after + self.prefix + "b0", limit=3)
@@ -145,7 +145,7 @@ class Range(RangeCase):
     def test_in_reverse_after_continues_below_the_key(self):
         self.put_keys(A0_TO_L0)
 
-        query = self.under() + "&reverse=true&after=" + percent(self.key("c0"))
+        query = self.prefix_query() + "&reverse=true&after=" + percent(self.key("c0"))
 
         self.assertEqual(self.listed(query), ["b0", "a0"])
 
@@ -162,7 +162,7 @@ class Range(RangeCase):
         keys = len(A0_TO_L0)
 
         for limit in (1, 2, keys - 1, keys, keys + 1, PAGE_ITEMS_MAX):
-            page = self.scan("%s&limit=%d" % (self.under(), limit))
+            page = self.scan("%s&limit=%d" % (self.prefix_query(), limit))
 
             self.assertEqual((page["count"], page["truncated"]), (min(limit, keys), limit < keys))
 
@@ -177,8 +177,8 @@ class Range(RangeCase):
     def test_a_page_has_100_items_by_default_and_up_to_1000_on_request(self):
         self.put_keys(["%04d" % number for number in range(PAGE_ITEMS_MAX + 1)])
 
-        default = self.scan(self.under())
-        largest, rest = self.pages("%s&limit=%d" % (self.under(), PAGE_ITEMS_MAX))
+        default = self.scan(self.prefix_query())
+        largest, rest = self.pages("%s&limit=%d" % (self.prefix_query(), PAGE_ITEMS_MAX))
 
         self.assertEqual(default["count"], PAGE_ITEMS_DEFAULT)
         self.assertEqual((largest["count"], largest["truncated"]), (PAGE_ITEMS_MAX, True))
@@ -190,8 +190,8 @@ class Range(RangeCase):
         for name in names:
             self.put(self.key(name), bytes(MIB))
 
-        pages = self.pages(self.under())
-        keys_only = self.scan(self.under() + "&keys_only=true")
+        pages = self.pages(self.prefix_query())
+        keys_only = self.scan(self.prefix_query() + "&keys_only=true")
 
         self.assertGreaterEqual(len(pages), 2)
         self.assertEqual([name for page in pages for name in self.names_of(page["items"])], names)
@@ -201,7 +201,7 @@ class Range(RangeCase):
         for name in "ab":
             self.put(self.key(name), bytes(2 * PAGE_BYTES_MAX))
 
-        first = self.scan(self.under())
+        first = self.scan(self.prefix_query())
         second = self.scan("cursor=" + first["next_cursor"])
 
         self.assertEqual((first["count"], first["truncated"]), (1, True))
@@ -225,7 +225,7 @@ class Range(RangeCase):
         self.put_keys(A0_TO_L0)
         revision = self.put(self.key("a0"), b"new")
 
-        page = self.scan(self.under())
+        page = self.scan(self.prefix_query())
 
         self.assertEqual(page["items"][0]["revision"], revision)
         self.assertGreaterEqual(page["revision"], revision)
@@ -233,14 +233,14 @@ class Range(RangeCase):
     def test_reverse_lists_the_same_range_in_descending_order(self):
         self.put_keys(A0_TO_L0)
 
-        self.assertEqual(self.listed(self.under() + "&reverse=true"), A0_TO_L0[::-1])
+        self.assertEqual(self.listed(self.prefix_query() + "&reverse=true"), A0_TO_L0[::-1])
         self.assertEqual(self.listed(self.bounds("b0", "e0") + "&reverse=true"), ["d0", "c0", "b0"])
-        self.assertEqual(self.listed(self.under() + "&reverse=false"), A0_TO_L0)
+        self.assertEqual(self.listed(self.prefix_query() + "&reverse=false"), A0_TO_L0)
 
     def test_keys_only_shows_the_size_of_each_value_instead_of_the_value(self):
         self.put_keys(A0_TO_L0)
 
-        items = self.scan(self.under() + "&keys_only=true")["items"]
+        items = self.scan(self.prefix_query() + "&keys_only=true")["items"]
 
         self.assertEqual(self.names_of(items), A0_TO_L0)
         for item in items:
@@ -251,7 +251,7 @@ class Range(RangeCase):
         for name, value in {"ascii": b"a0", "binary": b"\xff", "text": "é".encode()}.items():
             self.put(self.key(name), value)
 
-        items = self.scan(self.under() + "&encoding=utf8")["items"]
+        items = self.scan(self.prefix_query() + "&encoding=utf8")["items"]
 
         self.assertEqual([(item["value"], item["encoding"]) for item in items],
                          [("a0", "utf8"), (b64(b"\xff"), "base64"), ("é", "utf8")])
@@ -264,15 +264,16 @@ class Range(RangeCase):
         for name in deleted:
             self.delete(self.key(name))
 
-        self.assertEqual(self.listed(self.under()), remaining)
-        self.assertIs(self.scan("%s&limit=%d" % (self.under(), len(remaining)))["truncated"], False)
+        self.assertEqual(self.listed(self.prefix_query()), remaining)
+        exactly_full = self.scan("%s&limit=%d" % (self.prefix_query(), len(remaining)))
+        self.assertIs(exactly_full["truncated"], False)
 
     def test_a_full_page_is_not_truncated_if_only_deleted_keys_follow(self):
         self.put_keys(A0_TO_L0)
         for name in A0_TO_L0[3:]:
             self.delete(self.key(name))
 
-        page = self.scan(self.under() + "&limit=3")
+        page = self.scan(self.prefix_query() + "&limit=3")
 
         self.assertEqual((page["count"], page["truncated"]), (3, False))
 
@@ -283,7 +284,7 @@ class Range(RangeCase):
         for key in keys:
             self.put(key, b"")
 
-        items = self.items_of_all_pages(self.under(), limit=37)  # so that there are several pages
+        items = self.items_of_all_pages(self.prefix_query(), limit=37)  # several pages
 
         self.assertEqual([item.get("key64") or url64(item["key"].encode()) for item in items],
                          [url64(key) for key in sorted(keys)])
@@ -302,7 +303,8 @@ class Range(RangeCase):
 
     def test_a_delimiter_lists_each_folder_once_in_pages_of_any_size_and_either_order(self):
         names = [b"", b"a/1", b"a/2", b"a//", b"b", b"b/", b"c/x/y", b"d\xff", b"d\xff/z", b"e"]
-        self.batch([{"op": "put", "key64": url64(self.key() + name), "value": ""} for name in names])
+        self.batch([{"op": "put", "key64": url64(self.key() + name), "value": ""}
+                    for name in names])
         top = self.prefix
         level = [{"key": top}, {"prefix": top + "a/"}, {"key": top + "b"}, {"prefix": top + "b/"},
                  {"prefix": top + "c/"}, {"key64": url64(self.key() + b"d\xff")},
@@ -314,7 +316,7 @@ class Range(RangeCase):
 
         for order, expected in (("", level), ("&reverse=true", level[::-1])):
             for limit in range(1, len(level) + 2):
-                query = self.under() + "&keys_only=true&delimiter=/" + order
+                query = self.prefix_query() + "&keys_only=true&delimiter=/" + order
                 items = self.items_of_all_pages(query, limit)
 
                 self.assertEqual(list(map(without_attributes, items)), expected, (order, limit))
@@ -322,7 +324,7 @@ class Range(RangeCase):
     def test_a_cursor_is_refused_if_the_delimiter_is_added_or_left_out(self):
         """Keys would be skipped or repeated."""
         self.put_keys(["", "a/1", "a/2", "b"])
-        keys = self.under() + "&keys_only=true"
+        keys = self.prefix_query() + "&keys_only=true"
         folders = keys + "&delimiter=/"
 
         for first_query, next_query in ((folders, keys), (keys, folders)):
@@ -333,7 +335,7 @@ class Range(RangeCase):
     def test_a_cursor_of_folders_is_refused_if_equal_bounds_replace_its_prefix(self):
         """Without the prefix, the rest of the keys would be listed as one folder further up."""
         self.put_keys(A0_TO_L0)
-        cursor = self.scan(self.under() + "&delimiter=/&limit=1")["next_cursor"]
+        cursor = self.scan(self.prefix_query() + "&delimiter=/&limit=1")["next_cursor"]
         # These cover the same keys as the prefix, because "0" follows "/".
         equal_bounds = "start=%s&end=%s0" % (self.prefix, self.prefix.removesuffix("/"))
 
@@ -351,7 +353,7 @@ class Range(RangeCase):
 
     def test_a_page_gets_304_until_one_of_its_keys_is_deleted(self):
         self.put_keys(A0_TO_L0)
-        target = "/kv/range?" + self.under()
+        target = "/kv/range?" + self.prefix_query()
         etag = self.request("GET", target).header("ETag")
 
         unchanged = self.get_if_changed(target, etag)
@@ -363,12 +365,12 @@ class Range(RangeCase):
         self.assertEqual((changed.status, changed.json()["count"]), (200, len(A0_TO_L0) - 1))
 
     def test_an_etag_without_quotes_is_refused(self):
-        self.assert_rejected_but_open("GET", "/kv/range?" + self.under(), 400,
+        self.assert_rejected_but_open("GET", "/kv/range?" + self.prefix_query(), 400,
                                       headers=[("If-None-Match", "42")], names="If-None-Match")
 
     @pytest.mark.full_only
     def test_the_etag_of_a_page_ignores_writes_that_the_page_does_not_show(self):
-        target = "/kv/range?limit=2&delimiter=/&" + self.under("f/")
+        target = "/kv/range?limit=2&delimiter=/&" + self.prefix_query("f/")
         self.put_keys(["f/folder/1", "f/key"])
         etag = self.request("GET", target).header("ETag")
 
@@ -380,7 +382,7 @@ class Range(RangeCase):
 
     @pytest.mark.full_only
     def test_the_etag_of_a_page_changes_with_anything_that_the_page_shows(self):
-        target = "/kv/range?limit=2&delimiter=/&" + self.under()
+        target = "/kv/range?limit=2&delimiter=/&" + self.prefix_query()
         self.put_keys(["a/1"])
 
         def etag_with_expiring_key():
@@ -439,46 +441,46 @@ class Cursors(RangeCase):
 
     def test_pages_of_every_size_have_each_key_once(self):
         for limit in range(1, len(A0_TO_L0) + 2):
-            forward = self.items_of_all_pages(self.under(), limit)
-            backward = self.items_of_all_pages(self.under() + "&reverse=true", limit)
+            forward = self.items_of_all_pages(self.prefix_query(), limit)
+            backward = self.items_of_all_pages(self.prefix_query() + "&reverse=true", limit)
 
             self.assertEqual(self.names_of(forward), A0_TO_L0, limit)
             self.assertEqual(self.names_of(backward), A0_TO_L0[::-1], limit)
 
     def test_a_cursor_alone_keeps_the_bounds_and_the_direction(self):
-        forward = self.cursor_after("d0", self.under())
+        forward = self.cursor_after("d0", self.prefix_query())
         backward = self.cursor_after("g0", self.bounds("b0", "k0") + "&reverse=true")
 
         self.assertEqual(self.listed(forward), A0_TO_L0[A0_TO_L0.index("e0"):])
         self.assertEqual(self.listed(backward), ["f0", "e0", "d0", "c0", "b0"])
 
     def test_the_bounds_and_the_direction_may_be_repeated_with_the_cursor(self):
-        for bounds in (self.under(), self.bounds("a0", "z")):
+        for bounds in (self.prefix_query(), self.bounds("a0", "z")):
             for query, last_name in ((bounds, "d0"), (bounds + "&reverse=true", "i0")):
                 cursor = self.cursor_after(last_name, query)
 
                 self.assertEqual(self.listed(query + "&" + cursor), self.listed(cursor))
 
     def test_a_bound_may_be_repeated_in_its_other_encoding(self):
-        cursor = self.cursor_after("d0", self.under())
+        cursor = self.cursor_after("d0", self.prefix_query())
 
         listed = self.listed("prefix64=%s&%s" % (url64(self.key()), cursor))
 
         self.assertEqual(listed, A0_TO_L0[A0_TO_L0.index("e0"):])
 
     def test_a_cursor_is_refused_with_other_bounds_or_the_other_direction(self):
-        of_prefix = self.cursor_after("d0", self.under())
+        of_prefix = self.cursor_after("d0", self.prefix_query())
         of_reversed_bounds = self.cursor_after("i0", self.bounds("a0", "z") + "&reverse=true")
 
-        for query in (self.under("a"), "start=a", "end=z", "reverse=true", "prefix=x",
+        for query in (self.prefix_query("a"), "start=a", "end=z", "reverse=true", "prefix=x",
                       self.bounds("a0", "z")):
             self.assert_range_rejected(query + "&" + of_prefix, code="invalid_cursor")
         for query in (self.bounds("a0", "y"), self.bounds("b0", "z"), "reverse=false",
-                      self.under()):
+                      self.prefix_query()):
             self.assert_range_rejected(query + "&" + of_reversed_bounds, code="invalid_cursor")
 
     def test_the_limit_and_the_form_of_the_items_may_change_between_pages(self):
-        cursor = self.cursor_after("d0", self.under())
+        cursor = self.cursor_after("d0", self.prefix_query())
 
         self.assertEqual(self.listed(cursor + "&limit=1"), ["e0"])
         self.assertEqual(self.listed(cursor + "&limit=1000"), A0_TO_L0[A0_TO_L0.index("e0"):])
@@ -486,7 +488,7 @@ class Cursors(RangeCase):
         self.assertEqual(self.scan(cursor + "&encoding=utf8")["items"][0]["value"], "e0")
 
     def test_a_cursor_resumes_behind_its_last_key_even_if_that_was_deleted(self):
-        cursor = self.cursor_after("d0", self.under())
+        cursor = self.cursor_after("d0", self.prefix_query())
 
         self.delete(self.key("d0"))
         self.delete(self.key("e0"))
@@ -496,7 +498,7 @@ class Cursors(RangeCase):
         self.assertEqual(self.listed(cursor)[:2], ["d00", "f0"])
 
     def test_in_reverse_a_cursor_resumes_strictly_below_its_last_key(self):
-        cursor = self.cursor_after("i0", self.under() + "&reverse=true")
+        cursor = self.cursor_after("i0", self.prefix_query() + "&reverse=true")
 
         self.put(self.key("i0\0"), b"already passed")  # the smallest key above "i0"
         self.put(self.key("h1"), b"still ahead")
@@ -504,12 +506,12 @@ class Cursors(RangeCase):
         self.assertEqual(self.listed(cursor)[:2], ["h1", "h0"])
 
     def test_a_cursor_can_be_used_twice(self):
-        cursor = self.cursor_after("d0", self.under())
+        cursor = self.cursor_after("d0", self.prefix_query())
 
         self.assertEqual(self.listed(cursor), self.listed(cursor))
 
     def test_a_cursor_with_anything_appended_is_refused(self):
-        cursor = self.cursor_after("d0", self.under())
+        cursor = self.cursor_after("d0", self.prefix_query())
 
         for tail in ("A", "AA", "AAA", "AAAA", "=", "==", "%00", "%20", "%0A",
                      cursor.removeprefix("cursor=")):

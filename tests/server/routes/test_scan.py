@@ -76,7 +76,7 @@ class Count(ScanCase):
     def test_bytes_is_the_sum_of_the_sizes_of_all_keys_and_values(self):
         self.put(self.key("large"), bytes(100000))
 
-        totals = self.totals(self.under())
+        totals = self.totals(self.prefix_query())
 
         small_items = sum(len(self.key(name)) + len(b"v") for name in NAMES)
         self.assertEqual(totals["bytes"], small_items + len(self.key("large")) + 100000)
@@ -85,10 +85,10 @@ class Count(ScanCase):
         ten_keys = "start=%s010&end=%s020" % (self.prefix, self.prefix)
         without_effect = "&reverse=true&keys_only=true&encoding=utf8"
 
-        self.assertEqual(self.count(self.under()), len(NAMES))
-        self.assertEqual(self.count(self.under() + without_effect), len(NAMES))
+        self.assertEqual(self.count(self.prefix_query()), len(NAMES))
+        self.assertEqual(self.count(self.prefix_query() + without_effect), len(NAMES))
         self.assertEqual(self.count(ten_keys), 10)
-        self.assertEqual(self.count(self.under("absent")), 0)
+        self.assertEqual(self.count(self.prefix_query("absent")), 0)
         self.assertEqual(self.count("start=a&end=a"), 0)
         self.assertGreaterEqual(self.count(""), len(NAMES))  # with the keys of other tests
 
@@ -98,29 +98,29 @@ class Count(ScanCase):
         for name in deleted:
             self.delete(self.key(name))
 
-        self.assertEqual(self.count(self.under()), len(NAMES) - len(deleted))
+        self.assertEqual(self.count(self.prefix_query()), len(NAMES) - len(deleted))
 
     def test_a_count_includes_the_last_write_and_has_at_least_its_revision(self):
         revision = self.put(self.key("new"), b"")
 
-        totals = self.totals(self.under())
+        totals = self.totals(self.prefix_query())
 
         self.assertGreaterEqual(totals["revision"], revision)
         self.assertEqual(totals["count"], len(NAMES) + 1)
 
     def test_count_only_false_returns_a_page(self):
-        self.assertEqual(self.scan("count_only=false&limit=3&" + self.under())["count"], 3)
+        self.assertEqual(self.scan("count_only=false&limit=3&" + self.prefix_query())["count"], 3)
 
     def test_head_of_a_count_has_its_type_and_closes_the_connection(self):
         conn = self.enterContext(self.connect())
 
-        answer = conn.request("HEAD", "/kv/range?count_only=true&" + self.under())
+        answer = conn.request("HEAD", "/kv/range?count_only=true&" + self.prefix_query())
 
         self.assertEqual((answer.status, answer.header("Content-Type")), (200, "application/json"))
         self.assertTrue(conn.wait_closed())
 
     def test_a_count_takes_neither_a_limit_nor_a_cursor(self):
-        cursor = self.scan("limit=1&" + self.under())["next_cursor"]
+        cursor = self.scan("limit=1&" + self.prefix_query())["next_cursor"]
 
         for query in ("limit=5", "cursor=" + percent(cursor.encode())):
             self.assert_rejected_but_open("GET", "/kv/range?count_only=true&" + query, 400,
@@ -141,7 +141,7 @@ class Count(ScanCase):
         conn = self.enterContext(self.connect())
 
         for _ in range(3):
-            answer = conn.request("GET", "/kv/range?count_only=true&" + self.under())
+            answer = conn.request("GET", "/kv/range?count_only=true&" + self.prefix_query())
             self.assertEqual(answer.json()["count"], len(NAMES))
             self.assertEqual(conn.request("GET", "/health/live").status, 200)
 
@@ -149,7 +149,7 @@ class Count(ScanCase):
         self.wait_until_no_scan_runs()
         before = self.stats()["ops"]["scan"]["count"]
 
-        self.count(self.under())
+        self.count(self.prefix_query())
 
         self.assertEqual(self.stats()["ops"]["scan"]["count"], before + 1)
         self.assertEqual(self.metric("varve_scans_limit"), MAX_STREAMS_DEFAULT)
@@ -226,9 +226,9 @@ class Stream(ScanCase):
     def test_a_stream_has_the_same_items_as_a_page_with_the_same_parameters(self):
         for query in ("", "&reverse=true", "&keys_only=true", "&encoding=utf8",
                       "&encoding=utf8&reverse=true"):
-            items, last_line = self.stream(self.under() + query)
+            items, last_line = self.stream(self.prefix_query() + query)
 
-            self.assertEqual(items, self.scan(self.under() + query + "&limit=1000")["items"])
+            self.assertEqual(items, self.scan(self.prefix_query() + query + "&limit=1000")["items"])
             self.assertEqual((len(items), last_line["truncated"]), (len(NAMES), False))
 
     def test_a_stream_includes_its_start_and_excludes_its_end(self):
@@ -238,7 +238,7 @@ class Stream(ScanCase):
         self.assertEqual(self.names_of(items), ["010", "011", "012"])
 
     def test_the_stream_of_an_empty_range_has_only_its_last_line(self):
-        for query in (self.under("absent"), "start=a&end=a"):
+        for query in (self.prefix_query("absent"), "start=a&end=a"):
             items, last_line = self.stream(query)
 
             self.assertEqual((items, last_line["count"], last_line["truncated"]), ([], 0, False))
@@ -253,7 +253,7 @@ class Stream(ScanCase):
             self.put(key, value)
             self.addCleanup(self.delete, key)
 
-        items, _ = self.stream(self.under("v/"))
+        items, _ = self.stream(self.prefix_query("v/"))
 
         self.assertEqual([item["value"] for item in items], list(map(b64, values.values())))
 
@@ -261,8 +261,8 @@ class Stream(ScanCase):
         text = "\x01\"\\é" * 50000
         self.put(self.key("text"), text.encode())
 
-        (as_text,), _ = self.stream(self.under("text") + "&encoding=utf8")
-        (as_base64,), _ = self.stream(self.under("text"))
+        (as_text,), _ = self.stream(self.prefix_query("text") + "&encoding=utf8")
+        (as_base64,), _ = self.stream(self.prefix_query("text"))
 
         self.assertEqual(as_text["value"], text)
         self.assertEqual(as_base64["value"], b64(text.encode()))
@@ -271,13 +271,13 @@ class Stream(ScanCase):
         self.put(self.key("z0"), b"", "?ttl=1000")
         self.put(self.key("z") + b"\xff", b"")
 
-        (expiring, binary), _ = self.stream(self.under("z"))
+        (expiring, binary), _ = self.stream(self.prefix_query("z"))
 
         self.assertIn("expires_at", expiring)
         self.assertEqual(binary["key64"], url64(self.key("z") + b"\xff"))
 
     def test_a_limited_stream_ends_with_a_cursor_for_another_stream_or_a_page(self):
-        first, last_line = self.stream(self.under() + "&limit=100")
+        first, last_line = self.stream(self.prefix_query() + "&limit=100")
         self.assertEqual((len(first), last_line["truncated"]), (100, True))
         cursor = "cursor=" + percent(last_line["next_cursor"].encode())
 
@@ -290,7 +290,7 @@ class Stream(ScanCase):
 
     def test_a_stream_is_not_truncated_by_an_exact_or_a_huge_limit(self):
         for limit in (len(NAMES), 99_999_999_999):  # only pages have a maximum
-            items, last_line = self.stream("%s&limit=%d" % (self.under(), limit))
+            items, last_line = self.stream("%s&limit=%d" % (self.prefix_query(), limit))
 
             self.assertEqual((len(items), last_line["truncated"]), (len(NAMES), False))
 
@@ -304,14 +304,15 @@ class Stream(ScanCase):
         for accept, chosen in (("application/x-ndjson;q=0.5, application/json", page),
                                ("application/x-ndjson, application/json;q=0.5", stream),
                                ("*/*", page), ("application/*", page)):
-            answer = self.request("GET", "/kv/range?" + self.under(), headers=[("Accept", accept)])
+            answer = self.request("GET", "/kv/range?" + self.prefix_query(),
+                                  headers=[("Accept", accept)])
 
             self.assertEqual(answer.header("Content-Type"), chosen, accept)
 
     def test_head_of_a_stream_has_its_type_and_closes_the_connection(self):
         conn = self.enterContext(self.connect())
 
-        answer = conn.request("HEAD", "/kv/range?" + self.under(), headers=ACCEPT_NDJSON)
+        answer = conn.request("HEAD", "/kv/range?" + self.prefix_query(), headers=ACCEPT_NDJSON)
 
         self.assertEqual((answer.status, answer.header("Content-Type")),
                          (200, "application/x-ndjson"))
@@ -321,7 +322,7 @@ class Stream(ScanCase):
     def test_pipelined_streams_and_a_request_behind_them_are_all_served(self):
         conn = self.enterContext(self.connect())
 
-        conn.send(3 * stream_request(self.under()) + make_request("GET", "/health/live"))
+        conn.send(3 * stream_request(self.prefix_query()) + make_request("GET", "/health/live"))
 
         first, second, third = (conn.response().body for _ in range(3))
         self.assertTrue(first == second == third)
@@ -330,7 +331,7 @@ class Stream(ScanCase):
     def test_a_client_of_http_1_0_gets_the_whole_stream_without_chunks(self):
         conn = self.enterContext(self.connect())
 
-        conn.send(make_request("GET", "/kv/range?" + self.under(), headers=ACCEPT_NDJSON,
+        conn.send(make_request("GET", "/kv/range?" + self.prefix_query(), headers=ACCEPT_NDJSON,
                                version="HTTP/1.0"))
 
         answer = conn.response()
@@ -341,7 +342,7 @@ class Stream(ScanCase):
         streams_before = self.metric("varve_streams_started_total")
         items_before = self.metric("varve_stream_items_total")
 
-        self.stream(self.under())
+        self.stream(self.prefix_query())
 
         self.assertEqual(self.metric("varve_streams_started_total"), streams_before + 1)
         self.assertEqual(self.metric("varve_stream_items_total"), items_before + len(NAMES))

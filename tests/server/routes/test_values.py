@@ -307,9 +307,8 @@ class PutJson(RouteCase):
         white_space = ["YWJj\n", "YW\nJj", "YW Jj", " YWJj", "YWJj ", "YWJj\r\n", "YW\tJj"]
         other_alphabet = ["-_-_", "YWJ.", "é==="]
 
-        self.assert_each_body_rejected(
-            json.dumps({"value": text})
-            for text in wrong_length + wrong_padding + unused_bits_set + white_space + other_alphabet)
+        for texts in (wrong_length, wrong_padding, unused_bits_set, white_space, other_alphabet):
+            self.assert_each_body_rejected(json.dumps({"value": text}) for text in texts)
 
     def test_a_body_without_a_document_is_refused(self):
         self.assert_each_body_rejected([b"", b" ", b"\n"])

@@ -35,14 +35,14 @@ RECIPES = ["test_recipes.WithTokens.test_curl", "test_recipes.WithTokens.test_cc
 EXCEPTIONS = {
     "Send a batch that only reads|List the first page": "each step of a move is a commit",
     "See what discarding damage would lose": "a node of any cluster fetches a store instead",
-    "reading_batch_commits_nothing|checks_without_a_write|each_form_of_the_bounds":
+    "reading_batch_commits_nothing|checks_without_a_write|each_form_of_bounds":
         "the revision of a range without a tag is the sum of the groups'",
-    "Milliseconds.test_each_way_to_read":
+    "Milliseconds.test_every_way_to_read":
         "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early",
-    "DeleteRange.test_figures|(Count|Stream).test_metrics":
+    "DeleteRange.test_stats|(Count|Stream).test_the_figures":
         "/stats and /metrics have the figures of the node that is asked",
     "test_the_time_of_change_is_sent": "with a token, a response is private",
-    "Batch.test_body_over_its_limit|(Count|Stream).test_head|HeadBesideGet.test_ranges":
+    "Batch.test_a_body_over_its_limit|test_head_of_a_(count|stream)":
         "they want the connection closed, and HAProxy keeps the client's open",
 }
 MOVED_SLOTS = 1024
