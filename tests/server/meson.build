@@ -17,12 +17,13 @@ wrapped_calls = {
     'varve_write_async_list'],
 }
 foreach name : ['loop', 'commit_wait', 'leave', 'work']
+  sources = ['loop/test_' + name + '.c'] + (name == 'work' ? ['loop/work_counts.c'] : [])
   wrap_args = []
   foreach call : wrapped_calls.get(name, [])
     wrap_args += '-Wl,--wrap=' + call
   endforeach
   test('server-' + name,
-    executable('test_server_' + name, 'loop/test_' + name + '.c', link_with: one_loop_lib,
+    executable('test_server_' + name, sources, link_with: one_loop_lib,
       dependencies: [service_dep, engine_dep, testlib_dep, check_dep, threads_dep],
       link_args: wrap_args),
     suite: name == 'work' ? 'server' : ['server', 'concurrent'],

@@ -1,4 +1,4 @@
-/* Implements one_loop.h. The service's thread pools have no threads: the test runs their jobs. */
+/* Implements one_loop.h. */
 #include "one_loop.h"
 
 #include <arpa/inet.h>
@@ -18,56 +18,32 @@
 #include "service/http/http.h"
 #include "service/proxy/proxy.h"
 #include "service/routes/routes.h"
+#include "sizes.h"
+#include "tmpdir.h"
 
-struct tmpdir dir;
 struct fault_env *disk, *cache;
 struct service service;
 struct event_loop *loop;
-struct http_client asker, other;
-char loop_address[32];
-unsigned others_answered;
+struct http_client asker;
+char loop_address[ADDRESS_BYTES];
 bool loop_runs;
 size_t block_bytes;
-atomic_bool disk_is_blocked, disk_was_accessed;
 
+static struct tmpdir dir;
+static struct http_client other;
 static struct service_config config;
 static struct logger logger;
+static atomic_bool disk_is_blocked, disk_call_hangs;
 
-int listen_anywhere(char ret_address[32])
-{
-    struct sockaddr_in address = {.sin_family = AF_INET,
-                                  .sin_addr = {.s_addr = htonl(INADDR_LOOPBACK)}};
-    socklen_t size = sizeof address;
-    int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    must(fd >= 0);
-    must(bind(fd, (struct sockaddr *)&address, sizeof address) == 0);
-    must(listen(fd, 16) == 0);
-    must(getsockname(fd, (struct sockaddr *)&address, &size) == 0);
-    snprintf(ret_address, 32, "127.0.0.1:%u", ntohs(address.sin_port));
-    return fd;
-}
+/* The service and its loop */
 
-void client_open(struct http_client *client, const char *address)
-{
-    struct timeval patience = {.tv_sec = DEADLINE_S};
-    must(http_client_open(client, address) == 0);
-    must(setsockopt(client->fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience) == 0);
-}
-
-void put(const char *key, const char *value)
-{
-    ck_assert_int_eq(varve_put(service_db(&service), varve_slice_str(key), varve_slice_str(value),
-                               VARVE_SYNC_OFF, NULL),
-                     VARVE_OK);
-}
-
-/* Opens a store with the keys "cold" and "cool" in a table, and "hot" in the memtable. */
+/* Opens a store with the keys that one_loop.h lists. */
 static void store_open(void)
 {
     struct varve_db *db = NULL;
     disk = fault_env_new(env_posix());
     /* On a small disk the store flushes early, and tests count on what is in the memtable. */
-    fault_env_set_disk_bytes(disk, UINT64_C(100) << 30);
+    fault_env_set_disk_bytes(disk, MIB(100 * 1024));
     cache = fault_env_new(fault_env_env(disk));
     config.engine.compaction_workers = 1;
     (void)memory_budget_fit(UINT64_MAX, &config.engine);
@@ -76,18 +52,11 @@ static void store_open(void)
     atomic_store(&db->garbage.is_off, true); /* only requests may run into the hooks on reads */
     service_set_store(&service, db);
     atomic_store(&service.state, SERVICE_READY);
-    put("cold", "ice");
-    put("cool", "water");
-    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
-    put("hot", "steam");
-}
 
-size_t resource_used(enum resource resource)
-{
-    mutex_lock(&service.quotas.mu.lock);
-    const size_t used = service.quotas.mu.pools[resource].used;
-    mutex_unlock(&service.quotas.mu.lock);
-    return used;
+    store_put("cold", "ice");
+    store_put("cool", "water");
+    ck_assert_int_eq(varve_flush(db, /* wait */ true), VARVE_OK);
+    store_put("hot", "steam");
 }
 
 void service_start(void)
@@ -119,28 +88,14 @@ void service_start(void)
     loop_runs = true;
     client_open(&asker, loop_address);
     client_open(&other, loop_address);
-    others_answered = 0;
-}
-
-void loop_drain(void)
-{
-    uint64_t now_ms = monotonic_ms();
-    event_loop_drain(loop, now_ms, now_ms + 2000 * DEADLINE_S);
-}
-
-void loop_stop(void)
-{
-    loop_drain();
-    event_loop_join(loop);
-    loop_runs = false;
 }
 
 void service_stop(void)
 {
-    atomic_store(&disk_is_blocked, false);
+    unblock_disk();
     http_client_close(&asker);
     http_client_close(&other);
-    while (thread_pool_step(service.workers) || thread_pool_step(service.scanners)) {
+    while (try_run_any_job()) {
     }
     if (loop_runs)
         loop_stop();
@@ -154,13 +109,129 @@ void service_stop(void)
     tmpdir_remove(&dir);
 }
 
-/* Sends a GET for a key in the memtable through the client `other`, and counts a 200 response in
- * others_answered. If called on the event loop's thread, it gets no response and times out. */
-void ask_for_other(void *context)
+void loop_begin_shutdown(void)
 {
-    struct http_response response = {0};
-    if (http_client_request(&other, "GET", "/kv/hot?raw", &response) && response.status == 200)
-        others_answered++;
+    /* A client gives up first, so a response that is missing fails its test. */
+    const uint64_t now_ms = monotonic_ms();
+    event_loop_drain(loop, /* interrupt_at_ms */ now_ms,
+                     /* until_ms */ now_ms + 2 * DEADLINE_S * 1000);
+}
+
+void loop_stop(void)
+{
+    loop_begin_shutdown();
+    event_loop_join(loop);
+    loop_runs = false;
+}
+
+void let_loop_iterate(unsigned count)
+{
+    /* Each request is sent after the response to the one before, so it needs a new iteration. */
+    for (unsigned i = 0; i < count; i++)
+        ck_assert_msg(other_client_is_served(), "the event loop is blocked");
+}
+
+void let_loop_run_for_ms(const struct event_loop *event_loop, uint64_t ms)
+{
+    const uint64_t until_ms = monotonic_ms() + ms;
+    while (atomic_load(&event_loop->heartbeat_ms) < until_ms)
+        sleep_us(POLL_US);
+}
+
+size_t resource_used(enum resource resource)
+{
+    mutex_lock(&service.quotas.mu.lock);
+    const size_t used = service.quotas.mu.pools[resource].used;
+    mutex_unlock(&service.quotas.mu.lock);
+    return used;
+}
+
+/* The store and its disk */
+
+void store_put(const char *key, const char *value)
+{
+    ck_assert_int_eq(varve_put(service_db(&service), varve_slice_str(key), varve_slice_str(value),
+                               VARVE_SYNC_OFF, NULL),
+                     VARVE_OK);
+}
+
+void store_delete(const char *key)
+{
+    must_ok(varve_delete(service_db(&service), varve_slice_str(key), VARVE_SYNC_OFF, NULL));
+}
+
+bool is_stored(const char *key, const char *value)
+{
+    struct varve_value found = {0};
+    enum varve_status status = varve_get(service_db(&service), varve_slice_str(key), NULL, &found);
+    bool same = status == VARVE_OK && varve_slice_compare(found.data, varve_slice_str(value)) == 0;
+    varve_value_release(&found);
+    return same;
+}
+
+void empty_page_cache(void)
+{
+    fault_env_set_rule(cache, &(struct fault_rule){.operations = FAULT_READ_CACHED,
+                                                   .nth_call = 1,
+                                                   .is_permanent = true,
+                                                   .status = VARVE_WOULD_BLOCK});
+}
+
+static void hang_while_disk_is_blocked(void *context)
+{
+    atomic_store(&disk_call_hangs, true);
+    while (atomic_load(&disk_is_blocked))
+        sleep_us(POLL_US);
+}
+
+void block_disk(struct fault_rule rule)
+{
+    atomic_store(&disk_call_hangs, false);
+    atomic_store(&disk_is_blocked, true);
+    rule.hook = hang_while_disk_is_blocked;
+    fault_env_set_rule(disk, &rule);
+}
+
+void wait_until_a_disk_call_hangs(void)
+{
+    while (!atomic_load(&disk_call_hangs))
+        sleep_us(POLL_US);
+}
+
+void unblock_disk(void)
+{
+    atomic_store(&disk_is_blocked, false);
+}
+
+/* Clients */
+
+int listen_anywhere(char ret_address[ADDRESS_BYTES])
+{
+    struct sockaddr_in address = {.sin_family = AF_INET,
+                                  .sin_addr = {.s_addr = htonl(INADDR_LOOPBACK)}};
+    socklen_t size = sizeof address;
+    int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    must(fd >= 0);
+    must(bind(fd, (struct sockaddr *)&address, sizeof address) == 0);
+    must(listen(fd, /* backlog */ 16) == 0);
+    must(getsockname(fd, (struct sockaddr *)&address, &size) == 0);
+    snprintf(ret_address, ADDRESS_BYTES, "127.0.0.1:%u", ntohs(address.sin_port));
+    return fd;
+}
+
+void client_open(struct http_client *client, const char *address)
+{
+    struct timeval timeout = {.tv_sec = DEADLINE_S};
+    must(http_client_open(client, address) == 0);
+    must(setsockopt(client->fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout) == 0);
+}
+
+void reset_connection(struct http_client *client)
+{
+    const struct linger no_linger_time = {.l_onoff = 1, .l_linger = 0};
+    must(setsockopt(client->fd, SOL_SOCKET, SO_LINGER, &no_linger_time, sizeof no_linger_time) ==
+         0);
+    http_client_close(client);
 }
 
 void send_request(const char *method, const char *target, const char *fields, const char *body)
@@ -174,23 +245,6 @@ void send_request(const char *method, const char *target, const char *fields, co
     text_deinit(&request);
 }
 
-/* Waits until a job is queued in `pool`, and runs it. */
-void run_job_of(struct thread_pool *pool)
-{
-    uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
-    while (!thread_pool_step(pool)) {
-        ck_assert_msg(monotonic_ms() < until_ms, "nothing was left to a worker");
-        sleep_us(500);
-    }
-}
-
-void run_job(void)
-{
-    run_job_of(service.workers);
-}
-
-/* Reads the next response of the client `asker`. Checks that its status is `status` and that its
- * body contains `part`. */
 void expect_response(int status, const char *part)
 {
     struct http_response response = {0};
@@ -200,18 +254,56 @@ void expect_response(int status, const char *part)
                   "%s is not in %.*s", part, (int)response.body_bytes, response.body);
 }
 
-bool is_stored(const char *key, const char *value)
+void expect_committed_at(unsigned revision)
 {
-    struct varve_value found = {0};
-    enum varve_status status = varve_get(service_db(&service), varve_slice_str(key), NULL, &found);
-    bool same = status == VARVE_OK && varve_slice_compare(found.data, varve_slice_str(value)) == 0;
-    varve_value_release(&found);
-    return same;
+    char part[32];
+    snprintf(part, sizeof part, "\"revision\":%u", revision);
+    expect_response(200, part);
 }
 
-void wait_for_disk(void *context)
+bool other_client_is_served(void)
 {
-    atomic_store(&disk_was_accessed, true);
-    while (atomic_load(&disk_is_blocked))
-        sleep_us(500);
+    struct http_response response = {0};
+    return http_client_request(&other, "GET", "/kv/hot?raw", &response) && response.status == 200;
+}
+
+/* Jobs */
+
+bool try_run_worker_job(void)
+{
+    return thread_pool_step(service.workers);
+}
+
+bool try_run_scanner_job(void)
+{
+    return thread_pool_step(service.scanners);
+}
+
+bool try_run_any_job(void)
+{
+    return try_run_worker_job() || try_run_scanner_job();
+}
+
+static void wait_for_job_and_run_it(bool (*try_run_job)(void))
+{
+    const uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
+    while (!try_run_job()) {
+        ck_assert_msg(monotonic_ms() < until_ms, "the event loop has not queued the expected job");
+        sleep_us(POLL_US);
+    }
+}
+
+void run_worker_job(void)
+{
+    wait_for_job_and_run_it(try_run_worker_job);
+}
+
+void run_scanner_job(void)
+{
+    wait_for_job_and_run_it(try_run_scanner_job);
+}
+
+void run_any_job(void)
+{
+    wait_for_job_and_run_it(try_run_any_job);
 }

@@ -2,58 +2,47 @@
  * Slow commits, and clients that disconnect before their commit ends: how connections wait for the
  * store (service/http/daemon.c).
  */
-#include <stdio.h>
-#include <sys/socket.h>
-
-#include "must.h"
 #include "one_loop.h"
 #include "os/sync.h"
 #include "suite.h"
 
-/* Starts a PUT whose commit blocks in its sync. */
-static void begin_blocked_put(const char *target)
+static const struct fault_rule first_wal_sync = {
+    .operations = FAULT_SYNC, .pattern = "*.wal", .nth_call = 1};
+
+/* The loop suspends a connection whose commit lasts for many iterations, and has to resume it. */
+TEST(client_gets_its_response_after_a_slow_commit)
 {
-    static const struct fault_rule stuck = {
-        .operations = FAULT_SYNC, .pattern = "*.wal", .nth_call = 1, .hook = wait_for_disk};
-    atomic_store(&disk_was_accessed, false);
-    atomic_store(&disk_is_blocked, true);
-    fault_env_set_rule(disk, &stuck);
-    send_request("PUT", target, RAW_FIELD, "steam");
-    while (!atomic_load(&disk_was_accessed))
-        sleep_us(500);
+    block_disk(first_wal_sync);
+    send_request("PUT", "/kv/late", RAW_FIELD, "steam");
+    wait_until_a_disk_call_hangs();
+
+    let_loop_iterate(ITERATIONS_UNTIL_SUSPENDED);
+    unblock_disk();
+
+    expect_committed_at(FIRST_UNUSED_REVISION);
 }
 
-/* The commit lasts more than LINGER_ITERATIONS iterations of the event loop, so the loop suspends
- * the connection. The client must still get its response. */
-TEST(slow_commit_is_answered)
+/* The commit's result arrives when its connection is gone, and must not reach a later client. */
+TEST(commit_completes_after_its_client_has_disconnected)
 {
-    begin_blocked_put("/kv/late");
-    for (unsigned i = 0; i < 100; i++)
-        ask_for_other(NULL);
-    ck_assert_uint_eq(others_answered, 100);
-    atomic_store(&disk_is_blocked, false);
-    expect_response(200, "\"revision\":4");
-}
+    const unsigned abandoned_revision = FIRST_UNUSED_REVISION;
+    block_disk(first_wal_sync);
+    send_request("PUT", "/kv/abandoned", RAW_FIELD, "steam");
+    wait_until_a_disk_call_hangs();
 
-TEST(client_disconnects_during_its_commit)
-{
-    const struct linger at_once = {.l_onoff = 1};
-    begin_blocked_put("/kv/left");
-    must(setsockopt(asker.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once) == 0);
-    http_client_close(&asker);
-    while (atomic_load(&service.connections) > 1)
-        sleep_us(500);
-    ask_for_other(NULL);
-    ck_assert_uint_eq(others_answered, 1);
-    atomic_store(&disk_is_blocked, false);
+    reset_connection(&asker);
+    while (atomic_load(&service.connections) > 1) /* the other client stays connected */
+        sleep_us(POLL_US);
+    ck_assert(other_client_is_served());
+    unblock_disk();
+
+    /* A new client gets the responses to its own three writes. */
     client_open(&asker, loop_address);
-    for (int revision = 5; revision < 8; revision++) {
-        char part[32];
-        snprintf(part, sizeof part, "\"revision\":%d", revision);
+    for (unsigned later = 1; later <= 3; later++) {
         send_request("PUT", "/kv/next", RAW_FIELD, "steam");
-        expect_response(200, part);
+        expect_committed_at(abandoned_revision + later);
     }
-    ck_assert(is_stored("left", "steam"));
+    ck_assert(is_stored("abandoned", "steam"));
 }
 
 int main(void)

@@ -6,7 +6,6 @@
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/socket.h>
 
 #include "budget.h"
 #include "must.h"
@@ -15,98 +14,29 @@
 #include "suite.h"
 #include <varve/stats.h>
 
-#define NDJSON_FIELD "Accept: application/x-ndjson\r\n"
-#define BATCH_REQUEST                                                                              \
-    "POST /kv/batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 35\r\n" JSON_FIELD              \
-    "\r\n{\"ops\":[{\"op\":\"get\",\"key\":\"cold\"}]}"
-#define LONG_VALUES 12
-#define LONG_VALUE_BYTES 100000 /* together the values fill several chunks of a stream */
+static atomic_bool loop_has_ended;
 
-static const struct stage {
-    const char *request;
-    unsigned jobs; /* jobs that run before the client disconnects */
-} stages[] = {
-    {"GET /kv/range HTTP/1.1\r\nHost: var", 0},
-    {"PUT /kv/new HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n" RAW_FIELD "\r\npart",
-     0},
-    {"PUT /kv/new HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n" RAW_FIELD "\r\nhole", 0},
-    {"GET /kv/cold HTTP/1.1\r\nHost: localhost\r\n\r\n", 0},
-    {"GET /kv/cold HTTP/1.1\r\nHost: localhost\r\n\r\n", 1},
-    {"DELETE /kv/cold HTTP/1.1\r\nHost: localhost\r\nIf-Match: \"1\"\r\n\r\n", 0},
-    {BATCH_REQUEST, 0},
-    {BATCH_REQUEST, 1},
-    {"GET /kv/range?count_only=true HTTP/1.1\r\nHost: localhost\r\n\r\n", 0},
-    {"GET /kv/range?limit=2 HTTP/1.1\r\nHost: localhost\r\n\r\n", 0},
-    {"GET /kv/range HTTP/1.1\r\nHost: localhost\r\n" NDJSON_FIELD "\r\n", 0},
-    {"GET /kv/range HTTP/1.1\r\nHost: localhost\r\n" NDJSON_FIELD "\r\n", 1},
-    {"GET /kv/range HTTP/1.1\r\nHost: localhost\r\n" NDJSON_FIELD "\r\n", 2},
-    {"GET /kv/range HTTP/1.1\r\nHost: localhost\r\n" NDJSON_FIELD "\r\n", 5},
-};
-#define STAGES (int)(sizeof stages / sizeof stages[0])
-
-enum event { LEAVE, DELIVER, DRAIN };
-static const enum event orders[][3] = {
-    {LEAVE, DELIVER, DRAIN}, {LEAVE, DRAIN, DELIVER}, {DELIVER, LEAVE, DRAIN},
-    {DELIVER, DRAIN, LEAVE}, {DRAIN, LEAVE, DELIVER}, {DRAIN, DELIVER, LEAVE},
-};
-#define ORDERS (int)(sizeof orders / sizeof orders[0])
-
-static void reset_connection(void)
+static void *run_jobs_until_loop_ends(void *context)
 {
-    const struct linger at_once = {.l_onoff = 1};
-    must(setsockopt(asker.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once) == 0);
-    http_client_close(&asker);
-}
-
-static bool run_any_job(void)
-{
-    return thread_pool_step(service.workers) || thread_pool_step(service.scanners);
-}
-
-/* Waits until the event loop submits a job, and runs it. */
-static void run_next_job(void)
-{
-    uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
-    while (!run_any_job()) {
-        ck_assert_msg(monotonic_ms() < until_ms, "there is no job");
-        sleep_us(200);
-    }
-}
-
-static void happen(enum event event)
-{
-    if (event == LEAVE)
-        reset_connection();
-    else if (event == DELIVER)
-        (void)run_any_job(); /* incomplete requests have no job */
-    else
-        loop_drain();
-}
-
-static atomic_bool loop_ended;
-
-/* Runs jobs until the event loop ends. The loop cannot end without this, because it submits jobs to
- * close its iterators. */
-static void *run_jobs(void *context)
-{
-    while (!atomic_load(&loop_ended)) {
-        if (!run_any_job())
-            sleep_us(200);
+    while (!atomic_load(&loop_has_ended)) {
+        if (!try_run_any_job())
+            sleep_us(POLL_US);
     }
     return NULL;
 }
 
-static void end_loop(void)
+/* The loop submits jobs to close its iterators, so it ends only if a thread runs them. */
+static void stop_loop_while_running_its_jobs(void)
 {
     pthread_t worker;
-    atomic_store(&loop_ended, false);
-    must(pthread_create(&worker, NULL, run_jobs, NULL) == 0);
+    atomic_store(&loop_has_ended, false);
+    must(pthread_create(&worker, NULL, run_jobs_until_loop_ends, NULL) == 0);
     loop_stop();
-    atomic_store(&loop_ended, true);
+    atomic_store(&loop_has_ended, true);
     must(pthread_join(worker, NULL) == 0);
 }
 
-static void expect_no_resources(void)
+static void expect_no_resource_in_use(void)
 {
     struct varve_stats stats;
     varve_stats_read(service_db(&service), &stats);
@@ -118,63 +48,126 @@ static void expect_no_resources(void)
     ck_assert_uint_eq(http_loop_of(loop)->exchanges, 0);
 }
 
-static void fill_store(void)
+/* Writes 1.2 MB. A stream needs a job for each chunk of LIMIT_SCAN_CHUNK_BYTES, so it is still open
+ * after the five jobs that a test runs at most before the reset. */
+static void put_values_for_many_stream_chunks(void)
 {
-    static const struct fault_rule cold = {.operations = FAULT_READ_CACHED,
-                                           .nth_call = 1,
-                                           .is_permanent = true,
-                                           .status = VARVE_WOULD_BLOCK};
-    char value[LONG_VALUE_BYTES + 1];
-    memset(value, 'v', LONG_VALUE_BYTES);
-    value[LONG_VALUE_BYTES] = '\0';
-    for (unsigned i = 0; i < LONG_VALUES; i++) {
+    enum { VALUES = 12, VALUE_BYTES = 100000 };
+    char value[VALUE_BYTES + 1] = {0};
+    memset(value, 'v', VALUE_BYTES);
+    for (unsigned i = 0; i < VALUES; i++) {
         char key[16];
         snprintf(key, sizeof key, "long%02u", i);
-        put(key, value);
+        store_put(key, value);
     }
-    fault_env_set_rule(cache, &cold);
 }
 
-/* Teardown. After a failed test the event loop may still be waiting for jobs, so end it first. */
-static void stop_all(void)
+/* A connection's memory is freed when it closes, so a worker must not look for If-None-Match there.
+ * AddressSanitizer would report that. */
+TEST(worker_can_check_a_precondition_after_the_connection_has_closed)
+{
+    put_values_for_many_stream_chunks();
+    empty_page_cache(); /* so the GET is left to a worker */
+    send_request("GET", "/kv/cold", "If-None-Match: \"9\"\r\n", NULL);
+    let_loop_iterate(1); /* it queues the job */
+
+    reset_connection(&asker);
+    let_loop_iterate(2); /* it notices the reset, and closes the connection */
+    run_any_job();
+    stop_loop_while_running_its_jobs();
+
+    expect_no_resource_in_use();
+}
+
+static void reset(void)
+{
+    reset_connection(&asker);
+}
+
+static void finish_job(void)
+{
+    (void)try_run_any_job(); /* an incomplete request has none */
+}
+
+static void shut_down(void)
+{
+    loop_begin_shutdown();
+}
+
+/* Six rows: one stage of a request, with the three events in each of their orders. */
+#define IN_ORDER(stage, a, b, c, ...)                                                              \
+    {                                                                                              \
+        .name = stage "; then " #a ", " #b ", " #c, .events = {a, b, c}, __VA_ARGS__               \
+    }
+#define IN_EVERY_ORDER(stage, ...)                                                                 \
+    IN_ORDER(stage, reset, finish_job, shut_down, __VA_ARGS__),                                    \
+        IN_ORDER(stage, reset, shut_down, finish_job, __VA_ARGS__),                                \
+        IN_ORDER(stage, finish_job, reset, shut_down, __VA_ARGS__),                                \
+        IN_ORDER(stage, finish_job, shut_down, reset, __VA_ARGS__),                                \
+        IN_ORDER(stage, shut_down, reset, finish_job, __VA_ARGS__),                                \
+        IN_ORDER(stage, shut_down, finish_job, reset, __VA_ARGS__)
+
+/* A request's line, and the beginning of its header. */
+#define BEGIN(method_and_target) method_and_target " HTTP/1.1\r\nHost: localhost\r\n"
+#define PUT_HEADER(length) BEGIN("PUT /kv/new") "Content-Length: " length "\r\n" RAW_FIELD "\r\n"
+#define GET_REQUEST BEGIN("GET /kv/cold") "\r\n"
+#define STREAM_REQUEST BEGIN("GET /kv/range") ACCEPT_NDJSON_FIELD "\r\n"
+#define BATCH_REQUEST                                                                              \
+    BEGIN("POST /kv/batch")                                                                        \
+    "Content-Length: 35\r\n" JSON_FIELD "\r\n{\"ops\":[{\"op\":\"get\",\"key\":\"cold\"}]}"
+
+static const struct departure {
+    const char *name;
+    const char *request;
+    unsigned jobs_before_events;
+    void (*events[3])(void);
+} departures[] = {
+    IN_EVERY_ORDER("half a header", .request = "GET /kv/range HTTP/1.1\r\nHost: var"),
+    IN_EVERY_ORDER("part of a body", .request = PUT_HEADER("100000") "part"),
+    IN_EVERY_ORDER("a whole PUT", .request = PUT_HEADER("4") "four"),
+    IN_EVERY_ORDER("a GET before its job", .request = GET_REQUEST),
+    IN_EVERY_ORDER("a GET after its job", .request = GET_REQUEST, .jobs_before_events = 1),
+    IN_EVERY_ORDER("a conditional DELETE",
+                   .request = BEGIN("DELETE /kv/cold") "If-Match: \"1\"\r\n\r\n"),
+    IN_EVERY_ORDER("a batch before its job", .request = BATCH_REQUEST),
+    IN_EVERY_ORDER("a batch after its job", .request = BATCH_REQUEST, .jobs_before_events = 1),
+    IN_EVERY_ORDER("a count", .request = BEGIN("GET /kv/range?count_only=true") "\r\n"),
+    IN_EVERY_ORDER("a page", .request = BEGIN("GET /kv/range?limit=2") "\r\n"),
+    IN_EVERY_ORDER("a stream before its first job", .request = STREAM_REQUEST),
+    IN_EVERY_ORDER("a stream after one job", .request = STREAM_REQUEST, .jobs_before_events = 1),
+    IN_EVERY_ORDER("a stream after two jobs", .request = STREAM_REQUEST, .jobs_before_events = 2),
+    IN_EVERY_ORDER("a stream after five jobs", .request = STREAM_REQUEST, .jobs_before_events = 5),
+};
+
+/* At each stage of a request three events can race: the client resets its connection, the request's
+ * job finishes, and the server begins to shut down. In no order may anything leak. */
+TEST_EACH(request_releases_all_resources_whenever_its_client_disconnects, departure, departures)
+{
+    if (!budget_includes_row(departure, departures))
+        return;
+    put_values_for_many_stream_chunks();
+    empty_page_cache(); /* so each read of a table needs a job */
+    ck_assert(http_client_send(&asker, departure->request, strlen(departure->request)));
+    let_loop_iterate(1); /* it sees the request */
+    for (unsigned i = 0; i < departure->jobs_before_events; i++)
+        run_any_job();
+
+    for (size_t i = 0; i < COUNT_OF(departure->events); i++)
+        departure->events[i]();
+    stop_loop_while_running_its_jobs();
+
+    expect_no_resource_in_use();
+}
+
+/* After a failed test the event loop may still be waiting for jobs, so end it first. */
+static void tear_down(void)
 {
     if (loop_runs)
-        end_loop();
+        stop_loop_while_running_its_jobs();
     service_stop();
-}
-
-/* The connection's memory is gone when the worker reads the condition. AddressSanitizer tells. */
-TEST(worker_reads_the_header_of_a_closed_connection)
-{
-    fill_store();
-    send_request("GET", "/kv/cold", "If-None-Match: \"9\"\r\n", NULL);
-    ask_for_other(NULL);
-    reset_connection();
-    ask_for_other(NULL);
-    ask_for_other(NULL);
-    run_next_job();
-    end_loop();
-    expect_no_resources();
-}
-
-TEST_LOOP(disconnected_client_releases_all_resources, 0, STAGES *ORDERS)
-{
-    if (!budget_includes(_i))
-        return;
-    const struct stage *stage = &stages[_i / ORDERS];
-    const enum event *order = orders[_i % ORDERS];
-    fill_store();
-    ck_assert(http_client_send(&asker, stage->request, strlen(stage->request)));
-    ask_for_other(NULL); /* gives the event loop time to see the request of `asker` */
-    for (unsigned i = 0; i < stage->jobs; i++)
-        run_next_job();
-    for (size_t i = 0; i < 3; i++)
-        happen(order[i]);
-    end_loop();
-    expect_no_resources();
 }
 
 int main(void)
 {
-    return suite_run(service_start, stop_all);
+    return suite_run(service_start, tear_down);
 }

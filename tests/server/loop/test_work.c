@@ -1,10 +1,8 @@
 /*
- * Work is bounded on both ports. Each command of the table and each operation of the OpenAPI
- * document gets its most expensive input, against large values and against many keys.
- *
- * The linker sends the service's calls of the store through this file, which counts them itself
- * and does not trust the service's own accounts. The test runs the jobs of workers and scanners, so
- * it sees each step.
+ * Work is bounded on both ports: neither a time slice of an event loop nor a step of a worker does
+ * much more than its budget in service/core/work.h allows. Each command of the table and each
+ * operation of the OpenAPI document gets its most expensive input, against large values and against
+ * many keys. work_counts.h does the counting.
  */
 #include <errno.h>
 #include <jansson.h>
@@ -15,198 +13,79 @@
 #include <sys/socket.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "budget.h"
-#include "engine/write/batch.h"
 #include "must.h"
 #include "one_loop.h"
 #include "os/sync.h"
-#include "service/http/exchange.h"
 #include "service/resp/dispatch.h"
 #include "service/resp/handlers.h"
 #include "service/resp/resp.h"
 #include "service/routes/routes.h"
+#include "sizes.h"
 #include "suite.h"
+#include "work_counts.h"
 
-#define LARGE_BYTES (200u << 10) /* an event loop may still read and unpack such a value */
-#define LARGE_COUNT 64u          /* three steps */
-#define MANY_COUNT 40000u        /* more than two steps */
+#define LARGE_VALUE_BYTES (200u << 10) /* an event loop may still read and unpack such a value */
+#define LARGE_VALUE_COUNT 64u          /* 12.5 MiB: the work of three steps */
+#define MANY_KEYS 40000u /* at WORK_ENTRY_BYTES each, the work of more than two steps */
 
 /* An item may begin with the last byte of a budget. A time slice that writes reads its keys once
  * more to validate them, or copies its values once more into the batch. */
-#define TIME_SLICE_MAX (2 * (WORK_TIME_SLICE_BYTES + 2 * LARGE_BYTES))
-#define STEP_MAX (WORK_STEP_BYTES + 2 * LARGE_BYTES)
+#define SLICE_BYTES_MAX (2 * (WORK_TIME_SLICE_BYTES + 2 * LARGE_VALUE_BYTES))
+#define STEP_BYTES_MAX (WORK_STEP_BYTES + 2 * LARGE_VALUE_BYTES)
+/* Even a request that is refused costs at least as much as a key. */
+#define SLICE_REQUESTS_MAX (WORK_TIME_SLICE_BYTES / WORK_ENTRY_BYTES)
+/* session_send may begin to send another slice's bytes until it has sent one slice's. That makes
+ * two, and the third is a margin. */
+#define SLICE_BYTES_SENT_MAX (3 * WORK_TIME_SLICE_BYTES)
 
-/* Counters */
-
-static _Thread_local bool is_loop;
-static _Thread_local size_t counted; /* in this time slice or step */
-static atomic_size_t largest_time_slice, comparisons;
-static size_t largest_step, steps;
-static size_t search_bytes; /* in the feed, one item is a search of so much log */
-
-/* What a time slice does besides using the store. */
-enum tally { REQUESTS, BYTES_SENT, TALLY_KINDS };
-static _Thread_local size_t tallies[TALLY_KINDS];
-static atomic_size_t max_tallies[TALLY_KINDS];
-
-static void tally_add(enum tally kind, size_t more)
-{
-    tallies[kind] += more;
-    if (is_loop && tallies[kind] > atomic_load(&max_tallies[kind]))
-        atomic_store(&max_tallies[kind], tallies[kind]);
-}
-
-static void count(size_t bytes)
-{
-    counted += WORK_ENTRY_BYTES + bytes;
-    if (is_loop && counted > atomic_load(&largest_time_slice))
-        atomic_store(&largest_time_slice, counted);
-}
-
-#define WRAP(type, name, ...)                                                                      \
-    type __real_##name(__VA_ARGS__);                                                               \
-    type __wrap_##name(__VA_ARGS__);                                                               \
-    type __wrap_##name(__VA_ARGS__)
-
-/* Each time slice of an event loop begins by emptying its mailbox. */
-WRAP(void, mailbox_take, struct mailbox *mailbox,
-     void (*each)(void *, struct varve_write_request *), void *context)
-{
-    is_loop = true;
-    counted = tallies[REQUESTS] = tallies[BYTES_SENT] = 0;
-    __real_mailbox_take(mailbox, each, context);
-}
-
-WRAP(void, command_input_next, struct command_input *input)
-{
-    tally_add(REQUESTS, 1);
-    __real_command_input_next(input);
-}
-
-static atomic_size_t response_capacity; /* of the last body that was queued */
-
-WRAP(enum MHD_Result, MHD_queue_response, struct MHD_Connection *connection, unsigned status,
-     struct MHD_Response *response)
-{
-    tally_add(REQUESTS, 1);
-
-    const struct http_connection *client =
-        MHD_get_connection_info(connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
-    const struct exchange *exchange = client->request;
-    if (exchange != NULL)
-        atomic_store(&response_capacity, exchange->response.body.capacity);
-    return __real_MHD_queue_response(connection, status, response);
-}
-
-/* Counts what the time slice would have sent if the socket had taken all. */
-WRAP(ssize_t, transport_send, struct transport *transport, const void *data, size_t size)
-{
-    ssize_t sent = __real_transport_send(transport, data, size);
-    tally_add(BYTES_SENT, size);
-    tallies[BYTES_SENT] -= size - (sent > 0 ? (size_t)sent : 0);
-    return sent;
-}
-
-static enum varve_status count_get(enum varve_status status, const struct varve_value *value)
-{
-    if (status != VARVE_WOULD_BLOCK)
-        count(value->read_bytes > value->data.size ? value->read_bytes : value->data.size);
-    return status;
-}
-
-WRAP(enum varve_status, varve_get_with, struct varve_db *db, struct varve_slice key,
-     const struct varve_snapshot *snapshot, unsigned flags, struct varve_value *value)
-{
-    return count_get(__real_varve_get_with(db, key, snapshot, flags, value), value);
-}
-
-WRAP(enum varve_status, varve_iterator_next, struct varve_iterator *iterator)
-{
-    count(varve_iterator_value_bytes(iterator));
-    return __real_varve_iterator_next(iterator);
-}
-
-WRAP(enum varve_status, varve_iterator_prev, struct varve_iterator *iterator)
-{
-    count(varve_iterator_value_bytes(iterator));
-    return __real_varve_iterator_prev(iterator);
-}
-
-static enum varve_status count_change(enum varve_status status, const struct varve_change *change)
-{
-    if (status == VARVE_OK)
-        count(change->read_bytes);
-    return status;
-}
-
-WRAP(enum varve_status, varve_changes_next, struct varve_changes *changes,
-     struct varve_change *change)
-{
-    return count_change(__real_varve_changes_next(changes, change), change);
-}
-
-WRAP(enum varve_status, varve_changes_next_cached, struct varve_changes *changes,
-     struct varve_change *change)
-{
-    return count_change(__real_varve_changes_next_cached(changes, change), change);
-}
-
-/* On a worker a commit is one piece of work, however large. */
-WRAP(void, varve_write_async_list, struct varve_db *db, struct varve_write_request *list)
-{
-    for (const struct varve_write_request *write = list; write != NULL; write = write->next) {
-        size_t entries = varve_batch_count(write->batch) + write->batch->conditions.count;
-        count(entries * WORK_ENTRY_BYTES / 2);
-    }
-    __real_varve_write_async_list(db, list);
-}
-
-WRAP(int, memcmp, const void *a, const void *b, size_t size)
-{
-    atomic_fetch_add_explicit(&comparisons, 1, memory_order_relaxed);
-    return __real_memcmp(a, b, size);
-}
-
-static bool run_step(void)
-{
-    counted = 0;
-    bool has_run = thread_pool_step(service.workers) || thread_pool_step(service.scanners);
-    largest_step = counted > largest_step ? counted : largest_step;
-    steps += has_run;
-    return has_run;
-}
-
-/* The fixture */
+/* The fixture: one_loop.h, and a second event loop for the Redis port. */
 
 static struct event_loop *resp_loop;
-static char resp_address[32];
-static struct text request, answer;
-static uint8_t large[LARGE_BYTES];
+static char resp_address[ADDRESS_BYTES];
+static struct text request;  /* what a test is about to send */
+static struct text response; /* all that it has received for that, with a final NUL */
+static size_t step_bytes_max;
 
-static void start(void)
+static void set_up(void)
 {
     service_start();
-    must_ok(scan_cursors_new(0, &service.scan_cursors));
+    must_ok(scan_cursors_new(/* random */ 0, &service.scan_cursors));
     must_ok(event_loop_new(&resp_protocol, &service, 0, listen_anywhere(resp_address), &resp_loop));
     must_ok(event_loop_start(resp_loop));
+    step_bytes_max = STEP_BYTES_MAX;
 }
 
-static void stop(void)
+static void tear_down(void)
 {
-    event_loop_drain(resp_loop, 1, 1);
-    while (run_step()) {
+    const uint64_t long_ago_ms = 1; /* 0 would mean no shutdown */
+    event_loop_drain(resp_loop, long_ago_ms, long_ago_ms);
+    while (try_run_step()) {
     }
     event_loop_join(resp_loop);
     service_stop();
     event_loop_free(resp_loop);
     scan_cursors_free(service.scan_cursors);
     text_deinit(&request);
-    text_deinit(&answer);
+    text_deinit(&response);
 }
 
-enum data { LARGE, MANY, DATA_KINDS };
-static const unsigned key_counts[] = {[LARGE] = LARGE_COUNT, [MANY] = MANY_COUNT};
+/* Data */
 
+static const uint8_t large_value[LARGE_VALUE_BYTES];
+
+static const struct data_set {
+    const char *name;
+    unsigned key_count, keys_per_commit;
+    struct varve_slice value;
+} data_sets[] = {
+    {"large values", LARGE_VALUE_COUNT, 1, {large_value, sizeof large_value}},
+    {"many keys", MANY_KEYS, MANY_KEYS, {(const uint8_t *)"1", 1}},
+};
+static const struct data_set *const large_values = &data_sets[0], *const many_keys = &data_sets[1];
+
+/* Returns k00000, k00001 and so on. The text is valid until the next call. */
 static const char *key_of(unsigned number)
 {
     static char key[16];
@@ -214,41 +93,54 @@ static const char *key_of(unsigned number)
     return key;
 }
 
-/* Writes the keys k00000, k00001 and so on. */
-static void fill(enum data data, uint64_t expires_at)
+static void put_data_expiring_at(const struct data_set *data, uint64_t expires_at_ms)
 {
     struct varve_batch *batch = NULL;
-    struct varve_slice value =
-        data == LARGE ? varve_slice_of(large, sizeof large) : varve_slice_str("1");
     must_ok(varve_batch_new(&batch));
-    for (unsigned i = 0; i < key_counts[data]; i++) {
-        must_ok(varve_batch_put_with(batch, varve_slice_str(key_of(i)), value,
-                                     &(struct varve_attributes){.expires_at_ms = expires_at}));
-        if (data == MANY && i + 1 < MANY_COUNT)
-            continue;
-        must_ok(varve_write(service_db(&service), batch, VARVE_SYNC_OFF, NULL));
-        varve_batch_clear(batch);
+    for (unsigned i = 0; i < data->key_count; i++) {
+        must_ok(varve_batch_put_with(batch, varve_slice_str(key_of(i)), data->value,
+                                     &(struct varve_attributes){.expires_at_ms = expires_at_ms}));
+        if (varve_batch_count(batch) == data->keys_per_commit) {
+            must_ok(varve_write(service_db(&service), batch, VARVE_SYNC_OFF, NULL));
+            varve_batch_clear(batch);
+        }
     }
     varve_batch_free(batch);
 }
 
-static void fill_live(enum data data)
+/* The keys get a time to live, so that commands like PERSIST have work to do. */
+static void put_data(const struct data_set *data)
 {
-    fill(data, varve_expiry_after_ms(service_db(&service), 100000000));
+    const uint64_t more_than_a_day_ms = 100000000;
+    put_data_expiring_at(data, varve_expiry_after_ms(service_db(&service), more_than_a_day_ms));
 }
 
-/* Sends `request`, and runs jobs until the server has closed the connection. Fails if a time slice
- * or a step has exceeded its budget. */
-static void converse(const char *address, const char *what)
+/* Requests */
+
+static void expect_counts_within_budgets(const char *what)
 {
-    static char buffer[1 << 16];
+    ck_assert_msg(counted.slice_bytes <= SLICE_BYTES_MAX, "%s: a time slice of %zu bytes", what,
+                  atomic_load(&counted.slice_bytes));
+    ck_assert_msg(counted.slice_requests <= SLICE_REQUESTS_MAX, "%s: a time slice of %zu requests",
+                  what, atomic_load(&counted.slice_requests));
+    ck_assert_msg(counted.slice_bytes_sent <= SLICE_BYTES_SENT_MAX,
+                  "%s: a time slice sends %zu bytes", what, atomic_load(&counted.slice_bytes_sent));
+    ck_assert_msg(counted.step_bytes <= step_bytes_max, "%s: a step of %zu bytes", what,
+                  counted.step_bytes);
+}
+
+/* Sends `request`, and runs steps until the server has closed the connection. Fails, and prints
+ * `what`, if a time slice or a step has exceeded its budget. Afterwards `request` is empty, and
+ * `response` and `counted` describe this conversation. */
+static void serve_within_budgets(const char *address, const char *what)
+{
+    static char buffer[KIB(64)];
+    const uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
     struct http_client client = {0};
-    uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
     client_open(&client, address);
-    answer.bytes = largest_step = steps = 0;
-    atomic_store(&largest_time_slice, 0);
-    for (size_t kind = 0; kind < TALLY_KINDS; kind++)
-        atomic_store(&max_tallies[kind], 0);
+    response.bytes = 0;
+    work_counts_reset();
+
     for (ssize_t size = -1, sent = 0; size != 0;) {
         size_t rest = request.bytes - (size_t)sent;
         size = send(client.fd, request.data + sent, rest, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -256,52 +148,54 @@ static void converse(const char *address, const char *what)
         size = recv(client.fd, buffer, sizeof buffer, MSG_DONTWAIT);
         must((size >= 0 || errno == EAGAIN) && monotonic_ms() < until_ms);
         if (size > 0)
-            text_append(&answer, buffer, (size_t)size);
-        else if (!run_step())
+            text_append(&response, buffer, (size_t)size);
+        else if (!try_run_step())
             sleep_us(50);
     }
     http_client_close(&client);
-    text_append(&answer, "", 1);
+    text_append(&response, "", 1);
     request.bytes = 0;
-    ck_assert_msg(atomic_load(&largest_time_slice) <= TIME_SLICE_MAX, "%s: a turn of %zu bytes",
-                  what, atomic_load(&largest_time_slice));
-    ck_assert_uint_le(atomic_load(&max_tallies[REQUESTS]),
-                      WORK_TIME_SLICE_BYTES / WORK_ENTRY_BYTES);
-    ck_assert_uint_le(atomic_load(&max_tallies[BYTES_SENT]), 3 * WORK_TIME_SLICE_BYTES);
-    ck_assert_msg(largest_step <= STEP_MAX + search_bytes, "%s: a step of %zu bytes", what,
-                  largest_step);
+
+    expect_counts_within_budgets(what);
 }
 
-/* Commands */
-
-static void add_word(const char *word)
-{
-    text_format(&request, "$%zu\r\n%s\r\n", strlen(word), word);
-}
-
-/* Adds a command whose words are separated by blanks. */
+/* Adds a line to `request`, such as a command whose words are separated by blanks. */
 static void add_line(const char *line)
 {
     text_format(&request, "%s\r\n", line);
 }
 
-/* Adds `command` with `keys` keys from `first` on, and with 1 for all other arguments. */
-static void add_command(const struct command *command, unsigned first, unsigned keys)
+static void add_bulk_string(const char *word)
 {
-    unsigned step = (unsigned)(command->last_key < 0 ? command->key_step : abs(command->arity) - 1);
-    text_format(&request, "*%u\r\n", 1 + keys * step);
-    add_word(command->name);
-    for (unsigned i = 0; i < keys * step; i++)
-        add_word(i % step == 0 ? key_of(first + i / step) : "1");
+    text_format(&request, "$%zu\r\n%s\r\n", strlen(word), word);
 }
 
-static const struct command *command_named(const char *name)
+/* The keys key_of(first) to key_of(first + count - 1). */
+struct keys {
+    unsigned first, count;
+};
+
+/* Adds the command with these keys, and with 1 for each of its other arguments. */
+static void add_command(const char *name, struct keys keys)
 {
-    return command_find(&all_commands, varve_slice_str(name), false);
+    const struct command *command =
+        command_find(&all_commands, varve_slice_str(name), /* is_line */ false);
+    const bool takes_many_keys = command->last_key < 0;
+    const unsigned words_per_key =
+        (unsigned)(takes_many_keys ? command->key_step : abs(command->arity) - 1);
+
+    text_format(&request, "*%u\r\n", 1 + keys.count * words_per_key);
+    add_bulk_string(name);
+    for (unsigned i = 0; i < keys.count; i++) {
+        add_bulk_string(key_of(keys.first + i));
+        for (unsigned word = 1; word < words_per_key; word++)
+            add_bulk_string("1");
+    }
 }
 
-/* Sends the commands. Returns the replies, without those to PING and QUIT around them. */
-static const char *run_commands(const char *what)
+/* serve_within_budgets for the commands in `request`. A PING before them selects the Redis
+ * protocol, and a QUIT after them closes the connection. Returns the replies between those two. */
+static const char *run_commands_within_budgets(const char *what)
 {
     struct text commands = request;
     request = (struct text){0};
@@ -309,22 +203,43 @@ static const char *run_commands(const char *what)
     text_append(&request, commands.data, commands.bytes);
     add_line("QUIT");
     text_deinit(&commands);
-    converse(resp_address, what);
-    must(answer.bytes > strlen("+PONG\r\n+OK\r\n"));
-    answer.data[answer.bytes - sizeof "+OK\r\n"] = '\0';
-    return answer.data + strlen("+PONG\r\n");
+
+    serve_within_budgets(resp_address, what);
+
+    must(response.bytes > strlen("+PONG\r\n+OK\r\n"));
+    response.data[response.bytes - sizeof "+OK\r\n"] = '\0';
+    return response.data + strlen("+PONG\r\n");
 }
 
-static void expect_no_error(const char *what)
+/* The same, and no reply may be an error, except that of INCR and its like to a large value. */
+static void expect_commands_succeed_within_budgets(const char *what)
 {
-    (void)run_commands(what);
-    const char *error = memmem(answer.data, answer.bytes, "\r\n-", 3);
+    (void)run_commands_within_budgets(what);
+    const char *error = memmem(response.data, response.bytes, "\r\n-", strlen("\r\n-"));
     ck_assert_msg(error == NULL || strstr(error, "not an integer") != NULL, "%s: %.80s", what,
                   error);
 }
 
+/* serve_within_budgets for one HTTP request; `body` may be NULL. Returns the response's status. */
+static long run_http_within_budgets(const char *method, const char *target, const char *fields,
+                                    const struct text *body)
+{
+    text_format(&request, "%s %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n%s", method,
+                target, fields);
+    if (body != NULL)
+        text_format(&request, "Content-Length: %zu\r\n", body->bytes);
+    add_line("");
+    if (body != NULL)
+        text_append(&request, body->data, body->bytes);
+
+    serve_within_budgets(loop_address, target);
+    return strtol(response.data + strlen("HTTP/1.1 "), NULL, 10);
+}
+
+/* Every command */
+
 /* The most expensive form of each command that has no keys. */
-static const char *const keyless[] = {
+static const char *const keyless_forms[] = {
     "multi\r\nexec",
     "exec",
     "discard",
@@ -353,110 +268,139 @@ static const char *const keyless[] = {
     "readwrite",
 };
 
-static void try_keyless(const struct command *command)
+static const char *most_expensive_form(const char *name)
 {
-    size_t size = strlen(command->name), i = 0;
-    while (i < COUNT_OF(keyless) &&
-           (strncmp(keyless[i], command->name, size) != 0 || keyless[i][size] > ' '))
-        i++;
-    ck_assert_msg(i < COUNT_OF(keyless), "add the most expensive form of %s", command->name);
-    for (enum data data = 0; (command->flags & COMMAND_WALKS) != 0 && data < DATA_KINDS; data++) {
-        fill_live(data);
-        add_line(keyless[i]);
-        expect_no_error(command->name);
+    const size_t size = strlen(name);
+    for (size_t i = 0; i < COUNT_OF(keyless_forms); i++) {
+        const char *form = keyless_forms[i];
+        if (strcspn(form, " \r") == size && strncmp(form, name, size) == 0)
+            return form;
     }
-    /* Only the size of a value is no reason to refuse a command. */
-    text_format(&request, "*2\r\n$%zu\r\n%s\r\n$%zu\r\n", size, command->name, sizeof large);
-    text_append(&request, large, sizeof large);
+    ck_abort_msg("add the most expensive form of %s to keyless_forms", name);
+    return NULL;
+}
+
+static void expect_keyless_command_within_budgets(const struct command *command)
+{
+    const char *form = most_expensive_form(command->name);
+    if ((command->flags & COMMAND_WALKS) != 0) {
+        for (size_t i = 0; i < COUNT_OF(data_sets); i++) {
+            put_data(&data_sets[i]);
+            add_line(form);
+            expect_commands_succeed_within_budgets(command->name);
+        }
+    } else { /* it meets the data of the commands before it, and may fail, as a lone EXEC does */
+        add_line(form);
+        (void)run_commands_within_budgets(command->name);
+    }
+
+    /* Options and patterns are read again in each step, so only an echo may have a large one. */
+    add_line("*2");
+    add_bulk_string(command->name);
+    text_format(&request, "$%zu\r\n", sizeof large_value);
+    text_append(&request, large_value, sizeof large_value);
     add_line("");
-    ck_assert_int_eq(run_commands(command->name)[0], command->flags & COMMAND_ECHOES ? '$' : '-');
+    const char bulk_string = '$', error = '-';
+    ck_assert_int_eq(run_commands_within_budgets(command->name)[0],
+                     (command->flags & COMMAND_ECHOES) != 0 ? bulk_string : error);
 }
 
-static void try_one_key(const struct command *command)
+static void add_command_for_each_large_value(const char *name)
 {
-    for (int is_queued = 0; is_queued < 2; is_queued++) {
-        fill_live(LARGE);
-        add_line(is_queued ? "MULTI" : "");
-        for (unsigned i = 0; i < LARGE_COUNT; i++)
-            add_command(command, i, 1);
-        add_line(is_queued ? "EXEC" : "");
-        expect_no_error(command->name);
+    for (unsigned i = 0; i < LARGE_VALUE_COUNT; i++)
+        add_command(name, (struct keys){.first = i, .count = 1});
+}
+
+/* Runs the command for each large value: as a pipeline, and as a transaction. */
+static void expect_single_key_command_within_budgets(const struct command *command)
+{
+    put_data(large_values);
+    add_command_for_each_large_value(command->name);
+    expect_commands_succeed_within_budgets(command->name);
+
+    put_data(large_values);
+    add_line("MULTI");
+    add_command_for_each_large_value(command->name);
+    add_line("EXEC");
+    expect_commands_succeed_within_budgets(command->name);
+}
+
+/* Runs the command with all keys of each data set: alone, and in a transaction. */
+static void expect_multi_key_command_within_budgets(const struct command *command)
+{
+    for (size_t i = 0; i < COUNT_OF(data_sets); i++) {
+        const struct keys all_keys = {.count = data_sets[i].key_count};
+
+        put_data(&data_sets[i]);
+        add_command(command->name, all_keys);
+        add_line("MULTI\r\nEXEC"); /* after WATCH, this reads all its keys again */
+        expect_commands_succeed_within_budgets(command->name);
+
+        if ((command->flags & COMMAND_AT_ONCE) != 0) /* it cannot be queued */
+            continue;
+        put_data(&data_sets[i]);
+        add_line("MULTI");
+        add_command(command->name, all_keys);
+        add_line("EXEC");
+        expect_commands_succeed_within_budgets(command->name);
     }
 }
 
-static void try_many_keys(const struct command *command)
+/* Runs all three commands of the line protocol, for each large value. */
+static void expect_line_protocol_within_budgets(const struct command *command)
 {
-    for (int i = 0; i < 2 * DATA_KINDS; i++) {
-        bool is_queued = i % 2 && (command->flags & COMMAND_AT_ONCE) == 0;
-        fill_live(i / 2);
-        add_line(is_queued ? "MULTI" : "");
-        add_command(command, 0, key_counts[i / 2]);
-        add_line(is_queued ? "EXEC" : "MULTI\r\nEXEC"); /* the latter checks watched keys */
-        expect_no_error(command->name);
+    put_data(large_values);
+    for (unsigned i = 0; i < LARGE_VALUE_COUNT; i++) {
+        text_format(&request, "GET %s\n", key_of(i));
+        text_format(&request, "PUT %s 1\nx", key_of(i)); /* a value of 1 byte */
+        text_format(&request, "DELETE x\n");
+    }
+    add_line("PUT ends"); /* has no length, so the server closes the connection */
+    serve_within_budgets(resp_address, command->name);
+}
+
+#define COMMAND_GROUPS 8
+
+/* No command may occupy an event loop or a worker for long, even with its most expensive input. The
+ * commands are dealt out to groups, each with a new store. A failure names the command. */
+TEST_LOOP(every_command_keeps_to_the_budgets_of_time_slices_and_steps, 0, COMMAND_GROUPS)
+{
+    const size_t group = (size_t)_i;
+    const size_t stride = budget_choose(3, 1, 1); /* a short run takes every third of the group */
+    const size_t first = group + COMMAND_GROUPS * budget_offset(stride);
+
+    for (size_t i = first; i < all_commands.count; i += COMMAND_GROUPS * stride) {
+        const struct command *command = &all_commands.rows[i];
+        if ((command->flags & COMMAND_LINE_ONLY) != 0)
+            expect_line_protocol_within_budgets(command);
+        else if (command->first_key == 0)
+            expect_keyless_command_within_budgets(command);
+        else if (command->last_key < 0)
+            expect_multi_key_command_within_budgets(command);
+        else
+            expect_single_key_command_within_budgets(command);
     }
 }
 
-static void try_command(const struct command *command)
-{
-    if ((command->flags & COMMAND_LINE_ONLY) != 0) { /* of the line protocol */
-        for (unsigned i = 0; i < LARGE_COUNT; i++)
-            text_format(&request, "GET %s\nPUT %s 1\nxDELETE x\n", key_of(i), key_of(i));
-        add_line("PUT ends");
-        fill_live(LARGE);
-        converse(resp_address, command->name);
-    } else if (command->first_key == 0) {
-        try_keyless(command);
-    } else if (command->last_key < 0) {
-        try_many_keys(command);
-    } else {
-        try_one_key(command);
-    }
-}
+/* Every route */
 
-#define GROUPS 8 /* of commands, each with a store of its own */
-
-TEST_LOOP(commands_keep_the_budget, 0, GROUPS)
-{
-    const size_t stride = budget_choose(3, 1, 1);
-    for (size_t i = (size_t)_i + GROUPS * budget_offset(stride); i < all_commands.count;
-         i += GROUPS * stride)
-        try_command(&all_commands.rows[i]);
-}
-
-/* Routes */
-
-static void run_http(const char *method, const char *target, const char *fields,
-                     const struct text *body)
-{
-    text_format(&request, "%s %s HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n%s", method,
-                target, fields);
-    if (body != NULL)
-        text_format(&request, "Content-Length: %zu\r\n", body->bytes);
-    add_line("");
-    if (body != NULL)
-        text_append(&request, body->data, body->bytes);
-    converse(loop_address, target);
-}
-
-#define NDJSON_FIELD "Accept: application/x-ndjson\r\n"
-
-/* The most expensive requests of each path. In a body, %s is a key, and the body is repeated. */
-static const struct expensive {
+/* The most expensive requests of each path. A body of lines is repeated, with each key for %s. */
+static const struct worst_request {
     const char *path, *target, *fields, *body;
-} expensive[] = {
+} worst_requests[] = {
     {"/kv/{key}", "/kv/k00000", "If-Match: *\r\n", "{\"value\":\"\"}"},
     {"/kv", "/kv?key=k00000", "If-Match: *\r\n", "{\"value\":\"\"}"},
     {"/raw/{key}", "/raw/k00000?ID=a", "If-Match: *\r\n", "a"},
     {"/kv/range", "/kv/range?limit=1000&keys_only=true", ""},
     {"/kv/range", "/kv/range?limit=1000&reverse=true", ""},
     {"/kv/range", "/kv/range?count_only=true", ""},
-    {"/kv/range", "/kv/range?keys_only=true", NDJSON_FIELD},
+    {"/kv/range", "/kv/range?keys_only=true", ACCEPT_NDJSON_FIELD},
     {"/kv/batch", "/kv/batch", "", "{\"op\":\"get\",\"key\":\"%s\"}\n"},
     {"/kv/batch", "/kv/batch", "", "{\"op\":\"check\",\"key\":\"%s\",\"revision\":0}\n"},
     {"/kv/batch", "/kv/batch", "",
      "{\"op\":\"get\",\"key\":\"%1$s\"}\n{\"op\":\"delete\",\"key\":\"%1$s\"}\n"},
     {"/kv/batch", "/kv/batch", "", "{\"op\":\"add\",\"key\":\"%s+\"}\n"},
-    {"/changes", "/changes?wait=0", ""}, /* see feed_is_read_in_slices */
+    {"/changes", "/changes?wait=0", ""}, /* the feed has a test of its own */
     {"/health", "/health", ""},
     {"/health/ready", "/health/ready", ""},
     {"/health/live", "/health/live", ""},
@@ -475,13 +419,11 @@ static const struct expensive {
     {"/admin/backups", "/admin/backups", ""},
     {"/admin/backups/{name}", "/admin/backups/a", ""},
     {"/admin/backups/{name}/{file}", "/admin/backups/a/CURRENT", ""},
-    /* A server without authentication refuses these. They read no keys, and their lists are short.
-     */
+    /* A server without authentication refuses these. They read no keys, only short lists. */
     {"/admin/tokens", "/admin/tokens", "", "{}"},
     {"/admin/tokens/{name}", "/admin/tokens/a", ""},
     {"/admin/token-list", "/admin/token-list", "", "#"},
-    /* A single node has none of these. They read no keys; files are sent in the chunks of streams.
-     */
+    /* A single node has none of these. They read no keys, and send files in chunks. */
     {"/cluster", "/cluster", ""},
     {"/cluster/slots", "/cluster/slots", ""},
     {"/admin/cluster/slots", "/admin/cluster/slots", "", "{}"},
@@ -492,304 +434,466 @@ static const struct expensive {
     {"/admin/cluster/checkpoint/{id}/{file}", "/admin/cluster/checkpoint/a/b", ""},
 };
 
-static void try_request(const struct expensive *row, const char *method, enum data data)
+static void expect_request_within_budgets(const struct worst_request *worst, const char *method,
+                                          const struct data_set *data)
 {
     struct text body = {0};
-    bool is_lines = row->body != NULL && strchr(row->body, '\n') != NULL;
-    for (unsigned i = 0; is_lines && i < key_counts[data] && i < LIMIT_BATCH_OPS / 2; i++) {
+    const char *fields = worst->fields;
+    if (worst->body != NULL && strchr(worst->body, '\n') != NULL) {
+        fields = "Content-Type: application/x-ndjson\r\n";
+        const unsigned keys_max = LIMIT_BATCH_OPS / 2; /* a key may have two operations */
+        for (unsigned i = 0; i < min_u64(data->key_count, keys_max); i++) {
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wformat-nonliteral"
-        text_format(&body, row->body, key_of(i));
+            text_format(&body, worst->body, key_of(i));
 #pragma GCC diagnostic pop
+        }
+    } else if (worst->body != NULL) {
+        text_format(&body, "%s", worst->body);
     }
-    if (row->body != NULL && !is_lines)
-        text_format(&body, "%s", row->body);
-    if (strncmp(row->path, "/kv", 3) == 0 || strncmp(row->path, "/raw", 4) == 0)
-        fill_live(data);
-    run_http(method, row->target, is_lines ? "Content-Type: application/x-ndjson\r\n" : row->fields,
-             method[0] == 'P' ? &body : NULL);
-    long status = strtol(answer.data + strlen("HTTP/1.1 "), NULL, 10);
-    bool is_of_cluster = strstr(row->path, "/cluster") != NULL;
-    ck_assert_msg(is_of_cluster ? status == 404
-                                : status / 100 == 2 || status == 409 || status == 412,
-                  "%s %s: %.300s", method, row->target, answer.data);
+    if (strncmp(worst->path, "/kv", 3) == 0 || strncmp(worst->path, "/raw", 4) == 0)
+        put_data(data);
+
+    const bool takes_body = strcmp(method, "PUT") == 0 || strcmp(method, "POST") == 0;
+    const long status =
+        run_http_within_budgets(method, worst->target, fields, takes_body ? &body : NULL);
+
+    /* Any other status means that the row is wrong, and was refused before it cost anything. 409:
+     * this server has no backups and no tokens. 412: a batch's checks fail. */
+    const bool is_expected = strstr(worst->path, "/cluster") != NULL
+                                 ? status == 404
+                                 : status / 100 == 2 || status == 409 || status == 412;
+    ck_assert_msg(is_expected, "%s %s: %.300s", method, worst->target, response.data);
     text_deinit(&body);
 }
 
-TEST(routes_keep_the_budget)
+/* Runs the request on each data set, with each method that OpenAPI lists in `operations`. Returns
+ * the number of those methods. */
+static size_t expect_all_methods_within_budgets(const struct worst_request *worst,
+                                                const json_t *operations)
 {
-    static const char *const methods[][2] = {
+    static const struct {
+        const char *in_openapi, *in_http;
+    } methods[] = {
         {"get", "GET"}, {"head", "HEAD"}, {"put", "PUT"}, {"delete", "DELETE"}, {"post", "POST"}};
-    json_t *document = json_loadb(openapi_json, openapi_json_size, 0, NULL), *operations = NULL;
+    size_t count = 0;
+    for (size_t m = 0; m < COUNT_OF(methods); m++) {
+        if (json_object_get(operations, methods[m].in_openapi) == NULL)
+            continue;
+        for (size_t d = 0; d < COUNT_OF(data_sets); d++)
+            expect_request_within_budgets(worst, methods[m].in_http, &data_sets[d]);
+        count++;
+    }
+    return count;
+}
+
+/* No request may occupy an event loop or a worker for long. The paths come from the OpenAPI
+ * document, so a new route fails this test until its most expensive request is in the table. */
+TEST(every_route_keeps_to_the_budgets_of_time_slices_and_steps)
+{
+    json_t *document = json_loadb(openapi_json, openapi_json_size, /* flags */ 0, NULL);
     const char *path = NULL;
+    json_t *operations = NULL;
+
     json_object_foreach(json_object_get(document, "paths"), path, operations)
     {
         size_t tried = 0;
-        for (size_t i = 0; i < COUNT_OF(expensive) * COUNT_OF(methods) * DATA_KINDS; i++) {
-            const struct expensive *row = &expensive[i / DATA_KINDS / COUNT_OF(methods)];
-            const char *const *method = methods[i / DATA_KINDS % COUNT_OF(methods)];
-            if (strcmp(row->path, path) != 0 || json_object_get(operations, method[0]) == NULL)
-                continue;
-            try_request(row, method[1], i % DATA_KINDS);
-            tried++;
+        for (size_t i = 0; i < COUNT_OF(worst_requests); i++) {
+            if (strcmp(worst_requests[i].path, path) == 0)
+                tried += expect_all_methods_within_budgets(&worst_requests[i], operations);
         }
-        ck_assert_msg(tried > 0, "add the most expensive requests of %s", path);
+        ck_assert_msg(tried > 0, "add the most expensive requests of %s to worst_requests", path);
     }
     json_decref(document);
 }
 
-TEST_LOOP(feed_is_read_in_steps, 0, DATA_KINDS)
+/* A subscriber that is far behind has much WAL to read, even if it is sent little or nothing. */
+TEST_EACH(subscriber_catches_up_in_bounded_steps_on_workers, data, data_sets)
 {
     static const char *const queries[] = {"keys_only=true", "encoding=json", "key=absent"};
-    char target[64];
-    struct varve_history history;
-    search_bytes = 1u << 20;
-    run_http("GET", "/changes?wait=0", "", NULL);
-    varve_history_read(service_db(&service), &history);
-    fill_live(_i);
+    step_bytes_max += MIB(1); /* one item can be a search of so much WAL; see varve/changes.h */
+
+    /* The WAL is kept from the first subscriber on. */
+    struct varve_history before;
+    (void)run_http_within_budgets("GET", "/changes?wait=0", "", NULL);
+    varve_history_read(service_db(&service), &before);
+    put_data(data);
+
     for (size_t i = 0; i < COUNT_OF(queries); i++) {
-        snprintf(target, sizeof target, "/changes?since=%" PRIu64 "&wait=0&%s", history.revision,
+        char target[64];
+        snprintf(target, sizeof target, "/changes?since=%" PRIu64 "&wait=0&%s", before.revision,
                  queries[i]);
-        run_http("GET", target, "", NULL);
-        ck_assert_msg(strstr(answer.data, "200 OK") != NULL, "%.300s", answer.data);
-        ck_assert_uint_ge(steps, _i == LARGE ? 2 : 1);
+        const long status = run_http_within_budgets("GET", target, "", NULL);
+
+        ck_assert_msg(status == 200, "%.300s", response.data);
+        /* The many keys are one small commit, but the large values exceed a step. */
+        ck_assert_uint_ge(counted.steps, data == large_values ? 2 : 1);
     }
-    search_bytes = 0;
 }
 
-/* Work that no call of the store shows. It must be divided into steps all the same. */
+/* Work that no call of the store shows. It must be divided all the same. */
 
-TEST(pipelines_of_refused_requests_take_turns)
+/* These commands never reach the store, yet a long pipeline must leave time for other clients. */
+TEST(pipeline_of_unknown_commands_is_spread_over_time_slices)
 {
-    for (unsigned i = 0; i < MANY_COUNT; i++)
-        text_append(&request, "x\n\n", 3);
-    (void)run_commands("unknown commands and empty lines");
-    ck_assert_uint_gt(atomic_load(&max_tallies[REQUESTS]), 0);
-    for (unsigned i = 0; i < 1000; i++)
-        text_append_request(&request, "GET", "/x", NULL, NULL, 0);
-    text_format(&request, "GET /x HTTP/1.0\r\n\r\n");
-    converse(loop_address, "unknown paths");
-    ck_assert_uint_gt(atomic_load(&max_tallies[REQUESTS]), 0);
-    ck_assert_uint_le(atomic_load(&max_tallies[REQUESTS]), 4);
+    const char unknown_command_and_empty_line[] = "x\n\n";
+    for (unsigned i = 0; i < 10 * SLICE_REQUESTS_MAX; i++)
+        text_format(&request, "%s", unknown_command_and_empty_line);
+
+    (void)run_commands_within_budgets("unknown commands and empty lines");
+
+    ck_assert_uint_gt(counted.slice_requests, 0); /* or the counting is broken */
+    ck_assert_uint_le(counted.slice_requests, SLICE_REQUESTS_MAX);
 }
 
-TEST(pattern_is_matched_in_steps)
+/* The service has no limit of its own for this. It relies on libmicrohttpd, which takes only a few
+ * requests of a connection in each run. */
+TEST(pipeline_of_unknown_paths_is_spread_over_time_slices)
 {
-    char key[1001] = {0}, class[4001] = {0};
+    const size_t pipelined = 1000, a_few = 4;
+    for (size_t i = 0; i < pipelined; i++)
+        text_append_request(&request, "GET", "/x", /* type */ NULL, /* body */ NULL, 0);
+    add_line("GET /x HTTP/1.0\r\n"); /* the server closes the connection after this one */
+
+    serve_within_budgets(loop_address, "unknown paths");
+
+    ck_assert_uint_gt(counted.slice_requests, 0); /* or the counting is broken */
+    ck_assert_uint_le(counted.slice_requests, a_few);
+}
+
+/* The whole class is tried at each byte of the key. At 4 bytes of work for each byte of a pattern,
+ * that is 1000 * 4000 * 4 = 16 MB, and a step has 4 MiB. */
+TEST(expensive_pattern_is_matched_against_one_key_in_several_steps)
+{
+    char key[1000 + 1] = {0}, class[4000 + 1] = {0};
     memset(key, 'k', sizeof key - 1);
+    key[sizeof key - 2] = 'z'; /* only its last byte is in the class */
     memset(class, 'z', sizeof class - 1);
-    key[sizeof key - 2] = 'z';
-    put(key, "");
+    store_put(key, "");
+
     text_format(&request, "KEYS *[%s]\r\n", class);
-    ck_assert_ptr_nonnull(strstr(run_commands("KEYS"), key));
-    ck_assert_uint_ge(steps, 3);
+    const char *reply = run_commands_within_budgets("KEYS");
+
+    ck_assert_ptr_nonnull(strstr(reply, key));
+    ck_assert_uint_ge(counted.steps, 3);
 }
 
-TEST_LOOP(hidden_entries_are_passed_in_steps, 0, DATA_KINDS)
+/* An iterator skips expired keys within one move, so no key is returned that could be charged. */
+TEST_EACH(scans_skip_expired_keys_in_several_steps, data, data_sets)
 {
-    fill(_i, 1);
-    put("z", "");
-    static const char *const lines[] = {"DBSIZE", "KEYS *", "SCAN 0"};
-    for (size_t i = 0; i < COUNT_OF(lines); i++) {
-        add_line(lines[i]);
-        expect_no_error(lines[i]);
-        ck_assert_uint_ge(steps, 3);
+    const size_t steps_min = 3; /* each data set is the work of more than two steps */
+    put_data_expiring_at(data, /* expires_at_ms, in 1970 */ 1);
+    store_put("z", ""); /* now the expired keys lie between live ones: "hot" and "z" */
+
+    static const char *const forward_scans[] = {"DBSIZE", "KEYS *", "SCAN 0"};
+    for (size_t i = 0; i < COUNT_OF(forward_scans); i++) {
+        add_line(forward_scans[i]);
+        expect_commands_succeed_within_budgets(forward_scans[i]);
+        ck_assert_uint_ge(counted.steps, steps_min);
     }
-    run_http("GET", "/kv/range?reverse=true", "", NULL);
-    ck_assert_uint_ge(steps, 3);
-    must_ok(varve_delete(service_db(&service), varve_slice_str("z"), VARVE_SYNC_OFF, NULL));
+
+    ck_assert_int_eq(run_http_within_budgets("GET", "/kv/range?reverse=true", "", NULL), 200);
+    ck_assert_uint_ge(counted.steps, steps_min);
+
+    /* RANDOMKEY seeks the last key. Without "z", all expired keys are in the way. */
+    store_delete("z");
     add_line("RANDOMKEY");
-    ck_assert_ptr_nonnull(strchr(run_commands("RANDOMKEY"), 'o')); /* cold, cool or hot */
-    ck_assert_uint_ge(steps, 3);
+    const char *reply = run_commands_within_budgets("RANDOMKEY");
+    ck_assert_msg(strstr(reply, "cold") || strstr(reply, "cool") || strstr(reply, "hot"), "%s",
+                  reply);
+    ck_assert_uint_ge(counted.steps, steps_min);
 }
 
-TEST(small_values_beside_large_ones_count_as_large)
+static void restart_with_block_bytes(size_t bytes)
 {
-    stop();
-    block_bytes = LARGE_BYTES / 2; /* with small blocks, a large value gets one of its own */
-    start();
+    tear_down();
+    block_bytes = bytes;
+    set_up();
     block_bytes = 0;
-    fill_live(LARGE);
-    text_format(&request, "*%u\r\n", 1 + LARGE_COUNT);
-    add_word("EXISTS");
-    for (unsigned i = 0; i < LARGE_COUNT; i++) {
-        char key[32];
-        snprintf(key, sizeof key, "%s+", key_of(i)); /* shares a block with the next value */
-        put(key, "");
-        add_word(key);
-    }
-    must_ok(varve_flush(service_db(&service), true));
-    ck_assert_str_eq(run_commands("EXISTS"), ":64\r\n");
-    ck_assert_uint_ge(steps, 3);
 }
 
-TEST(queued_commands_without_keys_run_in_steps)
+/* A lookup has to read the key's whole block, however little of it is wanted. */
+TEST(empty_value_that_shares_a_block_with_a_large_one_costs_the_whole_block)
 {
+    /* With small blocks, each large value would get a block of its own. */
+    restart_with_block_bytes(LARGE_VALUE_BYTES / 2);
+    put_data(large_values);
+    text_format(&request, "*%u\r\n", 1 + LARGE_VALUE_COUNT);
+    add_bulk_string("EXISTS");
+    for (unsigned i = 0; i < LARGE_VALUE_COUNT; i++) {
+        char key[32];
+        snprintf(key, sizeof key, "%s+", key_of(i)); /* sorts just before the next large value */
+        store_put(key, "");
+        add_bulk_string(key);
+    }
+    must_ok(varve_flush(service_db(&service), /* wait */ true));
+
+    const char *reply = run_commands_within_budgets("EXISTS of all the empty values");
+
+    char all_exist[16];
+    snprintf(all_exist, sizeof all_exist, ":%u\r\n", LARGE_VALUE_COUNT);
+    ck_assert_str_eq(reply, all_exist);
+    ck_assert_uint_ge(counted.steps, LARGE_VALUE_COUNT * LARGE_VALUE_BYTES / WORK_STEP_BYTES);
+}
+
+/* Each command costs COMMAND_BYTES, even if it does not touch the store. */
+TEST(transaction_of_many_commands_without_keys_runs_in_several_steps)
+{
+    const unsigned steps = 3;
     add_line("MULTI");
-    for (unsigned i = 0; i < 3 * WORK_STEP_BYTES / 1024; i++)
+    for (unsigned i = 0; i < steps * WORK_STEP_BYTES / COMMAND_BYTES; i++)
         add_line("TIME");
     add_line("EXEC");
-    expect_no_error("TIME");
-    ck_assert_uint_ge(steps, 3);
+
+    expect_commands_succeed_within_budgets("TIME");
+
+    ck_assert_uint_ge(counted.steps, steps);
+}
+
+#define TRANSACTION_KEYS 4000
+
+/* Runs one transaction that increments TRANSACTION_KEYS keys: those from key_of(first) on that
+ * `is_wanted` accepts. Returns how often the service has compared bytes for that. */
+static size_t comparisons_in_transaction(unsigned first, bool (*is_wanted)(const char *key))
+{
+    add_line("MULTI");
+    for (unsigned number = first, found = 0; found < TRANSACTION_KEYS; number++) {
+        if (is_wanted(key_of(number))) {
+            text_format(&request, "INCR %s\r\n", key_of(number));
+            found++;
+        }
+    }
+    add_line("EXEC");
+    expect_commands_succeed_within_budgets("EXEC");
+    return counted.comparisons;
+}
+
+static bool is_any_key(const char *key)
+{
+    return true;
+}
+
+/* Accepts the keys that hash_slice puts into the first 1024 slots of a table of up to 32768. */
+static bool collides_under_public_hash(const char *key)
+{
+    return hash_slice(varve_slice_str(key)) % 32768 < 1024;
+}
+
+/* Anybody can compute the hash of the Bloom filters. If a transaction's hash table used it too, a
+ * client could choose keys that collide, and make the number of comparisons quadratic. */
+TEST(keys_chosen_to_collide_cost_about_as_much_as_ordinary_keys)
+{
+    const size_t ordinary = comparisons_in_transaction(/* first */ 0, is_any_key);
+
+    const unsigned first_unused = 1000000;
+    const size_t chosen = comparisons_in_transaction(first_unused, collides_under_public_hash);
+
+    ck_assert_uint_lt(chosen, 3 * ordinary); /* the factor is a margin for chance */
 }
 
 /* Steps do not show in the results. */
 
-TEST(transaction_in_steps_is_executed_once)
+/* Each command with many keys is paused and resumed. None may be repeated or lose its place. */
+TEST(transaction_that_takes_many_steps_executes_each_command_once)
 {
+    const unsigned n = MANY_KEYS, half = n / 2;
+    put_data(many_keys); /* the keys 0 to n - 1 */
+
+    add_command("watch", (struct keys){.first = 0, .count = n});
+    add_line("MULTI");
+    add_line("INCR counter");
+    add_command("del", (struct keys){.first = half, .count = n});
+    add_command("msetnx", (struct keys){.first = half, .count = n}); /* sets each to 1 */
+    add_command("exists", (struct keys){.first = 0, .count = 2 * n});
+    add_command("mget", (struct keys){.first = n, .count = n});
+    add_line("INCR counter");
+    add_line("EXEC");
+    add_line("DBSIZE");
+    const char *from_exec_on = strchr(run_commands_within_budgets("EXEC"), '*');
+
     struct text expected = {0};
-    fill_live(MANY);
-    add_command(command_named("watch"), 0, MANY_COUNT);
-    add_line("MULTI\r\nINCR n");
-    add_command(command_named("del"), MANY_COUNT / 2, MANY_COUNT);
-    add_command(command_named("msetnx"), MANY_COUNT / 2, MANY_COUNT);
-    add_command(command_named("exists"), 0, 2 * MANY_COUNT);
-    add_command(command_named("mget"), MANY_COUNT, MANY_COUNT);
-    add_line("INCR n\r\nEXEC\r\nDBSIZE");
-    text_format(&expected, "*6\r\n:1\r\n:%u\r\n:1\r\n:%u\r\n*%u\r\n", MANY_COUNT / 2,
-                MANY_COUNT * 3 / 2, MANY_COUNT);
-    for (unsigned i = 0; i < MANY_COUNT; i++)
-        text_format(&expected, i < MANY_COUNT / 2 ? "$1\r\n1\r\n" : "$-1\r\n");
-    text_format(&expected, ":2\r\n:%u\r\n%c", MANY_COUNT * 3 / 2 + 4, 0);
-    const char *replies = strchr(run_commands("EXEC"), '*');
-    ck_assert_msg(replies != NULL && strcmp(replies, expected.data) == 0, "%.200s", answer.data);
+    text_format(&expected, "*6\r\n");            /* EXEC: a reply for each of six commands */
+    text_format(&expected, ":1\r\n");            /* INCR */
+    text_format(&expected, ":%u\r\n", half);     /* DEL: half of its keys exist */
+    text_format(&expected, ":1\r\n");            /* MSETNX succeeds, since none is left */
+    text_format(&expected, ":%u\r\n", n + half); /* EXISTS: all up to MSETNX's last */
+    text_format(&expected, "*%u\r\n", n);        /* MGET: the first half is from MSETNX */
+    for (unsigned i = 0; i < n; i++)
+        text_format(&expected, i < half ? "$1\r\n1\r\n" : "$-1\r\n");
+    text_format(&expected, ":2\r\n");                                            /* INCR */
+    text_format(&expected, ":%u\r\n%c", n + half + INITIAL_KEY_COUNT + 1, '\0'); /* with counter */
+    ck_assert_msg(from_exec_on != NULL && strcmp(from_exec_on, expected.data) == 0, "%.200s",
+                  response.data);
     text_deinit(&expected);
 }
 
-/* Sends `request` without reading the replies, and runs `count` steps. */
-static void begin_commands(struct http_client *client, size_t count)
+/* Connects `client` to the Redis port, sends `request`, and runs only the first step. */
+static void send_commands_and_run_one_step(struct http_client *client)
 {
     client_open(client, resp_address);
     must(http_client_send(client, request.data, request.bytes));
     request.bytes = 0;
-    for (size_t i = 0; i < count; i++)
-        run_job();
+    run_worker_job();
 }
 
-static void expect_reply(struct http_client *client, const char *reply)
+static void run_steps_and_expect_integer_reply(struct http_client *client, unsigned number)
 {
-    char text[64] = {0};
-    while (poll(&(struct pollfd){.fd = client->fd, .events = POLLIN}, 1, 1) == 0)
-        (void)run_step();
-    must(recv(client->fd, text, strlen(reply), MSG_WAITALL) > 0);
-    ck_assert_str_eq(text, reply);
-    http_client_close(client);
+    char expected[16], reply[16] = {0};
+    snprintf(expected, sizeof expected, ":%u\r\n", number);
+    while (poll(&(struct pollfd){.fd = client->fd, .events = POLLIN}, 1, /* ms */ 1) == 0)
+        (void)try_run_step();
+    must(recv(client->fd, reply, strlen(expected), MSG_WAITALL) > 0);
+    ck_assert_str_eq(reply, expected);
 }
 
-TEST_LOOP(write_between_two_steps_is_isolated, 0, 2)
+static const struct counting_command {
+    const char *name;
+    unsigned deletes_seen;
+} counting_commands[] = {
+    {"exists", .deletes_seen = 0}, /* all its steps read from one snapshot */
+    {"del", .deletes_seen = 2},    /* its commit finds a conflict, so it begins again */
+};
+
+/* Both commands reply with how many of their keys exist. Between two of their steps, one key is
+ * deleted that they have read, and one that they have not. To see only the second delete would be
+ * to see a state that the store never had. */
+TEST_EACH(command_sees_all_or_none_of_the_writes_between_its_steps, command, counting_commands)
 {
     struct http_client client = {0};
-    fill_live(MANY);
-    add_command(command_named(_i ? "del" : "exists"), 0, MANY_COUNT);
-    begin_commands(&client, 1);
-    for (unsigned i = 0; i < MANY_COUNT; i += MANY_COUNT - 1)
-        must_ok(
-            varve_delete(service_db(&service), varve_slice_str(key_of(i)), VARVE_SYNC_OFF, NULL));
-    expect_reply(&client, _i ? ":39998\r\n" : ":40000\r\n");
-}
+    put_data(many_keys);
+    add_command(command->name, (struct keys){.first = 0, .count = MANY_KEYS});
+    send_commands_and_run_one_step(&client); /* of at least three */
 
-TEST(request_cannot_read_without_end)
-{
-    fill_live(LARGE);
-    add_line("MULTI");
-    for (unsigned i = 0; i < WORK_READ_BYTES / LARGE_BYTES + 2; i++)
-        text_format(&request, "GETRANGE %s 0 0\r\n", key_of(0));
-    add_line("EXEC\r\nEXISTS hot");
-    ck_assert_ptr_nonnull(
-        strstr(run_commands("GETRANGE"),
-               "+QUEUED\r\n-ERR the command reads more than 256 MiB of values\r\n:1\r\n"));
-}
+    store_delete(key_of(0));
+    store_delete(key_of(MANY_KEYS - 1));
 
-TEST(paused_requests_need_room_in_the_memory_budgets)
-{
-    struct reservation others = {0};
-    struct text body = {0};
-    fill_live(LARGE);
-    quotas_set_limit(&service.quotas, RESOURCE_BODIES, WORK_TIME_SLICE_BYTES);
-    quota_set(&service.quotas, RESOURCE_BODIES, "", &others, WORK_TIME_SLICE_BYTES);
-    atomic_store(&service.request_timeout_ms, 1);
-    add_line("MULTI");
-    for (unsigned i = 0; i < LARGE_COUNT; i++) {
-        add_command(command_named("append"), i, 1);
-        text_format(&body, "{\"op\":\"get\",\"key\":\"%s\"}\n", key_of(i));
-    }
-    add_line("EXEC\r\nSTRLEN k00000");
-    ck_assert_ptr_nonnull(
-        strstr(run_commands("EXEC"), "(bodies_in_flight_bytes) is reached\r\n:204800\r\n"));
-    ck_assert_uint_eq(steps, 2); /* one before its wait in a queue, and one after it */
-    quota_reduce(&service.quotas, RESOURCE_BODIES, &others, 0);
-
-    text_append(&body, "", 1);
-    send_request("POST", "/kv/batch", "Content-Type: application/x-ndjson\r\n", body.data);
-    run_job();
-    ck_assert_uint_ge(resource_used(RESOURCE_RESPONSES), WORK_STEP_BYTES / 2);
-    text_deinit(&body);
-}
-
-TEST(steps_take_turns_and_end_with_the_client)
-{
-    const struct linger at_once = {.l_onoff = 1};
-    struct http_client client = {0};
-    fill_live(LARGE);
-    add_line("PING\r\nMULTI");
-    for (unsigned i = 0; i < 16 * LARGE_COUNT; i++)
-        add_command(command_named("getrange"), i % LARGE_COUNT, 1);
-    add_line("EXEC"); /* 50 steps */
-    begin_commands(&client, 1);
-    send_request("POST", "/admin/flush", "", "");
-    ask_for_other(NULL);
-    ask_for_other(NULL); /* the loop has now queued the job of `asker` */
-    run_job();
-    run_job();
-    expect_response(202, "started");
-
-    /* The loop checks for disconnected clients twice a second, and is patient for a second. */
-    must(setsockopt(client.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once) == 0);
+    run_steps_and_expect_integer_reply(&client, MANY_KEYS - command->deletes_seen);
     http_client_close(&client);
-    for (uint64_t seen_ms = monotonic_ms() + 2100; atomic_load(&resp_loop->heartbeat_ms) < seen_ms;)
-        sleep_us(1000);
-    for (steps = 0; run_step();) {
-    }
-    ck_assert_uint_le(steps, 1);
 }
 
-/* The keys would lie side by side in any table that is indexed by the hash of the Bloom filters. */
-TEST(chosen_keys_do_not_collide)
+/* Limits on a request that takes many steps */
+
+/* Each GETRANGE returns one byte, but has to read its whole value. */
+TEST(transaction_is_refused_once_it_has_read_more_than_the_limit)
 {
-    enum { KEYS = 4000, TRIES = 32 };
-    size_t costs[2] = {0};
-    for (int is_chosen = 0; is_chosen < 2; is_chosen++) {
-        add_line("MULTI");
-        for (unsigned i = 0, found = 0; found < KEYS; i++) {
-            const char *key = key_of(i + 1000000 * (unsigned)is_chosen);
-            if (is_chosen && hash_slice(varve_slice_str(key)) % (1 << 15) >= (1 << 15) / TRIES)
-                continue;
-            text_format(&request, "INCR %s\r\n", key);
-            found++;
-        }
-        add_line("EXEC");
-        atomic_store(&comparisons, 0);
-        expect_no_error("EXEC");
-        costs[is_chosen] = atomic_load(&comparisons);
-    }
-    ck_assert_uint_lt(costs[1], 3 * costs[0]);
+    /* The limit is checked before each read: one read more crosses it, and the next is refused. */
+    const unsigned reads_within_limit = WORK_READ_BYTES / LARGE_VALUE_BYTES;
+    put_data(large_values);
+
+    add_line("MULTI");
+    for (unsigned i = 0; i < reads_within_limit + 2; i++)
+        text_format(&request, "GETRANGE %s 0 0\r\n", key_of(0));
+    add_line("EXEC");
+    add_line("EXISTS hot");
+    const char *replies = run_commands_within_budgets("GETRANGE");
+
+    ck_assert_ptr_nonnull(strstr(replies, "+QUEUED\r\n"
+                                          "-ERR the command reads more than 256 MiB of values\r\n"
+                                          ":1\r\n")); /* EXISTS: the connection still works */
 }
 
-/* A client that does not read would hold the buffer, and a 304 is charged nothing. */
-TEST(a_page_that_ends_as_a_304_keeps_no_buffer)
+/* Any number of transactions can be paused, so the writes that each holds meanwhile are charged to
+ * the memory for request bodies. */
+TEST(paused_transaction_is_refused_if_there_is_no_memory_for_its_writes)
 {
-    fill_live(LARGE);
+    const size_t limit = WORK_TIME_SLICE_BYTES; /* less than the writes of one step */
+    struct reservation held_by_others = {0};
+    put_data(large_values);
+    quotas_set_limit(&service.quotas, RESOURCE_BODIES, limit);
+    quota_set(&service.quotas, RESOURCE_BODIES, /* token */ "", &held_by_others, limit);
+    atomic_store(&service.request_timeout_ms, 1); /* a wait for memory ends at once */
+
+    add_line("MULTI");
+    add_command_for_each_large_value("append");
+    add_line("EXEC");
+    add_line("STRLEN k00000");
+    const char *replies = run_commands_within_budgets("EXEC");
+
+    /* EXEC has failed, and nothing was appended to the first value. */
+    char expected[64];
+    snprintf(expected, sizeof expected, "(bodies_in_flight_bytes) is reached\r\n:%u\r\n",
+             LARGE_VALUE_BYTES);
+    ck_assert_ptr_nonnull(strstr(replies, expected));
+    ck_assert_uint_eq(counted.steps, 2); /* one before its wait in a queue, and one after it */
+    quota_reduce(&service.quotas, RESOURCE_BODIES, &held_by_others, 0);
+}
+
+/* Any number of batches can be paused, so the results that each holds meanwhile must be charged. */
+TEST(results_of_a_paused_batch_are_charged_to_the_memory_for_responses)
+{
+    struct text gets = {0};
+    put_data(large_values); /* the work of three steps */
+    for (unsigned i = 0; i < LARGE_VALUE_COUNT; i++)
+        text_format(&gets, "{\"op\":\"get\",\"key\":\"%s\"}\n", key_of(i));
+    text_append(&gets, "", 1);
+
+    send_request("POST", "/kv/batch", "Content-Type: application/x-ndjson\r\n", gets.data);
+    run_worker_job(); /* only the first step */
+
+    /* That step has read about WORK_STEP_BYTES of values; half of that is a safe bound. */
+    ck_assert_uint_ge(resource_used(RESOURCE_RESPONSES), WORK_STEP_BYTES / 2);
+    text_deinit(&gets);
+}
+
+/* Sends a transaction that reads 200 MiB, and runs the first of its 50 steps. */
+static void run_first_step_of_fifty(struct http_client *client)
+{
+    put_data(large_values);
+    add_line("PING\r\nMULTI");
+    for (unsigned i = 0; i < 50 * WORK_STEP_BYTES / LARGE_VALUE_BYTES; i++)
+        add_command("getrange", (struct keys){.first = i % LARGE_VALUE_COUNT, .count = 1});
+    add_line("EXEC");
+    send_commands_and_run_one_step(client);
+}
+
+/* After each step, a request goes to the end of the workers' queue. */
+TEST(job_of_another_client_waits_for_only_one_step_of_a_long_transaction)
+{
+    struct http_client client = {0};
+    run_first_step_of_fifty(&client);
+
+    send_request("POST", "/admin/flush", "", "");
+    let_loop_iterate(2); /* it has now queued the flush's job, behind the second step */
+    run_worker_job();
+    run_worker_job();
+
+    expect_response(202, "started");
+    reset_connection(&client);
+}
+
+TEST(long_transaction_ends_at_its_next_step_when_its_client_disconnects)
+{
+    /* A client that has only stopped sending gets HALF_CLOSED_WORK_MS before it counts as gone. */
+    const uint64_t half_closed_work_ms = 1000;
+    struct http_client client = {0};
+    run_first_step_of_fifty(&client);
+
+    reset_connection(&client);
+    let_loop_run_for_ms(resp_loop, half_closed_work_ms + TWO_CONNECTION_CHECKS_MS);
+    work_counts_reset();
+    while (try_run_step()) {
+    }
+
+    ck_assert_uint_le(counted.steps, 1); /* the one that was queued already */
+}
+
+/* A page is built before it is known to be unchanged. A 304 is charged no memory, so its buffer
+ * must be freed: otherwise a client that does not read could hold it without any limit. */
+TEST(page_that_ends_as_a_304_keeps_no_buffer)
+{
+    put_data(large_values);
     add_line("GET /kv/range HTTP/1.0\r\n");
-    converse(loop_address, "a page");
-    ck_assert_uint_gt(atomic_load(&response_capacity), LARGE_BYTES);
+    serve_within_budgets(loop_address, "a page");
+    ck_assert_uint_gt(counted.response_capacity, LARGE_VALUE_BYTES); /* a 200 has its buffer */
 
     add_line("GET /kv/range HTTP/1.0\r\nIf-None-Match: *\r\n");
-    converse(loop_address, "a known page");
-    ck_assert_ptr_nonnull(strstr(answer.data, " 304 "));
-    ck_assert_uint_eq(atomic_load(&response_capacity), 0);
+    serve_within_budgets(loop_address, "a known page");
+
+    ck_assert_ptr_nonnull(strstr(response.data, " 304 "));
+    ck_assert_uint_eq(counted.response_capacity, 0);
 }
 
 int main(void)
 {
-    return suite_run(start, stop);
+    return suite_run(set_up, tear_down);
 }
