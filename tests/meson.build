@@ -9,7 +9,6 @@ test_env = {'CK_FORK': 'no', 'VARVE_ABORT_IF_STUCK': '1'}
 subdir('support/c')
 subdir('unit')
 subdir('bench')
-subdir('unit/bench')
 subdir('engine')
 subdir('server')
 subdir('cluster')

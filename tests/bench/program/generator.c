@@ -243,7 +243,8 @@ bool generator_owns_value(const struct generator *generator, uint64_t number,
 #define ZETA_ADDED 10000u
 #define UNIT_BITS 53 /* bits of precision of a double between 0 and 1 */
 
-double zipfian_zeta(uint64_t num)
+/* Returns the sum of 1 / i ^ ZIPFIAN_SKEW for i from 1 to num. */
+static double zipfian_zeta(uint64_t num)
 {
     const double power = 1 - ZIPFIAN_SKEW;
     uint64_t added = num < ZETA_ADDED ? num : ZETA_ADDED;

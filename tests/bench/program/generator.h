@@ -140,7 +140,4 @@ struct zipfian zipfian_make(uint64_t num);
  * ZIPFIAN_SKEW. */
 uint64_t zipfian_draw(const struct zipfian *zipfian, struct random *random);
 
-/* The sum of 1 / i ^ ZIPFIAN_SKEW for i from 1 to num. */
-double zipfian_zeta(uint64_t num);
-
 #endif

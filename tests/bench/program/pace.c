@@ -21,13 +21,16 @@ void pace_begin(struct pace *pace, uint64_t begin_ns)
     pace->begun = 0;
 }
 
-uint64_t pace_intended_ns(const struct pace *pace, uint64_t i)
+/* Returns the scheduled start of the thread's operation `i`. Requires a nonzero rate. */
+static uint64_t pace_intended_ns(const struct pace *pace, uint64_t i)
 {
     unsigned __int128 place = (unsigned __int128)i * pace->threads + pace->index;
     return pace->begin_ns + (uint64_t)(place * NS_PER_S / pace->rate);
 }
 
-bool pace_plan(struct pace *pace, uint64_t now_ns, uint64_t *ret_start_ns)
+/* Sets *ret_start_ns to the start time of the next operation, which may be in the future. Returns
+ * false if no operation is left. */
+static bool pace_plan(struct pace *pace, uint64_t now_ns, uint64_t *ret_start_ns)
 {
     if (pace->begun == pace->count)
         return false;
@@ -79,8 +82,6 @@ uint64_t pace_end(struct pace *pace, uint64_t now_ns)
 
 /* All atomics are relaxed: they order nothing else, and the threads are joined before the figures
  * are read for the last time. */
-
-#define NS_PER_S 1000000000u
 
 static uint64_t load(atomic_uint_fast64_t *figure)
 {

@@ -30,13 +30,6 @@ struct pace {
 /* Call it before the first operation, when the start time of the run is known. */
 void pace_begin(struct pace *pace, uint64_t begin_ns);
 
-/* The scheduled start of the thread's operation `i`. Requires a nonzero rate. */
-uint64_t pace_intended_ns(const struct pace *pace, uint64_t i);
-
-/* Like pace_next, but does not wait: sets *ret_start_ns to the start time of the next operation,
- * which may be in the future. Returns false if no operation is left. */
-bool pace_plan(struct pace *pace, uint64_t now_ns, uint64_t *ret_start_ns);
-
 /* Waits for the start of the next operation. False if there is none. */
 bool pace_next(struct pace *pace);
 

@@ -5,7 +5,6 @@
 #ifndef TESTS_BENCH_PROGRAM_WATCH_H
 #define TESTS_BENCH_PROGRAM_WATCH_H
 
-#include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 
@@ -22,17 +21,6 @@ struct progress {
 
     uint64_t begin_ns, last_ns, last_ops; /* start time; time and count at the last update */
 };
-
-void progress_begin(struct progress *progress, uint64_t now_ns);
-
-/* Formats the progress line for `now_ns`, truncated to `size`. */
-void progress_format(const struct progress *progress, uint64_t now_ns, uint64_t ops, char *text,
-                     size_t size);
-
-/* Prints the line over the previous one. */
-void progress_show(struct progress *progress, uint64_t now_ns);
-/* Erases the line. */
-void progress_clear(struct progress *progress);
 
 struct watch;
 
