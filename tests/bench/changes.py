@@ -29,6 +29,7 @@ class Varved:
     name = "varved"
 
     def __init__(self):
+        # Followers may take three quarters of the connections.
         limit = max(FEW, MANY) * 4 // 3 + SPARE_CONNECTIONS
         self.daemon = Daemon(env={"VARVE_MAX_CONNECTIONS": str(limit),
                                   "VARVE_HTTP_THREADS": None}).start()
@@ -65,7 +66,7 @@ class Etcd(EtcdProcess):
         shutil.rmtree(self.dir)
 
     def watch(self, prefix):
-        """`prefix` ends with a slash."""
+        """`prefix` ends with a slash. Its range ends at "0", the character after that."""
         return "/v3/watch", {"create_request": {"key": b64(prefix.encode()),
                                                 "range_end": b64(prefix[:-1].encode() + b"0")}}
 
@@ -124,11 +125,12 @@ def reading(stack, server):
         subprocess.Popen(["cat"], stdin=conn.socket.fileno(), stdout=subprocess.DEVNULL))
     stack.callback(reader.kill)
     yield
-    assert reader.poll() is None, "the follower was cut"
+    assert reader.poll() is None, "the follower was disconnected"
 
 
 @contextlib.contextmanager
 def sleeping(stack, server):
+    """The follower reads nothing."""
     follow(stack, server, "bench/")
     yield
 

@@ -38,6 +38,7 @@ def key(family, number):
 
 
 def scattered(family, number):
+    """Returns keys that are far apart for neighbouring numbers: 7919 is a prime."""
     return key(family, number * 7919 % KEYS)
 
 
@@ -71,7 +72,7 @@ def written(first, count):
 
 @dataclasses.dataclass
 class Kind:
-    per_turn: int
+    per_turn: int  # how many requests a turn has
     make: typing.Callable[[int], bytes]  # the request with this number
     is_cold: bool = False  # the table files are dropped from the page cache before each turn
     is_followed: bool = False  # a follower gets each write
@@ -179,7 +180,8 @@ class Server:
 
     def microseconds(self):
         """The processor time of all threads, from the clock that clock_getcpuclockid gives."""
-        return time.clock_gettime_ns(~self.daemon.process.pid << 3 | 2) / 1000
+        clock = ~self.daemon.process.pid << 3 | 2  # as Linux encodes it; Python lacks that call
+        return time.clock_gettime_ns(clock) / 1000
 
     def take_counts(self):
         """Returns the instructions and system calls of all threads since the last call."""

@@ -31,23 +31,23 @@
 #define POOL_BYTES 16384
 #define CONNECTIONS_MAX 4096u
 
-static const char answer_text[] = "{\"key\":\"bench/000001\",\"revision\":1234567}";
+static const char response_text[] = "{\"key\":\"bench/000001\",\"revision\":1234567}";
 
 static enum MHD_Result handle(void *context, struct MHD_Connection *connection, const char *url,
                               const char *method, const char *version, const char *upload_data,
                               size_t *upload_bytes, void **request)
 {
-    struct MHD_Response *answer = context;
+    struct MHD_Response *response = context;
     static int seen;
-    if (!*request) {
+    if (!*request) { /* the first call for a request has only its header */
         *request = &seen;
         return MHD_YES;
     }
-    if (*upload_bytes) {
+    if (*upload_bytes) { /* discard a part of the body */
         *upload_bytes = 0;
         return MHD_YES;
     }
-    return MHD_queue_response(connection, MHD_HTTP_OK, answer);
+    return MHD_queue_response(connection, MHD_HTTP_OK, response);
 }
 
 static int open_listener(uint16_t port)
@@ -68,12 +68,13 @@ static void *run_loop(void *context)
 {
     int listener = open_listener(*(const uint16_t *)context);
     int wake = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    struct MHD_Response *answer = MHD_create_response_from_buffer(
-        sizeof answer_text - 1, (void *)(uintptr_t)answer_text, MHD_RESPMEM_PERSISTENT);
-    if (wake < 0 || !answer || !MHD_add_response_header(answer, "Content-Type", "application/json"))
+    struct MHD_Response *response = MHD_create_response_from_buffer(
+        sizeof response_text - 1, (void *)(uintptr_t)response_text, MHD_RESPMEM_PERSISTENT);
+    if (wake < 0 || !response ||
+        !MHD_add_response_header(response, "Content-Type", "application/json"))
         exit(1);
     struct MHD_Daemon *daemon =
-        MHD_start_daemon(MHD_USE_EPOLL, 0, NULL, NULL, handle, answer, MHD_OPTION_LISTEN_SOCKET,
+        MHD_start_daemon(MHD_USE_EPOLL, 0, NULL, NULL, handle, response, MHD_OPTION_LISTEN_SOCKET,
                          listener, MHD_OPTION_CONNECTION_MEMORY_LIMIT, (size_t)POOL_BYTES,
                          MHD_OPTION_CONNECTION_LIMIT, CONNECTIONS_MAX, MHD_OPTION_END);
     const union MHD_DaemonInfo *info =

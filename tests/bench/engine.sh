@@ -19,9 +19,9 @@ num=${NUM:-600000}
 rounds=${ROUNDS:-5}
 threads_more=${THREADS:-2 4}
 
-# note COLUMN PREFIX FILE: adds a line for each workload, in the order of the run. The second run of
-# a workload uses the compacted store.
-note() {
+# note_run COLUMN ROW-SUFFIX FILE: adds a figure for each workload in varve-bench's output. Those
+# after the workload `compact` get rows of their own.
+note_run() {
     python3 - "$1" "$2" "$3" >>"$work/figures" <<'EOF' || fail "the figures of $1"
 import json
 import sys
@@ -46,7 +46,7 @@ run() {
     "$build/tests/bench/varve-bench" "$@" --num="$num" --benchmarks="$benchmarks" --json \
         --cache-bytes=256M --db="$work/db" >"$work/run.json" || fail "$column: $benchmarks"
     rm -rf "$work/db"
-    note "$column" "$suffix" "$work/run.json"
+    note_run "$column" "$suffix" "$work/run.json"
 }
 
 # one_thread COLUMN VARVE-BENCH-ARGUMENT...
@@ -54,8 +54,8 @@ one_thread() {
     column=$1
     shift
     run "$column" "" fillseq,fillrandom,fillsync "$@"
-    run "$column" "" "filluniquerandom,overwrite,readrandom,readmissing,readseq,seekrandom,$(
-        )compact,readrandom,readhot,readseq" "$@"
+    uncompacted=filluniquerandom,overwrite,readrandom,readmissing,readseq,seekrandom
+    run "$column" "" "$uncompacted,compact,readrandom,readhot,readseq" "$@"
 }
 
 # more_threads COLUMN VARVE-BENCH-ARGUMENT...

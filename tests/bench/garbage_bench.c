@@ -39,7 +39,7 @@ struct bench {
     struct varve_error error;
 };
 
-static void check(struct bench *bench, enum varve_status status)
+static void exit_unless_ok(struct bench *bench, enum varve_status status)
 {
     if (status == VARVE_OK)
         return;
@@ -58,10 +58,12 @@ static void put(struct bench *bench, unsigned i)
     uint8_t value[VALUE_BYTES];
     for (size_t b = 0; b < sizeof value; b++)
         value[b] = (uint8_t)prng_next(&bench->prng);
-    check(bench, bench->engine->put(bench->store, key_of(i), varve_slice_of(value, sizeof value),
-                                    false, &bench->error));
+    exit_unless_ok(bench,
+                   bench->engine->put(bench->store, key_of(i), varve_slice_of(value, sizeof value),
+                                      false, &bench->error));
 }
 
+/* Writes each key once, in a scattered order: 7919 is a prime. */
 static void put_all(struct bench *bench)
 {
     for (unsigned i = 0; i < bench->keys; i++)
@@ -71,7 +73,7 @@ static void put_all(struct bench *bench)
 static void delete_all_but_last(struct bench *bench)
 {
     for (unsigned i = 0; i + KEYS_LEFT < bench->keys; i++)
-        check(bench, bench->engine->remove(bench->store, key_of(i), false, &bench->error));
+        exit_unless_ok(bench, bench->engine->remove(bench->store, key_of(i), false, &bench->error));
 }
 
 /* Returns the number of live keys. */
@@ -83,8 +85,8 @@ static unsigned make_garbage(struct bench *bench, const char *situation)
         for (unsigned i = 0; i < bench->keys; i++) {
             put(bench, i);
             if (i >= KEYS_LEFT)
-                check(bench, bench->engine->remove(bench->store, key_of(i - KEYS_LEFT), false,
-                                                   &bench->error));
+                exit_unless_ok(bench, bench->engine->remove(bench->store, key_of(i - KEYS_LEFT),
+                                                            false, &bench->error));
         }
         return KEYS_LEFT;
     }
@@ -93,9 +95,9 @@ static unsigned make_garbage(struct bench *bench, const char *situation)
         delete_all_but_last(bench);
         return KEYS_LEFT;
     }
-    check(bench, bench->engine->iterator_new(bench->store, &iterator, &bench->error));
-    check(bench,
-          bench->engine->iterator_seek(iterator, varve_slice_str(""), &entry, &bench->error));
+    exit_unless_ok(bench, bench->engine->iterator_new(bench->store, &iterator, &bench->error));
+    exit_unless_ok(
+        bench, bench->engine->iterator_seek(iterator, varve_slice_str(""), &entry, &bench->error));
     put_all(bench);
     bench->engine->iterator_free(iterator);
     return bench->keys;
@@ -110,7 +112,7 @@ static double disk_mb(const char *path)
         return 0;
     for (struct dirent *entry = NULL; (entry = readdir(dir)) != NULL;)
         if (fstatat(dirfd(dir), entry->d_name, &info, AT_SYMLINK_NOFOLLOW) == 0)
-            bytes += 512.0 * (double)info.st_blocks;
+            bytes += 512.0 * (double)info.st_blocks; /* the unit of st_blocks */
     closedir(dir);
     return bytes / MEGABYTE;
 }
@@ -121,10 +123,10 @@ static double seek_us(struct bench *bench)
     void *iterator = NULL;
     struct engine_entry entry = {0};
     struct timespec from, to;
-    check(bench, bench->engine->iterator_new(bench->store, &iterator, &bench->error));
+    exit_unless_ok(bench, bench->engine->iterator_new(bench->store, &iterator, &bench->error));
     clock_gettime(CLOCK_THREAD_CPUTIME_ID, &from);
-    check(bench,
-          bench->engine->iterator_seek(iterator, varve_slice_str(""), &entry, &bench->error));
+    exit_unless_ok(
+        bench, bench->engine->iterator_seek(iterator, varve_slice_str(""), &entry, &bench->error));
     clock_gettime(CLOCK_THREAD_CPUTIME_ID, &to);
     bench->engine->iterator_free(iterator);
     return (double)(to.tv_sec - from.tv_sec) * 1e6 + (double)(to.tv_nsec - from.tv_nsec) / 1e3;
@@ -149,9 +151,9 @@ int main(int argc, char **argv)
     };
     if (engine_find(argv[2], &bench.engine, &bench.error) != VARVE_OK) {
         fprintf(stderr, "%s\n", bench.error.text);
-        return 77;
+        return 77; /* by convention: skipped, because the engine is not built in */
     }
-    check(&bench, bench.engine->open(&settings, &bench.store, &bench.error));
+    exit_unless_ok(&bench, bench.engine->open(&settings, &bench.store, &bench.error));
     const unsigned live = make_garbage(&bench, argv[4]);
     for (unsigned long left = strtoul(argv[5], NULL, 10); left > 0; left--) {
         if (strcmp(argv[4], "trickle") == 0)
@@ -160,6 +162,6 @@ int main(int argc, char **argv)
     }
     printf("%-8s %-8s %-9s %7.1f MB on disk, %7.1f MB live, seek %9.0f us\n", argv[2], argv[3],
            argv[4], disk_mb(bench.dir), live * (double)VALUE_BYTES / MEGABYTE, seek_us(&bench));
-    check(&bench, bench.engine->close(bench.store, &bench.error));
+    exit_unless_ok(&bench, bench.engine->close(bench.store, &bench.error));
     return 0;
 }

@@ -16,9 +16,10 @@ engines=${ENGINES:-varve}
 rounds=${ROUNDS:-1}
 writes=${WRITES:-5000000}
 reads=${READS:-1000000}
+uncompacted=filluniquerandom,overwrite,readrandom,readmissing,readseq,seekrandom
 
-# note COLUMN FILE
-note() {
+# note_run COLUMN FILE: adds a figure for each workload in varve-bench's output.
+note_run() {
     python3 - "$1" "$2" >>"$work/figures" <<'PY' || fail "the figures of $1"
 import json
 import sys
@@ -45,7 +46,7 @@ run() {
         --writes="$writes" --reads="$reads" --db="$work/db" >"$work/run.json" ||
         fail "$1, $2 keys: $3"
     rm -rf "$work/db"
-    note "$1, $2 keys" "$work/run.json"
+    note_run "$1, $2 keys" "$work/run.json"
 }
 
 prepare
@@ -55,8 +56,7 @@ while [ $round -lt "$rounds" ]; do
     for size in $sizes; do
         for engine in $engines; do
             run "$engine" "$size" fillseq
-            run "$engine" "$size" "filluniquerandom,overwrite,readrandom,readmissing,readseq,$(
-                )seekrandom,compact,readrandom,readhot,readseq"
+            run "$engine" "$size" "$uncompacted,compact,readrandom,readhot,readseq"
         done
     done
 done

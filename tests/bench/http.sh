@@ -65,17 +65,18 @@ start_etcd() {
     pids="$pids $etcd"
 }
 
-# answers URL [CURL ARGUMENT...]: waits up to a minute until the URL responds.
-answers() {
+# wait_for_response URL [CURL ARGUMENT...]: waits up to a minute until the URL responds.
+wait_for_response() {
     tries=0
     until curl -s -o /dev/null --max-time 5 "$@"; do
         tries=$((tries + 1))
-        [ $tries -lt 600 ] || fail "no answer from $1"
+        [ $tries -lt 600 ] || fail "no response from $1"
         sleep 0.1
     done
 }
 
-# load COLUMN ROW KIND PORT CONNECTIONS PID...
+# load COLUMN ROW KIND PORT CONNECTIONS PID...: runs wrk with a KIND of requests.lua, and notes its
+# figures and the processor time of these processes.
 load() {
     column=$1 row=$2 kind=$3 to=$4 clients=$5
     shift 5
@@ -136,15 +137,17 @@ pids=$empty
 trap 'for pid in $pids; do kill -9 "$pid" 2>/dev/null; done; clean_up' EXIT
 start_redis
 start_etcd
-answers "http://127.0.0.1:$empty_port/"
-answers "http://127.0.0.1:$webdis_port/PING"
-answers "http://127.0.0.1:$etcd_port/health"
+wait_for_response "http://127.0.0.1:$empty_port/"
+wait_for_response "http://127.0.0.1:$webdis_port/PING"
+wait_for_response "http://127.0.0.1:$etcd_port/health"
+
+# Fill the stores until etcd and varved have all keys. "AA==" to "AA==" is all of etcd's.
 while [ "$(curl -s "http://127.0.0.1:$etcd_port/v3/kv/range" -d '{"key":"AA==","range_end":"AA==",
         "count_only":true}' | sed -n 's/.*"count":"\([0-9]*\)".*/\1/p')" != "$keys" ] ||
     [ "$(curl -s "http://$address/kv/range?count_only=true" |
         sed -n 's/.*"count":\([0-9]*\).*/\1/p')" != "$keys" ]; do
     fill
-    seconds=$((seconds * 2)) # both runs use the same keys
+    seconds=$((seconds * 2)) # each run begins with the same keys, so it must last longer
 done
 seconds=${SECONDS_EACH:-5}
 rm -f "$work/rates" "$work/tails" "$work/costs"

@@ -12,7 +12,7 @@ title="import"
 keys=${KEYS:-1000000}
 rounds=${ROUNDS:-3}
 
-# measure COLUMN COMMAND...
+# measure COLUMN COMMAND...: times the command, which loads all keys into a new store.
 measure() {
     column=$1
     shift
@@ -35,6 +35,8 @@ awk -v keys="$keys" -v value="$(head -c "${VALUE_BYTES:-100}" /dev/urandom | bas
 }' >"$work/export"
 split -l 5000 -a 6 "$work/export" "$work/batch-"
 echo "{\"count\":$keys}" >>"$work/export"
+
+# A configuration for curl with a request for each batch. "next" separates them, so drop the first.
 for batch in "$work"/batch-*; do
     printf 'next\nurl = "%s"\nrequest = POST\nupload-file = "%s"\nfail\nsilent\nshow-error\n' \
         "http://$address/kv/batch" "$batch"

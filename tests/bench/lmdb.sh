@@ -18,7 +18,7 @@ num=${NUM:-1000000}
 reads=${READS:-200000}
 rounds=${ROUNDS:-3}
 
-# bench WORKLOADS ARGUMENT...: prints "workload microseconds" for the last run of each workload.
+# bench WORKLOADS ARGUMENT...: writes a line "workload microseconds" for each to $work/times.
 bench() {
     workloads=$1
     shift
@@ -34,7 +34,7 @@ time_of() {
     awk -v name="$1" '$1 == name { time = $2 } END { print time }' "$work/times"
 }
 
-# state ROW LOAD ARGUMENT...
+# state ROW LOAD ARGUMENT...: fills a new store with the workloads LOAD, and notes its read times.
 state() {
     row=$1 load=$2
     shift 2
@@ -45,7 +45,7 @@ state() {
     done >>"$work/figures"
 }
 
-# Uses the store of the last state.
+# Notes what a second thread gains, on the store that `state` has left.
 second_thread() {
     for threads in 1 2; do
         bench readrandom,readrandom,seekrandom --use-existing-db --threads=$threads
@@ -56,6 +56,7 @@ second_thread() {
         "$work/threads" >>"$work/gains"
 }
 
+# both COMMAND...: runs the command for varve, and then for LMDB.
 both() {
     engine=varve column=varve
     "$@"

@@ -35,6 +35,10 @@ DISTANT_PUTS = ((32, 100, ""), (32, 16000, ""), (16, 100000, ""), (16, 100000, "
                 (1, 1000000, ""))
 ELECTIONS = "--heartbeat-interval=50", "--election-timeout=500"  # as a node sets them
 MIB = 1 << 20
+# Fields of etcd's PutRequest and RangeRequest, in protobuf's encoding.
+KEY_K = b"\x0a\x01k"  # field 1, of one byte
+VALUE_TAG = b"\x12"  # field 2; its length and its bytes follow
+SERIALIZABLE = b"\x38\x01"  # field 7, true
 
 
 def run(*command):
@@ -88,9 +92,10 @@ def wrk(node, target, clients, kind):
 
 
 def h2load(site, member, clients, call, message):
-    """Returns the number of calls. Failures have status 200 too, so check their effect."""
+    """Calls a gRPC method of etcd with this protobuf message, for SECONDS. Returns the number of
+    calls. Failures have status 200 too, so check their effect."""
     with open(site.dir + "/message", "wb") as file:
-        file.write(struct.pack(">BI", 0, len(message)) + message)
+        file.write(struct.pack(">BI", 0, len(message)) + message)  # gRPC: not compressed, length
     connections = min(clients, GRPC_CONNECTIONS_MAX)
     found = run("h2load", "-c", connections, "-m", clients // connections, "-D", SECONDS,
                 "-d", file.name, "-H", "content-type: application/grpc", "-H", "te: trailers",
@@ -99,17 +104,18 @@ def h2load(site, member, clients, call, message):
 
 
 def rates(site):
+    """Measures puts and gets at the leader, and gets at a follower."""
     group, members = new_group(site).start(), start_etcd(site)
     node, member = leading_machine(group).node, leader_of(members)
     follower = next(one for one in group.nodes if one is not node)
     plain_follower = next(one for one in members if one is not member)
     node.request("PUT", "/raw/k", bytes(100))
     ours, theirs = pids_of_group(group), pids_of(members)
-    key = b"\x0a\x01k"
 
     def etcd_puts_of_one_key(clients):
         before = int(member.try_request("kv/range", key="AA==")["header"]["revision"])
-        puts = h2load(site, member, clients, "Put", key + b"\x12\x64" + os.urandom(100))
+        value_field = VALUE_TAG + bytes([100]) + os.urandom(100)
+        puts = h2load(site, member, clients, "Put", KEY_K + value_field)
         assert int(member.try_request("kv/range",
                                       key="AA==")["header"]["revision"]) >= before + puts
         return puts / SECONDS
@@ -122,14 +128,14 @@ def rates(site):
         time_round(row, "varved", ours, wrk, node, "", clients, "varved-put")
         time_round(row, "etcd", theirs, etcd_puts_of_one_key, clients)
     for clients in ROUNDS * CLIENTS[:2]:
-        for kind, serializable in (("linearizable", b""), ("stale", b"\x38\x01")):
+        for kind, serializable in (("linearizable", b""), ("stale", SERIALIZABLE)):
             row = "%s get, %d clients" % (kind, clients)
             time_round(row, "varved", ours, wrk, node, "/kv/k?consistency=" + kind, clients, "url")
-            time_round(row, "etcd", theirs, etcd_gets, member, clients, key + serializable)
+            time_round(row, "etcd", theirs, etcd_gets, member, clients, KEY_K + serializable)
 
         row = "linearizable get at a follower, %d clients" % clients
         time_round(row, "varved", ours, wrk, follower, "/kv/k", clients, "url")
-        time_round(row, "etcd", theirs, etcd_gets, plain_follower, clients, key)
+        time_round(row, "etcd", theirs, etcd_gets, plain_follower, clients, KEY_K)
 
     source, row = os.urandom(4 * MIB), "put 16000 B, 32 clients"
     for _ in range(ROUNDS):
@@ -228,10 +234,11 @@ def etcd_puts(site, member, clients, value):
     def revision():
         return int(member.request("kv/range", key="AA==")["header"]["revision"])
 
+    # A varint of four bytes. Each has 7 bits of the length, and all but the last have the top bit.
     length = bytes(len(value) >> shift & 127 | (128 if shift < 21 else 0)
                    for shift in (0, 7, 14, 21))
     before = revision()
-    puts = h2load(site, member, clients, "Put", b"\x0a\x01k\x12" + length + value)
+    puts = h2load(site, member, clients, "Put", KEY_K + VALUE_TAG + length + value)
     assert revision() >= before + puts
     member.request("kv/compaction", revision=revision(), physical=True)
     return puts / SECONDS

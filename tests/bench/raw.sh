@@ -35,7 +35,8 @@ nginx=$!
 trap 'kill $nginx; wait $nginx; clean_up' EXIT
 start_varved
 
-# load ROW KIND COLUMN PORT PID...
+# load ROW KIND COLUMN PORT PID...: runs wrk with a KIND of requests.lua, and notes its rate and the
+# processor time of these processes.
 load() {
     row=$1 kind=$2 column=$3 to=$4
     shift 4
@@ -51,6 +52,7 @@ load() {
     note costs "$row" "$column" $((used * 1000000 / ticks_per_s / $1))
 }
 
+# both ROW KIND: loads varved, and then nginx.
 both() {
     load "$1" "$2" varved "$port" "$daemon"
     # shellcheck disable=SC2046 # a list of processes

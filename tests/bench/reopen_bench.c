@@ -30,8 +30,9 @@
 #define VALUE_BYTES_MAX ((size_t)1 << 20)
 #define BATCH_BYTES ((size_t)64 << 10)
 #define KEY_BYTES 16
-#define LOG_ROOM_MIB 64 /* for the memtable's overhead per entry */
-#define ENTRIES_MAX 1000000000u
+#define LOG_ROOM_MIB 64         /* for the memtable's overhead per entry */
+#define ENTRIES_MAX 1000000000u /* so that only its bytes limit a memtable */
+#define PUTS_PER_SIZE_CHECK 64
 
 struct bench {
     const char *dir;
@@ -76,11 +77,11 @@ static struct varve_slice key_make(uint64_t number, char key[KEY_BYTES + 1])
     return varve_slice_of(key, KEY_BYTES);
 }
 
-static struct varve_slice value_make(struct bench *bench, uint8_t *room)
+static struct varve_slice value_make(struct bench *bench, uint8_t *buffer)
 {
     for (size_t at = 0; at < bench->value_bytes; at += sizeof(uint64_t))
-        fixed64_encode(room + at, prng_next(&bench->prng));
-    return varve_slice_of(room, bench->value_bytes);
+        fixed64_encode(buffer + at, prng_next(&bench->prng));
+    return varve_slice_of(buffer, bench->value_bytes);
 }
 
 static bool batch_write(struct varve_db *db, struct varve_batch *batch)
@@ -94,41 +95,42 @@ static bool batch_write(struct varve_db *db, struct varve_batch *batch)
 
 static int load(struct bench *bench)
 {
-    static uint8_t room[VALUE_BYTES_MAX + sizeof(uint64_t)];
+    static uint8_t buffer[VALUE_BYTES_MAX + sizeof(uint64_t)];
     char key[KEY_BYTES + 1];
     struct varve_batch *batch = NULL;
-    bool well = store_open(bench, bench->table_mib) &&
-                succeeded(varve_batch_new(&batch), "creating a batch");
+    bool is_ok = store_open(bench, bench->table_mib) &&
+                 succeeded(varve_batch_new(&batch), "creating a batch");
     size_t gathered = 0;
-    for (uint64_t i = 0; well && i < bench->mib * MIB / bench->value_bytes; i++) {
-        well = succeeded(varve_batch_put(batch, key_make(i, key), value_make(bench, room)), "put");
+    for (uint64_t i = 0; is_ok && i < bench->mib * MIB / bench->value_bytes; i++) {
+        is_ok =
+            succeeded(varve_batch_put(batch, key_make(i, key), value_make(bench, buffer)), "put");
         gathered += bench->value_bytes;
-        if (well && gathered >= BATCH_BYTES) {
-            well = batch_write(bench->db, batch);
+        if (is_ok && gathered >= BATCH_BYTES) {
+            is_ok = batch_write(bench->db, batch);
             gathered = 0;
         }
     }
-    if (well && gathered > 0)
-        well = batch_write(bench->db, batch);
+    if (is_ok && gathered > 0)
+        is_ok = batch_write(bench->db, batch);
     varve_batch_free(batch);
-    return well && succeeded(varve_close(bench->db), "close") ? 0 : 1;
+    return is_ok && succeeded(varve_close(bench->db), "close") ? 0 : 1;
 }
 
 static int log_write_and_die(struct bench *bench)
 {
-    static uint8_t room[VALUE_BYTES_MAX + sizeof(uint64_t)];
+    static uint8_t buffer[VALUE_BYTES_MAX + sizeof(uint64_t)];
     char key[KEY_BYTES + 1];
     struct varve_stats stats = {0};
-    bool well = store_open(bench, bench->mib + LOG_ROOM_MIB);
-    while (well && stats.wal_bytes < bench->mib * MIB) {
-        for (int i = 0; well && i < 64; i++)
-            well = succeeded(varve_put(bench->db, key_make(prng_next(&bench->prng), key),
-                                       value_make(bench, room), VARVE_SYNC_OFF, NULL),
-                             "put");
-        if (well)
+    bool is_ok = store_open(bench, bench->mib + LOG_ROOM_MIB);
+    while (is_ok && stats.wal_bytes < bench->mib * MIB) {
+        for (int i = 0; is_ok && i < PUTS_PER_SIZE_CHECK; i++)
+            is_ok = succeeded(varve_put(bench->db, key_make(prng_next(&bench->prng), key),
+                                        value_make(bench, buffer), VARVE_SYNC_OFF, NULL),
+                              "put");
+        if (is_ok)
             varve_stats_read(bench->db, &stats);
     }
-    if (!well)
+    if (!is_ok)
         return 1;
     if (stats.flushes > 0) {
         fprintf(stderr, "reopen_bench: the memtable was too small for the log\n");
@@ -162,7 +164,7 @@ static int scan(struct bench *bench)
     const struct varve_iterator_options options = {.fill_cache = false};
     struct varve_iterator *it = NULL;
     uint64_t entries = 0, bytes = 0;
-    if (!store_open(bench, 64) ||
+    if (!store_open(bench, /* memtable_mib */ 64) ||
         !succeeded(varve_iterator_new(bench->db, &options, &it), "creating an iterator"))
         return 1;
     double began = now_ms();

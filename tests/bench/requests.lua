@@ -6,6 +6,8 @@
 
 local DIGITS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 local BATCH_OPS = 100
+local BATCHES = 200 -- different ones, which are sent again and again
+local STRIDE = 7919 -- a prime, which scatters the keys
 local JSON = { ["Content-Type"] = "application/json" }
 
 local threads = 0
@@ -13,7 +15,7 @@ local requests = {}
 local at = 0
 
 -- Base64 of random bytes.
-local function encoded(bytes)
+local function random_base64(bytes)
     local text = {}
     for i = 1, math.floor(bytes / 3) * 4 do
         local digit = math.random(64)
@@ -47,7 +49,8 @@ end
 local kinds = {}
 
 kinds["varved-put"] = function(number, bytes)
-    return wrk.format("PUT", "/kv/" .. name(number), JSON, '{"value":"' .. encoded(bytes) .. '"}')
+    return wrk.format("PUT", "/kv/" .. name(number), JSON,
+                      '{"value":"' .. random_base64(bytes) .. '"}')
 end
 
 kinds["varved-get"] = function(number)
@@ -66,7 +69,7 @@ kinds["varved-batch"] = function(number, bytes, keys)
     local ops = {}
     for i = 1, BATCH_OPS do
         ops[i] = string.format('{"op":"put","key":"%s","value":"%s"}',
-                               name((number + i * 7919) % keys), encoded(bytes))
+                               name((number + i * STRIDE) % keys), random_base64(bytes))
     end
     return wrk.format("POST", "/kv/batch", JSON, '{"ops":[' .. table.concat(ops, ",") .. "]}")
 end
@@ -90,7 +93,7 @@ kinds["plain-put"] = function(number, bytes)
 end
 
 kinds["webdis-put"] = function(number, bytes)
-    return wrk.format("PUT", "/SET/" .. name(number):gsub("/", "%%2F"), nil, encoded(bytes))
+    return wrk.format("PUT", "/SET/" .. name(number):gsub("/", "%%2F"), nil, random_base64(bytes))
 end
 
 kinds["webdis-get"] = function(number)
@@ -103,7 +106,7 @@ end
 
 kinds["etcd-put"] = function(number, bytes)
     return wrk.format("POST", "/v3/kv/put", JSON, string.format(
-        '{"key":"%s","value":"%s"}', base64(name(number)), encoded(bytes)))
+        '{"key":"%s","value":"%s"}', base64(name(number)), random_base64(bytes)))
 end
 
 kinds["etcd-get"] = function(number)
@@ -130,9 +133,9 @@ function init(arguments)
     local bytes = tonumber(arguments[3] or "100")
     assert(kind, "there is no such kind of request")
     math.randomseed(7 + thread_number)
-    local count = arguments[1]:find("batch") and 200 or keys
+    local count = arguments[1]:find("batch") and BATCHES or keys
     for i = 1, count do
-        requests[i] = kind(i * 7919 % keys, bytes, keys)
+        requests[i] = kind(i * STRIDE % keys, bytes, keys)
     end
     at = thread_number * math.floor(count / 4)
 end

@@ -24,7 +24,7 @@ install_redis() {
     return 0
 }
 
-# load COLUMN PORT PID COMMAND PIPELINE
+# load COLUMN PORT PID COMMAND PIPELINE: runs redis-benchmark, and notes rate and processor time.
 load() {
     count=$requests
     [ "$5" -eq 1 ] || count=$((requests * 10))
@@ -33,7 +33,7 @@ load() {
         >"$work/benchmark.log" 2>&1 || fail "redis-benchmark $4"
     used=$(($(processor_ticks "$3") - before))
     rate=$(sed -n 's/^"[A-Z]*","\([0-9.]*\)".*/\1/p' "$work/benchmark.log")
-    [ -n "$rate" ] || fail "redis-benchmark $4 said nothing"
+    [ -n "$rate" ] || fail "redis-benchmark $4 printed no rate"
     note rates "$4, pipeline of $5" "$1" "$rate"
     note costs "$4, pipeline of $5" "$1" \
         "$(awk -v t=$used -v hz="$ticks_per_s" -v n=$count 'BEGIN { print t / hz * 1e6 / n }')"

@@ -8,6 +8,7 @@ SECONDS = int(os.environ.get("SECONDS_EACH") or 5)  # shorter rounds measure mos
 
 
 def note(table, row, column, figure):
+    """Adds one round's figure to the file of this table."""
     with open(os.path.join(sys.argv[1], table), "a", encoding="utf-8") as file:
         print(row, column, figure, sep="\t", file=file)
 
@@ -16,7 +17,8 @@ def processor_seconds(pids):
     ticks = 0
     for pid in pids:
         with open("/proc/%d/stat" % pid, encoding="ascii") as file:
-            ticks += sum(map(int, file.read().rpartition(") ")[2].split()[11:13]))
+            fields_after_name = file.read().rpartition(") ")[2].split()
+        ticks += sum(map(int, fields_after_name[11:13]))  # utime and stime; see proc(5)
     return ticks / os.sysconf("SC_CLK_TCK")
 
 

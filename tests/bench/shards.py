@@ -39,7 +39,8 @@ def shard(groups):
 
 
 def load(groups, number, entrance):
-    """Returns how many PUTs the group has taken."""
+    """Sends PUTs for the keys of `groups[number]` to a node of the group `entrance`. Returns how
+    many it has taken."""
     keys = ['"k%d"' % i for i in range(10000 * len(groups))
             if slot_of("k%d" % i) * len(groups) // SLOTS == number]
     path = "%s/%d.lua" % (WORK, number)
@@ -68,7 +69,7 @@ def measure_writes(row, groups):
 
 
 def measure_forwarding(groups):
-    """What the node spends that passes the requests on."""
+    """Measures the node that forwards all its requests to another group."""
     before = processor_seconds([groups[0].nodes[0].process.pid])
     count = load(groups, 1, groups[0])
     note("writes", "forwarded", "PUTs per second of a group", count / SECONDS)
@@ -119,4 +120,5 @@ def main():
             measure_moves(start(site, "ab"), value_bytes)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -11,7 +11,8 @@ local function rank()
     return math.floor(keys ^ math.random()) - 1
 end
 
--- Neighbouring numbers get keys that are far apart. ycsb.py does the same.
+-- Neighbouring numbers get keys that are far apart; both constants are primes.
+-- ycsb.py does the same.
 local function key_of(number)
     return string.format("user%010d", number * 7919 % 1000003)
 end
@@ -33,7 +34,7 @@ local function insert()
     return put(key_of(keys + inserted - 1))
 end
 
--- The last inserts may still be on their way.
+-- Leaves out the last 1,000 inserts, which may still be on their way.
 local function read_latest()
     return get(key_of(math.max(keys + inserted - 1000 - rank(), 0)))
 end

@@ -21,6 +21,7 @@ def new_value():
 
 
 def load(server):
+    """Writes the keys that key_of in ycsb.lua makes of the numbers below KEYS."""
     for first in range(0, KEYS, 1000):
         ops = [{"op": "put", "key": "user%010d" % (number * 7919 % 1000003), "value": new_value()}
                for number in range(first, first + 1000)]

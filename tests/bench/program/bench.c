@@ -55,7 +55,7 @@ static enum varve_status check_is_empty(struct bench *bench)
     while (readdir(directory) != NULL)
         count++;
     closedir(directory);
-    if (count > 2)
+    if (count > 2) /* every directory has . and .. */
         return error_set_path(
             bench->ret_error, VARVE_EXISTS, bench->path,
             "is not empty: add --use-existing-db to use its store, or choose another directory");
@@ -104,7 +104,7 @@ static enum varve_status store_close(struct bench *bench)
     return store != NULL ? bench->engine->close(store, bench->ret_error) : VARVE_OK;
 }
 
-static enum varve_status store_renew(struct bench *bench)
+static enum varve_status store_replace_by_empty(struct bench *bench)
 {
     enum varve_status status = store_close(bench);
     if (status == VARVE_OK)
@@ -117,7 +117,7 @@ static enum varve_status store_renew(struct bench *bench)
     return status;
 }
 
-static void report_place(struct bench *bench, struct report *report)
+static void add_engine_and_sizes(struct bench *bench, struct report *report)
 {
     report->engine = bench->engine->name;
     report->space_bytes = process_directory_bytes(bench->path);
@@ -127,7 +127,7 @@ static void report_place(struct bench *bench, struct report *report)
 }
 
 /* The number of operations of a run; 0 if it is not known in advance. */
-static uint64_t ops_of(const struct bench *bench, const struct workload *workload)
+static uint64_t expected_ops(const struct bench *bench, const struct workload *workload)
 {
     const struct workload_counts counts = {
         .keys = workload->needs_keys ? bench->keys.count * bench->options->threads
@@ -144,21 +144,21 @@ static enum varve_status run_watched(struct bench *bench, const struct run_confi
                                      uint64_t *ret_table_space_max_bytes)
 {
     const struct bench_options *options = bench->options;
-    bool is_timed = workload_is_drawn(config->workload) && options->duration_ms != 0;
+    bool is_timed = workload_is_random(config->workload) && options->duration_ms != 0;
     struct progress progress = {
         .out = stderr,
         .workload = config->workload->name,
         .flow = &bench->flow,
-        .ops = ops_of(bench, config->workload),
+        .ops = expected_ops(bench, config->workload),
         .duration_ns = is_timed ? options->duration_ms * NS_PER_MS : 0,
     };
-    bool is_told = isatty(STDERR_FILENO) == 1 && !config->workload->silent;
+    bool shows_progress = isatty(STDERR_FILENO) == 1 && !config->workload->silent;
     flow_begin(&bench->flow, process_now_ns()); /* discards the figures of the previous run */
     struct watch *watch = NULL;
     enum varve_status status = VARVE_OK;
-    if (options->watch || is_told)
-        status =
-            watch_start(options->watch ? bench->path : NULL, is_told ? &progress : NULL, &watch);
+    if (options->watch || shows_progress)
+        status = watch_start(options->watch ? bench->path : NULL, shows_progress ? &progress : NULL,
+                             &watch);
     if (status != VARVE_OK)
         return error_set(bench->ret_error, status, "cannot start monitoring the run: %s",
                          status_reason(status));
@@ -204,7 +204,7 @@ static enum varve_status run_workload(struct bench *bench, const struct workload
         .seconds = result->seconds,
         .times_ns = &result->times_ns,
         .with_histogram = bench->options->histogram,
-        .rate = workload_is_drawn(workload) ? bench->options->rate : 0,
+        .rate = workload_is_random(workload) ? bench->options->rate : 0,
         .has_pauses = workload->extent != WORKLOAD_ONE,
         .longest_pause_ns = bench->flow.longest_pause_ns,
         .silent_seconds = bench->flow.silent_seconds,
@@ -216,12 +216,12 @@ static enum varve_status run_workload(struct bench *bench, const struct workload
         .device_read_bytes = process_device_read_bytes() - device_read_before,
         .table_space_max_bytes = table_space_max_bytes,
     };
-    report_place(bench, &report);
+    add_engine_and_sizes(bench, &report);
     report_print(bench->out, bench->options->json, &report);
     return VARVE_OK;
 }
 
-static enum varve_status tell_stats(struct bench *bench, const struct workload *workload)
+static enum varve_status print_stats(struct bench *bench, const struct workload *workload)
 {
     static const struct histogram no_times;
     struct buf text = {0};
@@ -244,7 +244,7 @@ static enum varve_status tell_stats(struct bench *bench, const struct workload *
         .all_bytes = written.all_bytes,
         .device_bytes = process_device_write_bytes() - bench->device_bytes_at_open,
     };
-    report_place(bench, &report);
+    add_engine_and_sizes(bench, &report);
     report_print(bench->out, bench->options->json, &report);
 out:
     buf_deinit(&text);
@@ -257,11 +257,11 @@ static enum varve_status run_all(struct bench *bench)
     for (size_t i = 0; status == VARVE_OK && i < bench->options->workload_count; i++) {
         const struct workload *workload = bench->options->workloads[i];
         if (workload->run == NULL) {
-            status = tell_stats(bench, workload);
+            status = print_stats(bench, workload);
             continue;
         }
         if (workload->fresh && bench->is_filled)
-            status = store_renew(bench);
+            status = store_replace_by_empty(bench);
         if (status == VARVE_OK)
             status = run_workload(bench, workload, i);
     }

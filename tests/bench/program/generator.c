@@ -141,7 +141,7 @@ enum varve_status value_pool_init(struct value_pool *pool, size_t value_bytes, u
         }
         memcpy(data + at + POOL_PIECE_BYTES / 2, data + at, POOL_PIECE_BYTES / 2);
     }
-    *pool = (struct value_pool){.data = data, .cuts = size - value_bytes};
+    *pool = (struct value_pool){.data = data, .offsets = size - value_bytes};
     return VARVE_OK;
 }
 
@@ -223,8 +223,8 @@ static size_t mark_bytes(const struct generator *generator)
 
 struct varve_slice generator_value(struct generator *generator, uint64_t number)
 {
-    size_t cut = (size_t)random_below(&generator->random, generator->pool->cuts);
-    memcpy(generator->value, generator->pool->data + cut, generator->value_bytes);
+    size_t offset = (size_t)random_below(&generator->random, generator->pool->offsets);
+    memcpy(generator->value, generator->pool->data + offset, generator->value_bytes);
     memcpy(generator->value, &number, mark_bytes(generator));
     return varve_slice_of(generator->value, generator->value_bytes);
 }

@@ -84,7 +84,7 @@ uint64_t key_set_draw(const struct key_set *set, struct random *random);
  * about half their size. */
 struct value_pool {
     uint8_t *data;
-    size_t cuts; /* number of offsets at which a value may begin */
+    size_t offsets; /* number of offsets at which a value may begin */
 };
 /* The caller frees the pool with value_pool_deinit. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status value_pool_init(struct value_pool *pool, size_t value_bytes,

@@ -19,11 +19,12 @@ static int print_help(void)
     return printed ? EXIT_SUCCESS : EXIT_FAILURE;
 }
 
-static int tell(const struct varve_error *error, int result)
+/* Prints the error, and returns `exit_status`. */
+static int print_error(const struct varve_error *error, int exit_status)
 {
     print_line(stderr, "varve-bench: %s%s%s", error->path, error->path[0] != '\0' ? ": " : "",
                error->text);
-    return result;
+    return exit_status;
 }
 
 int main(int count, char **arguments)
@@ -31,15 +32,15 @@ int main(int count, char **arguments)
     struct bench_options options = {0};
     struct varve_error error = {0};
     if (bench_options_parse(count, arguments, &options, &error) != VARVE_OK)
-        return tell(&error, EXIT_USAGE);
+        return print_error(&error, EXIT_USAGE);
     if (options.help)
         return print_help();
     if (options.engine == &engine_varve) /* tune malloc as varved does, only for varve */
-        heap_set_up(4, false);
+        heap_set_up(/* arenas */ 4, /* keep_large_buffers */ false);
     if (options.software_crc)
         crc32c_use_software();
     if (bench_run(&options, stdout, &error) != VARVE_OK)
-        return tell(&error, EXIT_FAILURE);
+        return print_error(&error, EXIT_FAILURE);
     if (ferror(stdout) != 0 || fclose(stdout) != 0) {
         fprintf(stderr, "varve-bench: cannot write the output\n");
         return EXIT_FAILURE;

@@ -91,7 +91,7 @@ static struct pace pace_of(const struct run_config *config, const struct task *t
         .threads = task->threads,
         .index = task->index,
     };
-    if (!workload_is_drawn(config->workload))
+    if (!workload_is_random(config->workload))
         return pace;
     pace.rate = options->rate;
     if (options->duration_ms != 0) {
@@ -145,7 +145,7 @@ static enum varve_status member_init(struct member *member, struct runner *runne
 
 /* Records the keys that a fill workload has written. Replays the random sequence after the run, to
  * keep this bookkeeping out of the measured time. */
-static void keys_note(const struct run_config *config, struct task *task, size_t index)
+static void record_filled_keys(const struct run_config *config, struct task *task, size_t index)
 {
     if (config->workload->choose == NULL)
         return;
@@ -155,7 +155,8 @@ static void keys_note(const struct run_config *config, struct task *task, size_t
 }
 
 /* Records the keys that a YCSB workload has inserted. */
-static enum varve_status keys_insert(const struct run_config *config, const struct runner *runner)
+static enum varve_status record_inserted_keys(const struct run_config *config,
+                                              const struct runner *runner)
 {
     uint64_t first = config->keys->num, num = first;
     for (size_t i = 0; i < runner->count; i++) {
@@ -176,7 +177,8 @@ static enum varve_status keys_insert(const struct run_config *config, const stru
 
 /* Records the keys that a delete workload has removed, by replaying its random sequence. The draws
  * depend on the key set, so the set is changed only after the last draw. */
-static enum varve_status keys_forget(const struct run_config *config, const struct runner *runner)
+static enum varve_status record_deleted_keys(const struct run_config *config,
+                                             const struct runner *runner)
 {
     struct key_set removed = {0};
     enum varve_status status = key_set_init(&removed, config->keys->num);
@@ -209,11 +211,11 @@ static enum varve_status runner_finish(struct runner *runner, const struct run_c
         ret_result->puts += task->puts;
         ret_result->put_bytes += task->put_bytes;
         histogram_merge(&ret_result->times_ns, &task->times_ns);
-        keys_note(config, task, i);
+        record_filled_keys(config, task, i);
     }
     ret_result->seconds = (double)(runner->end_ns - runner->begin_ns) / 1e9;
-    if ((config->workload->mix != NULL && keys_insert(config, runner) != VARVE_OK) ||
-        (config->workload->removes && keys_forget(config, runner) != VARVE_OK))
+    if ((config->workload->mix != NULL && record_inserted_keys(config, runner) != VARVE_OK) ||
+        (config->workload->removes && record_deleted_keys(config, runner) != VARVE_OK))
         return error_no_memory(ret_error);
     return VARVE_OK;
 }

@@ -73,7 +73,7 @@ static void progress_clear(struct progress *progress)
 
 /* The thread that watches. */
 
-static void look(struct watch *watch)
+static void take_sample(struct watch *watch)
 {
     uint64_t bytes = watch->path != NULL ? process_table_bytes(watch->path) : 0;
     if (bytes > watch->max_bytes)
@@ -92,7 +92,7 @@ static void watch_run(struct thread_job *job)
             (void)cond_wait_for(&watch->mu.ends, &watch->mu.lock, WATCH_EVERY_MS);
         is_over = watch->mu.is_over;
         mutex_unlock(&watch->mu.lock);
-        look(watch);
+        take_sample(watch);
     }
 }
 

@@ -13,10 +13,10 @@
 
 #define FILLSYNC_SHARE 1000 /* a synced write takes about as long as this many unsynced ones */
 #define FILLSYNC_OPS_MIN 1000
-#define QUIET_NS ((uint64_t)10000000000)
-#define QUIET_LOOK_NS 200000000
-#define QUIET_WAIT_MAX_NS ((uint64_t)1800000000000)
-#define HOT_SHARE 100      /* 1 / HOT_SHARE of the keys are hot */
+#define QUIET_NS ((uint64_t)10000000000) /* 10 s without a write: compactions are done */
+#define QUIET_POLL_NS 200000000
+#define QUIET_WAIT_MAX_NS ((uint64_t)1800000000000) /* half an hour */
+#define HOT_SHARE 100                               /* 1 / HOT_SHARE of the keys are hot */
 #define SCAN_TIMED_STEP 17 /* prime, so that timed steps do not align with block boundaries */
 
 static uint64_t choose_in_order(struct task *task, uint64_t i)
@@ -174,12 +174,12 @@ static enum varve_status read_all(struct task *task, bool backwards)
 
 static enum varve_status run_read_sequence(struct task *task)
 {
-    return read_all(task, false);
+    return read_all(task, /* backwards */ false);
 }
 
 static enum varve_status run_read_reverse(struct task *task)
 {
-    return read_all(task, true);
+    return read_all(task, /* backwards */ true);
 }
 
 /* Reads one entry through a new iterator. Creating and freeing it is part of the measured time. */
@@ -242,7 +242,7 @@ static enum varve_status run_wait_for_compaction(struct task *task)
             return error_set(&task->error, VARVE_BUSY,
                              "%s: timed out waiting for background writes to finish",
                              task->workload->name);
-        nanosleep(&(struct timespec){.tv_nsec = QUIET_LOOK_NS}, NULL);
+        nanosleep(&(struct timespec){.tv_nsec = QUIET_POLL_NS}, NULL);
         uint64_t written_now = process_written_bytes();
         uint64_t tables_now = process_table_bytes(task->path);
         last_ns = process_now_ns();
@@ -389,7 +389,7 @@ const struct workload *workload_find(const char *name)
     return NULL;
 }
 
-bool workload_is_drawn(const struct workload *workload)
+bool workload_is_random(const struct workload *workload)
 {
     return workload->extent == WORKLOAD_WRITES || workload->extent == WORKLOAD_READS;
 }
@@ -577,18 +577,18 @@ static enum varve_status modify(struct task *task, uint64_t number)
 static enum varve_status step(struct task *task)
 {
     const struct ycsb_mix *mix = task->workload->mix;
-    uint64_t lot = random_below(&task->numbers, HUNDRED);
-    if (lot < mix->inserts)
+    uint64_t roll = random_below(&task->numbers, HUNDRED);
+    if (roll < mix->inserts)
         return insert(task);
     uint64_t number = mix->latest ? draw_latest(task) : draw_scattered(task);
-    lot -= mix->inserts;
-    if (lot < mix->updates)
+    roll -= mix->inserts;
+    if (roll < mix->updates)
         return task_put(task, number);
-    lot -= mix->updates;
-    if (lot < mix->scans)
+    roll -= mix->updates;
+    if (roll < mix->scans)
         return ycsb_scan(task, number);
-    lot -= mix->scans;
-    return lot < mix->modifies ? modify(task, number) : task_get(task, number);
+    roll -= mix->scans;
+    return roll < mix->modifies ? modify(task, number) : task_get(task, number);
 }
 
 enum varve_status ycsb_run(struct task *task)

@@ -79,7 +79,7 @@ const struct workload *workload_at(size_t i);
 
 /* True for random workloads: those whose operation count comes from --writes or --reads, and whose
  * rate can be set. */
-bool workload_is_drawn(const struct workload *workload);
+bool workload_is_random(const struct workload *workload);
 
 struct workload_counts {
     uint64_t keys, writes, reads;
