@@ -3,12 +3,16 @@
 The environment variable VARVED names the server's program. By default that is the newest one in
 the folders build* at the top of the sources. The other programs come from the same build, unless
 their own variables are set.
+
+It also adds to the report of a failure: the name of the subTest, and the log of the shared daemon.
 """
 
+import contextlib
 import os
 import pathlib
 import random
 import signal
+import unittest
 
 import pytest
 
@@ -22,9 +26,28 @@ PROGRAMS = {
     "LOCKSTEP": "tests/server/lockstep",
     "FAULTS": "tests/support/c/faults.so",
 }
+PLAIN_SUBTEST = unittest.TestCase.subTest
+
+
+@contextlib.contextmanager
+def subtest_that_names_failures(test, *names, **values):
+    """Replaces TestCase.subTest. Before version 9, pytest ends a test at its first failing case,
+    and does not say which one that is. So the exception gets a note, which Python prints below its
+    message from version 3.11 on."""
+    with PLAIN_SUBTEST(test, *names, **values):
+        try:
+            yield
+        except BaseException as error:
+            # A case may be a value of megabytes, so each part is shortened.
+            parts = ["%.200r" % (name,) for name in names]
+            parts += ["%s=%.200r" % pair for pair in values.items()]
+            error.__notes__ = [*getattr(error, "__notes__", []), "in the case " + ", ".join(parts)]
+            raise
 
 
 def pytest_configure():
+    unittest.TestCase.subTest = subtest_that_names_failures
+
     # A script's background job ignores SIGINT, and so would the programs that tests interrupt.
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

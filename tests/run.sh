@@ -224,6 +224,7 @@ part_lint() {
     python3 "$top/tests/tools/lint.py"
     step lint-itself pytest "$top/tests/tools/test_lint.py"
     step count-itself pytest "$top/tests/tools/test_count.py"
+    step conftest-itself pytest "$top/tests/tools/test_conftest.py"
     step seeded-bugs-itself pytest "$top/tests/tools/test_seeded_bugs.py"
 }
 
