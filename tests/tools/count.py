@@ -17,8 +17,8 @@ import os
 import re
 import sys
 
-OUTPUT_LINES = 200
-SLOWEST = 8
+OUTPUT_LINES = 200  # of a program that has failed
+SLOWEST = 8  # so many programs are listed with their times
 
 CHECK = re.compile(r'^\d+%: Checks: (\d+), Failures: (\d+), Errors: (\d+)$', re.M)
 PYTEST = re.compile(r'^=+ (\d+ \w+.*) in [\d.]+s.* =+$', re.M)
@@ -62,7 +62,7 @@ def count_test(result, output):
 
 
 def read_log(directory):
-    """The log's name contains that of the test setup."""
+    """The entries of the newest log, one for each test. Each test setup has a log of its own."""
     paths = glob.glob(os.path.join(glob.escape(directory), 'meson-logs', 'testlog*.json'))
     if not paths:
         return []

@@ -132,7 +132,7 @@ WORDS = [
     (r'\bTO[D]O\b|\bFIX[M]E\b|\bX{3}\b', 'work left open'),
     (r'(?i)\bst[u]bs?\b|\bnot imple[m]ented\b', 'work left out'),
     (r'\bSTART_[T]EST\b', 'a test that never runs; use TEST of tests/support/c/suite.h'),
-    (r'(?m)^(?:<{7}|>{7})(?: |$)', 'a conflict that was not settled'),
+    (r'(?m)^(?:<{7}|>{7})(?: |$)', 'an unresolved merge conflict'),
     (r'(?<![\w./])/(?:home|root|work|Users)/\w', 'a path of one machine'),
     (r'\b(?:pypi\.org|pythonhosted\.org|npmjs\.(?:org|com)|crates\.io|docker\.io|ghcr\.io|quay\.io|'
      r'gcr\.io|proxy\.golang\.org|rubygems\.org|maven\.org|repo\.maven\.apache\.org|'
@@ -234,7 +234,7 @@ class Source:
                 begin = None
 
 
-# Each check takes the sources and yields (path, line, text, is_warning).
+# Each check takes the sources, and yields (path, line, text, is_warning) for each finding.
 
 def check_layers(sources):
     """No include of a higher layer, nor of a system header that another layer wraps."""
@@ -284,7 +284,7 @@ def check_folders(sources):
                 yield source.path, line, f'{own} may not use "{name}"', False
 
 
-def find_behind(header, files, seen=()):
+def find_implementations(header, files, seen=()):
     """The .c file of a header in `files`, or if it has none, the .c files of its includes."""
     own = header[:-2] + '.c'
     if own in files:
@@ -292,13 +292,13 @@ def find_behind(header, files, seen=()):
     if header not in files or header in seen or header in [whole[0] for whole in WHOLE_STRUCTS]:
         return set()
     return {path for _, _, include in files[header].includes()
-            for path in find_behind('src/' + include, files, (*seen, header))}
+            for path in find_implementations('src/' + include, files, (*seen, header))}
 
 
 def find_uses(source, files, owners):
     """Line, text and .c file of everything in its own layer that `source` includes or calls."""
     for line, _, include in source.includes():
-        for path in find_behind('src/' + include, files):
+        for path in find_implementations('src/' + include, files):
             yield line, f'"{include}"', path
     own = set(source.exports())
     for offset, word in source.words():
@@ -373,6 +373,7 @@ def check_opening_comments(sources):
 
 
 def check_folder_sizes(sources):
+    """No folder of src has too many files."""
     counts = collections.Counter(s.folder for s in sources if s.layer)
     for folder, count in sorted(counts.items()):
         if count > FOLDER_FILES_MAX and folder not in FOLDERS_OF_ANY_SIZE:

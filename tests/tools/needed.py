@@ -17,6 +17,7 @@ def introspect(directory, what):
 
 
 def is_chosen(suites, wanted, unwanted):
+    """Whether `meson test` would run a test of these suites, which are named PROJECT:SUITE."""
     names = {suite.rpartition(":")[2] for suite in suites}
     return not names & unwanted and (not wanted or bool(names & wanted))
 

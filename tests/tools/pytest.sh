@@ -9,4 +9,4 @@ done
 
 echo "SKIPPED [1] python: needs pytest 7 or later"
 [ "${VARVE_REQUIRE_ALL:-}" = 1 ] && exit 1
-exit 77
+exit 77 # Meson's status for a skipped test

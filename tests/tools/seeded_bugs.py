@@ -16,6 +16,7 @@ cluster/test_machine_faults.py for the bugs of a node. --list only prints the na
 """
 
 import argparse
+import collections
 import functools
 import json
 import os
@@ -29,8 +30,10 @@ import sys
 import tempfile
 import time
 
-from bug_list import BUGS
+import bug_list
 
+Bug = collections.namedtuple("Bug", "name file original replacement test")
+BUGS = [Bug(*row) for row in bug_list.BUGS]
 TOP = pathlib.Path(__file__).resolve().parents[2]
 CLIENTS = "../api/clients"  # from src, like the file of a bug
 # With its bug, a test in C counts as hung after this multiple of its time without the bug.
@@ -60,11 +63,11 @@ def link_command(build, program):
 
 
 def mutant_object(build, bug, folder):
-    name, file, old, new, _ = bug
-    source = TOP / "src" / file
-    text = source.read_text()
-    mutant = folder / pathlib.Path(file).name
-    mutant.write_text(text.replace(old, new))
+    """Compiles the bug's file with the bug, and returns the path of the object in `folder`."""
+    source = TOP / "src" / bug.file
+    mutant = folder / source.name
+    mutant.write_text(source.read_text().replace(bug.original, bug.replacement))
+
     entry = compile_entry(build, source)
     command = shlex.split(entry["command"])
     output = folder / (mutant.stem + ".o")
@@ -77,16 +80,17 @@ def mutant_object(build, bug, folder):
             command[index] = str(mutant)
     done = run(command + ["-Wno-error"], entry["directory"])
     if done.returncode != 0:
-        raise SystemExit(f"{name}: does not compile\n{done.stdout}")
+        raise SystemExit(f"{bug.name}: does not compile\n{done.stdout}")
     return output
 
 
 def check_up_to_date():
     """Checks that the edits of all bugs still apply, not only of those that run today."""
-    for name, file, old, _, _ in BUGS:
-        count = (TOP / "src" / file).read_text().count(old)
+    for bug in BUGS:
+        count = (TOP / "src" / bug.file).read_text().count(bug.original)
         if count != 1:
-            raise SystemExit(f"{name}: {file} has the line {count} times; bring the bug up to date")
+            raise SystemExit(f"{bug.name}: {bug.file} has the line {count} times; "
+                             "bring the bug up to date")
 
 
 def mutant_program(build, bug, program, folder):
@@ -94,8 +98,10 @@ def mutant_program(build, bug, program, folder):
     object_file = mutant_object(build, bug, folder)
     command = link_command(build, program)
     executable = folder / "test"
-    command = [word for word in command
-               if not word.endswith("/%s.o" % bug[1].removeprefix("programs/").replace("/", "_"))]
+
+    # A program's own objects are in no library, so the original one has to be left out.
+    original_object = "/%s.o" % bug.file.removeprefix("programs/").replace("/", "_")
+    command = [word for word in command if not word.endswith(original_object)]
     at = command.index("-o")
     command[at + 1] = str(executable)
     # The linker uses the first definition of a symbol, so the object file precedes the
@@ -103,17 +109,16 @@ def mutant_program(build, bug, program, folder):
     command.insert(at + 2, str(object_file))
     linked = run(command, build)
     if linked.returncode != 0:
-        raise SystemExit(f"{bug[0]}: does not link\n{linked.stdout}")
+        raise SystemExit(f"{bug.name}: does not link\n{linked.stdout}")
     return executable
 
 
 def mutant_clients(bug, folder):
     """Copies the clients with the bug, and returns their path in `folder`."""
-    _, file, old, new, _ = bug
     copy = shutil.copytree(TOP / "src" / CLIENTS, folder / "clients", copy_function=shutil.copyfile,
                            ignore=shutil.ignore_patterns("node_modules", "__pycache__"))
-    mutant = copy / pathlib.Path(file).relative_to(CLIENTS)
-    mutant.write_text(mutant.read_text().replace(old, new))
+    mutant = copy / pathlib.Path(bug.file).relative_to(CLIENTS)
+    mutant.write_text(mutant.read_text().replace(bug.original, bug.replacement))
     return copy
 
 
@@ -157,12 +162,11 @@ def seconds_to_pass(build, test):
 
 def program_with(bug, test):
     """The path in the build of the program that gets the bug."""
-    name, file = bug[:2]
     if not is_in_python(test):
         return "tests/" + test
-    if name.startswith("tool-"):
+    if bug.name.startswith("tool-"):
         return "src/programs/varve-tool"
-    if file.startswith(("programs/cli/", "client/")):
+    if bug.file.startswith(("programs/cli/", "client/")):
         return "src/programs/varve"
     return "src/programs/varved"
 
@@ -174,7 +178,7 @@ def why_not_caught(build, bug, test):
         return "it fails without the bug too"
 
     with tempfile.TemporaryDirectory(prefix="varve-bug-") as folder:
-        if bug[1].startswith(CLIENTS):
+        if bug.file.startswith(CLIENTS):
             mutants = {CLIENTS: mutant_clients(bug, pathlib.Path(folder))}
         else:
             program = program_with(bug, test)
@@ -188,6 +192,7 @@ def why_not_caught(build, bug, test):
     if done.returncode == 0:
         return "it passes with the bug"
     if is_in_python(test):
+        # The first line of the error shows whether the test has failed for the right reason.
         print(*re.findall(r"^E +(.{,150})", done.stdout, re.M)[:1])
         if done.returncode != PYTEST_TESTS_FAILED:
             return f"pytest exits with {done.returncode}"
@@ -201,15 +206,16 @@ def read_commit():
 
 
 def choose(arguments):
+    """The bugs that the command line selects."""
     if arguments.names:
-        by_name = {bug[0]: bug for bug in BUGS}
+        by_name = {bug.name: bug for bug in BUGS}
         if unknown := set(arguments.names) - set(by_name):
             raise SystemExit(f"no bug is called {', '.join(sorted(unknown))}")
         return [by_name[name] for name in arguments.names]
 
     bugs = BUGS
     if arguments.tests_in:
-        bugs = [bug for bug in BUGS if is_in_python(bug[4]) == (arguments.tests_in == "python")]
+        bugs = [bug for bug in BUGS if is_in_python(bug.test) == (arguments.tests_in == "python")]
     if arguments.all or os.environ.get("VARVE_BUDGET") == "long":
         return bugs
     return random.Random(read_commit()).sample(bugs, min(arguments.some, len(bugs)))
@@ -229,17 +235,17 @@ def main():
     check_up_to_date()
     bugs = choose(arguments)
     if arguments.list:
-        print(*(bug[0] for bug in bugs), sep="\n")
+        print(*(bug.name for bug in bugs), sep="\n")
         return 0
 
     failed = 0
     for bug in bugs:
-        test = arguments.by or bug[4]
+        test = arguments.by or bug.test
         if reason := why_not_caught(arguments.build.resolve(), bug, test):
-            print(f"NOT CAUGHT: {bug[0]} by {test}: {reason}", flush=True)
+            print(f"NOT CAUGHT: {bug.name} by {test}: {reason}", flush=True)
             failed += 1
         else:
-            print(f"caught: {bug[0]} by {test}", flush=True)
+            print(f"caught: {bug.name} by {test}", flush=True)
     print(f"{len(bugs) - failed} passed, {failed} failed, 0 skipped")
     return 1 if failed or not bugs else 0
 

@@ -1,5 +1,8 @@
 #!/usr/bin/python3
-"""Tests that each check of lint.py finds its kind of fault, and finds nothing in a clean tree."""
+"""Tests that each check of lint.py finds its kind of fault, and finds nothing in a clean tree.
+
+Each test begins with the small tree CLEAN_TREE, and adds or replaces files in it.
+"""
 
 import os
 import shutil
@@ -10,321 +13,472 @@ import lint
 
 TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-HEADER = '/* format/row.h: rows. */\n#ifndef FORMAT_ROW_H\n#define FORMAT_ROW_H\n\n' \
-         'int row_read(int row);\n\n#endif\n'
-BODY = '/* Rows, read in order. */\n#include "format/row.h"\n\n#include <string.h>\n\n' \
-       '#include "base/buf.h"\n\n' \
-       'int row_read(int row)\n{\n    if (row < 0)\n        goto out; /* printf("no"); */\n' \
-       '    row++;\nout:\n    return row;\n}\n'
-CLEAN = {
-    '.clang-format': None,  # None: copied from the repository
+ROW_H = '/* format/row.h: rows. */\n#ifndef FORMAT_ROW_H\n#define FORMAT_ROW_H\n\n' \
+        'int row_read(int row);\n\n#endif\n'
+ROW_C = '/* Rows, read in order. */\n#include "format/row.h"\n\n#include <string.h>\n\n' \
+        '#include "base/buf.h"\n\n' \
+        'int row_read(int row)\n{\n    if (row < 0)\n        goto out; /* printf("no"); */\n' \
+        '    row++;\nout:\n    return row;\n}\n'
+CLEAN_TREE = {
     'include/varve/varve.h': '/* varve/varve.h: all of it. */\n#ifndef VARVE_VARVE_H\n'
                              '#define VARVE_VARVE_H\n\n#include <stdint.h>\n\n#endif\n',
     'src/format/meson.build': "format_lib = static_library('format', files('row.c'))\n",
-    'src/format/row.h': HEADER,
-    'src/format/row.c': BODY,
+    'src/format/row.h': ROW_H,
+    'src/format/row.c': ROW_C,
     'tests/unit/format/meson.build': "foreach name : ['row']\nendforeach\n",
     'tests/unit/format/test_row.c': '/* Rows. */\n#include "format/row.h"\n',
 }
+EMPTY_C = '/* Rows. */\n'
 
 
-class LintTest(unittest.TestCase):
+def c_file_with(statement, function='row_use'):
+    """The text of a C file whose only function has only this statement."""
+    return EMPTY_C + 'void %s(struct row *row)\n{\n    %s;\n}\n' % (function, statement)
+
+
+class LintCase(unittest.TestCase):
     def setUp(self):
         self.root = tempfile.mkdtemp()
-        for path, text in CLEAN.items():
-            self.put(path, text)
+        self.addCleanup(shutil.rmtree, self.root)
+        shutil.copy(os.path.join(TOP, '.clang-format'), self.root)
+        for path, text in CLEAN_TREE.items():
+            self.write(path, text)
 
-    def tearDown(self):
-        shutil.rmtree(self.root)
+    def write(self, path, text):
+        path = os.path.join(self.root, path)
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        with open(path, 'w', encoding='utf-8') as file:
+            file.write(text)
 
-    def put(self, path, text):
-        path, full = os.path.join(TOP, path), os.path.join(self.root, path)
-        os.makedirs(os.path.dirname(full), exist_ok=True)
-        if text is None:
-            shutil.copy(path, full)
-        else:
-            with open(full, 'w', encoding='utf-8') as file:
-                file.write(text)
+    def edit(self, path, old, new):
+        """Writes a file of the clean tree, with one replacement. Earlier edits of it are undone."""
+        self.assertIn(old, CLEAN_TREE[path])
+        self.write(path, CLEAN_TREE[path].replace(old, new))
 
-    def findings(self, warnings=False):
+    def write_module(self, stem, includes=None, returns='at'):
+        """Writes src/STEM.h and src/STEM.c. They have one function, NAME_read, where NAME is the
+        last part of `stem`. `includes` is the stem of another module."""
+        name = os.path.basename(stem)
+        self.write(f'src/{stem}.h', ROW_H.replace('format/row', stem).replace('row', name)
+                   .replace('FORMAT_ROW', stem.replace('/', '_').upper()))
+        include = f'\n#include "{includes}.h"\n' if includes else ''
+        self.write(f'src/{stem}.c', f'/* Some. */\n#include "{stem}.h"\n{include}\n'
+                                    f'int {name}_read(int at)\n{{\n    return {returns};\n}}\n')
+
+    def checks_with_findings(self, warnings):
         return {name for name, found in lint.run_checks(self.root)
                 for _, _, _, is_warning in found if is_warning == warnings}
 
-    def assert_found(self, check, path, text):
-        """With `text` in `path` this check reports a finding, and no other check does."""
-        self.put(path, text)
-        self.assertEqual(self.findings(), {check})
+    def assert_lint_passes(self):
+        self.assertEqual(self.checks_with_findings(warnings=False), set())
 
-    def test_numbers_of_openapi_have_widths(self):
-        for schema in ('{type: integer}', '{type: integer, format: int32}', '{type: number}',
-                       '{type: integer, format: int32, maximum: 2147483648}',
-                       '{items: {type: [integer, string]}}'):
-            self.assert_found('widths', 'api/openapi.yaml', f'schemas: [{schema}]\n')
-        self.put('api/openapi.yaml', 'a: {type: integer, format: int32, maximum: 60}\n'
-                                     'b: {properties: {type: {type: integer, format: int64}}}\n')
-        self.assertEqual(self.findings(), set())
+    def assert_lint_fails_only(self, *checks):
+        self.assertEqual(self.checks_with_findings(warnings=False), set(checks))
 
-    def replace(self, old, new):
-        self.assertIn(old, BODY)
-        return BODY.replace(old, new)
+    def assert_lint_warns_only(self, *checks):
+        self.assertEqual(self.checks_with_findings(warnings=True), set(checks))
 
-    def test_call_of_another_file(self):
-        self.put('src/engine/meson.build', "files('row.c')\n")
-        self.assert_found('calls', 'src/engine/row.c',
-                          '/* Rows. */\nvoid row_end(struct row *row)\n{\n'
-                          '    row->receiver->deliver(row->receiver, row);\n}\n')
+    def assert_no_warning(self):
+        self.assert_lint_warns_only()
 
-    def test_second_loop_that_waits_for_sockets(self):
-        self.put('src/service/meson.build', "files('row.c')\n")
+
+class CleanTree(LintCase):
+    def test_the_clean_tree_has_no_finding_and_no_warning(self):
+        self.assert_lint_passes()
+        self.assert_no_warning()
+
+
+class Layers(LintCase):
+    def test_a_layer_may_not_include_a_higher_one(self):
+        self.edit('src/format/row.c', 'base/buf.h', 'engine/db.h')
+
+        self.assert_lint_fails_only('layers')
+
+    def test_a_unit_test_may_not_include_a_layer_above_its_own(self):
+        self.write('tests/unit/format/test_row.c',
+                   EMPTY_C + '#include "service/config/config.h"\n')
+
+        self.assert_lint_fails_only('layers')
+
+    def test_a_lower_layer_that_is_reserved_for_others_may_not_be_included(self):
+        """`client` stands below `format`, but lint.USERS does not list `format` for it."""
+        self.edit('src/format/row.c', 'base/buf.h', 'client/get.h')
+
+        self.assert_lint_fails_only('layers')
+
+    def test_of_the_service_only_the_proxy_may_include_the_client_and_curl(self):
+        self.write('src/service/meson.build', "files('http/row.c', 'proxy/row.c')\n")
+
+        for header in ('"client/request.h"', '<curl/curl.h>'):
+            with self.subTest(header):
+                including = f'{EMPTY_C}#include {header}\n'
+                self.write('src/service/http/row.c', EMPTY_C)
+                self.write('src/service/proxy/row.c', including)
+                self.assert_lint_passes()
+
+                self.write('src/service/http/row.c', including)
+                self.assert_lint_fails_only('layers')
+
+    def test_an_include_must_name_its_layer(self):
+        self.edit('src/format/row.c', 'base/buf.h', 'buf.h')
+
+        self.assert_lint_fails_only('layers')
+
+    def test_a_system_header_that_another_layer_wraps_may_not_be_included(self):
+        for header in ('pthread.h', 'microhttpd.h', 'sys/stat.h', 'fcntl.h', 'b64/cencode.h'):
+            with self.subTest(header):
+                self.edit('src/format/row.c', 'string.h', header)
+
+                self.assert_lint_fails_only('layers')
+
+    def test_a_public_header_may_not_include_stdio(self):
+        self.edit('include/varve/varve.h', 'stdint.h', 'stdio.h')
+
+        self.assert_lint_fails_only('layers')
+
+    def test_a_forbidden_include_within_a_comment_is_ignored(self):
+        self.edit('src/format/row.c', '#include <string.h>', '/*\n#include <pthread.h>\n*/')
+
+        self.assert_lint_passes()
+
+
+class OrderWithinALayer(LintCase):
+    def test_a_file_may_use_only_those_that_meson_build_lists_before_it(self):
+        """That rules out circular calls."""
+        for layer in lint.ORDERED_LAYERS:
+            with self.subTest(layer):
+                folder = lint.FOLDERS[layer][0] + '/' if lint.FOLDERS[layer] else ''
+                low, high = f'{layer}/{folder}low', f'{layer}/{folder}high'
+                # The name in the comment must not count as a later place in the list.
+                self.write(f'src/{layer}/meson.build',
+                           f"files('{folder}low.c', '{folder}high.c')  # '{folder}low.c'\n")
+                self.write_module(low)
+                self.write_module(high, includes=low, returns='low_read(at)')
+                self.assert_lint_passes()
+
+                self.write_module(low, returns='high_read(at)')  # a call without an include
+                self.assert_lint_fails_only('order')
+
+                self.write_module(low, includes=high)  # an include without a call
+                self.assert_lint_fails_only('order')
+
+                self.write_module(low)  # leaves a clean tree for the next layer
+
+    def test_a_table_of_a_later_file_may_be_declared_but_not_used(self):
+        self.write('src/programs/meson.build', "files('cli/low.c', 'cli/high.c')\n")
+        self.write('src/programs/cli/high.c', EMPTY_C + 'const int sizes[] = {1};\n')
+        declaration = EMPTY_C + 'extern const int counts[], sizes[];\n'
+
+        self.write('src/programs/cli/low.c', declaration)
+        self.assert_lint_passes()
+
+        self.write('src/programs/cli/low.c', declaration + 'const int *at = sizes;\n')
+        self.assert_lint_fails_only('order')
+
+    def test_meson_build_must_list_the_files_in_the_order_of_their_folders(self):
+        """In lint.FOLDERS, the engine's `core` stands before `wal`."""
+        self.write_module('engine/core/low')
+        self.write_module('engine/wal/high')
+
+        self.write('src/engine/meson.build', "files('wal/high.c', 'core/low.c')\n")
+
+        self.assert_lint_fails_only('order')
+
+    def test_a_folder_may_include_only_earlier_folders(self):
+        """The order in `programs` is common, cli, tool, and then the files outside of folders."""
+        self.write('src/programs/meson.build', "files('common/low.c', 'cli/high.c', 'main.c')\n")
+        self.write_module('programs/common/low')
+        self.write_module('programs/cli/high', includes='programs/common/low')
+        self.write_module('programs/main', includes='programs/cli/high')
+        self.assert_lint_passes()
+
+        self.write_module('programs/cli/high', includes='programs/tool/some')
+        self.assert_lint_fails_only('folders')
+
+        # main.c also stands later in meson.build, so this breaks the order of the files too.
+        self.write_module('programs/cli/high', includes='programs/main')
+        self.assert_lint_fails_only('folders', 'order')
+
+    def test_a_folder_may_not_include_an_earlier_one_that_it_must_stay_apart_from(self):
+        """`cli` stands before `tool`, but lint.APART separates them."""
+        self.write('src/programs/meson.build', "files('cli/low.c', 'tool/high.c')\n")
+        self.write_module('programs/cli/low')
+
+        self.write_module('programs/tool/high', includes='programs/cli/low')
+
+        self.assert_lint_fails_only('folders')
+
+    def test_a_new_folder_needs_a_place_in_the_order(self):
+        self.write_module('engine/other/some')
+        self.write('src/engine/meson.build', "files('other/some.c')\n")
+
+        self.assert_lint_fails_only('folders')
+
+    def test_only_the_owners_of_the_whole_store_may_access_its_members(self):
+        """lint.WHOLE_STRUCTS names engine/db.c as an owner. A namesake in a folder is none."""
+        self.write('src/engine/meson.build', "files('core/db.c', 'db.c')\n")
+        self.write_module('engine/db', returns='db->at')
+        self.write_module('engine/core/db')
+        self.assert_lint_passes()
+
+        self.write_module('engine/core/db', returns='db->at')
+        self.assert_lint_fails_only('whole-struct')
+
+
+class Calls(LintCase):
+    def test_a_library_may_not_print(self):
+        for call in ('printf("row");', 'fputs("row", stderr);', 'perror("row");'):
+            with self.subTest(call):
+                self.edit('src/format/row.c', 'row++;', call)
+
+                self.assert_lint_fails_only('calls')
+
+    def test_a_member_with_the_name_of_a_forbidden_function_may_be_called(self):
+        self.edit('src/format/row.c', 'row++;', 'ops->puts("row");')
+
+        self.assert_lint_passes()
+
+    def test_locks_of_pthread_may_not_be_taken_outside_the_layer_os(self):
+        self.edit('src/format/row.c', 'row++;', 'pthread_mutex_lock(&lock);')
+
+        self.assert_lint_fails_only('calls')
+
+    def test_an_unsafe_function_may_not_be_called(self):
+        self.edit('src/format/row.c', 'row++;', 'row = atoi("1");')
+
+        self.assert_lint_fails_only('calls')
+
+    def test_a_new_file_of_the_engine_may_not_deliver_a_write_request(self):
+        """lint.OWNED_CALLS reserves that for write/request.c."""
+        self.write('src/engine/meson.build', "files('row.c')\n")
+
+        self.write('src/engine/row.c', c_file_with('row->receiver->deliver(row->receiver, row)'))
+
+        self.assert_lint_fails_only('calls')
+
+    def test_a_new_file_of_the_service_may_not_wait_for_sockets(self):
+        """Only the event loop does. poll counts as waiting unless its timeout is 0."""
+        self.write('src/service/meson.build', "files('row.c')\n")
+
         for call in ('epoll_wait(fd, events, 1, 0)', 'accept4(fd, 0, 0, 0)', 'poll(events, 1, 9)'):
             with self.subTest(call):
-                self.assert_found('calls', 'src/service/row.c',
-                                  '/* Rows. */\nvoid row_wait(int fd)\n{\n    %s;\n}\n' % call)
+                self.write('src/service/row.c', c_file_with(call))
 
-    def test_store_is_used_by_the_executor_alone(self):
-        self.put('src/service/meson.build', "files('core/transaction.c', 'core/row.c')\n")
-        for call in ('write', 'write_async', 'write_async_list', 'put', 'delete', 'get',
+                self.assert_lint_fails_only('calls')
+
+    def test_of_the_service_only_transaction_c_may_read_and_write_the_store(self):
+        self.write('src/service/meson.build', "files('core/transaction.c', 'core/row.c')\n")
+
+        for name in ('write', 'write_async', 'write_async_list', 'put', 'delete', 'get',
                      'get_with', 'iterator_new'):
-            text = '/* Rows. */\nvoid row_end(struct row *row)\n{\n    varve_%s(row);\n}\n' % call
-            with self.subTest(call=call):
-                self.put('src/service/core/transaction.c', text.replace('row_end', 'submit'))
-                self.put('src/service/core/row.c', '/* Rows. */\n')
-                self.assertEqual(self.findings(), set())
-                self.assert_found('calls', 'src/service/core/row.c', text)
+            call = f'varve_{name}(row)'
+            with self.subTest(call):
+                self.write('src/service/core/transaction.c', c_file_with(call, function='submit'))
+                self.write('src/service/core/row.c', EMPTY_C)
+                self.assert_lint_passes()
 
-    def test_protocols_leave_waiting_to_the_scheduler(self):
-        statements = ('shards_hold(row)', 'service_wait_for_barrier(row)', 'service_submit(row)',
-                      'mailbox_gather(row)', 'row->has_barrier = true', 'thread_pool_submit(row)',
-                      'scheduler_plan(row, SCHEDULER_TO_BARRIER)',
-                      'scheduler_plan(row, SCHEDULER_TO_SLOT)')
+                self.write('src/service/core/row.c', c_file_with(call))
+                self.assert_lint_fails_only('calls')
+
+    def test_the_scheduler_may_make_a_request_wait_but_no_folder_of_a_protocol(self):
+        ways_to_wait = ('shards_hold(row)', 'service_wait_for_barrier(row)', 'service_submit(row)',
+                        'mailbox_gather(row)', 'row->has_barrier = true', 'thread_pool_submit(row)',
+                        'scheduler_plan(row, SCHEDULER_TO_BARRIER)',
+                        'scheduler_plan(row, SCHEDULER_TO_SLOT)')
         folders = ('resp', 'message', 'body', 'scan', 'feed', 'http', 'routes')
-        self.put('src/service/meson.build', "files('core/scheduler.c',\n%s)\n"
-                 % ',\n'.join(f"  '{folder}/row.c'" for folder in folders))
-        cases = [('http', statement) for statement in statements]
-        cases += [(folder, statements[0]) for folder in folders]
-        for folder, statement in cases:
-            text = '/* Rows. */\nvoid row_wait(struct row *row)\n{\n    %s;\n}\n' % statement
+        each_way_in_one_folder = [('http', statement) for statement in ways_to_wait]
+        one_way_in_each_folder = [(folder, 'shards_hold(row)') for folder in folders]
+        self.write('src/service/meson.build', "files('core/scheduler.c',\n%s)\n"
+                   % ',\n'.join(f"  '{folder}/row.c'" for folder in folders))
+
+        for folder, statement in each_way_in_one_folder + one_way_in_each_folder:
             with self.subTest(folder=folder, statement=statement):
-                self.put('src/service/core/scheduler.c', text.replace('row_wait', 'scheduler_wait'))
+                self.write('src/service/core/scheduler.c',
+                           c_file_with(statement, function='scheduler_wait'))
                 for each in folders:
-                    self.put(f'src/service/{each}/row.c', '/* Rows. */\n')
-                self.assertEqual(self.findings(), set())
-                self.assert_found('scheduler', f'src/service/{folder}/row.c', text)
+                    self.write(f'src/service/{each}/row.c', EMPTY_C)
+                self.assert_lint_passes()
 
-    def test_clean_tree(self):
-        self.assertEqual(self.findings(), set())
-        self.assertEqual(self.findings(warnings=True), set())
+                self.write(f'src/service/{folder}/row.c', c_file_with(statement))
+                self.assert_lint_fails_only('scheduler')
 
-    def test_upward_include(self):
-        self.assert_found('layers', 'src/format/row.c', self.replace('base/buf.h', 'engine/db.h'))
 
-    def test_include_of_a_layer_for_others(self):
-        self.assert_found('layers', 'src/format/row.c', self.replace('base/buf.h', 'client/get.h'))
+class FormOfAFile(LintCase):
+    def test_a_file_must_include_its_own_header_first(self):
+        self.edit('src/format/row.c', '#include "format/row.h"\n\n#include <string.h>',
+                  '#include <string.h>\n\n#include "format/row.h"')
 
-    def test_include_of_a_layer_for_one_folder(self):
-        self.put('src/service/meson.build', "files('http/row.c', 'proxy/row.c')\n")
-        for include in ('"client/request.h"', '<curl/curl.h>'):
-            self.put('src/service/http/row.c', '/* Rows. */\n')
-            self.put('src/service/proxy/row.c', f'/* Rows. */\n#include {include}\n')
-            self.assertEqual(self.findings(), set())
-            self.assert_found('layers', 'src/service/http/row.c',
-                              f'/* Rows. */\n#include {include}\n')
+        self.assert_lint_fails_only('own-header')
 
-    def test_upward_include_in_unit_test(self):
-        self.assert_found('layers', 'tests/unit/format/test_row.c',
-                          '/* Rows. */\n#include "service/config/config.h"\n')
+    def test_an_include_guard_must_be_named_after_its_header(self):
+        self.edit('src/format/row.h', 'ROW_H', 'LINE_H')
 
-    def test_include_without_layer(self):
-        self.assert_found('layers', 'src/format/row.c', self.replace('base/buf.h', 'buf.h'))
+        self.assert_lint_fails_only('guards')
 
-    def test_system_header_of_another_layer(self):
-        for name in ('pthread.h', 'microhttpd.h', 'sys/stat.h', 'fcntl.h', 'b64/cencode.h'):
-            self.assert_found('layers', 'src/format/row.c', self.replace('string.h', name))
+    def test_no_code_may_follow_the_include_guard(self):
+        self.edit('src/format/row.h', '#endif\n', '#endif\n\nint row_more(int row);\n')
 
-    def test_public_header_includes(self):
-        text = CLEAN['include/varve/varve.h'].replace('stdint.h', 'stdio.h')
-        self.assert_found('layers', 'include/varve/varve.h', text)
+        self.assert_lint_fails_only('guards')
 
-    def test_commented_include_is_ignored(self):
-        self.put('src/format/row.c',
-                 self.replace('#include <string.h>', '/*\n#include <pthread.h>\n*/'))
-        self.assertEqual(self.findings(), set())
+    def test_a_file_must_open_with_a_comment(self):
+        self.edit('src/format/row.c', '/* Rows, read in order. */\n', '')
 
-    def put_file(self, stem, uses=None, result='at'):
-        """Writes src/STEM.h and src/STEM.c, which includes USES.h. Its code returns `result`."""
-        name = os.path.basename(stem)
-        self.put(f'src/{stem}.h', HEADER.replace('format/row', stem).replace('row', name)
-                 .replace('FORMAT_ROW', stem.replace('/', '_').upper()))
-        includes = f'\n#include "{uses}.h"\n' if uses else ''
-        self.put(f'src/{stem}.c', f'/* Some. */\n#include "{stem}.h"\n{includes}\n'
-                                  f'int {name}_read(int at)\n{{\n    return {result};\n}}\n')
+        self.assert_lint_fails_only('opening')
 
-    def test_order_of_files(self):
-        for layer in lint.ORDERED_LAYERS:
-            folder = lint.FOLDERS[layer][0] + '/' if lint.FOLDERS[layer] else ''
-            low, high = f'{layer}/{folder}low', f'{layer}/{folder}high'
-            self.put(f'src/{layer}/meson.build',
-                     f"files('{folder}low.c', '{folder}high.c')  # '{folder}low.c'\n")
-            self.put_file(low)
-            self.put_file(high, low, 'low_read(at)')
-            self.assertEqual(self.findings(), set())
-            self.put_file(low, result='high_read(at)')
-            self.assertEqual(self.findings(), {'order'})
-            self.put_file(low, high)
-            self.assertEqual(self.findings(), {'order'})
-            self.put_file(low)
+    def test_long_lines_tabs_and_wrong_white_space_at_an_end_are_found(self):
+        path = 'tests/unit/format/meson.build'
+        endings = {'a line that is too long': '#' * (lint.COLUMNS_MAX + 1) + '\n',
+                   'a space at the end of a line': 'x = 1 \n',
+                   'a tab': '\tx = 1\n',
+                   'no last line break': 'x = 1',
+                   'an empty last line': 'x = 1\n\n'}
 
-    def test_declaring_a_table_is_no_use_of_it(self):
-        self.put('src/programs/meson.build', "files('cli/low.c', 'cli/high.c')\n")
-        self.put('src/programs/cli/high.c', '/* Some. */\nconst int sizes[] = {1};\n')
-        declared = '/* Some. */\nextern const int counts[], sizes[];\n'
-        self.put('src/programs/cli/low.c', declared)
-        self.assertEqual(self.findings(), set())
-        self.assert_found('order', 'src/programs/cli/low.c', declared + 'const int *at = sizes;\n')
+        for fault, ending in endings.items():
+            with self.subTest(fault):
+                self.write(path, CLEAN_TREE[path] + ending)
 
-    def test_list_follows_the_folders(self):
-        self.put_file('engine/core/low')
-        self.put_file('engine/wal/high')
-        self.assert_found('order', 'src/engine/meson.build', "files('wal/high.c', 'core/low.c')\n")
+                self.assert_lint_fails_only('lines')
 
-    def test_order_of_folders(self):
-        self.put('src/programs/meson.build', "files('common/low.c', 'cli/high.c', 'main.c')\n")
-        self.put_file('programs/common/low')
-        self.put_file('programs/cli/high', 'programs/common/low')
-        self.put_file('programs/main', 'programs/cli/high')
-        self.assertEqual(self.findings(), set())
-        self.put_file('programs/cli/high', 'programs/tool/some')
-        self.assertEqual(self.findings(), {'folders'})
-        self.put_file('programs/cli/high', 'programs/main')
-        self.assertEqual(self.findings(), {'folders', 'order'})
+    def test_code_that_clang_format_would_change_is_found(self):
+        self.edit('src/format/row.c', 'row++;', 'row ++;')
 
-    def test_folders_that_stay_apart(self):
-        self.put('src/programs/meson.build', "files('cli/low.c', 'tool/high.c')\n")
-        self.put_file('programs/cli/low')
-        self.put_file('programs/tool/high', 'programs/cli/low')
-        self.assertEqual(self.findings(), {'folders'})
+        self.assert_lint_fails_only('format')
 
-    def test_unknown_folder(self):
-        self.put_file('engine/other/some')
-        self.assert_found('folders', 'src/engine/meson.build', "files('other/some.c')\n")
+    def test_a_ternary_may_not_stand_within_another(self):
+        for value in ('row ? 1 : row > 1 ? 2 : 3', 'row ? abs(row > 1 ? 2 : 3) : 1'):
+            with self.subTest(value):
+                self.edit('src/format/row.c', 'row++;', f'row = {value};')
 
-    def test_folder_size(self):
+                self.assert_lint_fails_only('ternary')
+
+    def test_two_ternaries_may_stand_side_by_side(self):
+        self.edit('src/format/row.c', 'row++;', 'add(row ? 1 : 2, row ? 3 : 4);')
+
+        self.assert_lint_passes()
+
+    def test_a_goto_may_not_jump_back(self):
+        self.edit('src/format/row.c', 'out:\n', 'out:\n    if (row == 7)\n        goto out;\n')
+
+        self.assert_lint_fails_only('goto')
+
+    def test_a_file_that_no_meson_build_lists_is_found(self):
+        self.write('tests/unit/format/test_line.c', EMPTY_C)
+
+        self.assert_lint_fails_only('built')
+
+    def test_a_name_in_a_comment_of_meson_build_does_not_list_a_file(self):
+        self.write('src/format/meson.build', "# files('row.c')\n")
+
+        self.assert_lint_fails_only('built')
+
+
+class Sizes(LintCase):
+    def test_a_folder_fails_with_one_file_more_than_the_limit(self):
         for number in range(lint.FOLDER_FILES_MAX):
-            self.put(f'src/engine/core/{number}.txt', 'some\n')
-        self.assertEqual(self.findings(), set())
-        self.assert_found('folder-size', 'src/engine/core/more.txt', 'some\n')
+            self.write(f'src/engine/core/{number}.txt', 'some\n')
+        self.assert_lint_passes()
 
-    def test_whole_struct(self):
-        """Only the files that own the struct may access its members."""
-        self.put('src/engine/meson.build', "files('core/db.c', 'db.c')\n")
-        self.put_file('engine/db', result='db->at')
-        self.put_file('engine/core/db')
-        self.assertEqual(self.findings(), set())
-        self.put_file('engine/core/db', result='db->at')
-        self.assertEqual(self.findings(), {'whole-struct'})
+        self.write('src/engine/core/more.txt', 'some\n')
+        self.assert_lint_fails_only('folder-size')
 
-    def test_pages(self):
-        self.put('src/README.md', 'See [rows](format/row.h#rows), `format/row.c` and row.h.\n')
-        self.assertEqual(self.findings(), set())
+    def test_a_file_gets_a_warning_above_900_lines_and_fails_above_950(self):
+        lines_of_code = ROW_C.count('\n') - 1  # the opening comment does not count
+
+        self.write('src/format/row.c', ROW_C + 'int more;\n' * (901 - lines_of_code))
+        self.assert_lint_warns_only('file-size')
+
+        self.write('src/format/row.c', ROW_C + 'int more;\n' * (951 - lines_of_code))
+        self.assert_lint_fails_only('file-size')
+
+    def test_a_function_gets_a_warning_above_70_lines_and_fails_above_90(self):
+        other_lines = 6  # the two braces, `if`, `goto`, the label and `return`
+
+        self.edit('src/format/row.c', '    row++;\n', '    row++;\n' * (71 - other_lines))
+        self.assert_lint_warns_only('function-size')
+
+        self.edit('src/format/row.c', '    row++;\n', '    row++;\n' * (91 - other_lines))
+        self.assert_lint_fails_only('function-size')
+
+    def test_comments_make_neither_a_function_nor_a_file_too_long(self):
+        self.edit('src/format/row.c', '    row++;\n', '    /* more */\n' * lint.FILE_LINES_MAX)
+
+        self.assert_no_warning()
+        self.assert_lint_passes()
+
+
+class Texts(LintCase):
+    def test_marks_of_open_work_paths_of_one_machine_and_registries_are_found(self):
+        """The words are written in pieces, because the lint reads this file too."""
+        for words in ('TO' + 'DO', 'FIX' + 'ME', 'X' * 3, 'a st' + 'ub', 'not imple' + 'mented',
+                      'see /ho' + 'me/me/x', 'see "/wo' + 'rk/x"', 'from cra' + 'tes.io'):
+            with self.subTest(words):
+                self.edit('src/format/row.c', 'Rows, read', words)
+
+                self.assert_lint_fails_only('words')
+
+    def test_words_that_only_contain_a_forbidden_one_are_allowed(self):
+        self.edit('src/format/row.c', 'Rows, read', 'a.XXXXXX, homework, http/work/x')
+
+        self.assert_lint_passes()
+
+    def test_the_marker_of_a_merge_conflict_is_found(self):
+        for marker in ('<<<<<<< HEAD', '>>>>>>> HEAD'):
+            with self.subTest(marker):
+                self.write('tests/run.sh', f'true\n{marker}\n')
+
+                self.assert_lint_fails_only('words')
+
+    def test_a_page_may_name_and_link_only_files_that_exist(self):
+        self.write('src/README.md', 'See [rows](format/row.h#rows), `format/row.c` and row.h.\n')
+        self.assert_lint_passes()
+
         for gone in ('`format/line.c`', '[lines](format/line.md)', '`engine/core/row.c`', 'line.c'):
-            self.assert_found('pages', 'src/README.md', f'See {gone}.\n')
+            with self.subTest(gone):
+                self.write('src/README.md', f'See {gone}.\n')
+                self.assert_lint_fails_only('pages')
 
-    def test_links_to_sections(self):
-        self.put('config/rows.md', '# Rows\n\n## Back up, and `restore`\n\nSee [above](#rows).\n')
-        self.put('src/README.md', 'See [rows](../config/rows.md#back-up-and-restore).\n')
-        self.assertEqual(self.findings(), set())
-        for gone in ('../config/rows.md#back-up', '#rows'):
-            self.assert_found('pages', 'src/README.md', f'See [rows]({gone}).\n')
+    def test_a_link_may_lead_only_to_a_section_that_its_page_has(self):
+        self.write('config/rows.md', '# Rows\n\n## Back up, and `restore`\n\nSee [above](#rows).\n')
+        self.write('src/README.md', 'See [rows](../config/rows.md#back-up-and-restore).\n')
+        self.assert_lint_passes()
 
-    def test_mentions_of_guides(self):
-        self.put('config/guides/rows.md', '# Rows\n\n## Add a row\n')
-        self.put('systemd/row.service', '# See rows.md, or "Add a row" in rows.md.\n')
-        self.assertEqual(self.findings(), set())
+        for fault, target in {'only a part of the heading': '../config/rows.md#back-up',
+                              'the heading of another page': '#rows'}.items():
+            with self.subTest(fault):
+                self.write('src/README.md', f'See [rows]({target}).\n')
+                self.assert_lint_fails_only('pages')
+
+    def test_a_comment_may_mention_only_guides_and_sections_that_exist(self):
+        self.write('config/guides/rows.md', '# Rows\n\n## Add a row\n')
+        self.write('systemd/row.service', '# See rows.md, or "Add a row" in rows.md.\n')
+        self.assert_lint_passes()
+
         for gone in ('lines.md', '_lines.md_', '"Add a line" in rows.md', '“Lines” in rows.md',
                      '\\"Lines\\" in config/guides/rows.md'):
-            self.assert_found('pages', 'systemd/row.service', f'# See {gone}.\n')
+            with self.subTest(gone):
+                self.write('systemd/row.service', f'# See {gone}.\n')
+                self.assert_lint_fails_only('pages')
 
-    def test_own_header_first(self):
-        text = self.replace('#include "format/row.h"\n\n#include <string.h>',
-                            '#include <string.h>\n\n#include "format/row.h"')
-        self.assert_found('own-header', 'src/format/row.c', text)
 
-    def test_guard(self):
-        self.assert_found('guards', 'src/format/row.h', HEADER.replace('ROW_H', 'LINE_H'))
+class NumbersInOpenApi(LintCase):
+    def test_a_number_without_a_format_that_holds_all_its_values_is_found(self):
+        """A generated client would take 32 bits, which a revision exceeds after the first crash."""
+        schemas = {
+            'an integer without a format': '{type: integer}',
+            'int32 without a maximum': '{type: integer, format: int32}',
+            'a fraction without a format': '{type: number}',
+            'int32 with a maximum of 2^31': '{type: integer, format: int32, maximum: 2147483648}',
+            'an integer among other types': '{items: {type: [integer, string]}}'}
 
-    def test_code_outside_the_guard(self):
-        self.assert_found('guards', 'src/format/row.h', HEADER + '\nint row_more(int row);\n')
+        for fault, schema in schemas.items():
+            with self.subTest(fault):
+                self.write('api/openapi.yaml', f'schemas: [{schema}]\n')
 
-    def test_opening_comment(self):
-        self.assert_found('opening', 'src/format/row.c', BODY.split('\n', 1)[1])
+                self.assert_lint_fails_only('widths')
 
-    def test_file_size(self):
-        self.put('src/format/row.c', BODY + 'int more;\n' * (902 - BODY.count('\n')))
-        self.assertEqual(self.findings(warnings=True), {'file-size'})
-        self.assert_found('file-size', 'src/format/row.c', BODY + 'int more;\n' * 950)
+    def test_int32_with_a_small_maximum_and_int64_are_allowed(self):
+        """The second schema also has a property called "type", which must not confuse the check."""
+        self.write('api/openapi.yaml', 'a: {type: integer, format: int32, maximum: 60}\n'
+                                       'b: {properties: {type: {type: integer, format: int64}}}\n')
 
-    def test_comments_do_not_count(self):
-        self.put('src/format/row.c', self.replace('    row++;\n', '    /* more */\n' * 950))
-        self.assertEqual(self.findings(warnings=True), set())
-
-    def test_nested_ternary(self):
-        for value in ('row ? 1 : row > 1 ? 2 : 3', 'row ? abs(row > 1 ? 2 : 3) : 1'):
-            self.assert_found('ternary', 'src/format/row.c',
-                              self.replace('row++;', f'row = {value};'))
-        self.put('src/format/row.c', self.replace('row++;', 'add(row ? 1 : 2, row ? 3 : 4);'))
-        self.assertEqual(self.findings(), set())
-
-    def test_function_size(self):
-        self.put('src/format/row.c', self.replace('    row++;\n', '    row++;\n' * 65))
-        self.assertEqual(self.findings(warnings=True), {'function-size'})
-        self.assert_found('function-size', 'src/format/row.c',
-                          self.replace('    row++;\n', '    row++;\n' * 90))
-
-    def test_lines(self):
-        self.assert_found('lines', 'tests/unit/format/meson.build',
-                          CLEAN['tests/unit/format/meson.build'] + '#' * 101 + '\n')
-        for bad in ('x = 1 \n', '\tx = 1\n', 'x = 1', 'x = 1\n\n'):
-            self.assert_found('lines', 'tests/unit/format/meson.build',
-                              CLEAN['tests/unit/format/meson.build'] + bad)
-
-    def test_printing(self):
-        for call in ('printf("row");', 'fputs("row", stderr);', 'perror("row");'):
-            self.assert_found('calls', 'src/format/row.c', self.replace('row++;', call))
-
-    def test_lock_outside_os(self):
-        self.assert_found('calls', 'src/format/row.c',
-                          self.replace('row++;', 'pthread_mutex_lock(&lock);'))
-
-    def test_unsafe_call(self):
-        self.assert_found('calls', 'src/format/row.c', self.replace('row++;', 'row = atoi("1");'))
-
-    def test_member_call_is_ignored(self):
-        self.put('src/format/row.c', self.replace('row++;', 'ops->puts("row");'))
-        self.assertEqual(self.findings(), set())
-
-    def test_goto_backward(self):
-        self.assert_found('goto', 'src/format/row.c',
-                          self.replace('    return row;', '    if (row == 7)\n        goto out;\n'
-                                       '    return row;'))
-
-    def test_not_built(self):
-        self.assert_found('built', 'tests/unit/format/test_line.c', '/* Lines. */\n')
-
-    def test_commented_build_is_ignored(self):
-        self.assert_found('built', 'src/format/meson.build', "# files('row.c')\n")
-
-    def test_words(self):
-        for word in ('TO' + 'DO', 'FIX' + 'ME', 'X' * 3, 'a st' + 'ub', 'not imple' + 'mented',
-                     'see /ho' + 'me/me/x', 'see "/wo' + 'rk/x"', 'from cra' + 'tes.io'):
-            self.assert_found('words', 'src/format/row.c', self.replace('Rows, read', word))
-
-    def test_conflict(self):
-        for mark in '<>':
-            self.assert_found('words', 'tests/run.sh', 'true\n%s HEAD\n' % (7 * mark))
-
-    def test_similar_words_are_allowed(self):
-        self.put('src/format/row.c', self.replace('Rows, read', 'a.XXXXXX, homework, http/work/x'))
-        self.assertEqual(self.findings(), set())
-
-    def test_clang_format(self):
-        self.assert_found('format', 'src/format/row.c', self.replace('row++;', 'row ++;'))
+        self.assert_lint_passes()

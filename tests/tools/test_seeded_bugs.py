@@ -1,7 +1,6 @@
 """Which bugs seeded_bugs.py chooses, and that a broken test catches none. No build is needed."""
 
 import os
-import pathlib
 import subprocess
 import sys
 
@@ -9,7 +8,8 @@ import seeded_bugs
 
 SCRIPT = "tests/tools/seeded_bugs.py"
 COMMIT_SCRIPT = "config/packaging/commit.sh"
-FIRST_BUG = seeded_bugs.BUGS[0][0]
+FIRST_BUG = seeded_bugs.BUGS[0].name
+FAILURE = 1  # the script's exit status
 
 
 def run_script(top, *args):
@@ -18,7 +18,7 @@ def run_script(top, *args):
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
 
 
-def chosen_at(commit, top, *args):
+def bugs_chosen_at(commit, top, *args):
     """The names of the bugs that run in a source archive of this commit, unpacked to `top`."""
     for path in (SCRIPT, COMMIT_SCRIPT):
         (top / path).parent.mkdir(parents=True)
@@ -32,38 +32,47 @@ def chosen_at(commit, top, *args):
     return done.stdout.split()
 
 
-def test_the_commit_selects_the_bugs(tmp_path):
-    first = chosen_at("0123456789ab", tmp_path / "first")
-    assert len(set(first)) == 3
-    assert first == chosen_at("0123456789ab-dirty", tmp_path / "changed")
-    assert set(first) != set(chosen_at("0123456789ac", tmp_path / "next"))
+def test_each_commit_always_selects_the_same_three_bugs_and_the_next_one_others(tmp_path):
+    """So a failure can be repeated, also after an edit, and in time all bugs get their turn."""
+    at_first = bugs_chosen_at("0123456789ab", tmp_path / "first")
+    with_changes = bugs_chosen_at("0123456789ab-dirty", tmp_path / "changed")
+    at_next = bugs_chosen_at("0123456789ac", tmp_path / "next")
+
+    assert len(set(at_first)) == 3  # the default of --some
+    assert with_changes == at_first
+    assert set(at_next) != set(at_first)
 
 
-def test_the_two_languages_have_all_bugs(tmp_path):
-    in_c, in_python = (chosen_at("0123456789ab", tmp_path / name, "--all", "--tests-in", name)
-                       for name in ("c", "python"))
+def test_each_bug_has_its_test_either_in_c_or_in_python(tmp_path):
+    """The suites run the two languages apart, so a bug in neither list would never run."""
+    in_c = bugs_chosen_at("0123456789ab", tmp_path / "c", "--all", "--tests-in", "c")
+    in_python = bugs_chosen_at("0123456789ab", tmp_path / "py", "--all", "--tests-in", "python")
+
     assert in_c and in_python
-    assert sorted(in_c + in_python) == sorted(bug[0] for bug in seeded_bugs.BUGS)
+    assert sorted(in_c + in_python) == sorted(bug.name for bug in seeded_bugs.BUGS)
 
 
-def assert_catches_nothing(build, test):
+def assert_bug_is_not_caught_by(test, build):
     done = run_script(seeded_bugs.TOP, build, "--by", test, FIRST_BUG)
     assert f"NOT CAUGHT: {FIRST_BUG} by {test}: it fails without the bug too" in done.stdout
-    assert done.returncode == 1
+    assert done.returncode == FAILURE
 
 
 def test_a_program_that_always_fails_catches_nothing(tmp_path):
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/failing").symlink_to("/bin/false")
-    assert_catches_nothing(tmp_path, "failing")
+
+    assert_bug_is_not_caught_by("failing", build=tmp_path)
 
 
 def test_a_test_in_python_that_always_fails_catches_nothing(tmp_path):
-    test = pathlib.Path(tmp_path, "test_failing.py")
+    test = tmp_path / "test_failing.py"
     test.write_text("def test_it():\n    assert False\n")
-    assert_catches_nothing(tmp_path, test)
+
+    assert_bug_is_not_caught_by(test, build=tmp_path)
 
 
-def test_an_unknown_name_is_refused():
+def test_an_unknown_name_is_refused_even_beside_a_known_one():
     done = run_script(seeded_bugs.TOP, "build", "--list", FIRST_BUG, "no-such-bug")
-    assert (done.returncode, done.stdout) == (1, "no bug is called no-such-bug\n")
+
+    assert (done.returncode, done.stdout) == (FAILURE, "no bug is called no-such-bug\n")

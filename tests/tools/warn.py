@@ -20,7 +20,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-SOURCES_A_PROCESS = 16
+SOURCES_PER_PROCESS = 16
 
 COMPILE = ['-emit-llvm', '-c', '-o', '-']
 # With its defaults the analyser takes a quarter of an hour. The shallow mode follows only calls of
@@ -92,9 +92,9 @@ def main():
                   for flags, sources in groups.items()}
 
     action = ANALYZE if arguments.analyze else COMPILE
-    jobs = [(directory, [*flags, *action], sources[i:i + SOURCES_A_PROCESS])
+    jobs = [(directory, [*flags, *action], sources[i:i + SOURCES_PER_PROCESS])
             for flags, sources in groups.items()
-            for i in range(0, len(sources), SOURCES_A_PROCESS)]
+            for i in range(0, len(sources), SOURCES_PER_PROCESS)]
     jobs.sort(key=lambda job: -len(job[2]))
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         verdicts = list(pool.map(lambda job: check(*job), jobs))
