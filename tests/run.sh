@@ -93,6 +93,7 @@ fetch_haproxy() {
         install_packages $(apt-cache depends haproxy | sed -n 's/^ *Depends: \(lib.*\)/\1/p')
 }
 
+# Whether Node.js 18 or later and npm are installed.
 has_node() {
     command -v npm >/dev/null &&
         node -e 'process.exit(parseInt(process.versions.node) < 18 ? 1 : 0)' 2>/dev/null
@@ -124,8 +125,8 @@ link_runtimes() (
     done
 )
 
-# Runs a command as one test. Its output is written to a file, and to the log if the command fails.
-# If the time limit ends the command, run_part finds the file.
+# step NAME COMMAND...: runs the command as one test. Its output goes to a file, and to the log
+# if the command fails. If the time limit ends the command, run_part finds the file.
 step() {
     name=$1
     shift
@@ -140,20 +141,20 @@ step() {
     fi
 }
 
-# Configures a directory with this compiler and these options, again if they have changed.
+# set_up DIRECTORY COMPILER OPTION...: configures a build, again if these have changed.
 set_up() {
     directory=$1 compiler=$2
     shift 2
     if [ "$(cat "$directory/run-options" 2>/dev/null)" != "$compiler $*" ]; then
         rm -rf "$directory"
-        said=$(CC=$compiler meson setup "$directory" "$top" "$@" 2>&1) || {
-            echo "$said"
+        output=$(CC=$compiler meson setup "$directory" "$top" "$@" 2>&1) || {
+            echo "$output"
             return 1
         }
         echo "$compiler $*" >"$directory/run-options"
     fi
-    said=$(ninja -C "$directory" build.ninja 2>&1) || {
-        echo "$said"
+    output=$(ninja -C "$directory" build.ninja 2>&1) || {
+        echo "$output"
         return 1
     }
 }
@@ -165,7 +166,7 @@ linker() {
     fi
 }
 
-# quick, gcc and readme compile the same sources with the same options, but for -Werror. With ccache
+# quick, gcc and readme compile the same sources with the same options, except -Werror. With ccache
 # as their compiler, that is done only once.
 share_objects() {
     export CCACHE_DIR="$PWD/build-tools/objects" CCACHE_DEPEND=1 CCACHE_IGNOREOPTIONS=-Werror
@@ -180,6 +181,7 @@ build_release() (
         "-Dtest_link_args=$(linker)" && ninja -C build-gcc --quiet
 )
 
+# Builds in $directory what the tests of $suites need.
 build_needed() {
     # shellcheck disable=SC2046,SC2086 # lists
     ninja -C "$directory" --quiet $(python3 "$top/tests/tools/needed.py" "$directory" $suites)
@@ -196,7 +198,7 @@ build_sanitized() {
     build_needed
 }
 
-# Runs meson's tests in a directory and counts their cases. Further arguments are passed to meson.
+# run_tests NAME DIRECTORY [OPTION...]: runs `meson test` with these options, and counts the cases.
 run_tests() {
     name=$1 directory=$2
     shift 2
@@ -319,30 +321,33 @@ part_readme() {
     CC="ccache gcc" python3 "$top/tests/install/guides/run.py"
 }
 
-# The units contain the path of an installed program. It is replaced by the program that was just
-# built. Then the guide to clusters is followed, with these units.
+# The units contain the path of an installed program. It is replaced by that of the program that was
+# just built, in quotes, since it may have spaces. Then the guides to clusters, access and shards
+# are followed, with these units.
 part_systemd() {
     step systemd-build build_release || return 1
     units=$(mktemp -d) || return 1
+    programs=$PWD/build-gcc/src/programs
     for unit in build-gcc/systemd/*.service "$top"/systemd/*.socket; do
         [ -e "$unit" ] || continue
-        sed "s#^\(Exec[A-Za-z]*=[-@:+!]*\)/[^ ]*/varve#\1$PWD/build-gcc/src/programs/varve#" \
+        sed -E "s#^(Exec[A-Za-z]*=)([-@:+!]*)/[^ ]*/(varve[^ ]*)#\1\"\2$programs/\3\"#" \
             "$unit" >"$units/${unit##*/}"
     done
     for unit in "$units"/*.service; do
         step "verify-$(basename "$unit" | tr -c 'a-z0-9.\n' -)" verify_unit "$unit"
     done
     rm -r "$units"
-    PATH=$PWD/build-gcc/src/programs:$PATH python3 "$top/tests/install/guides/cluster.py" &&
-        PATH=$PWD/build-gcc/src/programs:$PATH python3 -B "$top/tests/install/guides/access.py" &&
-        PATH=$PWD/build-gcc/src/programs:$PATH python3 -B "$top/tests/install/guides/shards.py"
+    for guide in cluster access shards; do
+        PATH=$programs:$PATH python3 -B "$top/tests/install/guides/$guide.py" || return
+    done
 }
 
+# systemd-analyze exits with 0 after a warning, so any output counts as a failure.
 verify_unit() {
-    said=$(systemd-analyze verify --man=no "$1" 2>&1)
-    verdict=$?
-    echo "$said"
-    [ "$verdict" -eq 0 ] && [ -z "$said" ]
+    output=$(systemd-analyze verify --man=no "$1" 2>&1)
+    status=$?
+    echo "$output"
+    [ "$status" -eq 0 ] && [ -z "$output" ]
 }
 
 # A process writes its counts when it exits, so one that a test kills adds nothing. One that cannot
@@ -383,19 +388,20 @@ run_part() {
     # Ctrl-C does not reach the part, because timeout gives it a process group of its own.
     trap 'kill $!; exit 130' INT TERM HUP
     wait $!
-    verdict=$?
+    status=$?
     if [ -f "$step_log" ]; then
         cat "$step_log" >>"$log"
         rm "$step_log"
     fi
 
-    # shellcheck disable=SC2046 # three numbers
+    # A part that has ended badly without counting a failure gets one.
+    # shellcheck disable=SC2046 # three numbers: passed, failed, skipped
     set -- $(count_log "$log")
     reason=
-    case $verdict in
-    124 | 137) reason="out of time" ;;
+    case $status in
+    124 | 137) reason="out of time" ;; # timeout has sent SIGTERM, or SIGKILL
     0) [ $(($1 + $2)) -gt 0 ] || reason="nothing ran" ;;
-    *) [ "$2" -gt 0 ] || reason="ended with status $verdict" ;;
+    *) [ "$2" -gt 0 ] || reason="ended with status $status" ;;
     esac
     if [ -n "$reason" ]; then
         set -- "$1" $(($2 + 1)) "$3"
@@ -438,6 +444,7 @@ install_tools() {
     done
 }
 
+# Keeps a second run out. Tests start with descriptor 9 closed, so no stray process keeps the lock.
 lock_builds() {
     mkdir -p build-log
     exec 9>build-log/lock
@@ -478,8 +485,8 @@ run_default_suite() {
     # memory the same on large machines.
     rm -f build-quick/meson-logs/testlog*.json
     meson test -C build-quick --no-rebuild --num-processes 7 9>&-
-    verdict=$?
-    python3 "$top/tests/tools/count.py" "" build-quick && [ "$verdict" -eq 0 ]
+    status=$?
+    python3 "$top/tests/tools/count.py" "" build-quick && [ "$status" -eq 0 ]
 }
 
 suite=quick
@@ -493,6 +500,7 @@ if [ "$suite" != quick ]; then
     unset CC # each part selects its compiler
 fi
 
+# run_part starts the script in this way.
 if [ "${1-}" = --only ]; then
     launcher='' step_log=build-log/$2.step
     "part_$2"

@@ -18,6 +18,7 @@ Blocks of Python and JavaScript can import the package varve.
 
 import os
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -46,6 +47,7 @@ START_S, STOP_S, BLOCK_S = 300, 60, 120  # a hung command fails after this time
 
 COMMIT_TIME = re.compile(r'("(?:modified_at|time)_ms":)\d{13}\b')
 BLOCK = re.compile(r'^ *```(\w+)\n(.*?)^ *```$', re.M | re.S)  # also in a numbered list
+# Blocks with such a text run at the top of the sources.
 OF_REPOSITORY = re.compile(r'\b(?:config|tests|build)/|\b(?:meson|ninja) ')
 
 
@@ -74,6 +76,8 @@ def free_address():
 
 
 class Runner:
+    """The server and the folders for one page. Its checks return what is wrong, or None."""
+
     def __init__(self, work):
         self.address = free_address()
         self.scratch = os.path.join(work, 'scratch')
@@ -138,7 +142,7 @@ class Runner:
         text = text.replace(ADDRESS, self.address).replace(BACKUPS, self.backups)
         text = text.replace(OTHER_ADDRESS, free_address())
         text = re.sub(r'(\b%s.*)$' % re.escape(RUN_TESTS), r'\1 --list', text, flags=re.M)
-        text = text.replace('-C build', '-C ' + BUILD)
+        text = text.replace('-C build', '-C ' + shlex.quote(BUILD))
         done = subprocess.run([*INTERPRETERS[language], text], env=self.env,
                               stdin=subprocess.DEVNULL,
                               cwd=TOP if OF_REPOSITORY.search(text) else self.scratch,
@@ -164,6 +168,7 @@ class Runner:
 
 
 def run_page(page, count):
+    """Calls `count` for each check, with its place and with what is wrong or None."""
     with open(os.path.join(TOP, page), encoding='utf-8') as file:
         blocks = pair_blocks(read_blocks(file.read()))
     with tempfile.TemporaryDirectory(prefix='varve-readme-') as work:
@@ -179,6 +184,7 @@ def run_page(page, count):
 
 
 def check_readme():
+    """The README must show its two commands, and stay short. Returns what is wrong, or None."""
     with open(os.path.join(TOP, PAGES[0]), encoding='utf-8') as file:
         text = file.read()
     for command in (QUICKSTART, RUN_TESTS):

@@ -13,6 +13,12 @@ title="arm64"
 install_packages qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross gcc-arm-linux-gnueabihf \
     libc6-dev-armhf-cross || fail "no cross compilers"
 cross=$build/cross
+case $cross in
+*" "*) # pkg-config cannot handle a system root with a space, so this build is only temporary
+    work=$(mktemp -d) || fail "no folder to work in"
+    cross=$work
+    ;;
+esac
 system=$cross/system libraries=$cross/system/usr/lib/aarch64-linux-gnu
 mkdir -p "$cross/lists/partial" "$cross/archives/partial" "$system"
 
@@ -72,8 +78,9 @@ cd "$cross/aarch64" || fail "no build"
 programs=$(ninja -t targets all | grep -Eo '^tests/unit/(base|os|format)/test_\w+:' | tr -d :)
 ninja $programs >"$cross/log" 2>&1 || fail "$(tail -30 "$cross/log")"
 
-# One test executes its own program, so the kernel has to know qemu, in a private namespace. Its
-# root cannot give files to other users, so the tests run as a plain user.
+# One test executes its own program, so the kernel has to know qemu, in a private namespace. It
+# recognises arm64 by the machine number 0xb7 at offset 18 of an ELF file. The namespace's root
+# cannot give files to other users, so the tests run as a plain user.
 QEMU_LD_PREFIX=$system VARVE_BUDGET=small unshare --map-root-user --mount sh -ec '
     mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
     printf %s ":arm64:M:18:\xb7\x00::/usr/bin/qemu-aarch64:" >/proc/sys/fs/binfmt_misc/register

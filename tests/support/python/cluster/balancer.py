@@ -27,7 +27,7 @@ class Balancer:
         text = re.search(r"```haproxy\n(.*?)```", guide, re.S)[1]
         text = text.replace("bind :7070", "bind 127.0.0.1:%d" % self.port)
         text = text.replace("db.example", BALANCER_NAME)
-        text = text.replace("/etc/haproxy/ca.pem", self.site.ca_file)
+        text = text.replace("/etc/haproxy/ca.pem", '"%s"' % self.site.ca_file)
         for name, node in zip("abc", group.nodes, strict=True):
             text = text.replace(name + ".example:7070", "%s:%d" % (node.host, node.port))
 
