@@ -4,6 +4,9 @@
 #
 #   tests/install/apart.sh COMMAND...
 set -eu
+
+# The first call makes a temporary folder, and starts this script again in a mount namespace. APART
+# names that folder, and so also tells the command that it has such a namespace.
 if [ -z "${APART:-}" ]; then
     as=--map-root-user
     [ "$(id -u)" -ne 0 ] || as=--fork
@@ -18,6 +21,7 @@ if [ -z "${APART:-}" ]; then
     unshare --mount $as sh "$0" "$@"
     exit
 fi
+
 mkdir "$APART/local"
 cp -a /etc "$APART" 2>/dev/null || : # without files that this user cannot read
 mount --bind "$APART/local" /usr/local

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 
-# The Tab is at the |.
+# The text before the | is typed, and the Tab must add the rest.
 LINES = ["varve expo|rt", "varved --level0-tr|igger", "varved --data-dir=/pro|c",
          "varve-tool rest|ore", "varve-tool repair --dr|y-run",
          "varve-tool verify /pro|c"]
@@ -28,7 +28,8 @@ def complete(shell, typed):
     pid, terminal = pty.fork()
     if pid == 0:
         os.execvp(command[0], command)
-    # Ctrl-A moves to the start of the line.
+    # After the Tab, Ctrl-A moves to the start of the line. What is typed there makes the shell
+    # write the completed line to a file, and exit.
     os.write(terminal, ("%s\n%s\t\x01exec >~/line echo \n" % (setup, typed)).encode())
     os.waitpid(pid, 0)
     os.close(terminal)
@@ -37,7 +38,7 @@ def complete(shell, typed):
 
 
 def main(shell):
-    signal.alarm(120)
+    signal.alarm(120)  # ends this program if a shell hangs
     failed = 0
     with tempfile.TemporaryDirectory() as home:
         os.environ.update(HOME=home, TERM="xterm")

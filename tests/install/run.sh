@@ -15,7 +15,8 @@ passed=0 failed=0
 # The caller's PATH may lack the installed programs, or find another installation first.
 PATH=/usr/local/bin:$PATH
 
-ok() {
+# check NAME COMMAND...: runs the command as one test, and counts it.
+check() {
     name=$1
     shift
     if "$@"; then
@@ -39,7 +40,7 @@ static=$libdir/libvarve.a
 
 # Prints the functions that the installed headers declare for a library. client.h belongs to
 # libvarve-client, and status.h to both libraries.
-declared() {
+declared_functions() {
     case $1 in
     *varve-client*) headers="client.h status.h" ;;
     *) headers=$(ls /usr/local/include/varve | grep -vx client.h) ;;
@@ -48,17 +49,19 @@ declared() {
     (cd /usr/local/include/varve && cat $headers) | tr '\n' ' ' | grep -oE 'VARVE_API [^;{]*;' |
         sed -E 's/^[^(]*[^a-z0-9_(]([a-z0-9_]+)\(.*$/\1/' | sort -u
 }
-# Symbols of a shared library have a version.
-exported() {
+
+# exported_functions [--dynamic] LIBRARY: prints them, without the version that they have in a
+# shared library.
+exported_functions() {
     nm "$@" --defined-only --extern-only --format=posix |
         awk '$2 != "A" && NF > 2 { sub("@@VARVE_0", "", $1); print $1 }' | sort -u
 }
 
-# A library must export exactly the functions that its headers declare.
+# A library must export exactly the functions that its headers declare. Takes the same arguments.
 exports_are_declared() {
-    exported "$@" >"$work/exported"
-    for library; do :; done
-    declared "$library" >"$work/declared"
+    exported_functions "$@" >"$work/exported"
+    for library; do :; done # the last argument
+    declared_functions "$library" >"$work/declared"
     [ -s "$work/declared" ] && diff "$work/declared" "$work/exported"
 }
 
@@ -72,7 +75,7 @@ soname_is() {
     objdump -p "$shared" | grep -q "SONAME *$1\$" && [ -e "$libdir/$1" ]
 }
 
-# Runs a program twice in the directory that it creates: with a new store, and with an existing one.
+# Runs the guide's program twice: it creates the store `lake`, and then finds it there.
 program_runs() {
     (
         cd "$work" && rm -rf lake && "$1" >first && "$1" >second && [ -s first ] && [ -d lake ]
@@ -91,8 +94,8 @@ compile_static() {
         $(static_libs) -pthread -o "$work/example-static"
 }
 
-# Compiles the client's example with shared and static libraries. Without a server it must report
-# that it cannot connect.
+# Makes a program of the example in client.h's comment, and links it with the shared and with the
+# static libraries. It also calls libvarve, since an application may use both.
 client_compiles() {
     {
         printf '#include <stdio.h>\n#include <varve/client.h>\n#include <varve/varve.h>\n'
@@ -110,7 +113,17 @@ client_compiles() {
             $(pkg-config --cflags --libs varve varve-client) -o "$work/client-shared"
 }
 
-# An application may use the same names as the library's internal functions.
+# In a network of its own the example finds no server, and so cannot write to one of the developer.
+# Its main exits with 0 if the put has failed.
+client_reports_no_server() {
+    for linked in shared static; do
+        env -u VARVE_URL -u VARVE_CONFIG unshare --net "$work/client-$linked" 2>"$work/errors" &&
+            grep -q connect "$work/errors" || return 1
+    done
+}
+
+# An application may use the same names as the library's internal functions. So this one defines a
+# function for each local symbol ("t") of the static library.
 names_do_not_clash() {
     nm "$static" | awk 'NF == 3 && $2 == "t" && $3 !~ /[.]/ { print $3 }' | sort -u >"$work/inside"
     [ -s "$work/inside" ] || return 1
@@ -149,6 +162,8 @@ guides_are_installed() {
     done
 }
 
+# The aliases have common names, so they must not be in /usr/local/bin. lsm-stress leaves its last
+# key, key-099, in the WAL.
 aliases_work() {
     (
         cd "$work" && PATH=/usr/local/libexec/varve:$PATH || exit
@@ -175,28 +190,29 @@ settings_are_kept() {
 
 sed -n '/^```c$/,/^```$/p' api/guides/library.md | sed '/^```/d' >"$work/example.c"
 
-ok "settings that were changed are kept" settings_are_kept
-ok "varved tells the version of varve.pc" version_agrees
-ok "each program has a manual page" programs_have_pages
-ok "all guides are installed" guides_are_installed
-ok "the compatibility aliases work from their folder" aliases_work
+check "settings that were changed are kept" settings_are_kept
+check "varved reports the version of varve.pc" version_agrees
+check "each program has a manual page" programs_have_pages
+check "all guides are installed" guides_are_installed
+check "the compatibility aliases work from their folder" aliases_work
 for shell in bash zsh fish; do
-    ok "$shell completes each program" python3 tests/install/complete.py $shell
+    check "$shell completes each program" python3 tests/install/complete.py $shell
 done
-ok "soname" soname_is libvarve.so.0
-ok "the shared library exports what the headers declare" exports_are_declared --dynamic "$shared"
-ok "the static library exports what the headers declare" exports_are_declared "$static"
+check "the soname is libvarve.so.0" soname_is libvarve.so.0
+check "the shared library exports what the headers declare" exports_are_declared --dynamic "$shared"
+check "the static library exports what the headers declare" exports_are_declared "$static"
 for library in "--dynamic $libdir/libvarve-client.so" "$libdir/libvarve-client.a"; do
     # shellcheck disable=SC2086 # a flag and a path
-    ok "$library exports what client.h declares" exports_are_declared $library
+    check "$library exports what client.h declares" exports_are_declared $library
 done
-ok "client.h's example compiles, beside the store too" client_compiles
-ok "the guide's program compiles with the shared library" compile_shared
-ok "the guide's program runs with the shared library" program_runs "$work/example-shared"
-ok "the guide's program compiles with the static library" compile_static
-ok "the guide's program runs with the static library" program_runs "$work/example-static"
-ok "names inside the static library do not clash" names_do_not_clash
-ok "the guide's program is C++ too" headers_are_cxx
+check "client.h's example compiles, beside the store too" client_compiles
+check "client.h's example reports that it cannot connect" client_reports_no_server
+check "the guide's program compiles with the shared library" compile_shared
+check "the guide's program runs with the shared library" program_runs "$work/example-shared"
+check "the guide's program compiles with the static library" compile_static
+check "the guide's program runs with the static library" program_runs "$work/example-static"
+check "names inside the static library do not clash" names_do_not_clash
+check "the guide's program is C++ too" headers_are_cxx
 
 echo "install: $passed passed, $failed failed, 0 skipped"
 [ "$failed" -eq 0 ]

@@ -14,19 +14,21 @@ import unittest
 import pytest
 
 from cluster.isolation import become_router
-from harness import TOP, require
+from harness import TOP, require, require_module
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 
 def commands_of(heading):
+    """The commands in this section of the guide, without their prompts."""
     page = (TOP / "config/guides/containers.md").read_text()
     section = page.split("# %s\n" % heading)[1].split("\n#")[0]
     return re.findall(r"^ *\$ (.*)", section, re.M)
 
 
 class Containers(unittest.TestCase):
-    def prepare(self, example):
+    def set_up_example(self, example):
+        """Copies this folder of config/containers, and makes its secret. Starts no container."""
         undo = contextlib.ExitStack()
         self.addCleanup(undo.close)
         try:
@@ -43,10 +45,10 @@ class Containers(unittest.TestCase):
         self.bare = containers.Spec({}, [], None)
         kind = containers.Kubernetes if example == "kubernetes" else containers.Compose
         self.system, self.keys = kind(self.engine, self.dir), []
-        self.follow("Make the secret")
+        self.follow_guide("Make the secret")
 
-    def attempt(self, line):
-        """Returns the errors of a command that fails, and otherwise None."""
+    def run_line(self, line):
+        """Runs a command line. Returns its errors if it fails, and otherwise None."""
         if not line.startswith(("docker", "kubectl")):
             subprocess.run(line, shell=True, cwd=self.dir, check=True)
             return None
@@ -61,78 +63,104 @@ class Containers(unittest.TestCase):
             (self.dir / output).write_text(done.stdout)
         return done.stderr if done and done.returncode != 0 else None
 
-    def follow(self, heading):
+    def follow_guide(self, heading):
+        """Runs the commands of this section, each of which must succeed."""
         for line in commands_of(heading):
             if loop := re.fullmatch("until (.*); do sleep 1; done", line):
-                self.engine.until(lambda loop=loop: self.attempt(loop[1]) is None)
+                self.engine.until(lambda loop=loop: self.run_line(loop[1]) is None)
             else:
-                self.assertIsNone(self.attempt(line), line)
+                self.assertIsNone(self.run_line(line), line)
 
-    def varve(self, name, *args):
-        done = self.engine.execute(name, ["varve", "--timeout=50s", *args])
+    def varve(self, container, *args):
+        done = self.engine.execute(container, ["varve", "--timeout=50s", *args])
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 
-    def check_and_write(self):
-        """Each container has all keys so far, and gets one more."""
+    def write_at_each_node_and_assert_all_keys(self):
+        """Each container writes one more key. Then each must list all that were written so far."""
         for name in self.engine.running:
             self.keys.append("model/%02d" % len(self.keys))
             self.varve(name, "put", self.keys[-1], "x")
         for name in self.engine.running:
             self.assertEqual(self.varve(name, "ls", "model/").split(), self.keys)
 
-    def test_one_server_with_compose(self):
-        self.prepare("single")
-        self.follow("Run one server with Compose")
+    def test_one_server_with_compose_serves_keeps_its_tokens_and_guards_its_secret(self):
+        """The guide's section starts the server, puts the key `greeting`, saves the CA as ca.pem,
+        makes the backup `monday`, and restores that. The steps share the container."""
+        self.set_up_example("single")
+        server, command_not_found = "varve", 127  # the service's name, and an exit status
+
+        self.follow_guide("Run one server with Compose")
+
         self.assertIn("BEGIN CERTIFICATE", (self.dir / "ca.pem").read_text())
-        self.assertEqual(self.varve("varve", "get", "greeting").strip(), "hello")
-        self.assertEqual(self.engine.execute("varve", ["sh"]).returncode, 127)
+        self.assertEqual(self.varve(server, "get", "greeting").strip(), "hello")
+        # Like the image, the container has no shell that the commands could have relied on.
+        self.assertEqual(self.engine.execute(server, ["sh"]).returncode, command_not_found)
 
-        # The guide's restore keeps the tokens.
-        self.varve("varve", "token", "create", "shop", "--scopes=read")
-        self.varve("varve", "backup", "rm", "monday")
-        self.follow("Run one server with Compose")
-        self.assertIn("shop", self.varve("varve", "token", "ls"))
+        # A token survives the guide's restore.
+        self.varve(server, "token", "create", "shop", "--scopes=read")
+        self.varve(server, "backup", "rm", "monday")  # so that the guide can make it again
+        self.follow_guide("Run one server with Compose")
+        self.assertIn("shop", self.varve(server, "token", "ls"))
 
-        # A secret that anybody can change is refused even there.
+        # Under /run/secrets anybody may read the secret, but one that anybody can write is refused.
         (self.dir / "secrets/varve").chmod(0o666)
-        self.assertIn("/run/secrets/varve",
-                      self.attempt("docker compose exec varve varved --check-config"))
+        errors = self.run_line("docker compose exec varve varved --check-config")
+        self.assertIn("/run/secrets/varve", errors)
 
-    def test_three_nodes_with_compose(self):
-        self.prepare("cluster")
+    def test_three_nodes_with_compose_keep_all_keys_through_each_recovery_of_the_guide(self):
+        """The nodes are a, b and c. Each recovery continues with the same cluster."""
+        self.set_up_example("cluster")
         for heading in ("Run three nodes with Compose",
                         "Replace a store, or add a removed node again", "Restore a backup"):
-            self.follow(heading)
-            self.check_and_write()
+            self.follow_guide(heading)
+            self.write_at_each_node_and_assert_all_keys()
 
-        self.attempt("docker compose stop a c")
-        for name in "ac":
+        # Only b keeps its data.
+        self.run_line("docker compose stop a c")
+        for name in ("a", "c"):
             shutil.rmtree(self.engine.dir / "volumes" / (name + "-data"))
-        self.attempt("docker compose up -d")
-        self.follow("Continue after the loss of two volumes")
-        self.check_and_write()
+        self.run_line("docker compose up -d")
+        self.follow_guide("Continue after the loss of two volumes")
+        self.write_at_each_node_and_assert_all_keys()
 
-        self.follow("Use a node's store alone")
+        # b becomes a single server. The guide's text says to remove these variables.
+        self.follow_guide("Use a node's store alone")
         for name in ("CLUSTER", "CLUSTER_JOIN", "NODE_NAME", "PEER_URL"):
             del self.system.services["b"]["environment"]["VARVE_" + name]
-        self.attempt("docker compose up -d --wait b")
-        self.check_and_write()
+        self.run_line("docker compose up -d --wait b")
+        self.write_at_each_node_and_assert_all_keys()
 
-    def test_three_nodes_in_kubernetes(self):
-        self.prepare("kubernetes")
+    def test_three_nodes_in_kubernetes_keep_all_keys_through_a_restart_and_a_recovery(self):
+        self.set_up_example("kubernetes")
+
         for heading in ("Run three nodes in Kubernetes", "Restart or upgrade the pods",
                         "Recover in Kubernetes"):
-            self.follow(heading)
-            self.check_and_write()
+            self.follow_guide(heading)
+            self.write_at_each_node_and_assert_all_keys()
+
+        # The recovery has replaced the store of the pod varve-2, and has put the old one aside.
         self.assertTrue((self.engine.dir / "volumes/data-varve-2/store.old-1").is_dir())
 
-        # All objects select the pods, and the budget leaves a quorum.
-        specs = {key: one["spec"] for key, one in self.system.objects.items()
-                 if "selector" in one.get("spec", {})}
-        nodes = specs["StatefulSet", "varve"]
-        for selector in (spec["selector"] for spec in specs.values()):
-            self.assertEqual(selector.get("matchLabels", selector),
-                             nodes["template"]["metadata"]["labels"])
-        self.assertLess(2 * specs["PodDisruptionBudget", "varve"]["maxUnavailable"],
-                        nodes["replicas"])
+
+class KubernetesObjects(unittest.TestCase):
+    """What the stand-in for Kubernetes does not act on."""
+
+    def setUp(self):
+        text = (TOP / "config/containers/kubernetes/statefulset.yaml").read_text()
+        self.specs = {(one["kind"], one["metadata"]["name"]): one["spec"]
+                      for one in require_module("yaml").safe_load_all(text) if "spec" in one}
+
+    def test_each_selector_selects_the_pods_of_the_nodes(self):
+        labels = self.specs["StatefulSet", "varve"]["template"]["metadata"]["labels"]
+
+        for kind_and_name, spec in self.specs.items():
+            with self.subTest(kind_and_name):
+                # A Service lists its labels directly, the other kinds under matchLabels.
+                self.assertEqual(spec["selector"].get("matchLabels", spec["selector"]), labels)
+
+    def test_the_disruption_budget_leaves_a_majority_of_the_nodes(self):
+        nodes = self.specs["StatefulSet", "varve"]["replicas"]
+        evicted = self.specs["PodDisruptionBudget", "varve"]["maxUnavailable"]
+
+        self.assertGreater(nodes - evicted, nodes / 2)

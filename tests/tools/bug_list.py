@@ -1,6 +1,8 @@
 """The bugs that seeded_bugs.py puts into the sources, one at a time."""
 
-# name, file (from src), original text (occurs once), replacement, test program
+# Each row has: a name, a file (from src), its original text (which occurs once), the replacement,
+# and the test that must catch it. That is a program in the build's folder `tests`, or a file, class
+# or test in Python. If the name begins with "tool-", a test in Python gets the bug in varve-tool.
 BUGS = [
     ("segment-name-not-synced", "engine/wal/wal.c",
      "        status = env_sync_dir(wal->core->env, wal->core->dir);", "        status = VARVE_OK;",
@@ -745,7 +747,8 @@ BUGS = [
     ("etcd-that-is-full-counts-as-no-cluster", "cluster/supervision/join.c",
      " && hosts_know_no_cluster(members, &hosts)", "", "cluster/test_supervision.py::FullDisks"),
     ("secret-of-a-container-may-be-writable", "os/secret_file.c", "(info->st_mode & S_IWOTH) == 0",
-     "true", "install/test_containers.py::Containers::test_one_server_with_compose"),
+     "true", "install/test_containers.py::Containers::"
+     "test_one_server_with_compose_serves_keeps_its_tokens_and_guards_its_secret"),
     ("takeover-keeps-what-an-attempt-left", "shards/mover.c",
      "delete_keys(mover, buf_slice(&copier->last_key))", "VARVE_OK",
      "cluster/test_moves.py::Moves"),

@@ -9,6 +9,7 @@ same CA and token throughout.
 
 from cluster import Guide, run_apart
 
+# PRELUDE in cluster.py defines `on` and `refused`.
 GROW_AND_SHRINK = r'''
 shop() { varve --token-file shop.token "$@" get shop/greeting; }
 [ "$(on a varve get before-the-cluster)" = kept ]
@@ -45,6 +46,7 @@ on b varve-tool cluster leave
 shop --url https://b.example:7070 2>&1 | grep -q certificate
 on b varve get shop/greeting
 '''
+# The guide expects that the operator has a certificate.
 CERTIFICATE = r'''
 on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:*.db.test \
     -keyout server.key -out server.pem 2>/dev/null

@@ -33,6 +33,8 @@ MACHINES = 'abcdef'
 NETWORK = '10.70.0'  # exists only in this program's own namespace
 BLOCK_S = 240  # a hung command fails after this time
 
+# The functions that the commands of BEFORE use. A writer puts keys until it is stopped, and
+# check_keys fails if one of those that were acknowledged is missing.
 PRELUDE = r'''
 set -e
 on() { machine=$1; shift; ssh "root@$machine.example" "$@"; }
@@ -41,7 +43,7 @@ start_writer() {
         count=0
         until [ -e enough ]; do
             count=$((count + 1))
-            # It may be sent again after an unknown outcome, as when a machine is lost.
+            # Only an unknown outcome (exit status 6) is no failure, as when a machine is lost.
             until varve --timeout 1m put "$1/$count" x; do [ $? = 6 ] || touch failed; done
             echo "$1/$count" >>acknowledged
             sleep 0.2
@@ -52,7 +54,8 @@ start_writer() {
 stop_writer() { touch enough; wait; rm enough; [ ! -e failed ] || ! cat writer.log >&2; }
 check_keys() { varve ls >present; if grep -vxFf present acknowledged; then false; fi; }
 
-# refused MACHINE TEXT ARGUMENTS: varve-tool fails with this text, and the machine is as it was.
+# refused MACHINE TEXT ARGUMENTS [SECRET_FILE]: `varve-tool cluster ARGUMENTS` fails with this text.
+# While is_new is set, the machine must afterwards still be a single server without a secret.
 refused() {
     if on "$1" "varve-tool cluster $3" <"${4:-$MACHINES/secret}" 2>said; then false; fi
     grep -q "$2" said || ! cat said >&2 || return 1
@@ -61,6 +64,7 @@ refused() {
 }
 on a varve put before-the-cluster kept
 '''
+# a, b and c are a cluster. The operator's mistakes are refused, and each message names the cause.
 MISTAKES = r'''
 [ "$(varve get before-the-cluster)" = kept ]
 on d varve-tool cluster secret >wrong
@@ -100,12 +104,14 @@ on b varve-tool cluster join a.example 2>&1 | grep 'server_names differs on the 
 on b mv /etc/varve/before /etc/varve/varved.conf
 on b varve-tool cluster join a.example
 '''
+# b loses its data and its settings for the cluster, as when its system is installed again.
 WIPE = r'''
 on b 'systemctl stop varved && rm -r /var/lib/private/varve/* /var/lib/private/varve-etcd/*'
 refused b 'systemctl stop varved' 'init --again'
 on b 'rm -r /etc/varve/cluster.secret /etc/systemd/system/varved.service.d &&
     systemctl daemon-reload && systemctl start varved'
 '''
+# d gets a truncated manifest.
 DAMAGE = r'''
 on d 'systemctl stop varved && truncate -s 3 /var/lib/varve/manifest-* && systemctl start varved'
 varve --url https://d.example:7070 health 2>&1 | grep -q 'has closed its store'
@@ -147,6 +153,7 @@ on e systemctl start varved
 until varve cluster status >/dev/null; do sleep 0.2; done
 check_keys
 '''
+# Heading: (commands to run before that section, machines that are then lost for ever).
 BEFORE = {
     'Add or revoke a token': (MISTAKES, ''),
     'Upgrade without downtime': ('start_writer first', ''),
@@ -159,6 +166,7 @@ BEFORE = {
     'Go back to one node': (NEEDED_VOTE, ''),
 }
 
+# The first process of a machine without systemd. $0 is the folder with the machine's own files.
 INIT = '''
 for folder in etc/varve etc/systemd/system var/lib run; do
     mkdir -p "$0/$folder"
@@ -170,6 +178,7 @@ systemctl start varved
 touch /run/booted
 while :; do sleep 1000 & wait; done
 '''
+# Stands in for ssh. The file $MACHINES/HOST has the number of that machine's first process.
 SSH = '''#!/bin/sh
 leader=$(cat "$MACHINES/${1#root@}")
 shift
@@ -213,7 +222,7 @@ class Machine:
                                         stdout=subprocess.DEVNULL)
 
     def leaders(self):
-        """The machine's first process, once it exists."""
+        """A list with the number of the machine's first process. Empty until that exists."""
         return subprocess.run(['pgrep', '--parent', str(self.process.pid)], check=False,
                               capture_output=True, text=True).stdout.split()
 
@@ -237,6 +246,7 @@ class Machine:
                         'tail -n 12 /var/lib/varved.log').stdout
 
     def lose(self):
+        """Kills all of its processes."""
         if self.process is not None and self.process.poll() is None:
             for leader in self.leaders():
                 os.kill(int(leader), signal.SIGKILL)
@@ -254,7 +264,8 @@ class Shell:
                                         stdout=subprocess.PIPE, start_new_session=True)
 
     def run(self, text, answer):
-        """Returns the error, or None."""
+        """Runs commands, which must print `answer` unless that is None. Returns the error, or
+        None."""
         (self.dir / 'block').write_text(text + '\n', encoding='utf-8')
         print('. ./block </dev/null >out 2>err; echo', file=self.process.stdin, flush=True)
         in_time = select.select([self.process.stdout], [], [], BLOCK_S)[0]
@@ -273,6 +284,7 @@ class Shell:
 
 
 def install_stand_ins(work):
+    """Puts replacements for ssh, systemctl, groupadd and chgrp first into PATH."""
     programs = work / 'bin'
     programs.mkdir()
     stand_in = shlex.join([sys.executable, f'{TOP}/tests/install/guides/systemctl.py'])
@@ -362,6 +374,7 @@ def main(guide, system=None):
 
 
 def run_apart(guide):
+    """Starts this program again under apart.sh and with its own network, and runs the guide."""
     if 'APART' not in os.environ:
         os.execvp('sh', ['sh', APART, 'unshare', '--net', sys.executable, '-B',
                          os.path.abspath(sys.argv[0]), *sys.argv[1:]])

@@ -33,7 +33,7 @@ def environment_of(unit):
     return dict(pair.split('=', 1) for pair in pairs)
 
 
-def running(name):
+def main_pid(name):
     """The number of the unit's process, or None."""
     try:
         pid = int(pathlib.Path(f'/run/{name}.pid').read_text(encoding='utf-8'))
@@ -44,7 +44,7 @@ def running(name):
 
 
 def start(name):
-    if running(name):
+    if main_pid(name):
         return
     unit = read_unit(name)
     for folder in ' '.join(unit['StateDirectory']).split():
@@ -64,6 +64,8 @@ def start(name):
             env={'NOTIFY_SOCKET': f'@{name}', 'PATH': os.environ['PATH'], **environment_of(unit)},
             stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     pathlib.Path(f'/run/{name}.pid').write_text(str(process.pid), encoding='utf-8')
+
+    # Like systemd, it waits until such a service says that it is ready; see sd_notify(3).
     while unit['Type'] == ['notify'] and '--no-block' not in sys.argv:
         try:
             if b'READY=1' in notices.recv(4096):
@@ -77,32 +79,33 @@ def reload(name):
     """Like systemd, it leaves the credentials as they were at the start."""
     unit = read_unit(name)
     for command in unit['ExecReload']:
-        program, *arguments = shlex.split(command.replace('${MAINPID}', str(running(name))))
+        program, *arguments = shlex.split(command.replace('${MAINPID}', str(main_pid(name))))
         subprocess.run([shutil.which(os.path.basename(program)), *arguments], check=True,
                        env={'PATH': os.environ['PATH'], **environment_of(unit)},
                        stdout=subprocess.DEVNULL)
 
 
 def stop(name):
-    if pid := running(name):
+    if pid := main_pid(name):
         os.kill(pid, signal.SIGTERM)
-    while running(name):
+    while main_pid(name):
         time.sleep(0.02)
     reset_failed(name)
 
 
 def reset_failed(name):
-    if not running(name):
+    if not main_pid(name):
         pathlib.Path(f'/run/{name}.pid').unlink(missing_ok=True)
 
 
 def show(name):
+    """Prints the value of the one property that the arguments ask for."""
     unit, log = read_unit(name), pathlib.Path(f'/var/lib/{name}.log')
     stopped = 'failed' if os.path.exists(f'/run/{name}.pid') else 'inactive'
     errors = [line for line in log.read_text(encoding='utf-8').splitlines() if ' error' in line]
     wanted, = (word.split('=')[1] for word in sys.argv if word.startswith('--property='))
     print({'ExecStart': unit['ExecStart'][0], 'Environment': ' '.join(unit['Environment']),
-           'ActiveState': 'active' if running(name) else stopped,
+           'ActiveState': 'active' if main_pid(name) else stopped,
            'NRestarts': 0, 'StatusText': errors[-1] if errors else ''}[wanted])
 
 
