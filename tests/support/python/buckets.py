@@ -72,6 +72,9 @@ def pack_object(name, lines):
                      for line in [{"object": name}, *lines])
     size = 128 << 10  # the most that a block may have
     blocks = [plain[at:at + size] for at in range(0, len(plain), size)]
+
+    # RFC 8878: the magic number, the flags for one segment with a size of 4 bytes, and that size.
+    # The header of a block has 3 bytes: its size, and in the lowest bit whether it is the last.
     return b"\x28\xb5\x2f\xfd\xa0" + struct.pack("<I", len(plain)) + b"".join(
         struct.pack("<I", len(block) << 3 | (number == len(blocks)))[:3] + block
         for number, block in enumerate(blocks, 1))
@@ -95,7 +98,7 @@ def forge_changes(folder, revisions, value=str, time_ms=None):
 def age_files(folder):
     """Makes the files of a bucket old enough to be pruned."""
     for path in [*pathlib.Path(folder).glob("files/*"), *pathlib.Path(folder).glob("tmp/*")]:
-        os.utime(path, (1e9, 1e9))
+        os.utime(path, (1e9, 1e9))  # the year 2001
 
 
 class BackupProcess:
@@ -156,7 +159,7 @@ class BucketCase(unittest.TestCase):
         self.bucket = self.folder = self.dir / "shop"
         self.env = {}
         self.key_args = []  # for all commands
-        self.listed = None, []  # what `has` has last seen: the objects and their spans
+        self.listed = None, []  # what can_restore has last seen: the objects and their spans
 
     def add_backup_dir(self, daemon):
         """Gives a daemon a folder for backups, and removes it at the end."""
@@ -173,7 +176,7 @@ class BucketCase(unittest.TestCase):
 
     def start_clone(self, daemon):
         """Starts a second server on a snapshot of the disk of `daemon`, which is stopped or idle.
-        By a manifest that is a new file, the store would recognize a copy, so that is a link."""
+        The manifest is linked, because the store would recognize a copy by a new file there."""
         def copy(source, target):
             is_manifest = os.path.basename(source).startswith("manifest")
             (os.link if is_manifest else shutil.copy)(source, target)
@@ -210,7 +213,7 @@ class BucketCase(unittest.TestCase):
                    for span in self.listed[1])
 
     def object_sizes(self):
-        """Of the bases and changes in all buckets."""
+        """{path: size} of the bases and changes in all buckets."""
         while True:
             with contextlib.suppress(FileNotFoundError):  # one is being pruned
                 return {path: path.stat().st_size for path in self.dir.rglob("*.zst")}
@@ -244,7 +247,7 @@ class BucketCase(unittest.TestCase):
         return message
 
     def restored_timelines(self):
-        """The content of each line that a plain restore offers, as {its name: content}."""
+        """The content of each timeline that a plain restore offers, as {its name: content}."""
         return {line: self.restored_content("--history", line)
                 for line in re.findall(r"the timeline (\S+)",
                                        self.assert_restore_fails(code=ToolExit.USAGE))}
@@ -325,6 +328,7 @@ class ServerCase(BucketCase):
         sender.until(lambda: self.reported_backup_time(daemon) > now)
 
     def serve_with_lifecycle(self):
+        """Serves the folder as S3, behind a Lifecycle. Returns the latter."""
         return self.serve_as_s3(Lifecycle(self.serve_as_s3(FolderAsS3(self.dir)).server_port))
 
     def back_up_new_base(self):
@@ -360,8 +364,8 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), S3Handler)
         self.root, self.page_size = root, 3
         self.hook = lambda method, key: None
-        self.change_page = lambda text: text
-        self.knows_start_after = True
+        self.change_page = lambda text: text  # may falsify the XML of a listing
+        self.knows_start_after = True  # some servers ignore that parameter
         self.cuts = {}  # {key: how many of the next responses lose their last byte}
 
     def handle_error(self, request, client_address):
@@ -509,6 +513,8 @@ class LinkHandler(socketserver.BaseRequestHandler):
     def copy(self, source, sink):
         try:
             while data := source.recv(1 << 16):
+                # 10 % of the requests get a 503, up to 15 % of the pieces are cut short, and a
+                # further 35 % are delayed.
                 luck = random.random() if self.server.is_bad else 1
                 if luck < 0.1 and data.startswith((b"GET /", b"PUT /", b"DELETE /")):
                     source.sendall(b"HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\n\r\n")

@@ -26,7 +26,7 @@ FLAGS = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-qu
          "EXCLUDE localhost" % INSECURE_HOST]
 # The code of each key, and the text that it types.
 KEYS = {"Tab": (9, ""), "Enter": (13, "\r"), "Escape": (27, ""), "/": (191, "/")}
-MODIFIERS = {"": 0, "Control": 2, "Meta": 4}
+MODIFIERS = {"": 0, "Control": 2, "Meta": 4}  # the bits of Input.dispatchKeyEvent
 
 
 class BrowserError(AssertionError):
@@ -94,7 +94,7 @@ class Browser:
 
 class Tab:
     """`faults` collects exceptions and violations of the page's policy, `requests` the method and
-    URL of all that it asks for. `accepts` is the reply to the page's next question."""
+    URL of all that it asks for. `accepts` is the reply to the page's next confirm()."""
 
     def __init__(self, browser):
         self.browser, self.faults, self.requests, self.accepts = browser, [], [], True
@@ -120,6 +120,7 @@ class Tab:
         self.until("!document.querySelector('dialog[open]')")
 
     def notice(self, event, params):
+        """Handles an event that the browser has sent for this tab."""
         if event == "Network.requestWillBeSent":
             self.requests.append((params["request"]["method"], params["request"]["url"]))
         elif event == "Page.javascriptDialogOpening":
@@ -183,6 +184,7 @@ class Tab:
 
     @staticmethod
     def finder(selector, text):
+        """JavaScript for the first visible element that matches the selector and has the text."""
         return ("[...document.querySelectorAll(%s)].find((e) => e.checkVisibility() && "
                 "e.textContent.includes(%s))" % (json.dumps(selector), json.dumps(text)))
 

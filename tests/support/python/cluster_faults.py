@@ -26,14 +26,16 @@ from history import RAW_FIELD
 from nemesis import ALWAYS
 from workload import LASTING_S, try_request
 
-AT_ONCE = 3
+AT_ONCE = 3  # the most faults that overlap
 PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
 SLOW_SYNC_S = 0.1  # as in faults.c
 BULK_FREE_BYTES, BULK_VALUE_BYTES = 20 << 20, 200000  # 12.8 MiB of the former are the margin
 EVERYTHING = "node etcd disk"
 SLOW_BITS_PER_S = (2000000, 20000000)  # the clients' large values need more than the first
 
-# Kind: (relative frequency, what it holds of its machine; of all, if that begins with "all").
+# Kind: (relative frequency, the things that it holds). Two faults never hold the same thing. The
+# things are those of the fault's machine, or after the word "all" those of each machine. Only
+# "copies" exists once: it is the right to destroy a store or a member.
 KINDS = {
     "cut_both_ways": (6, ""), "cut_one_way": (6, ""), "cut_one_link": (4, ""),
     "slow_link": (5, "link"), "cut_behind_balancer": (3, "all %s copies link" % EVERYTHING),
@@ -54,7 +56,7 @@ KINDS = {
     "power_cut_during_join": (3, "all %s copies" % EVERYTHING),
     "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
 }
-OUTVOTED = "other data than a majority"
+OUTVOTED = "other data than a majority"  # a node logs this if it finds its etcd damaged
 # What a wiped machine logs before each step of joining.
 JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining etcd as",
               "do not reach this one's etcd yet|receives the log|: fetching", ": fetching")
@@ -62,7 +64,7 @@ JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining 
 
 class ClusterFaults:
     def __init__(self, group, source, longest_s):
-        """A fault lasts up to `longest_s`, apart from the time that its cure takes."""
+        """A fault lasts up to `longest_s`, apart from the time that its repair takes."""
         self.group, self.site, self.machines = group, group.site, group.machines
         self.random, self.longest_s = source, longest_s
 
@@ -76,21 +78,21 @@ class ClusterFaults:
         self.events = []
         self.victim = self.machines[0]
         self.balanced = None  # the KeepAliveWriters of the present history
-        self.joins = source.randrange(len(JOIN_STEPS))
+        self.joins = source.randrange(len(JOIN_STEPS))  # selects the next of JOIN_STEPS
         # Always the same one: a node stores how wrong its clock is, so two could agree later.
         self.wrong_clock = source.choice(self.machines)
         self.uptime_lost_ms = dict.fromkeys(self.machines, 0)
         self.outvoted = dict.fromkeys(self.machines, 0)  # how often each has rightly logged that
 
     def kinds(self):
-        """Those that this site allows."""
+        """The kinds of faults that this site allows."""
         return [kind for kind in KINDS
                 if (self.site.has_links or not kind.startswith(("cut", "slow_link"))) and
                 (self.site.has_disks or kind != "all_disks_fill_up")]
 
     def strike(self, kind):
         """Starts a fault as soon as it may. Mostly it hits the machine that the previous one has
-        hit, so that the others go on, or else the one of etcd's leader."""
+        hit, so that the others keep a quorum, or else the one of etcd's leader."""
         if self.random.random() < 0.5:
             self.victim = self.random.choice(self.machines)
         elif self.random.random() < 0.3:
@@ -139,7 +141,7 @@ class ClusterFaults:
         self.events.append("%s.%03d %s" % (time.strftime("%H:%M:%S", time.gmtime()),
                                            time.time() % 1 * 1000, text))
 
-    def _last(self):
+    def _let_fault_last(self):
         time.sleep(self.random.uniform(0.1, 1) * self.longest_s)
 
     def _until(self, holds, what):
@@ -174,7 +176,7 @@ class ClusterFaults:
 
     def _cut(self, links):
         with self.site.cut_links(links):
-            self._last()
+            self._let_fault_last()
 
     def _links(self, machine):
         return [pair for other in self._others(machine)
@@ -184,6 +186,7 @@ class ClusterFaults:
         self._cut(self._links(machine))
 
     def cut_one_way(self, machine):
+        """Cuts all outgoing links, or all incoming ones. They alternate in the list."""
         self._cut(self._links(machine)[self.random.randrange(2)::2])
 
     def cut_one_link(self, machine):
@@ -191,8 +194,8 @@ class ClusterFaults:
 
     def slow_link(self, machine):
         with machine.slow_link(self.random.choice(SLOW_BITS_PER_S)):
-            self._last()
-            self._last()
+            self._let_fault_last()
+            self._let_fault_last()
 
     def cut_behind_balancer(self, machine):
         """The partition lasts until all clients of the load balancer have left that machine."""
@@ -208,18 +211,18 @@ class ClusterFaults:
         self._expect_running(machine.node)
         machine.node.kill()
         machine.member.wait_for_exit()
-        self._last()
+        self._let_fault_last()
         machine.node.start(wait=False)
 
     def kill_member(self, machine):
         machine.member.kill()
-        self._last()
+        self._let_fault_last()
 
     def _pause(self, *programs, at_least_s=0, before_resuming=lambda: None):
         for program in programs:
             program.signal(signal.SIGSTOP)
         time.sleep(at_least_s)
-        self._last()
+        self._let_fault_last()
         before_resuming()
         for program in programs:
             program.signal(signal.SIGCONT)
@@ -277,15 +280,14 @@ class ClusterFaults:
         machine.node.start(wait=False)
         self._wait_ready(machine)
 
-    # Clocks, disks and power.
-
-    # The keys that Run keeps and counts show whether these expire one early.
+    # Clocks, disks and power. The keys and counters of workload.Run have a time to live, and so
+    # show whether a wrong clock makes one expire early.
 
     def set_clock(self, _):
         machine = self.wrong_clock
         machine.node.switches.set("clock_set", self.random.choice((-1, 1)) *
                                   self.random.choice((2, 60, 3600, 2 * LASTING_S, 30 * 86400)))
-        self._last()
+        self._let_fault_last()
         machine.node.switches.set("clock_set", 0)
 
     def restart_with_wrong_clock(self, _):
@@ -356,7 +358,7 @@ class ClusterFaults:
         self._expect_running(node)
         switch = self.random.choice(("sync_fails", "write_fails", "read_fails", "open_fails"))
         node.switches.set(switch, self.random.choice((100000, ALWAYS)))
-        self._last()
+        self._let_fault_last()
         if node.process.poll() not in (None, VarvedExit.FAILURE):
             self._expect_running(node)
         node.kill()
@@ -371,7 +373,7 @@ class ClusterFaults:
         with self.site.cut_links(self._links(machines[0])) if self.site.has_links \
                 else contextlib.nullcontext():
             cut_power(machines)
-            self._last()
+            self._let_fault_last()
         for machine in machines:
             machine.start()
 
@@ -403,9 +405,9 @@ class ClusterFaults:
                 os.pwrite(table.fileno(), bytes(~b & 255 for b in os.pread(table.fileno(), 8, at)),
                           at)
         node.start(wait=False)
-        self._last()
+        self._let_fault_last()
         try_request(node, "POST", "/admin/compact")
-        self._last()
+        self._let_fault_last()
         self._expect_running(node)
         self._start_empty(machine)
         self._wait_ready(machine)
@@ -419,7 +421,7 @@ class ClusterFaults:
         member.damage(self.random.choice(DAMAGES))
         member.kill()
         if self.random.random() < 0.5:
-            self._last()
+            self._let_fault_last()
             self.power_cut(machine)
 
         self._until(lambda: self._expect_running(machine.node) or member.old_data() != before,
@@ -504,7 +506,7 @@ class ClusterFaults:
         for spare in self.spares:
             spare.start()
             self._wait_ready(spare)
-        self._last()
+        self._let_fault_last()
         for spare in self.spares:
             self._until(lambda spare=spare: self._remove(spare, self.random.choice(self.machines)),
                         "the node is removed")
@@ -533,7 +535,7 @@ class ClusterFaults:
             pool.submit(self._remove, machine, asked)
             time.sleep(self.random.uniform(0, 0.02))
             cut_power([victim])
-        self._last()
+        self._let_fault_last()
         victim.start()
 
         self._until(lambda: self._remove(machine, other), "the node is removed")
@@ -545,6 +547,7 @@ class ClusterFaults:
         self._wait_for_copies()
 
     def check_logs(self):
+        """Fails if a node has replaced a healthy etcd, or has logged that its data differs."""
         for machine in self.machines:
             if (machine.member.old_data() or
                     machine.node.log().count(OUTVOTED) != self.outvoted[machine]):

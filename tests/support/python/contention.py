@@ -4,6 +4,8 @@ import concurrent.futures
 import json
 import time
 
+LOCKED = 423  # the HTTP status while somebody else holds the lock
+
 
 def assert_concurrent_adds(case, daemons, key, rounds, clients=32):
     """Many clients add to one key at once. Each add must succeed, and get a sum that no other
@@ -29,12 +31,13 @@ def lock_info(name):
 
 
 def count_under_lock(daemons, path, rounds):
-    """A client for each daemon counts in `path`, which only its lock protects."""
+    """A client for each daemon raises the number in `path`, `rounds` times. Only the key's lock
+    keeps them from losing an update. Returns the final number."""
     def count(number, daemon):
         name = "client-%d" % number
         with daemon.connect() as conn:
             for _ in range(rounds):
-                while (status := conn.request("LOCK", path, lock_info(name)).status) == 423:
+                while (status := conn.request("LOCK", path, lock_info(name)).status) == LOCKED:
                     time.sleep(0.005)
                 old = conn.request("GET", path)
                 new = b"%d" % (int(old.body) + 1 if old.status == 200 else 1)

@@ -8,7 +8,8 @@ import subprocess
 
 from harness import require_namespaces
 
-# Each further argument is a folder on the disk that becomes a mount of its own.
+# Mounts a disk of $1 MiB at $0, and keeps its namespace alive. Each further argument is a folder
+# on the disk that becomes a mount of its own.
 HOLDER = """mount -t tmpfs -o "size=$1m,mode=755" tmpfs "$0"; shift
 for name; do mkdir "$0/$name"; mount --bind "$0/$name" "$0/$name"; done
 echo; exec cat"""

@@ -45,7 +45,7 @@ def run_tool(name, *args, **options):
 
 
 def requests_of(item, trail=()):
-    """Returns (path of names, item) for each request in a Postman collection or folder."""
+    """Yields (path of names, item) for each request in a Postman collection or folder."""
     for child in item["item"]:
         name = trail + (child["name"],)
         if "item" in child:
@@ -55,6 +55,7 @@ def requests_of(item, trail=()):
 
 
 def script_of(item, listen):
+    """The text of a Postman item's script for the event `listen`, such as "test"."""
     return "\n".join(line for event in item.get("event", []) if event["listen"] == listen
                      for line in event["script"]["exec"])
 

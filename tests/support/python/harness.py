@@ -39,8 +39,8 @@ STOP_TIMEOUT_S = 60
 ANSWER_TIMEOUT_S = 60
 WAIT_TIMEOUT_S = 120
 LOG_TAIL_BYTES = 8000
-# A daemon ends at once, and has several loops on any machine. It keeps a connection that a test has
-# opened, however long that test takes until its first request.
+# A daemon stops at once, and has several event loops on any machine. It keeps a connection that a
+# test has opened, however long that test takes until its first request.
 DEFAULTS = {"VARVE_DRAIN_DELAY": "0", "VARVE_HTTP_THREADS": "2",
             "VARVE_HEADER_TIMEOUT": "10m"}
 PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
@@ -168,8 +168,8 @@ def can_bind(unbound, port):
 
 
 def own_ports(offsets):
-    """Yields ports from blocks that no other test uses, and so are those at `offsets` above them. A
-    process owns a block by keeping a socket bound to its first port."""
+    """Yields ports that no other process of the tests uses. The same holds for the ports at
+    `offsets` above them. A process owns a block of ports by binding a socket to the first."""
     source = random.SystemRandom()
     while True:
         claims = [socket.socket() for _ in offsets]
@@ -180,7 +180,7 @@ def own_ports(offsets):
             yield from range(first + 1, first + PORTS_PER_BLOCK)
 
 
-ONE_PORT, WITH_ETCD = (0,), (0, 100, 200)  # a node's own etcd takes two more
+ONE_PORT, WITH_ETCD = (0,), (0, 100, 200)  # a node's etcd listens this far above its port
 OWN_PORTS = {offsets: own_ports(offsets) for offsets in (ONE_PORT, WITH_ETCD)}
 OWN_PORTS_LOCK = threading.Lock()
 
@@ -197,7 +197,7 @@ def free_port(offsets=ONE_PORT):
 
 
 def forget_ports():
-    """For a process that changes its network namespace, in which alone its claims count."""
+    """Call this after a change of the network namespace: claims count only where they were made."""
     with OWN_PORTS_LOCK:
         OWN_PORTS.update({offsets: own_ports(offsets) for offsets in OWN_PORTS})
 
@@ -211,8 +211,8 @@ def socket_path(test, folder, name):
 
 
 def pause(process):
-    """Sends SIGSTOP, and returns when all threads have stopped. They go on for a while after the
-    signal was sent, until one of them gets a processor to act on it."""
+    """Sends SIGSTOP, and returns when all threads have stopped. They continue for a while after
+    the signal was sent, until one of them gets a processor to act on it."""
     process.send_signal(signal.SIGSTOP)
     os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
@@ -300,7 +300,7 @@ class SharedTlsSocket(ssl.SSLSocket):
     """One thread may send while another receives or closes, as with a plain socket. OpenSSL allows
     only one call at a time, so each call is made under a lock, and waits outside of it."""
 
-    POLL_MS = 100  # a thread that waits notices so soon that another has closed the socket
+    POLL_MS = 100  # how soon a waiting thread notices that another has closed the socket
 
     def __new__(cls, *args, **options):
         self = super().__new__(cls, *args, **options)
@@ -718,7 +718,7 @@ def crc32c(data):
     for byte in data:
         crc ^= byte
         for _ in range(8):
-            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)  # Castagnoli's polynomial, reversed
     return crc ^ 0xffffffff
 
 
@@ -738,7 +738,7 @@ def key_member(key):
 
 
 class RecentMs:
-    """Equals any time of the last hour, in Unix milliseconds. routes/test_times.py is exact."""
+    """Equals any time of the last hour, in Unix milliseconds. test_times.py checks exact times."""
 
     def __eq__(self, other):
         return type(other) is int and -60 < time.time() - other / 1000 < 3600
@@ -841,7 +841,7 @@ class Case(unittest.TestCase):
 
     def assert_problem(self, answer, status, code=None, names=None):
         """Checks an error response of a handler: the format of RFC 9457, the request id, and
-        that it names the error."""
+        that the body contains the text `names`. Returns the problem document."""
         self.assertEqual(answer.status, status, answer)
         self.assertEqual(answer.header("Content-Type"), "application/problem+json")
         request_id = answer.header("X-Request-Id")
@@ -919,6 +919,7 @@ class TlsCase(ProcessCase):
         return os.path.join(self.daemon.dir, name)
 
     def client_hello(self):
+        """The bytes with which a client begins the TLS handshake."""
         hello = ssl.MemoryBIO()
         client = self.daemon.tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1")
         self.assertRaises(ssl.SSLWantReadError, client.do_handshake)

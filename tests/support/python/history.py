@@ -25,7 +25,7 @@ from nemesis import STALL_S, Nemesis
 from resp import ReplyError, Resp
 from stream import Follower
 
-KEYS = 4
+KEYS = 4  # so few that requests often conflict
 FAULT_KEYS = (4, 20, 100)  # with more keys, reads find fewer of them in a memtable
 CLIENTS = 8
 FILLERS = 6
@@ -79,6 +79,7 @@ class Run:
             return self.started
 
     def give_back(self):
+        """Undoes `claim` for a request that was refused, and so is not in the history."""
         with self.lock:
             self.started -= 1
 
@@ -86,6 +87,7 @@ class Run:
         return bool(self.errors) or self.started >= self.count
 
     def progress(self):
+        """The number of requests so far. After an error it is that of all requests."""
         with self.lock:
             return self.count if self.errors else self.started
 
@@ -108,6 +110,8 @@ class Run:
         if now - self.begin > HISTORY_S:
             raise AssertionError("%d of %d requests in %d s"
                                  % (self.started, self.count, HISTORY_S))
+
+        # /health is asked only once a write has waited for a while, and then not too often.
         since = min(list(self.waiting.values()), default=now)
         if now - since < STALL_S / 4 or now - self.asked < STALL_S / 40:
             return
@@ -276,6 +280,7 @@ class Client:
 
     def _draw(self):
         """Returns (parts, condition, bytes of the request, function that parses the response)."""
+        # The relative frequency of each kind.
         kinds = {"get": 26, "put": 22, "delete": 8, "put_if": 12, "delete_if": 4, "get_if": 3,
                  "batch": 12, "check": 8, "scan": 5, "delete_range": 2}
         if self.run.switches:  # more requests that read before they write
@@ -305,6 +310,7 @@ class Client:
         return self.random.choice(self.run.keys)
 
     def _value(self):
+        """A value that is unique in the history: CLIENT.COUNT.SIZE. `pad` gives it that size."""
         self.written += 1
         size = self.random.randint(0, self.run.value_bytes)
         return "%d.%d.%d" % (self.number, self.written, size)
@@ -497,8 +503,8 @@ def read_batch(answer):
 
 
 def spread(outcome, origins):
-    """The outcome for parts, of which a range deletion has several. `origins` has the index in the
-    request for each part."""
+    """Turns the outcome of a request's operations into that of its parts, of which a range deletion
+    has several. For each part, `origins` has the index of its operation."""
     if outcome[0] == "failed":
         return "failed", {origins.index(index): current for index, current in outcome[1].items()}
     return "done", outcome[1], [outcome[2][index] for index in origins]
@@ -563,6 +569,7 @@ def read_all(run):
 
 
 def watch(run, is_reached):
+    """Checks the daemon's health until `is_reached()` is true."""
     while not is_reached():
         run.check_health()
         time.sleep(0.0005)

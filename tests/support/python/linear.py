@@ -223,6 +223,7 @@ class Checker:
                        for part in self.history[number].parts if part[0] != "check")}
 
     def _is_telling(self, op, index):
+        """Whether this part's response may depend on a value whose revision is unknown."""
         if not op.outcome:
             return False
         if op.outcome[0] == "failed":
@@ -379,4 +380,5 @@ class Checker:
 
 
 def check(history, keys):
+    """Raises Violation or TooManyOrders, or returns the most configurations that were kept."""
     return Checker(history, keys).check()

@@ -27,7 +27,7 @@ class LossyProxy:
         self.port, self.mark, self.count, self.lost = port, b"", 0, 0
         self.loses_all, self.streams = False, []
         self.bytes_per_second = None
-        self.share_to_lose = 0
+        self.share_to_lose = 0  # of all responses, at random
         self.sent = []  # all that it has passed to the server, in pieces
         self.marks_to_refuse = []
         self.clients, self.forgotten = [], {}
@@ -59,6 +59,7 @@ class LossyProxy:
         self.marks_to_refuse = [mark] * count
 
     def lose_all(self):
+        """From now on, closes each connection in place of its next response."""
         self.loses_all = True
 
     def lose_streams(self):
@@ -71,7 +72,8 @@ class LossyProxy:
         self.hold_mark, self.held, self.released = mark, [], threading.Event()
 
     def forget_connections(self, how):
-        """What is sent on a present connection goes nowhere, and gets a "reset" or "silence"."""
+        """Drops what is sent on the present connections. `how` says what the sender then gets:
+        "reset" or "silence"."""
         self.forgotten = dict.fromkeys(self.clients, how)
 
     def _stop_listening(self):

@@ -8,7 +8,8 @@ from exit_status import VarvedExit
 from harness import ProtocolError, require, until
 from workload import try_request
 
-# The waits for a namesake and for a dead learner are multiples of this timeout.
+# A joining node waits a multiple of this timeout for an earlier member with its name, and the
+# cluster does so for a dead learner.
 SHORT_TIMEOUT = {"cluster_timeout": "1s"}
 
 

@@ -20,11 +20,13 @@ from harness import ProtocolError, budget_choose, require_built
 
 # Limit for delayed or refused writes while /health reports no problem.
 STALL_S = budget_choose(25, 20, 10)
+# In the order of enum kind in faults.c, which explains them. Each has 8 bytes in the file: its
+# value, and the count of the faults that it has injected.
 SWITCHES = ("read_fails", "read_damaged", "read_slow", "read_hangs", "write_fails",
             "sync_fails", "sync_slow", "sync_hangs", "disk_full", "space_hangs", "open_fails",
             "clock_jumps", "clock_set", "uptime_lost", "name_fails", "free_mib", "exec_hangs",
             "cores", "memory_mib", "list_hangs")
-ALWAYS = 1000000
+ALWAYS = 1000000  # a rate, in faults per million calls
 SPARE_FILES = 4  # free descriptors during a shortage
 # About how long a recovery takes if all its syncs are slow. A kill then falls between any two.
 SLOW_RECOVERY_S = 0.8
@@ -122,7 +124,7 @@ class Nemesis:
         used = len(os.listdir("/proc/%d/fd" % pid))
         resource.prlimit(pid, resource.RLIMIT_NOFILE,
                          (min(used + self.random.randrange(SPARE_FILES), before[0]), before[1]))
-        self._go_on(100)
+        self._wait_for_requests(100)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, before)
 
     # Flushes and compactions.
@@ -184,10 +186,11 @@ class Nemesis:
         self._switch("disk_full", ALWAYS)
 
     def _switch(self, name, per_million):
+        """Turns a fault on, and lets requests meet it. `strike` turns it off again."""
         self.switches.set(name, per_million)
-        self._go_on(self.random.choice((50, 200)))
+        self._wait_for_requests(self.random.choice((50, 200)))
 
-    def _go_on(self, requests):
+    def _wait_for_requests(self, requests):
         """Waits until this many more requests were sent, including refused ones, or for one
         second."""
         mark, end = self.run.sent + requests, time.monotonic() + 1

@@ -23,6 +23,7 @@ class Key:
         self.unknown = []  # writes with an unknown revision
 
     def arrange(self):
+        """Sorts the commits. `highest[i]` becomes the highest revision up to the time `ends[i]`."""
         self.commits.sort(key=lambda commit: commit[0])
         self.revisions = [commit[0] for commit in self.commits]
         ended = sorted((op.end, revision) for revision, _, op in self.commits)
@@ -64,6 +65,7 @@ class Order:
         self.highest = max(self.revisions.known, default=self.highest)
 
     def _place(self, op):
+        """Adds the writes of an operation to their keys."""
         last = {part[1]: part[2] if part[0] == "put" else None for part in op.writes()}
         revision = self.revisions.of_op(op)
         for key, value in last.items():
@@ -90,6 +92,7 @@ class Order:
                                 % (revision, highest, op))
 
     def _told(self, op):
+        """The highest revision that the response names, or 0."""
         if op.outcome[0] == "failed":
             return max((number or 0 for number in op.outcome[1].values()), default=0)
         return max([op.outcome[1], *(result[2] or 0 for result in op.outcome[2]
@@ -140,6 +143,7 @@ class Order:
             for number, value, other in key.commits[bisect.bisect_right(key.revisions, revision):])
 
     def _may_hold(self, op, key, condition, below):
+        """Whether the condition can have been true just before the revision `below`."""
         current = key.before(below)
         if holds(condition, current[0] if current[1] is not None else 0):
             return True

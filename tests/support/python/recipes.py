@@ -1,5 +1,5 @@
 """Runs other people's programs with the settings of api/guides/recipes.md. A missing program
-fails."""
+makes the test fail."""
 
 import os
 import pathlib
@@ -8,10 +8,10 @@ import subprocess
 import tempfile
 import unittest
 
-from harness import Daemon
+from harness import TOP, Daemon
 from tokens import digest, write_private
 
-PAGE = pathlib.Path(__file__).parents[3] / "api/guides/recipes.md"
+PAGE = TOP / "api/guides/recipes.md"
 TIMEOUT_S = 280
 
 
@@ -57,7 +57,7 @@ class RecipeCase(unittest.TestCase):
         return path
 
     def shell(self, command, succeeds=True):
-        """Returns all output."""
+        """Runs a command, asserts whether it succeeds, and returns all its output."""
         done = subprocess.run(command, shell=True, cwd=self.home, env=self.env, text=True,
                               stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, timeout=TIMEOUT_S, check=False)

@@ -57,9 +57,11 @@ class Follower:
             self.position = answer.json()["revision"]
 
     def lose_position(self, code):
+        """The server no longer has the position, so the next stream begins with a snapshot."""
         self.position = None
 
     def wants_to_leave(self):
+        """Whether to close the stream after the present line."""
         return self.is_stopping
 
     def _next_target(self):

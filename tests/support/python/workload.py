@@ -25,6 +25,7 @@ from stream import Follower, check_stream
 CLIENTS_PER_NODE = 2
 PAUSE_S = 0.08  # on average
 COUNTERS = 2
+EXPIRING_SHARE = 0.12  # of a Client's requests; these write a value with a short time to live
 LASTING_S = 86400  # a time to live that outlasts the test, but not a wrong clock
 EARLY_S_MAX = 30  # a write may count from an old log time if its machine has been suspended
 BALLAST_KEYS = 60
@@ -36,7 +37,8 @@ RESP_REFUSALS = (*history.RESP_REFUSALS, "TRYAGAIN", "ERR no space", "ERR damage
 RESP_UNKNOWN = "ERR the write may or may not have happened"
 REFUSED = object()
 
-# `value` is None if the outcome is unknown.
+# One request to a counter. `adds` tells an increment from a read, and `value` is None if the
+# outcome is unknown.
 Count = collections.namedtuple("Count", "begin end adds value")
 Kept = collections.namedtuple("Kept", "revision sent_s")  # `sent_s` is a wall-clock time
 
@@ -66,7 +68,8 @@ def try_request(node, method, target, body=None, headers=()):
 
 
 class RoamingFollower(Follower):
-    """Gives up its position only if no node has it, which happens after all have fetched."""
+    """Changes its node now and then. It gives up its position only if no node has that, which
+    happens after each has fetched a new store."""
 
     def __init__(self, run):
         self.refused = collections.Counter()
@@ -117,7 +120,7 @@ class Client(history.Client):
         return self._key(), "brief." + self._value(), self.random.choice((1, 20, 100, 500))
 
     def _draw(self):
-        if self.random.random() > 0.12:
+        if self.random.random() > EXPIRING_SHARE:
             return super()._draw()
         key, value, ttl_ms = self._brief()
         condition, headers = self.random.choice(((None, ()), self._condition(key)))
@@ -126,7 +129,7 @@ class Client(history.Client):
         return [("put", key, value)], condition, request, read_put
 
     def _draw_command(self):
-        if self.random.random() > 0.12:
+        if self.random.random() > EXPIRING_SHARE:
             return super()._draw_command()
         key, value, ttl_ms = self._brief()
         return [("get", key), ("put", key, value)], [("set", key, pad(value), "px", ttl_ms, "get")]
@@ -181,6 +184,7 @@ class Run(history.Run):
         time.sleep(source.uniform(0, 2 * times * PAUSE_S))
 
     def _repeat(self, step, node, pauses):
+        """Calls `step(node)` until the run stops, on average every `pauses` times PAUSE_S."""
         try:
             while self.claim():
                 self.pause(self.random, pauses)
@@ -246,6 +250,7 @@ class Run(history.Run):
         self.follower.catch_up(self.ops[-1].outcome[1])
 
     def _read_all(self, client):
+        """Adds a read of all keys to the history. True if no value that expires is left."""
         op = Op([("get", key) for key in self.keys], time.monotonic_ns(), 0, client=client)
         answer = try_request(self.node_of(client), "GET", "/kv/range?prefix=%s/" % self.name)
         if not answer:

@@ -18,8 +18,9 @@ from harness import (ANSWER_TIMEOUT_S, LOG_TAIL_BYTES, Connection, ProtocolError
                      pause, polling_connection, require_program, until)
 
 DISK_BYTES = 1 << 30
-DAMAGES = ("wal", "database", "no_wal")
-QUIET_DAMAGES = ("record", "version", "origin", "skipped_entries")
+DAMAGES = ("wal", "database", "no_wal")  # for Child.damage
+QUIET_DAMAGES = ("record", "version", "origin", "skipped_entries")  # for Child.damage_undetectably
+CLIENT_PORT_OFFSET, PEER_PORT_OFFSET = 100, 200  # from varved's port; see enum host_port
 
 
 class Member:
@@ -55,7 +56,7 @@ class Member:
         return self.request("kv/range", key="AA==", revision=revision)
 
     def revisions(self, folder):
-        """Those of the keys under varve/FOLDER, which ends with a slash."""
+        """The revisions of the keys under varve/FOLDER. `folder` ends with a slash."""
         start = b"varve/" + folder.encode()
         found = self.request("kv/range", key=b64(start), range_end=b64(start[:-1] + b"0"),
                              keys_only=True)
@@ -63,12 +64,13 @@ class Member:
 
     def forge_node(self, name, version, is_ready=False, cache=""):
         """Lists a node that has the running hash 0 at this version; see record.proto."""
+        # The message Node, encoded by hand: format (field 1), url (4) and version (6).
         url, varint = b"http://127.0.0.1:1", bytes([version & 127 | 128, version >> 7])
         record = b"\x08\x01\x22%c%s\x30%s" % (len(url), url, varint)
         if is_ready:
-            record += b"\x28\x03"
+            record += b"\x28\x03"  # state (5) is CLUSTER_READY
         if cache:
-            record += b"\xa2\x01%c%s" % (len(cache), cache.encode())
+            record += b"\xa2\x01%c%s" % (len(cache), cache.encode())  # cache (20)
         self.request("kv/put", key=b64(b"varve/nodes/" + name.encode()), value=b64(record))
 
 
@@ -77,8 +79,8 @@ class Child(Member):
 
     def __init__(self, machine):
         self.machine = machine
-        self.url = "https://%s:%d" % (machine.address, machine.node.port + 100)
-        self.peer_address = (machine.address, machine.node.port + 200)
+        self.url = "https://%s:%d" % (machine.address, machine.node.port + CLIENT_PORT_OFFSET)
+        self.peer_address = (machine.address, machine.node.port + PEER_PORT_OFFSET)
         self.disk = machine.site.disk(machine.name + "-etcd", DISK_BYTES)
         self.data_dir = machine.node.data_dir + "-etcd/data"
         os.symlink(self.disk.path, machine.node.data_dir + "-etcd")
@@ -145,7 +147,7 @@ class Child(Member):
             places = [found.start(3) for found in find(b"varve/log")]
         elif how == "origin":  # this changes the last byte of the value
             places = [found.end() + data[found.end()] for found in find(b"varve/origin")]
-        else:  # it takes 2^24 entries of Raft for applied, and so stands still
+        else:  # it believes that it has applied 2^24 more entries of Raft, and so applies none
             places = [found.end() + 4 for found in re.finditer(b"consistent_index", data)]
 
         with open(path, "r+b") as file:

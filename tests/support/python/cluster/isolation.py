@@ -12,6 +12,7 @@ import subprocess
 
 from harness import forget_ports, until
 
+# From <sched.h> and from ext4, for which Python has no names.
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 FS_IOC_SHUTDOWN, SHUTDOWN_WITHOUT_FLUSH = 0x8004587d, 2
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -62,6 +63,8 @@ def become_router(undo):
     undo.callback(forget_ports)
     with open("/proc/sys/net/ipv4/ip_forward", "w", encoding="ascii") as file:
         file.write("1")
+
+    # Tries a rule and a host out, so that a system that forbids either fails here.
     call("ip", "-batch", "-", script="link set lo up\nrule add from 10.0.0.2 blackhole")
     Host(0).close()
 
@@ -75,6 +78,7 @@ def prepare_disks(folder, undo):
     undo.callback(call, "umount", "--lazy", folder)
     call("mount", "--make-shared", folder)
 
+    # Tries a disk out, so that a system that forbids it fails here.
     trial = Disk(folder + "/trial", 16 << 20)
     trial.lose_power()
     call("umount", trial.path)
@@ -183,6 +187,7 @@ class Disk:
             os.posix_fallocate(file.fileno(), 0, space.f_bavail * space.f_frsize - size)
 
     def free(self):
+        """Gives back the space that `fill` or `leave_free` has taken."""
         with contextlib.suppress(FileNotFoundError):
             os.remove(self.path + "/filler")
             self.sync()

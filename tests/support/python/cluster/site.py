@@ -94,7 +94,7 @@ class Group:
 
     @property
     def url(self):
-        """Those of all nodes, separated by commas."""
+        """The URLs of all nodes, separated by commas."""
         return ",".join(node.url for node in self.nodes)
 
     def _etcd_settings(self, node):
@@ -173,7 +173,8 @@ def start_groups(groups):
 
 
 def cut_power(machines):
-    """Ends these machines at once, and drops what they have not synced. They have children."""
+    """Kills these machines at once, and drops what they have not synced. Each must run its own
+    etcd."""
     for machine in machines:
         machine.node.process.kill()
     for machine in machines:

@@ -9,7 +9,7 @@ SLOTS = 16384
 
 
 def slot_of(key):
-    """For keys whose tag, if they have one, is not empty."""
+    """The slot of a key, as in Redis Cluster. Its {tag}, if it has one, must not be empty."""
     tag = key.partition("{")[2].partition("}")[0] if "}" in key else key
     return binascii.crc_hqx(tag.encode(), 0) % SLOTS
 
@@ -33,6 +33,7 @@ def read_map(group):
 
 
 def claims_of(group, slot_map):
+    """The set of slots that this map gives to the group."""
     return {slot for first, last, owner in slot_map["slots"] if owner == group.name
             for slot in range(first, last + 1)}
 
