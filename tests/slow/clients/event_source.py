@@ -23,8 +23,8 @@ for (const [way, port] of Object.entries(%s)) {
 }
 </script>"""
 
-# A browser gives up for good on any status but 200. So while varved is away, nginx must answer with
-# an empty stream instead of its 502.
+# A browser gives up permanently on any status but 200. So while varved is away, nginx must respond
+# with an empty stream instead of its 502.
 NGINX = """daemon off; pid nginx.pid; error_log stderr crit;
 events {}
 http {
@@ -75,13 +75,16 @@ def running(*command, **options):
 
 
 class Trial:
+    """A "way" is how an EventSource reaches varved: "direct" or "nginx". `lines` has, for each way,
+    what the page has reported."""
+
     def __init__(self, daemon, lines):
         self.daemon = daemon
         self.lines = lines
         self.expected = []
 
     def write(self):
-        """Commits of one line and of several."""
+        """Makes commits of one change and of several, and adds them to `expected`."""
         for _ in range(10):
             key = "app/%d" % len(self.expected)
             for ops in ([{"op": "put", "key": key + "/" + name, "value": ""} for name in "abc"],
@@ -93,6 +96,7 @@ class Trial:
                                   for op in ops]
 
     def got(self, way, *kinds):
+        """The lines of these kinds so far. The EventSource must not have given up or been reset."""
         lines = list(self.lines[way])
         for line in lines:
             assert line["op"] not in ("gave_up", "reset"), "%s: %r" % (way, line)

@@ -40,7 +40,7 @@ before=$(java -cp "$jar:classes" UseClient "$port") || fail "before the crash"
 kill_varved
 start_varved
 after=$(java -cp "$jar:classes" UseClient "$port") || fail "after the crash"
-[ "$after" -gt 4294967296 ] || fail "the revision $after has only 32 bits"
+[ "$after" -gt $((1 << 32)) ] || fail "the revision $after has only 32 bits"
 stop_varved
 cd "$root" || exit
 shown "put, get, compare-and-set, batch, range and watch at the revisions $before and $after"

@@ -22,7 +22,7 @@ CONTRACT = ["test_" + name for name in ("keys", "values", "raw", "batch", "condi
 RECIPES = ["test_recipes.WithTokens.test_curl", "test_recipes.WithTokens.test_ccache",
            "test_recipes.WithTokens.test_git", "raw_clients.WithTokens.test_tofu"]
 
-# All that is different. config/guides/shards.md tells users of it.
+# This is all that differs from a single store. config/guides/shards.md tells users of it.
 #
 # - The keys of a contract test get a tag, because its batches and revisions span several keys.
 # - A test that fails is tried again between two moves, and the log shows both runs. Each step of a
@@ -111,7 +111,7 @@ class Balancer(Daemon):
             slots = self.nodes[0].request("GET", "/cluster/slots").json()["slots"]
             first, last, owner = random.choice(slots)
             first = random.randrange(first, last + 1) // MOVED_SLOTS * MOVED_SLOTS
-            if first <= slot_of("demo") < first + MOVED_SLOTS:
+            if first <= slot_of("demo") < first + MOVED_SLOTS:  # the tag of the collection's keys
                 continue
             with self.at_rest, contextlib.suppress(AssertionError):  # the map was only a hint
                 self.cluster("move", "%d-%d" % (first, first + MOVED_SLOTS - 1), "--to",
@@ -149,7 +149,7 @@ def run_collection(balancer):
 
 
 def adopt(balancer):
-    """Makes the tests use the balancer."""
+    """Makes the tests use the balancer, give their keys a tag, and find a lock's longer key."""
     plain_set_up, numbers = Case.setUp, itertools.count()
 
     def set_up(test):

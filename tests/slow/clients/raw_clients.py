@@ -32,8 +32,11 @@ make = rule(_make)
 
 
 class Open(RecipeCase):
+    """Without tokens. raw_clients.sh selects a test by the name of its program."""
+
     def apply_while(self, resource, meanwhile, succeeds):
-        """Calls `meanwhile` with the ID of the lock that an apply holds."""
+        """Applies a new resource, and meanwhile calls `meanwhile` with the ID of its lock. Asserts
+        that the lock is then free, and that the state has only the resource "a"."""
         self.write(resource + ".tf", RESOURCE % resource)
         self.shell("rm -f begun go")
         with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -49,6 +52,8 @@ class Open(RecipeCase):
         self.assertEqual([each["name"] for each in state["resources"] if each["instances"]], ["a"])
 
     def test_tofu(self):
+        """A second apply is refused while the first holds the lock, and learns whose that is. An
+        apply whose lock has been broken fails, and does not change the state."""
         def apply_too(holder):
             self.assertIn(holder, self.shell("tofu apply -auto-approve", succeeds=False))
 
@@ -67,6 +72,7 @@ class Open(RecipeCase):
         self.assertTrue((self.home / result).read_bytes() == first)
 
     def test_gradle(self):
+        """A build after a clean takes its result from varved, since there is no local cache."""
         self.write("settings.gradle", self.recipe("Gradle", "gradle")[0] +
                    "buildCache { local { enabled = false } }\n")
         self.write("build.gradle", GRADLE_TASK)
@@ -74,6 +80,7 @@ class Open(RecipeCase):
                                           "rm -r build .gradle", "build/out", "FROM-CACHE")
 
     def test_bazel(self):
+        """A build after `bazel clean` takes its result from varved."""
         self.write("project/.bazelrc", self.recipe("Bazel", "bazel")[0])
         self.write("project/WORKSPACE", "")
         self.write("project/make.bzl", BAZEL_RULE)
@@ -85,16 +92,19 @@ class Open(RecipeCase):
             "project/bazel-bin/out", "1 remote cache hit")
 
     def test_nix(self):
+        """A path that one nix store has copied to varved arrives unchanged in another."""
         netrc, copy = self.recipe("nix", "nix")
         self.env["NIX_CONFIG"] = ("experimental-features = nix-command\nbuild-users-group =\n"
                                   "substituters =\nnetrc-file = %s" % self.write("netrc", netrc))
         data = random.randbytes(2 << 20)
         (self.home / "data").write_bytes(data)
         path = self.shell("nix-store --store ~/first --add data").split()[-1]
+
         self.shell(copy.replace("./result", "--store ~/first " + path))
-        self.shell("rm -r .cache")
+        self.shell("rm -r .cache")  # what nix remembers of varved's content
         self.shell(copy.replace("--to", "--from").replace(
             "./result", "--no-check-sigs --store ~/second " + path))
+
         self.assertTrue((self.home / "second" / path[1:]).read_bytes() == data)
 
 

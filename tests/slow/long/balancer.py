@@ -43,7 +43,8 @@ FAULTS = {"varved killed": killed, "etcd killed": etcd_killed, "cut off": cut_of
 
 
 def longest_gap_s(balancer, fault, machine):
-    """The clients are new, so that each node has three of them."""
+    """The longest time without a write that the fault costs a client. The nine clients are new, so
+    that each node has three of them."""
     writers = KeepAliveWriters(balancer, "key", count=9, timeout_s=CLIENT_TIMEOUT_S)
     writers.wait_all_served()
     with fault(machine):

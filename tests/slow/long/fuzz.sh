@@ -24,6 +24,7 @@ kept_bytes=300 # maximum size of an input in tests/fuzz/corpus
 for target; do
     programs="$programs tests/fuzz/fuzz_$target"
 done
+# set_up FOLDER OPTION...: configures a build with these options, and builds $programs in it.
 set_up() {
     folder=$1
     shift
@@ -35,6 +36,7 @@ set_up() {
         fail "the build"
     }
 }
+# The ordinary build writes the first inputs of a target, and the other one has libFuzzer.
 set_up "$build" --buildtype=release
 CC=${FUZZ_CC:-clang} && export CC
 set_up "$root/build-fuzz" -Dbuildtype=debugoptimized -Doptimization=1 -Dwerror=false \
@@ -59,6 +61,7 @@ for target; do
     find "$corpus" -type f -size "+${kept_bytes}c" -delete
     "tests/fuzz/fuzz_$target" -merge=1 "$small" "$corpus" >>"$target.log" 2>&1 ||
         fail "the selection of $target"
+    # The file in tests/fuzz/corpus has each input as a line of hexadecimal digits.
     for input in "$small"/*; do
         [ -f "$input" ] || continue # all inputs may have been too large
         od -An -v -tx1 "$input" | tr -d ' \n'

@@ -21,6 +21,7 @@ seed=${2:-$(new_seed)}
 prepare
 rm -f "$build"/linear-*.log
 runs=
+# The seeds of the runs are far apart, because each run counts up from its own.
 for run in $(seq "${RUNS:-1}"); do
     FAULTS_SECONDS=$seconds VARVE_SEED=$((seed + (run - 1) * 100000)) VARVE_BUDGET=long \
         run_pytest server/history/test_faults.py >"$build/linear-$run.log" 2>&1 &

@@ -11,12 +11,12 @@ title="stress with kills"
 
 seconds=${1:-600} rate=${2:-1000}
 prepare
-tool=$work/varve-tool # the build may change during the hour
+tool=$work/varve-tool # the build may change meanwhile
 cp "$build/src/programs/varve-tool" "$tool" || fail "no varve-tool"
 
 set -- stress --seconds "$seconds" --rate "$rate" --kill-every 10s
 "$tool" "$@" --leveled "$work/leveled" >"$work/leveled.log" 2>&1 &
-daemon=$!
+daemon=$! # killed when the script ends
 "$tool" "$@" "$work/tiered" >"$work/tiered.log" 2>&1
 wait $daemon
 daemon=
@@ -26,7 +26,7 @@ for policy in tiered leveled; do
     echo "$policy: $(cat "$store.log")"
     grep -q '^right: .* [1-9][0-9]* kills' "$store.log" &&
         "$tool" check --deep "$store" >>"$store.log" 2>&1 || {
-        work=
+        work= # keep the files for debugging
         fail "$(tail -5 "$store.log"); the store stays in $store"
     }
 done

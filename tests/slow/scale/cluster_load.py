@@ -8,10 +8,10 @@ import sys
 import time
 
 from cluster import Site
+from constants import MIB
 
 WRITERS = 16
 VALUE_BYTES = 100000
-MIB = 1 << 20
 FETCH_S_MAX = 3600
 
 
@@ -27,6 +27,7 @@ def write(node, writer, numbers):
 
 
 def load(pool, nodes, size):
+    """Writes `size` bytes. Returns {key: value} of each writer's last put."""
     numbers = range(size // VALUE_BYTES // WRITERS)
     jobs = [pool.submit(write, nodes[i % len(nodes)], "load/%02d" % i, numbers)
             for i in range(WRITERS)]
@@ -34,7 +35,8 @@ def load(pool, nodes, size):
 
 
 def wipe_under_load(pool, wiped, others):
-    """The writers overwrite a few keys, so the disks do not fill up however long this takes."""
+    """Deletes a node's store while the others take writes, and waits until it is ready again. The
+    writers overwrite a few keys, so the disks do not fill up however long this takes."""
     def numbers():
         return itertools.takewhile(lambda _: not is_over, itertools.cycle(range(100)))
 

@@ -37,7 +37,7 @@ static void expect(bool holds, const char *what, uint64_t seen)
     exit(1);
 }
 
-static void done(enum varve_status status)
+static void expect_ok(enum varve_status status)
 {
     expect(status == VARVE_OK, varve_status_text(status), 0);
 }
@@ -67,40 +67,40 @@ static void fill(struct store *store)
     uint8_t value[VALUE_BYTES];
     char key[KEY_BYTES + 1];
 
-    done(varve_batch_new(&batch));
+    expect_ok(varve_batch_new(&batch));
     for (uint64_t number = 0; number < store->keys;) {
         varve_batch_clear(batch);
         for (unsigned i = 0; i < BATCH_KEYS && number < store->keys; i++, number++) {
             value_of(number, value);
             struct varve_slice k = key_of(number, key), v = varve_slice_of(value, sizeof value);
-            done(stays(number)
-                     ? varve_batch_put(batch, k, v)
-                     : varve_batch_put_with(batch, k, v,
-                                            &(struct varve_attributes){
-                                                .expires_at_ms = store->expires_at * 1000ull}));
+            expect_ok(stays(number) ? varve_batch_put(batch, k, v)
+                                    : varve_batch_put_with(
+                                          batch, k, v,
+                                          &(struct varve_attributes){
+                                              .expires_at_ms = store->expires_at * 1000ull}));
             store->staying += stays(number);
         }
-        done(varve_write(store->db, batch, VARVE_SYNC_OFF, NULL));
+        expect_ok(varve_write(store->db, batch, VARVE_SYNC_OFF, NULL));
     }
     varve_batch_free(batch);
 }
 
-static uint64_t scan(const struct store *store)
+static uint64_t count_keys(const struct store *store)
 {
     struct varve_iterator_options options = {0};
     struct varve_iterator *it = NULL;
     uint64_t count = 0;
-    done(varve_iterator_new(store->db, &options, &it));
+    expect_ok(varve_iterator_new(store->db, &options, &it));
     enum varve_status status = varve_iterator_seek_first(it);
     for (; status == VARVE_OK; status = varve_iterator_next(it))
         count++;
-    expect(status == VARVE_END, "the scan failed with status", (uint64_t)status);
+    expect(status == VARVE_END, "the count_keys failed with status", (uint64_t)status);
     varve_iterator_free(it);
     return count;
 }
 
 /* Reads random keys. Expired keys must be absent, and all others must have the right value. */
-static void sample(const struct store *store, bool expired)
+static void check_random_keys(const struct store *store, bool expired)
 {
     uint8_t expected[VALUE_BYTES];
     char key[KEY_BYTES + 1];
@@ -148,11 +148,11 @@ static void check_before_expiry(struct store *store)
 {
     struct varve_stats stats = {0};
     fill(store);
-    done(varve_flush(store->db, true));
+    expect_ok(varve_flush(store->db, true));
     stats_print(store, "written", &stats);
     expect(entries_of(&stats) == store->keys, "entries in tables", entries_of(&stats));
-    sample(store, false);
-    uint64_t count = scan(store);
+    check_random_keys(store, /* expired */ false);
+    uint64_t count = count_keys(store);
     expect(now_s() < store->expires_at,
            "the time to live was too short: writing and reading ended at second",
            store->expires_at);
@@ -164,20 +164,21 @@ static void check_after_expiry(struct store *store)
     struct varve_stats stats = {0};
     while (now_s() < store->expires_at)
         nanosleep(&(struct timespec){.tv_nsec = 10000000}, NULL);
-    sample(store, true);
-    uint64_t count = scan(store);
+    check_random_keys(store, /* expired */ true);
+    uint64_t count = count_keys(store);
     printf("expired: %" PRIu64 " keys left, read %" PRIu64 " s later at the latest\n", count,
            now_s() - store->expires_at);
     expect(count == store->staying, "keys after the expiry", count);
 
     stats_print(store, "expired", &stats);
-    done(varve_compact(store->db, true));
-    stats_print(store, "merged", &stats);
+    expect_ok(varve_compact(store->db, true));
+    stats_print(store, "compacted", &stats);
     expect(entries_of(&stats) == store->staying, "entries in tables", entries_of(&stats));
+    /* The factor 2 leaves room for the overhead of entries, indexes and filters. */
     expect(stats.table_bytes < 2 * store->staying * (KEY_BYTES + VALUE_BYTES), "table bytes",
            stats.table_bytes);
-    sample(store, true);
-    expect(scan(store) == store->staying, "keys after compaction", 0);
+    check_random_keys(store, /* expired */ true);
+    expect(count_keys(store) == store->staying, "keys after compaction", 0);
 }
 
 int main(int argc, char **argv)
@@ -198,11 +199,11 @@ int main(int argc, char **argv)
     }
     check_before_expiry(&store);
     check_after_expiry(&store);
-    done(varve_close(store.db));
+    expect_ok(varve_close(store.db));
 
-    done(varve_open(argv[1], &options, &store.db, &error));
-    expect(scan(&store) == store.staying, "keys after a reopen", 0);
-    done(varve_close(store.db));
+    expect_ok(varve_open(argv[1], &options, &store.db, &error));
+    expect(count_keys(&store) == store.staying, "keys after a reopen", 0);
+    expect_ok(varve_close(store.db));
     printf("all %" PRIu64 " that expired are gone, all %" PRIu64 " others stay\n",
            store.keys - store.staying, store.staying);
     return 0;

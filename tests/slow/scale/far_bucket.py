@@ -19,14 +19,17 @@ class FarBucket(ServerCase):
                        check=True)
         seconds = time.monotonic() - begun
         content = export(self.dir / name)
+        # forge_changes has written one key for each object, and the key "last" in all of them.
         self.assertEqual((len(content), content[b"last"][0]), (OBJECTS + 1, b"%d" % OBJECTS))
         return seconds
 
     def test_a_restore_takes_at_most_a_sixth_of_the_time_of_one_request_after_the_other(self):
+        """Each request to the bucket takes DELAY_S longer, as over a long distance."""
         s3 = self.serve_as_s3(FolderAsS3(self.dir))
-        self.back_up_until(0).stop()
+        self.back_up_until(revision=0).stop()  # the base of an empty store
         forge_changes(self.folder, range(1, OBJECTS + 1))
-        s3.page_size, s3.hook = 1000, lambda method, key: time.sleep(DELAY_S)
+        s3.page_size = 1000  # as in S3
+        s3.hook = lambda method, key: time.sleep(DELAY_S)
 
         seconds = self.timed_restore("own")
         other = os.environ.get("OTHER_TOOL")

@@ -8,6 +8,7 @@ title="space comes back"
 . "$(dirname "$0")/../../support/script.sh"
 
 prepare
+# run ENGINE STYLE SITUATION
 run() {
     "$build/tests/bench/garbage_bench" "$work/$1-$2-$3" "$1" "$2" "$3" "${SECONDS_QUIET:-60}" \
         "${KEYS:-100000}" >"$work/$1-$2-$3.line" 2>"$work/$1-$2-$3.log"
@@ -20,6 +21,9 @@ for situation in deleted trickle snapshot queue; do
 done
 wait
 cat "$work"/*.line
+
+# varve has a line for each of two styles and four situations. The fields 4, 8 and 12 of a line are
+# the MB on disk, the MB of live data, and the microseconds of a seek.
 [ "$(cat "$work"/varve-*.line | wc -l)" -eq 8 ] || fail "$(cat "$work"/varve-*.log)"
 cat "$work"/varve-*.line | awk '$4 > 1.3 * $8 + 8 || $12 >= 1000 { bad = 1 } END { exit bad }' ||
     fail "garbage stays, or costs seeks time"

@@ -16,6 +16,7 @@
 
 #define DEFAULT_BYTES MIB(256 + 64) /* default cache for blocks, indexes and filters */
 #define KEY_BYTES 16u
+#define OPEN_TABLES_DEFAULT 4000u
 #define STRIDE UINT64_C(2654435761) /* a prime, so its multiples visit each key once */
 
 struct store {
@@ -55,7 +56,7 @@ static size_t store_load(struct store *store)
     char key[32];
     uint8_t value[100];
     struct varve_stats stats;
-    store_open(store, MIB(64), 4000);
+    store_open(store, MIB(64), OPEN_TABLES_DEFAULT);
     for (uint64_t i = 1; i <= store->keys; i++) {
         prng_bytes(&store->prng, value, sizeof value);
         must_ok(varve_put(store->db, key_of(i * STRIDE % store->keys * 2, key),
@@ -81,6 +82,7 @@ static void get_random(struct store *store, bool missing)
     }
 }
 
+/* Prints the reads, the bytes read and the processor time of an average get. */
 static void cost_print(struct store *store, bool missing)
 {
     get_random(store, missing); /* warms the cache */
@@ -94,14 +96,15 @@ static void cost_print(struct store *store, bool missing)
            (double)(clock() - begin) * 1e6 / CLOCKS_PER_SEC / gets);
 }
 
+/* Prints the costs with as much cache per key as a store of so many million keys has. */
 static void row_print(struct store *store, unsigned millions, size_t max_open_tables)
 {
     const size_t cache_bytes = DEFAULT_BYTES * store->keys / millions / 1000000;
     struct varve_stats stats;
     store_open(store, cache_bytes, max_open_tables);
     printf("%8u %9zu", millions, cache_bytes >> 10);
-    cost_print(store, false);
-    cost_print(store, true);
+    cost_print(store, /* missing */ false);
+    cost_print(store, /* missing */ true);
     varve_stats_read(store->db, &stats);
     printf(" %6.1f %5" PRIu64 " %9" PRIu64 "\n", (double)stats.get_runs / (double)stats.gets,
            stats.tables_open, stats.memory_table_bytes >> 10);
@@ -117,12 +120,13 @@ int main(int argc, char **argv)
                           .gets = strtoull(argv[3], NULL, 10),
                           .calls = fault_env_new(env_posix()),
                           .prng = prng_make(1)};
+    /* A billion keys have about 2,000 tables, of which 1,024 descriptors keep some 768 open. */
     const size_t tables = store_load(&store), few = tables * 768 / 2000;
     puts("                      get                     missing key\n"
          "millions cache_KiB    reads   bytes cpu_us    reads   bytes cpu_us"
          "   runs  open table_KiB");
     for (size_t i = 0; i < sizeof millions / sizeof millions[0]; i++)
-        row_print(&store, millions[i], 4000);
+        row_print(&store, millions[i], OPEN_TABLES_DEFAULT);
     puts("with the share of open tables that 1,024 descriptors allow:");
     row_print(&store, 1000, few > 16 ? few : 16);
     fault_env_free(store.calls);

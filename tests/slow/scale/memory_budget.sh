@@ -4,12 +4,12 @@
 title="one budget"
 . "$(dirname "$0")/../../support/script.sh"
 
-budget=67108864
-most_kib=$(((budget >> 10) + 65536))
+budget=$((64 << 20))
+most_kib=$(((budget >> 10) + 64 * 1024))
 prepare
 "$build/tests/bench/varve-bench" --db="$work/db" --num="${NUM:-1000000}" --value-bytes=1000 \
     --reads=200000 --threads=2 --benchmarks=fillrandom,readrandom,seekrandom,readseq,stats \
-    --memory-budget=$budget --cache-bytes=16777216 --memtable-bytes=8388608 \
+    --memory-budget=$budget --cache-bytes=$((16 << 20)) --memtable-bytes=$((8 << 20)) \
     >"$work/bench.log" 2>&1 &
 daemon=$! # killed when the script ends
 

@@ -19,11 +19,13 @@ HEADS = ['store', 'us/op', 'p99.9 us', 'longest s', 'w-amp', 'with log', 'device
 
 
 def read(path):
+    """The reports of one run of varve-bench, by the name of their workload."""
     with open(path, encoding='utf-8') as file:
         return {report['workload']: report for report in map(json.loads, file)}
 
 
 def figures(reports, live_bytes):
+    """The figures of one store, in the order of HEADS."""
     write, settle, scan = (reports[name] for name in ('overwrite', 'waitforcompaction', 'readseq'))
 
     def amplification(name):

@@ -1,5 +1,5 @@
 #!/bin/sh
-# 1 GiB of log is replayed in 2 s, without the time to rewrite it, and a store of 20 GB opens in 200
+# 1 GiB of WAL is replayed in 2 s, without the time to rewrite it, and a store of 20 GB opens in 200
 # ms after a clean close, also with a cold page cache. Medians of ROUNDS. LOG_MIB and STORE_MIB set
 # smaller sizes. Only root can empty the page cache.
 title="opening"
@@ -43,6 +43,7 @@ while [ $round -lt "$rounds" ]; do
     round=$((round + 1))
     reopen warm
 done
+# The same number of rounds again, each after the page cache has been emptied.
 caches=/proc/sys/vm/drop_caches
 while [ -w $caches ] && [ $round -gt 0 ]; do
     round=$((round - 1))

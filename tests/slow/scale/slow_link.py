@@ -12,7 +12,7 @@ from membership import get, put
 
 MEGABYTE = 1000000
 VALUE_BYTES = 200000
-MISSED_SHARE = 0.25  # of the data; that is written during the absence
+MISSED_SHARE = 0.25  # so much of the first data's size is written while the machine is away
 harness.WAIT_TIMEOUT_S = 3600
 
 

@@ -14,8 +14,8 @@ import statistics
 
 MIB = 1 << 20
 MEMTABLE_BYTES = 64 * MIB
-# The bounds of src/engine/DESIGN.md. That on writes also allows for freed bytes; this check is
-# stricter, and leaves them out.
+# The bounds of src/engine/DESIGN.md. For writes this check is stricter: the design allows a factor
+# of 55, and more for freed bytes.
 SPACE_BUSY, SPACE_AT_REST, WRITE_FACTOR = 2.5, 1.3, 42
 
 # What must level off, with the noise that is allowed for: a factor, and an amount on top of it.
@@ -32,6 +32,7 @@ def measure_process(pid):
     """The figures of a process, as Linux reports them."""
     text = "".join(pathlib.Path(f"/proc/{pid}/{name}").read_text() for name in ("status", "io"))
     fields = {name: int(value) for name, value in re.findall(r"(?m)^(\w+):\s+(\d+)", text)}
+    # utime and stime; see proc(5).
     times = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
     return {"memory": fields["VmRSS"] * 1024, "threads": fields["Threads"],
             "descriptors": len(os.listdir(f"/proc/{pid}/fd")), "written": fields["write_bytes"],
@@ -66,6 +67,7 @@ def measure_node(node):
 
 
 def is_idle_end(sample):
+    """Whether it is from the last minute of an idle phase."""
     return sample["phase"] == "idle" and sample["seconds_left"] <= 60
 
 
@@ -117,7 +119,7 @@ def find_unpruned(samples):
 
     when_full = next(sample for sample in idle if sample["cycle"] == BASES_KEPT)
     before, now = (sample["figures"]["changes"]["backup"] for sample in (when_full, idle[-1]))
-    if now > 1.25 * before:
+    if now > 1.25 * before:  # the same noise as for a disk in LEVELS
         yield f"the changes in the bucket grow from {before:,} to {now:,} bytes"
 
 

@@ -56,6 +56,7 @@ class Soak(BucketCase):
         self.samples, self.bucket_requests = [], []
 
     def test_server(self):
+        """README.md lists what must hold. The node runs as a single server, with TLS."""
         node, = self.nodes = self.site.group("server", 1).nodes
         self.members = []
         node.settings = SETTINGS | {"secret_file": self.site.secret_file, "peer_url": node.url,
@@ -64,6 +65,7 @@ class Soak(BucketCase):
         self.soak()
 
     def test_cluster(self):
+        """README.md lists what must hold. The etcd of each node is measured too."""
         group = self.site.group("node", 3, **SETTINGS)
         self.nodes = [self.add_backup_dir(node) for node in group.nodes]
         self.members = [machine.member for machine in group.machines]

@@ -28,7 +28,7 @@ mkdir -p "$bare/bin" "$bare/dev" "$bare/etc" "$bare/srv" "$bare/proc" "$bare/opt
     cp "$root/tests/slow/system/archive_life.sh" "$bare/srv/life.sh" &&
     chown 7070 "$bare/srv" "$bare/etc" || fail "cannot make the root"
 
-# The life ends as a varved with the process id 1, as in a container.
+# archive_life.sh ends by becoming a varved with the process id 1, as in a container.
 timeout -s KILL 600 unshare --net --pid --kill-child --mount-proc="$bare/proc" \
     sh -ec 'ip link set lo up; exec env -i "$(command -v chroot)" "$@"' sh \
     --userspec=7070:7070 "$bare" /bin/sh -ex /srv/life.sh >"$work/life" 2>&1

@@ -10,6 +10,7 @@ wait_until() {
     done
 }
 
+# is_refused ARGUMENT...: varve fails with these arguments.
 is_refused() {
     ! varve "$@"
 }

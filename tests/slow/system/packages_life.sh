@@ -1,4 +1,5 @@
-# Run with sh -ex as root by packages.sh, in a temporary system.
+# The life of the packages on one machine, from installation to purge. packages.sh runs this with
+# `sh -ex` as root, in a temporary system, so any command that fails ends it.
 . /life.sh
 export DEBIAN_FRONTEND=noninteractive
 settings=/etc/varve/varved.conf data=/var/lib/private/varve backups=/var/lib/private/varve-backups

@@ -32,6 +32,7 @@ def expect(found, wanted):
 
 
 def expect_json(found, status, wanted):
+    """Returns the document. `wanted` may be a function of it, for members that vary."""
     expect(found[0], status)
     document = json.loads(found[1])
     expect(document, wanted(document) if callable(wanted) else wanted)

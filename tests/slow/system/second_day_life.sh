@@ -1,4 +1,7 @@
-# Run with sh -ex as root by second_day.sh, in a temporary system: LAYOUT BOOT
+# What an operator does after each of three boots. second_day.sh runs this with `sh -ex` as root, in
+# a temporary system, so any command that fails ends it.
+#
+#   second_day_life.sh usual|own first|second|third
 . /life.sh
 layout=$1 units=/etc/systemd/system bucket=/mnt/safe/shop key=/etc/varve/backup.key
 store=/var/lib/private/varve
@@ -43,6 +46,7 @@ use_token() {
     is_refused --token-file /shop.token get files/1
 }
 
+# Whether the bucket can restore the store's present revision.
 has_newest_write() {
     history=$(varve stats | awk '$1 == "store.history" { print $2 }')
     revision=$(varve stats | awk '$1 == "store.revision" { print $2 }')
@@ -56,6 +60,7 @@ move_to_own_disk() {
     systemctl restart varved
 }
 
+# Fills 60 % of the disk, with values of 4 MB.
 fill_disk() {
     size=$(df --output=size -B1 $store | tail -1)
     for number in $(seq $((size * 6 / 10 / 4000000 + 1))); do

@@ -50,7 +50,7 @@ start_system() {
         mount -t tmpfs tmpfs "$system/dev/shm" &&
         mount --bind "$roots/archives" "$system/var/cache/apt/archives" || fail "cannot mount"
     cp /etc/resolv.conf /etc/hosts "$system/etc"
-    # The system uses the host's network, so npm has to trust the same authorities.
+    # The system uses the host's network, so npm has to trust the same CAs.
     [ -z "${NODE_EXTRA_CA_CERTS:-}" ] || cp "$NODE_EXTRA_CA_CERTS" "$system/etc/host-ca.pem"
     make_archive
     mkdir -p "$system$varve" && tar -C "$system$varve" --strip-components=1 -xf "$archive" ||

@@ -119,6 +119,7 @@ class Load:
 
 class Upgrade(BucketCase):
     def check_store_and_bucket(self, daemon, sender, written):
+        """The store has all that was `written`, and both releases restore it from the bucket."""
         content = export(daemon)
         self.assertEqual({key: content[key][0] for key in written}, written)
 
@@ -128,10 +129,13 @@ class Upgrade(BucketCase):
             with programs_of(release):
                 self.assertTrue(self.restored_content() == content, release.name)
 
-    def test_a_single_server(self):
-        """Each release opens the other's store, after a clean stop and after a crash."""
+    def test_each_release_opens_the_store_of_the_other_after_a_stop_and_after_a_crash(self):
+        """The small memtable makes each release write tables, and not only a WAL."""
         daemon, written = self.add_backup_dir(Daemon(["--memtable-entries=1000"])), {}
-        for step, release in enumerate([OLD, NEW, OLD, NEW, OLD]):
+        stop, kill = daemon.stop, daemon.kill
+
+        for step, (release, end) in enumerate([(OLD, stop), (NEW, stop), (OLD, kill), (NEW, kill),
+                                               (OLD, kill)]):
             start_with(release, daemon)
             with programs_of(release):
                 sender = self.start_backup([daemon], "--every=5s")
@@ -142,13 +146,10 @@ class Upgrade(BucketCase):
             self.check_store_and_bucket(daemon, sender, written)
 
             sender.stop()
-            if step < 2:
-                daemon.stop()
-            else:
-                daemon.kill()
+            end()
         print(len(written), "acknowledged keys")
 
-    def test_a_cluster_under_load(self):
+    def test_rolling_upgrades_and_downgrades_fail_no_call_and_lose_no_write(self):
         # The delay is varved's default, which the harness otherwise sets to 0.
         with programs_of(OLD):
             group = open_site(self).group("shop", drain_delay="1s")
@@ -190,7 +191,7 @@ class Access(unittest.TestCase):
         for node in nodes:
             def put():
                 found = node.request("PUT", "/raw/k", b"v", bearer_token(token)).status
-                return found != 503 and found
+                return found != 503 and found  # a node that is not ready yet is asked again
             self.assertEqual(node.until(put), status)
 
     def test_each_release_changes_the_tokens_of_a_mixed_cluster(self):

@@ -1,4 +1,4 @@
-/* An example client that uses hiredis. The first argument is the server's port. */
+/* Checks binary values, pipelines and transactions with hiredis. The argument is varved's port. */
 #undef NDEBUG
 #include <assert.h>
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-// go-redis against the port in the first argument.
+// Checks strings, pipelines, scans and transactions with go-redis. The argument is varved's port.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// node-redis against the port in the first argument.
+// Checks strings, scans and transactions with node-redis. The argument is varved's port.
 const { deepStrictEqual: equal, rejects } = require('assert');
 const { createClient, WatchError } = require('redis');
 

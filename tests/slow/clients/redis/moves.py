@@ -16,6 +16,7 @@ from harness import until
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 KEYS = 40
+# The slots of each move, and the group that gets them. At first a has the lower half.
 MOVES = [("0-4999", "b"), ("2000-4999", "a"), ("8192-16383", "a")]
 
 
@@ -44,7 +45,7 @@ def benchmark_rounds(node):
     while True:
         output = run_redis("redis-benchmark", node, "--cluster", "-q", "-t", "set,get,incr,mset",
                            "-n", 300, "-c", 4, "-r", 1000)
-        assert output.count("requests per second") == 4, output
+        assert output.count("requests per second") == 4, output  # a line for each test of -t
         yield
 
 
@@ -72,6 +73,7 @@ class Client(threading.Thread):
 
 
 def let_each_finish_a_round(clients, when):
+    """Waits for two more rounds of each, because the first may have begun earlier."""
     before = [client.done for client in clients]
     until(lambda: all(client.done > done + 1 or not client.is_alive()
                       for client, done in zip(clients, before)), "a round " + when)

@@ -1,4 +1,5 @@
-// The part of ioredis and of node-redis in moves.py.
+// A client of moves.py, with ioredis or node-redis. For each line of its input it raises all its
+// counters, checks the replies, and prints "ok".
 const assert = require('assert');
 const readline = require('readline');
 

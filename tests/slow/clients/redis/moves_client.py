@@ -1,4 +1,5 @@
-"""redis-py's part of moves.py."""
+"""A client of moves.py, with redis-py. For each line of its input it raises all its counters,
+checks the replies, and prints "ok"."""
 
 import logging
 import os

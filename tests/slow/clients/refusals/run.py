@@ -20,8 +20,9 @@ import requests
 
 import harness
 import states
+from constants import BATCH_OPS_MAX, BODY_BYTES_MAX, VALUE_BYTES_MAX
 from harness import until
-from states import MIB, USUAL
+from states import USUAL
 from tokens import bearer
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -30,8 +31,8 @@ BODIES = {
     "add": json.dumps({"ops": [{"op": "add", "key": "k", "by": 1}]}).encode(),
     "two-slots": json.dumps({"ops": [{"op": "get", "key": key} for key in "bc"]}).encode(),
     "large": bytes(states.LARGE_BYTES),
-    "over-value": bytes(16 * MIB + 1), "over-body": bytes(32 * MIB + 1),
-    "over-batch": json.dumps({"ops": [{"op": "get", "key": "k"}] * 10001}).encode(),
+    "over-value": bytes(VALUE_BYTES_MAX + 1), "over-body": bytes(BODY_BYTES_MAX + 1),
+    "over-batch": json.dumps({"ops": [{"op": "get", "key": "k"}] * (BATCH_OPS_MAX + 1)}).encode(),
     "over-result": json.dumps({"ops": [{"op": "get", "key": states.LARGEST_KEYS[0]}] * 2}).encode(),
     "over-reads": json.dumps({"ops": [{"op": "check", "key": key, "revision": 1 + index}
                                       for index, key in enumerate(states.LARGEST_KEYS)]}).encode(),
@@ -39,7 +40,8 @@ BODIES = {
 JSON = {"Content-Type": "application/json"}
 DIRECT = {"X-Varve-Forward": "no"}
 
-# status, code, method, target, body, header fields
+# Each row has: status, code, method, target, the name of a body, and header fields. A target may
+# have 15 KiB and a header 16 KiB, so the cookie of 12 KiB must pass the proxies too.
 REFUSALS = [
     (400, "invalid_request", "PUT", "/kv/k", "large", {"If-Match": "12"}),
     (400, "invalid_key", "PUT", "/kv?key=", "large", {}),

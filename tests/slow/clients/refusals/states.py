@@ -17,10 +17,12 @@ from harness import until
 from nemesis import ALWAYS, Switches
 from tokens import TOKENS, bearer, token_lines, write_private
 
-TABLE_HEADER_BYTES = 32
+TABLE_HEADER_BYTES, TABLE_SALT = 32, slice(20, 28)  # see format/sstable.h
+# The header fields of each request, unless it has others.
 USUAL = {"Content-Type": "application/octet-stream", **dict(bearer("root"))}
 LARGE_BYTES = 8 * MIB  # more than the buffers of the sockets hold
-LARGEST_KEYS = ["largest%d" % number for number in range(88)]  # more than a batch may read
+# All but the first get 3 MiB, which is together more than the 256 MiB that a batch may read.
+LARGEST_KEYS = ["largest%d" % number for number in range(88)]
 
 
 def is_listening(port):
@@ -67,7 +69,7 @@ def without_tokens(server):
 
 
 def with_a_key(server):
-    """The change that has written it is no longer kept."""
+    """The store has the key "k", but no longer the change that has written it."""
     server.start_with_table("--changes-keep=0", "--changes-keep-bytes=0")
     server.ask("PUT", "/kv/later", b"x")
     server.ask("POST", "/admin/flush?wait=true")
@@ -145,12 +147,8 @@ def table_damaged(server):
 
 
 def masked_crc(data):
-    crc = 0xffffffff
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
-    crc ^= 0xffffffff
+    """The checksum of a block as a table stores it; see base/crc32c.h."""
+    crc = harness.crc32c(data)
     return struct.pack("<I", ((crc >> 15 | crc << 17) + 0xa282ead8) & 0xffffffff)
 
 
@@ -159,8 +157,10 @@ def compression_unknown(server):
     server.start_with_table()
     [table] = pathlib.Path(server.daemon.data_dir).glob("*.sst")
     whole = table.read_bytes()
-    data, salt = whole[TABLE_HEADER_BYTES:], whole[20:28]
+    data, salt = whole[TABLE_HEADER_BYTES:], whole[TABLE_SALT]
     place = salt + struct.pack("<QQ", int(table.stem), TABLE_HEADER_BYTES)
+
+    # The block ends where its checksum follows. Its last byte names the compression.
     end = next(at for at in range(len(data)) if data.startswith(masked_crc(place + data[:at]), at))
     block = data[:end - 1] + b"\x7f"
     with table.open("r+b") as file:
