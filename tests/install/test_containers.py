@@ -106,7 +106,7 @@ class Containers(unittest.TestCase):
         # Under /run/secrets anybody may read the secret, but one that anybody can write is refused.
         (self.dir / "secrets/varve").chmod(0o666)
         errors = self.run_line("docker compose exec varve varved --check-config")
-        self.assertIn("/run/secrets/varve", errors)
+        self.assertIn("/run/secrets/varve", errors or "the secret was accepted")
 
     def test_three_nodes_with_compose_keep_all_keys_through_each_recovery_of_the_guide(self):
         """The nodes are a, b and c. Each recovery continues with the same cluster."""
