@@ -150,7 +150,7 @@ class Range(RangeCase):
         self.assertEqual(self.listed(query), ["b0", "a0"])
 
     def test_random_combinations_of_bounds_equal_the_model(self):
-        base = "random-listings-"
+        base = self.prefix.replace("/", "-")  # or all keys would lie in one folder
         self.batch([{"op": "put", "key": key, "value": ""} for key in listings.keys_under(base)])
 
         listings.check_over_http(self, self.request, base, count=budget_choose(150, 1500, 15000))

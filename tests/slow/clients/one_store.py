@@ -39,6 +39,8 @@ EXCEPTIONS = {
         "the revision of a range without a tag is the sum of the groups'",
     "Milliseconds.test_every_way_to_read":
         "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early",
+    "Milliseconds.test_(every_way_to_write|a_key_is_gone)":
+        "in any cluster, the time of a commit may differ from the wall clock by half a second",
     "DeleteRange.test_stats|(Count|Stream).test_the_figures":
         "/stats and /metrics have the figures of the node that is asked",
     "test_the_time_of_change_is_sent": "with a token, a response is private",
