@@ -1,13 +1,14 @@
 # Sourced by the scripts: builds a release, starts a daemon, and prints the result.
 #
 # Each script checks one promise. It ends with `SHOWN …` and status 0, or with `NOT SHOWN …` and
-# status 1. VARVED selects another daemon to test, and SHOW_BUILD a complete build directory.
+# status 1. It sets `title` first, which that line repeats. VARVED selects another daemon to test,
+# and SHOW_BUILD a complete build directory.
 
 root=$(cd "$(dirname "$0")" && pwd)
 root=${root%/tests/*}
 build=${SHOW_BUILD:-$root/build-show}
-work=
-daemon=
+work=   # the directory of this run, which is removed at the end
+daemon= # the process id of the running varved, which is killed at the end
 export PYTHONPATH="$root/tests/support/python:$root/api/clients/python/src"
 export PYTHONDONTWRITEBYTECODE=1
 
@@ -58,7 +59,7 @@ run_pytest() {
 }
 
 # start_varved: starts the daemon on $work/data and port $port, and waits until it is ready.
-port=$((20000 + $$ % 10000))
+port=$((20000 + $$ % 10000)) # so that two scripts can run at once
 address=127.0.0.1:$port
 start_varved() {
     "$VARVED" --listen "$address" --data-dir "$work/data" 2>>"$work/varved.log" &
@@ -66,7 +67,7 @@ start_varved() {
     wait_for "http://$address/health/ready"
 }
 
-# wait_for URL: waits up to a minute until the URL returns status 200.
+# wait_for URL: waits up to a minute until the URL returns status 200. $daemon must keep running.
 wait_for() {
     tries=0
     until curl -sf -o /dev/null --max-time 5 "$1"; do
@@ -105,7 +106,8 @@ new_seed() {
 
 ticks_per_s=$(getconf CLK_TCK)
 
-# Prints the processor time that these processes have used, in clock ticks.
+# Prints the processor time that these processes have used, in clock ticks. Behind the name of the
+# program, the fields 12 and 13 of /proc/PID/stat are utime and stime.
 processor_ticks() {
     for pid; do
         sed 's/.*) //' "/proc/$pid/stat" | awk '{ print $12 + $13 }'

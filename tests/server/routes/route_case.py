@@ -1,7 +1,6 @@
 """Helpers and constants that several files of this folder share."""
 
 import concurrent.futures
-import re
 
 from harness import ACCEPT_NDJSON, Case, Daemon, percent
 
@@ -70,13 +69,6 @@ def start_own_daemon(test, *args):
     daemon = Daemon(args)
     test.addCleanup(daemon.remove)
     return daemon.start()
-
-
-def find_metric(daemon, name, headers=()):
-    """Returns the integer value of a sample in /metrics, or None if there is no such sample."""
-    text = daemon.request("GET", "/metrics", None, headers).body.decode()
-    found = re.search(r"^%s (\d+)$" % re.escape(name), text, re.M)
-    return int(found[1]) if found else None
 
 
 def run_in_threads(work, threads):

@@ -19,7 +19,8 @@ from exit_status import ToolExit, VarvedExit, VarveExit
 from harness import (ACCEPT_NDJSON, JSON, RAW, Case, Daemon, b64, clean_env, require_built,
                      run_varved)
 from programs import run_varve, run_varve_tool, varve_path
-from route_case import TABLE_HEADER_BYTES, RouteCase, find_metric, start_own_daemon
+from probes import metric
+from route_case import TABLE_HEADER_BYTES, RouteCase, start_own_daemon
 from tokens import bearer_token, token_lines, write_private
 
 NAME_BYTES_MAX = 64
@@ -331,7 +332,7 @@ class Folder(unittest.TestCase):
         self.stopped_daemon_with_backups("newer-but-foreign")
 
         own.start()
-        reported = own.until(lambda: find_metric(own, LAST_BACKUP_METRIC))
+        reported = own.until(lambda: metric(own, LAST_BACKUP_METRIC))
 
         self.assertLessEqual(reported, own_backup_done_at)
 
@@ -354,7 +355,7 @@ class Offsite(unittest.TestCase):
         return self.daemon.request(method, target, body, bearer_token(token))
 
     def metric(self, name):
-        return find_metric(self.daemon, name, bearer_token("admin"))
+        return metric(self.daemon, name, bearer_token("admin"))
 
     def test_the_scope_backup_allows_no_more_than_an_offsite_backup_needs(self):
         """That is to follow the changes, to handle backups named offsite-*, and to report."""

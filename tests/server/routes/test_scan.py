@@ -14,7 +14,8 @@ import pytest
 from constants import BATCH_OPS_MAX, KIB, MIB
 from harness import (ACCEPT_NDJSON, RAW, Daemon, b64, budget_choose, make_request, percent, until,
                      url64)
-from route_case import TABLE_HEADER_BYTES, RouteCase, find_metric, run_in_threads
+from probes import metric
+from route_case import TABLE_HEADER_BYTES, RouteCase, run_in_threads
 
 pytestmark = pytest.mark.concurrent
 
@@ -43,7 +44,7 @@ def stream_request(query=""):
 
 class ScanCase(RouteCase):
     def metric(self, name):
-        value = find_metric(self.daemon, name)
+        value = metric(self.daemon, name)
         self.assertIsNotNone(value, "there is no metric " + name)
         return value
 

@@ -8,7 +8,7 @@ title="large store"
 . "$(dirname "$0")/../../support/script.sh"
 
 gb=${GB:-40}
-disk_gb=$((gb + gb / 8 + 3)) # for the WAL and running compactions
+disk_gb=$((gb + gb / 8 + 3)) # an eighth for garbage, and 3 GB for the WAL and running compactions
 memory_bytes=$((1 << 30))
 
 # with_memory_limit COMMAND...: runs the command in a cgroup that has memory_bytes and no swap.
