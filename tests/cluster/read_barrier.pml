@@ -12,6 +12,9 @@
  *   VOTERS_MAX=5     there may be five voters
  *   ANY_LEADER       the leader may have been removed
  *   COMPARES_TERM    the check after the read compares the applied term, not the index
+ *
+ * NEVER_READS adds an assertion that must fail, which shows that the rules let reads pass at all.
+ * VOTERS, ENTRIES and CHANGES set the size of the search.
  */
 #ifndef VOTERS
 #define VOTERS 3 /* at the start */
@@ -20,7 +23,7 @@
 #define VOTERS_MAX 3
 #endif
 #ifndef ENTRIES
-#define ENTRIES 5
+#define ENTRIES 5 /* the length of the log at most */
 #endif
 #ifndef CHANGES
 #define CHANGES 2 /* promotions and removals; a replacement is one of each */
@@ -73,7 +76,7 @@ proctype raft() {
         last < ENTRIES;
         newest = log[last].term;
         voters = log[last].voters;
-        select (quorum : 1 .. 31);
+        select (quorum : 1 .. 31); /* any set of the five members but the empty one */
         select (member : 0 .. 4);
 
         if
@@ -116,7 +119,8 @@ proctype asked_member() {
     od
 }
 
-/* src/cluster/replication/reader.c. Where a condition is false, the read waits for an entry instead. */
+/* Models src/cluster/replication/reader.c. Where a condition is false, the real read waits for an
+ * entry instead. */
 proctype reader() {
     short non_write_entries;
     byte first_term, leader, voters, acknowledged, from, index, version, revision;

@@ -1,4 +1,9 @@
-"""Reads that write no entry, and a cluster that nobody writes to."""
+"""Reads that write no entry to etcd's log, and a cluster that nobody writes to.
+
+Before a read, a node must pass a barrier, which proves that it has all acknowledged writes. That is
+either an entry in the log, or a cheaper question to a follower of etcd. See "Reads" in
+src/cluster/replication/README.md.
+"""
 
 import concurrent.futures
 import time
@@ -7,17 +12,19 @@ import unittest
 import pytest
 
 from cluster import LONG_TIMEOUTS, open_site
-from harness import until
+from harness import ACCEPT_NDJSON, until
 from nemesis import ALWAYS
 from workload import try_request
 
 pytestmark = pytest.mark.concurrent
 
-GET = {"op": "get", "key": "k/1"}
+MEMTABLE_ENTRIES = 1000
+LONG_READ_KEYS = 9000  # more than an event loop reads in one step
+PTTL_NO_SUCH_KEY = -2
 
 
-def skips_the_entry(node, read=None):
-    """Whether this read has passed all its barriers without an entry."""
+def reads_without_log_entry(node, read=None):
+    """Runs `read`, by default a GET. True if it has passed all its barriers through a follower."""
     before = node.cluster_stats()
     if read:
         read()
@@ -31,23 +38,25 @@ def skips_the_entry(node, read=None):
 class Three(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.group = open_site(cls).group("r", memtable_entries=1000, **LONG_TIMEOUTS).start()
+        cls.group = open_site(cls).group("r", memtable_entries=MEMTABLE_ENTRIES, **LONG_TIMEOUTS)
+        cls.group.start()
         cls.addClassCleanup(cls.group.stop)
 
     def setUp(self):
         self.node, self.other = [machine.node for machine in self.group.machines
                                  if not machine.member.is_leader()][:2]
-        until(lambda: skips_the_entry(self.node), "the node has found a follower")
+        until(lambda: reads_without_log_entry(self.node), "the node has found a follower")
         self.conn = self.enterContext(self.node.connect())
         self.resp = self.enterContext(self.node.resp())
         self.resp.call("flushdb")
 
-    def readers(self):
+    def ways_to_find_k1(self):
         """Each returns whether it finds k/1. The long ones meet it in a later step, on a worker."""
         def document(*request):
             return self.conn.request(*request).json()
 
-        absent = [{"op": "get", "key": "absent"}] * 9000
+        absent = [{"op": "get", "key": "absent"}] * LONG_READ_KEYS
+        long_batch = {"ops": [*absent, {"op": "get", "key": "k/1"}]}
         return {
             "GET": lambda: self.conn.request("GET", "/raw/k/1").status == 200,
             "HEAD": lambda: self.conn.request("HEAD", "/kv/k/1").status == 200,
@@ -56,83 +65,100 @@ class Three(unittest.TestCase):
             "count": lambda: document("GET", "/kv/range?count_only=true")["count"],
             "check": lambda: self.conn.request("POST", "/kv/batch", {"ops": [
                 {"op": "check", "key": "k/1", "revision": 0}]}).status == 412,
-            "long batch": lambda: document("POST", "/kv/batch",
-                                           {"ops": [*absent, GET]})["results"][9000]["found"],
+            "long batch": lambda: document("POST", "/kv/batch", long_batch)["results"][-1]["found"],
             "get": lambda: self.resp.call("get", "k/1"),
-            "long mget": lambda: self.resp.call("mget", *["absent"] * 9000, "k/1")[9000],
+            "long mget": lambda: self.resp.call("mget", *["absent"] * LONG_READ_KEYS, "k/1")[-1],
             "exec": lambda: self.resp.pipeline([["multi"], ["get", "k/1"], ["exec"]])[2][0],
-            "pttl": lambda: self.resp.call("pttl", "k/1") != -2,
+            "pttl": lambda: self.resp.call("pttl", "k/1") != PTTL_NO_SUCH_KEY,
             "scan": lambda: self.resp.call("scan", 0)[1],
             "keys": lambda: self.resp.call("keys", "*"),
             "dbsize": lambda: self.resp.call("dbsize"),
             "randomkey": lambda: self.resp.call("randomkey"),
         }
 
-    def test_reads_write_nothing_even_if_the_key_expires_later(self):
+    def test_reads_write_no_log_entry_even_if_the_key_expires_later(self):
+        """Only a key whose time is up needs an entry, which brings the cluster's time."""
         self.resp.call("set", "k/1", "v", "ex", 3600)
-        for name, read in self.readers().items():
-            self.assertTrue(read(), name)
-            until(lambda read=read: skips_the_entry(self.node, read), name)
+
+        for name, finds_k1 in self.ways_to_find_k1().items():
+            with self.subTest(name):
+                self.assertTrue(finds_k1())
+                until(lambda read=finds_k1: reads_without_log_entry(self.node, read), name)
 
     def test_an_expired_key_is_not_read(self):
-        def finds(target):
-            accept = [("Accept", "application/x-ndjson")]
-            return lambda: b"k/1" in self.conn.request("GET", target, None, accept).body
+        """Only log entries advance the cluster's time, so a read through a follower may go by a
+        time that is a second old. It must not find a key that has expired in that second."""
+        def export_finds_k1():
+            return b"k/1" in self.conn.request("GET", "/kv/range", headers=ACCEPT_NDJSON).body
 
-        streams = {"export": finds("/kv/range"),
-                   "setnx": lambda: not self.resp.call("setnx", "k/1", 1)}
-        for name, read in (self.readers() | streams).items():
-            self.resp.call("set", "k/1", "v", "px", 1)
-            time.sleep(0.005)
-            self.assertFalse(read(), name)
+        ways = self.ways_to_find_k1() | {"export": export_finds_k1,
+                                         "setnx": lambda: not self.resp.call("setnx", "k/1", 1)}
+        for name, finds_k1 in ways.items():
+            with self.subTest(name):
+                self.resp.call("set", "k/1", "v", "px", 1)
+                time.sleep(0.005)  # longer than the key's millisecond
 
-    def test_a_time_to_live_runs_between_entries(self):
-        self.resp.call("set", "k/1", "v", "px", 3_600_000)
-        time.sleep(0.02)
-        self.assertLessEqual(self.resp.call("pttl", "k/1"), 3_600_000 - 18)
+                self.assertFalse(finds_k1())
+
+    def test_a_time_to_live_counts_down_between_log_entries(self):
+        ttl_ms, waited_ms, rounding_ms = 3_600_000, 20, 2
+        self.resp.call("set", "k/1", "v", "px", ttl_ms)
+
+        time.sleep(waited_ms / 1000)
+
+        self.assertLessEqual(self.resp.call("pttl", "k/1"), ttl_ms - waited_ms + rounding_ms)
 
     def test_a_read_waits_for_a_node_that_is_behind(self):
+        # The node cannot flush. So it stops applying the log when all its memtables are full, and
+        # misses the write of k/1.
         self.addCleanup(self.node.switches.clear)
         self.node.switches.set("sync_hangs", ALWAYS)
-
-        # Its memtables fill up, and then it stops applying the log.
-        ops = [{"op": "put", "key": "filler/%d" % i, "value": ""} for i in range(1000)]
-        for _ in range(12):
-            self.assertEqual(self.other.request("POST", "/kv/batch", {"ops": ops}).status, 200)
+        one_memtable = {"ops": [{"op": "put", "key": "filler/%d" % i, "value": ""}
+                                for i in range(MEMTABLE_ENTRIES)]}
+        for _ in range(12):  # more memtables than a store keeps
+            self.assertEqual(self.other.request("POST", "/kv/batch", one_memtable).status, 200)
         self.assertEqual(self.other.request("PUT", "/raw/k/1", b"new").status, 200)
         self.assertEqual(self.conn.request("GET", "/raw/k/1?consistency=stale").status, 404)
 
         with concurrent.futures.ThreadPoolExecutor() as pool:
             answer = pool.submit(self.conn.request, "GET", "/raw/k/1")
-            concurrent.futures.wait([answer], 1)  # a wrong response would come at once
+            concurrent.futures.wait([answer], timeout=1)  # a wrong response would come at once
             self.node.switches.clear()
+
             self.assertEqual(answer.result().body, b"new")
 
     @pytest.mark.races_timer
     def test_an_idle_cluster_writes_about_one_entry_a_second(self):
-        """Each node would write and sync once a second otherwise."""
-        def is_quiet():
+        """The three idle nodes take turns with their heartbeats, and sync only every 5 s. Otherwise
+        each would write and sync once a second. The log's version counts its entries."""
+        def writes_and_syncs_rarely():
+            entries = 6
             began, first = time.monotonic(), self.node.cluster_stats()["version"]
-            synced = set()
-            while (figures := self.node.cluster_stats())["version"] < first + 6:
-                synced.add(figures["synced_version"])
+            synced_versions = set()
+            while (stats := self.node.cluster_stats())["version"] < first + entries:
+                synced_versions.add(stats["synced_version"])
                 time.sleep(0.1)
-            return 4 < time.monotonic() - began < 7 and len(synced) <= 3
+            seconds, syncs = time.monotonic() - began, len(synced_versions) - 1
 
-        until(is_quiet, "the cluster is quiet")
+            # The first entry may come at once. At most two syncs fit into seven seconds.
+            return entries - 2 < seconds < entries + 1 and syncs <= 2
+
+        until(writes_and_syncs_rarely, "the cluster is quiet")
 
 
 class Growing(unittest.TestCase):
-    def test_reads_take_an_entry_beside_a_fourth_voter(self):
-        group = open_site(self).group("g", **LONG_TIMEOUTS).start()
+    def test_reads_write_log_entries_only_while_there_is_a_fourth_voter(self):
+        """A follower and its leader are a majority only of up to three voters. With more, a read
+        through a follower could be stale."""
+        group = open_site(self).group("g", nodes=3, **LONG_TIMEOUTS).start()
         node = next(machine.node for machine in group.machines if not machine.member.is_leader())
-        until(lambda: skips_the_entry(node), "the node has found a follower")
+        until(lambda: reads_without_log_entry(node), "the node has found a follower")
 
         # The node reads nothing meanwhile, so only its check after the next read can notice this.
         fourth = group.add_machine()
         fourth.node.start()
-        self.assertFalse(skips_the_entry(node))
+        self.assertFalse(reads_without_log_entry(node))
 
         until(lambda: try_request(node, "DELETE", "/admin/cluster/nodes/" + fourth.name),
               "a removal")
-        until(lambda: skips_the_entry(node), "reads write nothing again")
+        until(lambda: reads_without_log_entry(node), "reads write nothing again")

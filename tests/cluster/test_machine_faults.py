@@ -20,6 +20,7 @@ import pytest
 
 from cluster import Balancer, KeepAliveWriters, open_site
 from cluster_faults import KINDS, ClusterFaults
+from constants import MIB
 from harness import SEED, budget_choose, require, require_built, until
 from linear import Violation
 from order import Order
@@ -28,6 +29,7 @@ from workload import (LASTING_S, Count, Kept, Run, check_counter, check_expiries
 
 pytestmark = pytest.mark.integration
 
+# The number of random faults; 0: each kind strikes once.
 FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
 FAULTS_PER_HISTORY = 20
 # Flushes, compactions and trimming happen all the time, and short faults outlast a request.
@@ -43,10 +45,13 @@ class Histories(unittest.TestCase):
         self.seed = SEED
         self.random = random.Random(self.seed)
         self.group = self.site.group("m", **SETTINGS)
+
+        # The nodes must end with equal content although their settings differ.
         self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
         self.group.nodes[0].settings["etcd_entry_bytes"] = "64KiB"
         self.group.nodes[2].settings["etcd_entry_bytes"] = "128KiB"
-        self.faults = ClusterFaults(self.group, self.random, 3 if FAULTS else 1)
+
+        self.faults = ClusterFaults(self.group, self.random, longest_s=3 if FAULTS else 1)
         self.order, self.kept, self.figures = Order(), {}, collections.Counter()
 
     def test_all_kinds_of_faults_are_possible(self):
@@ -61,12 +66,16 @@ class Histories(unittest.TestCase):
             return self.random.sample(kinds, len(kinds))
         return self.random.choices(kinds, [KINDS[kind][0] for kind in kinds], k=FAULTS)
 
-    def live(self, name, faults):
+    def run_and_check_history(self, name, faults):
+        """Clients use all nodes while these faults strike. Raises Violation unless their history is
+        linearizable, and all stores end equal and have each acknowledged write."""
         run = Run(self.group.nodes, name, self.random.random())
         self.addCleanup(run.stop)
-        balanced = self.faults.balanced = KeepAliveWriters(self.balancer, "balanced/" + name, 3)
+        balanced = self.faults.balanced = KeepAliveWriters(self.balancer, "balanced/" + name,
+                                                           count=3)
+
         for kind in faults:
-            # Often the cluster gets time for some requests before the next fault.
+            # Before each fault the clients get time for 50 requests, unless that takes too long.
             mark, end = len(run.ops) + 50, time.monotonic() + self.random.choice((0.1, 1, 3))
             while len(run.ops) < mark and time.monotonic() < end:
                 time.sleep(0.05)
@@ -77,6 +86,7 @@ class Histories(unittest.TestCase):
         balanced.wait_all_served()
         balanced.stop()
         run.finish()
+
         self.figures.update(run.check(self.order), histories=1, faults=len(faults))
         self.figures["follower reads since the nodes started"] = sum(
             node.cluster_stats()["follower_reads"] for node in self.group.nodes)
@@ -95,14 +105,18 @@ class Histories(unittest.TestCase):
             print(*self.faults.events, sep="\n", file=file)
 
     def test_histories_under_faults_are_linearizable(self):
+        """Clients use three nodes while programs are killed and paused, links are cut, disks fill
+        up and the power fails. Their requests must have an order that explains all responses, and
+        no acknowledged write may be lost. A failure prints the last faults and the logs."""
         faults = self.choose_faults()
         print("seed %d; namespaces: %s; disks: %s; %s" % (
             self.seed, self.site.has_links, self.site.has_disks,
             dict(collections.Counter(faults))), flush=True)
+
         try:
             self.balancer = Balancer(self.group.start())
             for first in range(0, len(faults), FAULTS_PER_HISTORY):
-                self.live("h%d" % first, faults[first:first + FAULTS_PER_HISTORY])
+                self.run_and_check_history("h%d" % first, faults[first:first + FAULTS_PER_HISTORY])
                 print(", ".join("%d %s" % (n, what) for what, n in self.figures.items()),
                       flush=True)
         except Exception:
@@ -120,50 +134,72 @@ class Disks(unittest.TestCase):
         site = open_site(self, isolates=True)
         require(site.has_disks, "no file system can be mounted")
         first, second, small = site.group("d").start().nodes
-        small.disk.leave_free(16 << 20)
-        for number in range(24):
+        small.disk.leave_free(16 * MIB)
+        for number in range(24):  # more MiB than the small disk holds
             until(lambda key="/raw/bulk/%d" % number:
-                  try_request(first, "PUT", key, random.randbytes(1 << 20)), "a put")
+                  try_request(first, "PUT", key, random.randbytes(MIB)), "a put")
         until(lambda: try_request(first, "PUT", "/raw/kept", b"value"), "a put")
+
         until(lambda: try_request(first, "DELETE", "/kv?prefix=bulk/"), "a delete")
         for node in (first, second):
-            node.request("POST", "/admin/compact?wait=true")
+            node.request("POST", "/admin/compact?wait=true")  # their stores now fit the small disk
 
-        # If it has asked for a checkpoint before the delete, it waits a minute for its next one.
+        # If it has asked for a checkpoint before the delete, it pauses for a minute before its next
+        # one. So the test allows twice the usual time.
         with contextlib.suppress(AssertionError):
             small.wait_for_log_lines("it discards its store")
         self.assertIn("no space to apply the log",
                       small.wait_for_log_lines("it discards its store")[0])
         self.assertEqual(until(lambda: try_request(small, "GET", "/raw/kept")).body, b"value")
 
-    def test_a_power_cut_drops_what_was_not_synced(self):
+    def test_a_simulated_power_cut_drops_what_was_not_synced(self):
+        """This tests the harness. Where it cannot mount file systems, a power cut drops nothing."""
         site = open_site(self, isolates=True)
-        disk = site.disk("disk", 16 << 20)
+        disk = site.disk("disk", 16 * MIB)
         with open(disk.path + "/file", "wb", buffering=0) as file:
             file.write(b"old")
             os.fsync(file.fileno())
             os.pwrite(file.fileno(), b"new", 0)
+
         disk.lose_power()
+
         with open(disk.path + "/file", "rb") as file:
             self.assertEqual(file.read(), b"old" if site.has_disks else b"new")
 
 
 class Checks(unittest.TestCase):
-    def test_early_expiries_are_caught(self):
-        def check(*seconds):
-            check_expiries({key: {"expires_at": LASTING_S + at} for key, at in zip("ab", seconds)},
-                           {"a": Kept(1, 100), "b": Kept(2, 101)})
+    """The checks of a history can fail."""
 
-        check(100, 101)
-        for wrong in ((101, 100), (40, 101)):
-            with self.assertRaises(Violation, msg=wrong):
-                check(*wrong)
+    def test_the_check_of_expiries_catches_a_key_that_expires_early(self):
+        """The key a is written at the second 100, and b at 101, with the same time to live."""
+        def check(a_counts_from, b_counts_from):
+            check_expiries({"a": {"expires_at": a_counts_from + LASTING_S},
+                            "b": {"expires_at": b_counts_from + LASTING_S}},
+                           {"a": Kept(revision=1, sent_s=100), "b": Kept(revision=2, sent_s=101)})
 
-    def test_wrong_counts_are_caught(self):
-        first, lost = Count(0, 1, True, 1), Count(2, 3, True, None)
-        check_counter([first, lost, Count(4, 5, False, 1), Count(6, 7, True, 3)])
-        for wrong in ([Count(0, 1, True, 1)], [Count(2, 3, False, 0)], [Count(2, 3, True, 3)],
-                      [Count(2, 3, False, 2), Count(4, 5, True, 2)],
-                      [Count(0, 1, False, 2), lost]):
-            with self.assertRaises(Violation, msg=wrong):
-                check_counter([first, *wrong])
+        check(a_counts_from=100, b_counts_from=101)
+        with self.assertRaises(Violation, msg="the later key expires first"):
+            check(a_counts_from=101, b_counts_from=100)
+        with self.assertRaises(Violation, msg="a key expires a minute early"):
+            check(a_counts_from=100 - 60, b_counts_from=101)
+
+    def test_the_check_of_a_counter_catches_values_that_no_order_explains(self):
+        def incr(at, result):
+            return Count(begin=at, end=at + 1, adds=True, value=result)
+
+        def read(at, result):
+            return Count(begin=at, end=at + 1, adds=False, value=result)
+
+        first, unanswered = incr(at=0, result=1), incr(at=2, result=None)
+
+        # An increment without a response may take effect late.
+        check_counter([first, unanswered, read(at=4, result=1), incr(at=6, result=3)])
+
+        for name, later in {
+                "two increments have the same result": [incr(at=0, result=1)],
+                "a read misses an increment": [read(at=2, result=0)],
+                "an increment skips a value": [incr(at=2, result=3)],
+                "a read sees a later increment": [read(at=2, result=2), incr(at=4, result=2)],
+                "a read sees a later unanswered one": [read(at=0, result=2), unanswered]}.items():
+            with self.subTest(name), self.assertRaises(Violation):
+                check_counter([first, *later])

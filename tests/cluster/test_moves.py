@@ -6,8 +6,9 @@ the moving slots, which nobody else touches, and an export must show just those.
 use a few *busy* keys through any node and on both ports, and the history of each must be
 linearizable.
 
-By default each phase is struck twice. MOVES or VARVE_BUDGET=long asks for a number of moves with
-random faults. MEGABYTES is the size of the large move.
+The node that copies the keys of a move is its *driver*. By default each phase is struck twice.
+MOVES or VARVE_BUDGET=long asks for a number of moves with random faults. MEGABYTES is the size of
+the large move.
 """
 
 import base64
@@ -30,8 +31,9 @@ import unittest
 
 import pytest
 
-from cluster import (COMMAND_TIMEOUT_S, claims_of, export, open_site, read_map, settled_claims,
-                     slot_of, start_groups, start_varve, varve)
+from cluster import (COMMAND_TIMEOUT_S, SLOTS, claims_of, export, open_site, read_map,
+                     settled_claims, slot_of, start_groups, start_varve, varve)
+from exit_status import VarveExit
 from harness import SEED, ProtocolError, b64, budget_choose, free_port, until
 from history import RAW_FIELD
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
@@ -52,12 +54,20 @@ REQUEST_FAULTS = ["kill_command", "lose_response", "deliver_late", "abort_meanwh
 KILLS = ["kill_driver", "kill_source_node", "kill_target_node", "kill_source", "kill_target"]
 SLOW_FAULTS = ["pause_driver", "pause_driver", "pause_source_node", "kill_etcd", "pause_etcd"]
 PAUSES_S = 0.5, 3, 7  # the last one is enough for another node to take over
+# What the clients do, by frequency. "brief" is a put with a short time to live.
 KINDS = ["get"] * 5 + ["put", "put", "delete", "brief", "incr"]
 REFUSED, UNKNOWN = object(), object()
+REVISION_GAP = 1 << 32  # a move raises the target's revision so far above the source's
+# How `varve cluster move` may end under faults. The fault kill_command kills it.
+MOVE_EXITS = (VarveExit.OK, VarveExit.UNREACHABLE, VarveExit.REFUSED, VarveExit.CONDITION_FAILED,
+              VarveExit.OUTCOME_UNKNOWN, -signal.SIGKILL)
+
+# A request at a relay: the node that it is for, its bytes, and a function that ends its connection.
+Request = collections.namedtuple("Request", "node data hang_up")
 
 
 class Relay(socketserver.ThreadingTCPServer):
-    """Passes requests on to a node. `sees(head, body, hang_up)` returns False to drop one."""
+    """Passes requests to a node. `sees(node, head, body, hang_up)` returns False to drop one."""
 
     daemon_threads, block_on_close, allow_reuse_address = True, False, True
 
@@ -155,6 +165,7 @@ class Client:
         return {"not_found": None, "outcome_unknown": UNKNOWN}.get(code, REFUSED)
 
     def resp(self, name, key, *more):
+        """Returns REFUSED, UNKNOWN, or the reply."""
         reply = self._call(self.random.choice(self.owners[key].nodes).resp,
                            lambda conn: conn.pipeline([(name, key, *more)])[0])
         if not isinstance(reply, ReplyError):
@@ -237,6 +248,8 @@ class History:
             client.close()
 
     def check(self, nodes):
+        """Stops the clients. Raises Violation unless each key's history is linearizable, and
+        otherwise returns figures."""
         self.stop()
         if self.errors:
             raise self.errors[0]
@@ -260,6 +273,7 @@ def add_relays(test, nodes, sees):
 
 
 def driver_of(group):
+    """The node that the group's map names as the driver of its move, or else its first one."""
     name = (read_map(group) or {}).get("move", {}).get("progress", {}).get("driver")
     return next((node for node in group.nodes if node.settings["node_name"] == name),
                 group.nodes[0])
@@ -289,7 +303,8 @@ class Moves(unittest.TestCase):
     # Quiet keys
 
     def write_quiet(self, key, value):
-        """A refusal changes nothing, and after an unknown outcome the key is no longer checked."""
+        """A refusal changes nothing, and after an unknown outcome the key is no longer checked. The
+        value None deletes it. Keys that end with 0 get a time to live."""
         query = "ttl=%d" % LASTING_S if value and key.endswith("0") else ""
         for _ in range(2 * len(self.groups)):
             result = self.writer.http("PUT" if value else "DELETE", key, value, query)
@@ -303,6 +318,7 @@ class Moves(unittest.TestCase):
         self.write_quiet(self.pool[-1], "%016x" % self.random.getrandbits(64))
 
     def check_quiet(self):
+        """Raises Violation unless an export has exactly the quiet keys. Returns its items."""
         items = export(self.groups, "quiet/")
         found = [(item["key"], item["value"], "expires_at" in item) for item in items
                  if item["key"] not in self.doubtful]
@@ -317,6 +333,7 @@ class Moves(unittest.TestCase):
     # Steps
 
     def name_step(self, head, body):
+        """Which of the STEPS this request is. Also notes the phase that a map sets."""
         line = head.partition(b"\r\n")[0].decode()
         if line.startswith("PUT"):
             self.phase = json.loads(body).get("move", {"phase": "none"})["phase"]
@@ -335,12 +352,15 @@ class Moves(unittest.TestCase):
             return True
         with self.lock:
             try:
-                return self.take_step(self.name_step(head, body), (node, head + body, hang_up))
+                return self.take_step(self.name_step(head, body),
+                                      Request(node, head + body, hang_up))
             except Exception as error:  # passes the error to the test
                 self.errors.append(error)
                 return True
 
     def take_step(self, step, request):
+        """Checks the maps, changes quiet keys, and injects the next fault if this is its step.
+        Returns whether the request goes on to its node."""
         # The target first: the source gives slots up before the target takes them.
         maps = read_map(self.target), read_map(self.source)
         if all(maps) and claims_of(self.target, maps[0]) & claims_of(self.source, maps[1]):
@@ -369,18 +389,18 @@ class Moves(unittest.TestCase):
 
     @staticmethod
     def deliver(request):
-        with contextlib.suppress(OSError, ProtocolError), request[0].connect() as conn:
-            conn.send(request[1])
+        with contextlib.suppress(OSError, ProtocolError), request.node.connect() as conn:
+            conn.send(request.data)
             conn.response()
 
     def lose_response(self, request):
         self.deliver(request)
-        request[2]()
+        request.hang_up()
         return False
 
     def deliver_late(self, request):
         self.late.append(request)
-        request[2]()
+        request.hang_up()
         return False
 
     def abort_meanwhile(self, _):
@@ -443,6 +463,7 @@ class Moves(unittest.TestCase):
     # Moves
 
     def choose_slots(self, history):
+        """Chooses the next move: a slot with busy keys, and some or many of its neighbours."""
         self.tag = re.search("{(.*)}", self.random.choice(history.keys))[1]
         claims, first = settled_claims(self.groups), slot_of(self.tag)
         self.source = next(group for group in self.groups if first in claims[group.name])
@@ -454,6 +475,7 @@ class Moves(unittest.TestCase):
         self.arguments = ["cluster", "move", "%d-%d" % (first, last), "--to", self.target.name]
 
     def run_command(self, *more):
+        """Runs the command of the present move. Returns whether it has succeeded."""
         with self.lock:
             self.is_watching = True
             self.command = start_varve(self.groups, *self.arguments, *more)
@@ -466,15 +488,18 @@ class Moves(unittest.TestCase):
                                           self.command.returncode, errors.strip()))
         if self.errors:
             raise self.errors[0]
-        self.assertIn(self.command.returncode, (0, 3, 4, 5, 6, -9), errors)
-        return self.command.returncode == 0
+        self.assertIn(self.command.returncode, MOVE_EXITS, errors)
+        return self.command.returncode == VarveExit.OK
 
-    def move(self, history, faults, may_abort):
+    def move_and_check(self, history, faults, may_abort):
+        """Repeats the command until the move has ended, while these (step, fault) strike. Then the
+        target must have the slots, and all quiet keys must be there with higher revisions."""
         self.choose_slots(history)
         self.faults, self.pool, self.phase = list(faults), [], None
         for _ in range(20):
             self.add_quiet()
         before = max((self.writer.revisions[key] for key in self.pool), default=0)
+
         for attempt in itertools.count():
             if self.run_command():
                 break
@@ -487,10 +512,11 @@ class Moves(unittest.TestCase):
         while self.late:
             self.deliver(self.late.pop())
         history.settle(self.nodes)
+
         self.assertIn(slot_of(self.tag), settled_claims(self.groups)[self.target.name])
         for item in self.check_quiet():
             if slot_of(item["key"]) == slot_of(self.tag):
-                self.assertGreater(item["revision"], before + (1 << 32), item)
+                self.assertGreater(item["revision"], before + REVISION_GAP, item)
         self.figures["moves"] += 1
 
     def choose_faults(self):
@@ -506,17 +532,25 @@ class Moves(unittest.TestCase):
             for faults in (REQUEST_FAULTS, KILLS)]
 
     def test_moves_under_faults_lose_nothing(self):
+        """Slots move between groups while clients use them. At exact steps of each move, programs
+        are killed or paused, and requests are lost or late. No key may be lost or come back, no
+        slot may have two owners, and the history of each key must be linearizable."""
         print("seed %d" % self.seed, flush=True)
-        faults = self.choose_faults()
+        faults_by_move = self.choose_faults()
         try:
             start_groups(self.groups)
             urls = [group.url for group in self.groups]
-            until(lambda: self.attempt("cluster", "shard", *urls), "maps")
-            for first in range(0, len(faults), MOVES_PER_HISTORY):
+            until(lambda: self.varve_succeeds("cluster", "shard", *urls), "maps")
+
+            # A history is checked after a few moves, because the check of a long one is slow.
+            for first in range(0, len(faults_by_move), MOVES_PER_HISTORY):
                 history = History(self.groups, "h%d" % first, self.random)
                 self.addCleanup(history.stop)
-                for number, some in enumerate(faults[first:first + MOVES_PER_HISTORY], first):
-                    self.move(history, some, number > 0)
+                for number, faults in enumerate(faults_by_move[first:first + MOVES_PER_HISTORY],
+                                                start=first):
+                    # An abort would delete the copy that the first move is meant to find.
+                    self.move_and_check(history, faults, may_abort=number > 0)
+
                 self.figures.update(history.check(self.nodes))
                 print(", ".join("%d %s" % (n, what) for what, n in self.figures.items()),
                       flush=True)
@@ -524,10 +558,10 @@ class Moves(unittest.TestCase):
             print(*self.events[-30:], *(group.log_tails() for group in self.groups), sep="\n")
             raise
 
-    def attempt(self, *args):
+    def varve_succeeds(self, *args):
         with start_varve(self.groups, *args) as command:
             self.events.append(command.communicate(timeout=COMMAND_TIMEOUT_S)[1])
-        return command.returncode == 0
+        return command.returncode == VarveExit.OK
 
 
 class Large(unittest.TestCase):
@@ -552,77 +586,87 @@ class Large(unittest.TestCase):
             self.on_page()
         return True
 
-    def fill(self, megabytes):
-        """Returns the keys, in order."""
+    def fill_a_and_shard(self, megabytes):
+        """A group that has keys gets all slots. Returns the keys, in order."""
         keys = ["k%06d" % i for i in range(megabytes * 1000000 // self.VALUE_BYTES)]
         with start_varve(self.a, "import", stdin=subprocess.PIPE) as command:
             for key in keys:
                 command.stdin.write('{"key":"%s","value":"%s"}\n' % (
                     key, b64(random.randbytes(self.VALUE_BYTES))))
             errors = command.communicate('{"count":%d}\n' % len(keys))[1]
-        self.assertEqual(command.returncode, 0, errors)
+        self.assertEqual(command.returncode, VarveExit.OK, errors)
         varve(self.a, "cluster", "shard", self.a.url, self.b.url)
         return keys
 
-    def move(self):
-        with start_varve(self.a, "cluster", "move", "0-16383", "--to=b") as command:
+    def move_all_slots_to_b(self):
+        """Asserts its success, and returns the command's output."""
+        with start_varve(self.a, "cluster", "move", "0-%d" % (SLOTS - 1), "--to=b") as command:
             output, errors = command.communicate()
-        self.assertEqual(command.returncode, 0, errors)
+        self.assertEqual(command.returncode, VarveExit.OK, errors)
         self.assertFalse(settled_claims(self.groups)["a"])
         return output.strip()
 
     def test_the_next_driver_continues(self):
-        keys, kills = self.fill(MEGABYTES), min(10, MEGABYTES // 30)
-        size, struck = MEGABYTES * 1000000, []
+        """The node that copies the keys, the driver, is killed. The next one must resume from the
+        saved progress, and must not miss the deletion of a key that has been copied already."""
+        keys, size = self.fill_a_and_shard(MEGABYTES), MEGABYTES * 1000000
+        kills, deleted = min(10, MEGABYTES // 30), []
 
         def sent():
             return self.relay.response_bytes
 
-        def strike():
-            """A key that has been copied is deleted while nobody drives."""
-            if len(struck) < kills and sent() > size * (len(struck) + 1.2) / (kills + 1):
+        def kill_driver_and_delete_a_copied_key():
+            # The kills are spread evenly, a little late, so that each driver has saved progress.
+            if len(deleted) < kills and sent() > size * (len(deleted) + 1.2) / (kills + 1):
                 driver = driver_of(self.b)
-                struck.append(keys.pop(0))
+                deleted.append(keys.pop(0))
                 driver.kill()
-                varve(self.a, "del", struck[-1])
+                varve(self.a, "del", deleted[-1])
                 driver.start(wait=False)
 
-        self.on_page = strike
-        print("%s; %d kills; %d of %d MB sent" % (self.move(), len(struck), sent() // 1000000,
+        self.on_page = kill_driver_and_delete_a_copied_key
+        output = self.move_all_slots_to_b()
+
+        print("%s; %d kills; %d of %d MB sent" % (output, len(deleted), sent() // 1000000,
                                                   MEGABYTES))
-        self.assertEqual(len(struck), kills)
+        self.assertEqual(len(deleted), kills)
         self.assertEqual(varve(self.a, "ls").split(), keys)
 
-        # On a busy machine a driver is also replaced without a kill. The limit is for each attempt.
+        # A driver saves every 12 MiB, so the next one repeats at most that and a page of 4 MiB. On
+        # a busy machine it is also replaced without a kill, so the limit is for each attempt.
+        repeated_max = 18000000
         repeated = [old - new for old, new in zip(self.offsets, self.offsets[1:]) if new <= old]
-        self.assertLess(max(repeated), 18000000)
-        self.assertLess(sent(), size + len(repeated) * 18000000)
+        self.assertLess(max(repeated), repeated_max)
+        self.assertLess(sent(), size + len(repeated) * repeated_max)
+
+    def overwrite_until(self, is_over, keys, last_counts):
+        """Puts the keys in turn, with values that begin with a count. Notes that of each key's last
+        write, unless its outcome is unknown. Returns the last count."""
+        padding = random.randbytes(self.VALUE_BYTES)
+        with self.a.nodes[0].connect() as conn:
+            for count, key in enumerate(itertools.cycle(keys)):
+                answer = conn.request("PUT", "/raw/" + key, b"%d " % count + padding, [RAW_FIELD])
+                if answer.status == 200:
+                    last_counts[key] = count
+                elif answer.json()["code"] != "slot_moving":
+                    last_counts.pop(key, None)
+                if is_over.is_set():
+                    return count
 
     @unittest.skipIf(budget_choose(True, True, False) and not MOVES, "takes all processors")
-    def test_it_ends_while_writers_saturate_the_slots(self):
-        keys, last, is_over = self.fill(MEGABYTES // 10), {}, threading.Event()
+    def test_a_move_ends_and_loses_no_write_while_writers_outrun_its_copy(self):
+        keys, last_counts, is_over = self.fill_a_and_shard(MEGABYTES // 10), {}, threading.Event()
+        clients = 16  # each has its own keys
 
-        def write(own):
-            padding = random.randbytes(self.VALUE_BYTES)
-            with self.a.nodes[0].connect() as conn:
-                for count in itertools.count():
-                    key = own[count % len(own)]
-                    answer = conn.request("PUT", "/raw/" + key, b"%d " % count + padding,
-                                          [RAW_FIELD])
-                    if answer.status == 200:
-                        last[key] = count
-                    elif answer.json()["code"] != "slot_moving":
-                        last.pop(key, None)
-                    if is_over.is_set():
-                        return count
-
-        with concurrent.futures.ThreadPoolExecutor(16) as pool:
-            writers = [pool.submit(write, keys[i::16]) for i in range(16)]
+        with concurrent.futures.ThreadPoolExecutor(clients) as pool:
+            writers = [pool.submit(self.overwrite_until, is_over, keys[i::clients], last_counts)
+                       for i in range(clients)]
             try:
-                result = self.move()
+                output = self.move_all_slots_to_b()
             finally:
                 is_over.set()
-        print("%s; %d writes meanwhile" % (result, sum(writer.result() for writer in writers)))
-        for key, count in last.items():
-            self.assertTrue(self.b.nodes[0].request("GET", "/raw/" + key).body.startswith(
-                b"%d " % count), key)
+
+        print("%s; %d writes meanwhile" % (output, sum(writer.result() for writer in writers)))
+        for key, count in last_counts.items():
+            value = self.b.nodes[0].request("GET", "/raw/" + key).body
+            self.assertTrue(value.startswith(b"%d " % count), key)

@@ -17,41 +17,48 @@ class Peers(unittest.TestCase):
         require(self.site.has_names, "no mount namespace can be set up, so nodes have no names")
 
     def test_a_node_accepts_its_own_name_beside_server_names(self):
-        """This also shows that the other tests use names which a server would refuse."""
+        """Other nodes reach it by its own host name, which server_names does not list. The refusal
+        of another name shows that the check of the Host field is active in the tests."""
         node, other = self.site.group("n", **LONG_TIMEOUTS).nodes[:2]
         node.start(wait=False).until(lambda: node.responds_ok("/health/live"))
-        for host, status in ((node.machine.host_name, 200), (node.settings["server_names"], 200),
-                             (other.machine.host_name, 421)):
-            answer = node.request("GET", "/cluster", None, [("Host", host)])
-            self.assertEqual(answer.status, status, (host, answer))
+
+        for name, host, status in (("its own name", node.machine.host_name, 200),
+                                   ("a name in server_names", node.settings["server_names"], 200),
+                                   ("another node's name", other.machine.host_name, 421)):
+            with self.subTest(name):
+                answer = node.request("GET", "/cluster", headers=[("Host", host)])
+
+                self.assertEqual(answer.status, status, answer)
+
+    def make_the_system_trust(self, certificate):
+        """Replaces the system's list of CAs, for the programs of the site."""
+        folder = self.site.dir + "/system"
+        os.mkdir(folder)
+        shutil.copy(certificate, folder + "/ca-certificates.crt")
+        call("openssl", "rehash", folder)
+        require(os.path.isdir("/etc/ssl/certs"), "the system has no /etc/ssl/certs")
+        self.site.mounts.replace("/etc/ssl/certs", folder)
 
     @pytest.mark.races_timer
-    def test_the_cas_of_the_system_are_not_trusted(self):
+    def test_a_node_does_not_trust_the_cas_of_the_system_for_its_peers(self):
         """Whoever controls a name gets a certificate from a public CA, and must not get a token."""
+        # Only the system's CAs vouch for west. They work: a client without a CA file accepts it.
         certificate, key = self.site.other_certificate
-        system = self.site.dir + "/system"
-        os.mkdir(system)
-        shutil.copy(certificate, system + "/ca-certificates.crt")
-        call("openssl", "rehash", system)
-        require(os.path.isdir("/etc/ssl/certs"), "the system has no /etc/ssl/certs")
-        self.site.mounts.replace("/etc/ssl/certs", system)
-
-        # Only the system's CA vouches for west. A client without a CA file accepts that.
+        self.make_the_system_trust(certificate)
         self.site.tls.load_verify_locations(certificate)
-        start_groups([self.site.group("east", 1, **LONG_TIMEOUTS),
-                      self.site.group("west", 1, tls_cert_file=certificate, tls_key_file=key,
+        start_groups([self.site.group("east", nodes=1, **LONG_TIMEOUTS),
+                      self.site.group("west", nodes=1, tls_cert_file=certificate, tls_key_file=key,
                                       **LONG_TIMEOUTS)])
         east, west = self.site.nodes
         call(*self.site.launcher, "env", "VARVE_CLIENT_TOKEN=" + self.site.token, varve_path(),
-             "--url", west.url, "--timeout=50s", "put", "foo", "far")  # in the slot 12182
+             "--url", west.url, "--timeout=50s", "put", "foo", "far")
 
-        # A refused request waits for its timeout, so east gets a short one.
-        shard(east=east, west=west)
+        shard(east=east, west=west)  # west gets the upper half of the slots, which has "foo"
         east.stop()
-        east.settings["cluster_timeout"] = "2s"
+        east.settings["cluster_timeout"] = "2s"  # a request that east refuses waits this long
         east.start()
 
-        # Forwarding and the reading of maps have separate clients.
+        # East neither forwards to west nor reads its map. These two have separate HTTP clients.
         self.assertEqual(east.request("GET", "/raw/foo").status, 503)
         self.assertIn("certificate", east.wait_for_log_lines("cannot get the map of group west")[0])
 

@@ -16,7 +16,8 @@ STALE_READ = "assertion violated (version>=acknowledged)"
 
 
 def search(**switches):
-    """Visits all states of the model, up to the first error. Returns Spin's report."""
+    """Visits all states of the model, up to the first error. Returns Spin's report. The head
+    of the model explains the switches."""
     defines = ["-D%s=%d" % pair for pair in switches.items()]
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run([require_program("spin"), "-a", *defines, MODEL], cwd=folder, check=True)
@@ -29,23 +30,27 @@ def search(**switches):
 
 
 class Model(unittest.TestCase):
-    def test_no_read_is_stale(self):
+    def test_a_complete_search_finds_no_stale_read(self):
         for voters in budget_choose([3], [3], [2, 3, 4, 5]):
-            report = search(VOTERS=voters, ENTRIES=budget_choose(3, 3, 4))
-            self.assertIn("errors: 0", report)
-            self.assertNotRegex(report, "not completed|too small")
+            with self.subTest(voters=voters):
+                report = search(VOTERS=voters, ENTRIES=budget_choose(3, 3, 4))
+
+                self.assertIn("errors: 0", report)
+                self.assertNotRegex(report, "not completed|too small")
 
     def test_reads_pass_after_an_election_and_a_change_of_members(self):
+        """Rules that allowed no read would also allow no stale one. NEVER_READS adds the assertion
+        that no such read passes, which begins with `version == 0`. Spin must refute it."""
         self.assertIn("(version==0)", search(NEVER_READS=1, ENTRIES=3))
 
-    def test_asking_the_leader_is_stale(self):
+    def test_a_read_can_be_stale_if_it_may_ask_the_leader(self):
         self.assertIn(STALE_READ, search(ASKS_LEADER=1, ENTRIES=2))
 
-    def test_five_voters_are_stale(self):
+    def test_a_read_can_be_stale_if_five_voters_are_allowed(self):
         self.assertIn(STALE_READ, search(VOTERS=5, VOTERS_MAX=5, ENTRIES=2))
 
-    def test_a_removed_leader_is_stale(self):
+    def test_a_read_can_be_stale_if_the_leader_may_have_been_removed(self):
         self.assertIn(STALE_READ, search(ANY_LEADER=1, VOTERS=4, CHANGES=1, ENTRIES=3))
 
-    def test_comparing_the_applied_term_is_stale(self):
+    def test_a_read_can_be_stale_if_it_compares_the_term_instead_of_the_index(self):
         self.assertIn(STALE_READ, search(COMPARES_TERM=1, CHANGES=0, ENTRIES=3))

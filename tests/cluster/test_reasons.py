@@ -1,54 +1,50 @@
 """A machine that cannot be a member of etcd says the true reason."""
 
-import os
-import pathlib
-
 import pytest
 
 from cluster import LONG_TIMEOUTS, node_tool
+from constants import MIB
 from exit_status import ToolExit
-from membership import MembersCase, etcd_members, health_reason, host_and_port, put
+from membership import MembersCase, etcd_members, health_reason, host_and_port, put, replace_etcd
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
-TOO_LITTLE_FOR_ETCD = 100 << 20  # it preallocates two files of 64 MiB
+TOO_LITTLE_FOR_ETCD = 100 * MIB  # it preallocates two files of 64 MiB
 
 
-def replace_etcd(node, script):
-    """From its next start, the node runs this shell script in place of etcd."""
-    program = pathlib.Path(node.dir, "etcd")
-    program.write_text("#!/bin/sh\n%s\n" % script)
-    program.chmod(0o755)
-    node.launcher = [*node.launcher, "env", "PATH=%s:%s" % (node.dir, os.environ["PATH"])]
+def etcd_client_port(machine):
+    return machine.node.port + 100
 
 
 class ClosedPort(MembersCase):
-    def test_a_node_that_restarts_names_the_port(self):
-        *others, restarted = self.make_group(3, isolates=True).start().machines
+    def test_health_of_a_restarted_node_names_the_etcd_port_that_a_firewall_blocks(self):
+        first, second, restarted = self.make_group(nodes=3, isolates=True).start().machines
+        blocked = [(machine, etcd_client_port(machine)) for machine in (first, second)]
 
-        with self.group.site.close_ports([(other, other.node.port + 100) for other in others]):
+        with self.group.site.close_ports(blocked):
             restarted.node.stop()
             restarted.start()
 
-            restarted.node.until(lambda: "port %d;" % (first.node.port + 100) in
-                                 health_reason(restarted.node))
-        restarted.node.wait_ready()
+            restarted.node.until(
+                lambda: "port %d;" % etcd_client_port(first) in health_reason(restarted.node))
+        restarted.node.wait_ready()  # once the firewall is open
 
-    def test_a_machine_that_joins_names_the_port(self):
-        first = self.make_group(1, isolates=True).start().machines[0]
+    def test_health_of_a_joining_node_names_the_etcd_port_that_a_firewall_blocks(self):
+        first = self.make_group(nodes=1, isolates=True).start().machines[0]
         joining = self.group.add_machine()
 
-        with self.group.site.close_ports([(first, first.node.port + 100)]):
+        with self.group.site.close_ports([(first, etcd_client_port(first))]):
             joining.start()
 
-            joining.node.until(lambda: "port %d;" % (first.node.port + 100)
-                               in health_reason(joining.node))
-        joining.node.wait_ready()
+            joining.node.until(
+                lambda: "port %d;" % etcd_client_port(first) in health_reason(joining.node))
+        joining.node.wait_ready()  # once the firewall is open
 
 
 class SmallDisk(MembersCase):
     def test_init_is_refused_with_the_space_that_is_needed(self):
-        machine = self.make_group(1, isolates=True).machines[0]
+        """etcd preallocates two WAL files of 64 MiB."""
+        machine = self.make_group(nodes=1, isolates=True).machines[0]
         machine.member.disk.leave_free(TOO_LITTLE_FOR_ETCD)
         node = machine.node.start(wait=False)
         node.until(lambda: "waits for a cluster" in health_reason(node))
@@ -59,7 +55,8 @@ class SmallDisk(MembersCase):
         self.assertIn("too little space for etcd: 128 MiB are needed", answer.json()["detail"])
 
     def test_join_fails_with_the_space_that_is_needed(self):
-        first = self.make_group(1, isolates=True).start().nodes[0]
+        """etcd preallocates two WAL files of 64 MiB."""
+        first = self.make_group(nodes=1, isolates=True).start().nodes[0]
         joining = self.group.add_machine()
         joining.member.disk.leave_free(TOO_LITTLE_FOR_ETCD)
 
@@ -69,10 +66,10 @@ class SmallDisk(MembersCase):
 
 
 class OldEtcd(MembersCase):
-    def test_join_fails_with_both_versions(self):
-        first = self.make_group(1).start().nodes[0]
+    def test_join_with_an_old_etcd_fails_and_names_both_versions(self):
+        first = self.make_group(nodes=1).start().nodes[0]
         first.until(lambda: etcd_members(first)["n0"]["release"])
-        series = etcd_members(first)["n0"]["release"].rpartition(".")[0]
+        series = etcd_members(first)["n0"]["release"].rpartition(".")[0]  # such as "3.5"
         joining = self.group.add_machine().node
         replace_etcd(joining, "echo etcd Version: 3.3.25")
 
@@ -80,8 +77,9 @@ class OldEtcd(MembersCase):
 
         self.assertIn("is version 3.3.25, and the cluster needs %s or later" % series, said)
 
-    def test_a_node_that_joins_withdraws_its_member_and_exits(self):
-        first = self.make_group(1).start().nodes[0]
+    def test_a_joining_node_whose_etcd_is_too_old_withdraws_its_member_and_exits(self):
+        """The script prints what a real etcd does when the cluster has a newer version."""
+        first = self.make_group(nodes=1).start().nodes[0]
         joining = self.group.add_machine()
         replace_etcd(joining.node, """echo '{"level":"fatal","msg":"discovery failed",""" +
                      """"error":"incompatible with current running cluster"}'""")
@@ -95,10 +93,11 @@ class OldEtcd(MembersCase):
 class SlowDisk(MembersCase):
     def test_a_node_reports_the_syncs_of_its_etcd(self):
         """The alert VarveSlowEtcdDisk divides these two figures."""
-        node = self.make_group(1, **LONG_TIMEOUTS).start().nodes[0]
+        node = self.make_group(nodes=1, **LONG_TIMEOUTS).start().nodes[0]
 
-        for number in range(20):
+        writes = 20
+        for number in range(writes):
             put(node, "k%d" % number)
 
-        node.until(lambda: node.cluster_stats()["etcd_syncs"] >= 20)  # at least one for each write
+        node.until(lambda: node.cluster_stats()["etcd_syncs"] >= writes)  # each needs a sync
         self.assertGreater(node.cluster_stats()["etcd_sync_us"], 0)

@@ -8,7 +8,7 @@ import unittest
 
 import pytest
 
-from cluster import LONG_TIMEOUTS, open_site, shard, slot_of, start_groups, varve
+from cluster import LONG_TIMEOUTS, SLOTS, open_site, shard, slot_of, start_groups, varve
 from harness import make_request, require
 from membership import SHORT_TIMEOUT, MembersCase, get, health_reason, put
 
@@ -24,40 +24,53 @@ def bits_per_s(size, seconds):
 
 class ReturningMachine(MembersCase):
     def start_three(self, **settings):
-        """Returns a machine that does not have etcd's leader, and the two others."""
-        machines = self.make_group(3, isolates=True, **settings).start().machines
+        """Returns the machines. The last one has etcd's leader."""
+        machines = self.make_group(nodes=3, isolates=True, **settings).start().machines
         return sorted(machines, key=lambda machine: machine.member.is_leader())
 
     def write_backlog(self, node):
-        """Returns its size."""
-        for number in range(250):
-            put(node, "missed/%d" % number, random.randbytes(MEGABYTE // 5))
-        return 50 * MEGABYTE
+        """Writes 50 MB that cannot be compressed, and returns that size."""
+        count, value_bytes = 250, MEGABYTE // 5
+        for number in range(count):
+            put(node, "missed/%d" % number, random.randbytes(value_bytes))
+        return count * value_bytes
 
-    def assert_catches_up_once(self, machine, missed_bytes, come_back):
-        """Its etcd needs all that it has missed, and gets its first megabyte up to 25 times, since
-        etcd's leader repeats that until it is confirmed. A second copy would double the bytes."""
+    def bytes_received_until_ready(self, machine, come_back):
+        """Calls `come_back`, and lets the machine catch up on a link of 40 Mbit/s."""
         before = machine.received_bytes()
-        with machine.slow_link(40 * MEGABYTE):
+        with machine.slow_link(bits_per_s=40_000_000):
             come_back()
             machine.node.wait_ready()
-        self.assertLess(machine.received_bytes() - before, 1.7 * missed_bytes)
+        return machine.received_bytes() - before
 
-    def test_after_a_restart_it_receives_what_it_has_missed_only_once(self):
+    def assert_received_only_one_copy(self, received_bytes, missed_bytes):
+        """etcd's leader repeats the first megabyte up to 25 times, until that is confirmed. This
+        adds up to half of the backlog, and packets have headers. A second copy would double it."""
+        self.assertLess(received_bytes, 1.7 * missed_bytes)
+
+    def test_after_a_restart_a_machine_receives_what_it_has_missed_only_once(self):
+        """Both its etcd and its store lack the entries. The node must take them from its own etcd,
+        and not fetch them over the link again."""
         away, _, leader = self.start_three(etcd_entry_bytes="256KiB")
         away.node.stop()
         missed_bytes = self.write_backlog(leader.node)
 
-        self.assert_catches_up_once(away, missed_bytes, away.start)
+        received_bytes = self.bytes_received_until_ready(away, come_back=away.start)
 
-    def test_after_a_partition_it_receives_what_it_has_missed_only_once(self):
+        self.assert_received_only_one_copy(received_bytes, missed_bytes)
+
+    def test_after_a_partition_a_machine_receives_what_it_has_missed_only_once(self):
+        """Both its etcd and its store lack the entries. The node must take them from its own etcd,
+        and not fetch them over the link again."""
         away, *others = self.start_three(etcd_entry_bytes="256KiB")
         with contextlib.ExitStack() as partition:
             partition.enter_context(self.group.site.cut_links([(other, away) for other in others]))
             missed_bytes = self.write_backlog(others[-1].node)
             away.node.until(lambda: away.node.state() == "cut_off")
 
-            self.assert_catches_up_once(away, missed_bytes, partition.close)
+            received_bytes = self.bytes_received_until_ready(away, come_back=partition.close)
+
+        self.assert_received_only_one_copy(received_bytes, missed_bytes)
 
     def test_etcd_is_not_restarted_while_it_receives_the_log_after_a_partition(self):
         away, *others = self.start_three()
@@ -67,8 +80,8 @@ class ReturningMachine(MembersCase):
             missed_bytes = self.write_backlog(others[-1].node)
             away.node.until(lambda: away.node.state() == "cut_off")
 
-            # An etcd that hangs is restarted after 15 s.
-            with away.slow_link(bits_per_s(missed_bytes, 35)):
+            # The transfer takes far longer than the 15 s after which a hung etcd is restarted.
+            with away.slow_link(bits_per_s(missed_bytes, seconds=35)):
                 partition.close()
                 away.node.wait_ready()
 
@@ -79,8 +92,8 @@ class ReturningMachine(MembersCase):
         away.node.stop()
         snapshot_bytes = self.group.write_until_etcd_needs_snapshot(others)
 
-        # With the short timeout, an etcd that hangs is restarted after 10 s.
-        with away.slow_link(bits_per_s(snapshot_bytes, 20)):
+        # With the short timeout, a hung etcd is restarted after 10 s. The transfer takes longer.
+        with away.slow_link(bits_per_s(snapshot_bytes, seconds=20)):
             away.start()
             away.node.until(away.member.receives_snapshot)
             away.node.until(lambda: "receives the log" in health_reason(away.node))
@@ -94,51 +107,56 @@ class Shards(unittest.TestCase):
 
     KEY = "a"
 
-    def start(self, east_nodes, **settings):
+    def start_east_and_west(self, east_nodes, **settings):
         site = open_site(self, isolates=True)
         require(site.has_links, "no network namespace can be set up")
         self.east, self.west = start_groups([site.group("east", east_nodes, **settings),
-                                             site.group("west", 1, **settings)])
+                                             site.group("west", nodes=1, **settings)])
         shard(east=self.east.nodes[0], west=self.west.nodes[0])
-        self.assertGreaterEqual(slot_of(self.KEY), 8192)
+        self.assertGreaterEqual(slot_of(self.KEY), SLOTS // 2)
 
     def test_a_forwarded_put_may_take_longer_than_all_timeouts(self):
-        self.start(east_nodes=1, request_timeout="3s", **SHORT_TIMEOUT)
+        """East forwards the put to west, which owns the key. A timeout measures silence, so it
+        must not end a transfer that still moves."""
+        self.start_east_and_west(east_nodes=1, request_timeout="3s", **SHORT_TIMEOUT)
         put(self.east.nodes[0], self.KEY)
         value = random.randbytes(4 * MEGABYTE)
 
         # The link's long queue also makes the health checks of west fail.
-        with self.west.machines[0].slow_link(bits_per_s(len(value), 12), queue_ms=2000):
+        with self.west.machines[0].slow_link(bits_per_s(len(value), seconds=12), queue_ms=2000):
             answer = self.east.nodes[0].request("PUT", "/raw/" + self.KEY, value)
 
         self.assertEqual(answer.status, 200, answer)
         self.assertEqual(get(self.west.nodes[0], self.KEY), value)
 
     def test_a_move_is_not_taken_over_while_a_page_arrives(self):
-        self.start(east_nodes=3)
+        self.start_east_and_west(east_nodes=3)
         value = random.randbytes(4 * MEGABYTE)
         put(self.west.nodes[0], self.KEY, value)
         source = self.west.machines[0]
         before = source.sent_bytes()
 
         # Another node takes a move over if its driver has saved nothing for 30 s.
-        with source.slow_link(bits_per_s(len(value), 40)):
+        with source.slow_link(bits_per_s(len(value), seconds=40)):
             varve(self.east, "cluster", "move", str(slot_of(self.KEY)), "--to", "east")
 
+        # After a takeover, the source would have sent the value a second time.
         self.assertLess(source.sent_bytes() - before, 1.5 * len(value))
         self.assertEqual(get(self.east.nodes[0], self.KEY), value)
 
 
 class Checkpoints(unittest.TestCase):
     def test_a_checkpoint_stays_while_one_of_its_files_is_being_sent(self):
-        node = open_site(self).group("n", 1, **LONG_TIMEOUTS).start().nodes[0]
+        """A node removes a checkpoint after a minute without use. One slow download is use too, or
+        a peer on a slow link could never fetch the store."""
+        node = open_site(self).group("n", nodes=1, **LONG_TIMEOUTS).start().nodes[0]
         for number in range(40):  # far more than the buffers of a connection hold
             put(node, "k%d" % number, random.randbytes(MEGABYTE))
         used, unused = (node.request("POST", "/admin/cluster/checkpoint").json() for _ in range(2))
         largest = max(used["files"], key=lambda file: file["bytes"])
         folder = "/admin/cluster/checkpoint/%s/" % used["id"]
 
-        # Read so slowly that the file outlasts the newer checkpoint, which expires after a minute.
+        # Read at a pace at which the file takes 150 s, until the newer checkpoint has expired.
         with node.connect() as conn:
             conn.send(make_request("GET", folder + largest["name"]))
             while unused["id"] in os.listdir(node.data_dir + "/checkpoints"):

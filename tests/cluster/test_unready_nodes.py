@@ -7,6 +7,7 @@ import pytest
 
 from cluster import Balancer, KeepAliveWriters, open_site
 from harness import make_request, require
+from probes import server_stats
 from resp import pack
 
 pytestmark = pytest.mark.races_timer
@@ -19,7 +20,8 @@ class CutOffNode(unittest.TestCase):
     def setUpClass(cls):
         site = open_site(cls)
         etcd = site.new_etcd().start()  # a node would restart an etcd of its own
-        cls.node = site.group("test", 1, [etcd], cluster_timeout="3s").start().nodes[0]
+        cls.node = site.group("test", nodes=1, separate_etcd=[etcd],
+                              cluster_timeout="3s").start().nodes[0]
         cls.node.until(lambda: cls.node.request("PUT", "/raw/k", b"value").status == 200)
 
         cls.earlier = {"idle": cls.node.connect(), "idle redis": cls.node.resp(),
@@ -30,13 +32,13 @@ class CutOffNode(unittest.TestCase):
         cls.earlier["feed"].send(make_request("GET", "/changes"))
         cls.earlier["waiting read"].send(
             make_request("GET", "/raw/k?wait=50", headers=[("If-None-Match", etag)]))
-        cls.node.until(
-            lambda: cls.node.request("GET", "/stats").json()["server"]["waiting"]["now"] == 2)
+        cls.node.until(lambda: server_stats(cls.node)["waiting"]["now"] == 2, "both requests wait")
 
         etcd.signal(signal.SIGSTOP)
         cls.node.until(lambda: cls.node.state() == "cut_off")
 
-    def test_a_refused_request_closes_its_connection(self):
+    def test_a_cut_off_node_refuses_a_request_for_keys_and_closes_its_connection(self):
+        """A load balancer sends only new connections to another node."""
         for method, target, body in (("GET", "/raw/k", None), ("PUT", "/raw/k", b"new"),
                                      ("GET", "/kv/range", None), ("GET", "/changes", None)):
             with self.subTest(method + " " + target), self.node.connect() as conn:
@@ -46,19 +48,20 @@ class CutOffNode(unittest.TestCase):
                 self.assertTrue(answer.says_close())
                 self.assertTrue(conn.wait_closed())
 
-    def test_a_feed_ends_with_the_reason_and_its_connection_closes(self):
+    def test_a_cut_off_node_ends_a_feed_with_the_reason_and_closes_its_connection(self):
         feed = self.earlier["feed"]
 
         self.assertIn(b'"no_quorum"', feed.response().body.splitlines()[-1])
         self.assertTrue(feed.wait_closed())
 
-    def test_a_waiting_read_is_refused_and_its_connection_closes(self):
+    def test_a_cut_off_node_refuses_a_waiting_read_and_closes_its_connection(self):
         waiting = self.earlier["waiting read"]
 
         self.assertEqual(waiting.response().json()["code"], "no_quorum")
         self.assertTrue(waiting.wait_closed())
 
-    def test_stale_reads_and_administration_keep_a_connection_that_was_idle(self):
+    def test_a_cut_off_node_keeps_a_connection_for_stale_reads_health_and_metrics(self):
+        """These need no quorum. The health checks report the fault with their 503."""
         conn = self.earlier["idle"]
         statuses = {"/raw/k?consistency=stale": 200, "/health": 503, "/health/ready": 503,
                     "/metrics": 200, "/cluster": 200}
@@ -68,7 +71,8 @@ class CutOffNode(unittest.TestCase):
         self.assertEqual({target: one.status for target, one in answers.items()}, statuses)
         self.assertFalse(any(one.says_close() for one in answers.values()))
 
-    def test_redis_answers_a_whole_pipeline_before_it_closes(self):
+    def test_a_cut_off_node_answers_a_whole_redis_pipeline_before_it_closes(self):
+        """GET and SET need a quorum, and PING does not."""
         with self.node.resp() as conn:
             conn.send(pack("get", "k") + pack("set", "k", "new") + pack("ping"))
 
@@ -77,7 +81,7 @@ class CutOffNode(unittest.TestCase):
             self.assertEqual(replies, ["TRYAGAIN", "TRYAGAIN", "PONG"])
             self.assertTrue(conn.wait_closed())
 
-    def test_stale_reads_keep_a_redis_connection_that_was_idle(self):
+    def test_a_cut_off_node_keeps_a_redis_connection_for_stale_reads(self):
         conn = self.earlier["idle redis"]
 
         replies = [conn.call("readonly"), conn.call("get", "k"), conn.call("ping")]

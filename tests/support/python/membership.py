@@ -1,6 +1,8 @@
 """What the tests of joining, recovery and etcd's supervision share."""
 
 import contextlib
+import os
+import pathlib
 import unittest
 
 from cluster import open_site
@@ -48,6 +50,14 @@ def voters(node):
 
 def host_and_port(node):
     return node.url.removeprefix("https://")
+
+
+def replace_etcd(node, script):
+    """From its next start, the node runs this shell script in place of etcd."""
+    program = pathlib.Path(node.dir, "etcd")
+    program.write_text("#!/bin/sh\n%s\n" % script)
+    program.chmod(0o755)
+    node.launcher = [*node.launcher, "env", "PATH=%s:%s" % (node.dir, os.environ["PATH"])]
 
 
 class Writer:

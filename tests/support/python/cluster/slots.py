@@ -25,6 +25,15 @@ def shard(**nodes):
         assert answer.status == 200, answer
 
 
+def replace_map(node, slot_map):
+    """Gives the node's group this map. Tries again if a node has just changed the old one."""
+    def put():
+        tag = node.request("GET", "/cluster/slots").header("ETag")
+        return node.request("PUT", "/admin/cluster/slots", slot_map,
+                            [("If-Match", tag) if tag else ("If-None-Match", "*")])
+    until(lambda: put().status == 200, "the group takes the map")
+
+
 def read_map(group):
     """The group's map, or None if none of its nodes serves."""
     answers = (try_request(node, "GET", "/cluster/slots") for node in group.nodes)
