@@ -2,7 +2,7 @@
 
 import * as varve from "../../api/clients/js/src/index.js";
 
-const TIMEOUT_MS = 80_000;
+const TIMEOUT_MS = 80_000; // then a command counts as hung
 const locks = {};
 let db, feed, ending, copy, calls, seen, slow, held, lastTx, attempts, logged;
 
@@ -19,6 +19,7 @@ function translate(options, each = (one) => one) {
       : [camel(name), each(one ?? undefined)]));
 }
 
+/** Calls a method of a client, a batch or a transaction, with arguments as they are in Python. */
 function invoke(target, name, args, options) {
   const isBounds = ["range", "keys", "count", "delete_range"].includes(name);
   if (isBounds && args.length > 0) return invoke(target, name, [], { prefix: args[0], ...options });
@@ -27,6 +28,7 @@ function invoke(target, name, args, options) {
   return target[camel(name)](...args.map(convert), ...rest);
 }
 
+/** Converts a result to what `plain` in drivers.py returns for it. */
 async function plain(result) {
   if (result instanceof varve.Item) {
     return { key: binary(result.keyBytes), value: binary(result.value), revision: result.revision,
@@ -39,7 +41,7 @@ async function plain(result) {
   if (result?.type === "delete") return { deleted: binary(result.keyBytes) };
   if (result?.type === "deleteRange") {
     const { start, end, has } = result;
-    return { start, end, has: [has(start), has(end)] };
+    return { start, end, has_start: has(start), has_end: has(end) };
   }
   if (result?.changes) return { ...result, changes: await Promise.all(result.changes.map(plain)) };
   if (result?.sums) return { ...result, sums: result.sums.map(String) };
@@ -62,10 +64,10 @@ const commands = {
     calls.catch(() => {}); // await_calls reports it
   },
   await_calls: () => calls,
-  increment: ([key], options) =>
+  increment_by_update: ([key], options) =>
     db.update(key, (item) => String((item?.json() ?? 0) + 1), translate(options)),
   update_to: ([key, value]) => db.update(key, () => value),
-  slow_increment: ([key], options) => new Promise((hasBegun) => {
+  begin_blocked_update: ([key], options) => new Promise((hasBegun) => {
     slow = {};
     const mayEnd = new Promise((resolve) => slow.end = resolve);
     slow.ended = db.update(key, async (item) => {
@@ -73,13 +75,13 @@ const commands = {
       await mayEnd;
       return String((item?.json() ?? 0) + 1);
     }, translate(options));
-    slow.ended.catch(() => {}); // end_slow_increment reports it
+    slow.ended.catch(() => {}); // finish_blocked_update reports it
   }),
-  end_slow_increment() {
+  finish_blocked_update() {
     slow.end();
     return slow.ended;
   },
-  async count_tries([key, callers]) {
+  async count_tries_of_concurrent_updates([key, callers]) {
     let tries = 0;
     const increment = (item) => (tries++, String((item?.json() ?? 0) + 1));
     await Promise.all(Array.from({ length: callers }, () => db.update(key, increment)));
@@ -107,9 +109,10 @@ const commands = {
   },
   use_last_transaction: ([name, ...args]) => invoke(lastTx, name, args, {}),
   get_at_once: ([keys]) => db.transaction((tx) => Promise.all(keys.map((key) => tx.get(key)))),
-  forget_await: ([key]) => db.transaction((tx) => tx.put(key, tx.get(key) ? "found" : "absent")),
+  transaction_with_unawaited_get: ([key]) =>
+    db.transaction((tx) => tx.put(key, tx.get(key) ? "found" : "absent")),
   /** The helper's key has been fetched before, so no request is under way at the end. */
-  forget_helper: ([key]) => db.transaction(async (tx) => {
+  transaction_with_unawaited_helper: ([key]) => db.transaction(async (tx) => {
     async function credit() {
       for (let reads = 0; reads < 20; reads++) await tx.get(key); // outlasts a few microtasks
       tx.put(key, "credit");
@@ -119,7 +122,7 @@ const commands = {
     tx.put(key, "debit");
     credit().catch(() => {}); // an unhandled rejection would end the process
   }),
-  pass_generator: ([key, isAsync]) => db.transaction(isAsync
+  transaction_with_generator: ([key, isAsync]) => db.transaction(isAsync
     ? async function* (tx) { yield tx.put(key, ""); }
     : function* (tx) { yield tx.put(key, ""); }),
   async mirror([prefix]) {
@@ -127,7 +130,7 @@ const commands = {
     copy = await db.mirror(prefix, { onChange, signal: ending.signal });
   },
   /** The callback parses the prefix's key, at once or in a promise. */
-  async parsing_mirror([prefix, isAsync]) {
+  async mirror_that_parses_json([prefix, isAsync]) {
     const parse = (mirror) => seen = mirror.get(prefix).json();
     logged = [];
     console.error = (...parts) => logged.push(parts.join(" "));
@@ -144,7 +147,7 @@ const commands = {
     return JSON.stringify(all);
   },
   the_mirror: () => copy,
-  describe_sum: ([key, by]) => db.add(key, by).then((sum) => `${typeof sum} ${sum}`),
+  add_and_describe_type: ([key, by]) => db.add(key, by).then((sum) => `${typeof sum} ${sum}`),
   close_mirror: () => copy.close(),
   last_callback: () => seen,
   read_mirror: () => ({
@@ -165,7 +168,7 @@ const commands = {
   watch([prefix], options) {
     feed = db.watch(prefix, { ...options, signal: ending.signal });
   },
-  watch_like_range(_, options) {
+  watch_with_options_object(_, options) {
     feed = db.watch({ ...translate(options), signal: ending.signal });
   },
   next_commit: async () => (await feed.next()).value,
@@ -202,6 +205,7 @@ const commands = {
 const call = (name, args, options) =>
   name in commands ? commands[name](args, options) : invoke(db, name, args, options);
 
+/** Runs a command, given as JSON. Returns JSON with its `result` or its `error`. */
 export async function perform(line) {
   const [name, args, options] = JSON.parse(line);
   let timer;
@@ -213,8 +217,8 @@ export async function perform(line) {
     return JSON.stringify({ result: await plain(result) });
   } catch (error) {
     const { message, code, revision } = error;
-    const isMistake = error instanceof TypeError || error instanceof RangeError;
-    const kind = isMistake ? "Mistake" : error.name.replace(/Error$/, "");
+    const isUsageError = error instanceof TypeError || error instanceof RangeError;
+    const kind = isUsageError ? "UsageError" : error.name.replace(/Error$/, "");
     const key = error.keyBytes && binary(error.keyBytes);
     return JSON.stringify({ error: { kind, message, code, revision, key } });
   } finally {

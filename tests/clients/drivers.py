@@ -31,12 +31,12 @@ ALL_BYTES = bytes(range(256)).decode("latin-1")
 QUIET_RUNTIMES = {"DENO_NO_UPDATE_CHECK": "1", "DENO_DIR": os.devnull, "DO_NOT_TRACK": "1",
                   "BUN_RUNTIME_TRANSPILER_CACHE_PATH": "0", "NO_COLOR": "1"}
 
-
 logging.getLogger("varve").setLevel(logging.ERROR)  # the tests cause its warnings
 
 
 class Failure(Exception):
-    """An error of a client. `kind` is the name of its class in Python."""
+    """An error of a client. `kind` is the name of its class in Python, or "UsageError" for the
+    language's own errors after a wrong call, such as TypeError."""
 
     def __init__(self, kind, message, code=None, revision=None, key=None):
         super().__init__("%s: %s" % (kind, message))
@@ -49,6 +49,7 @@ def op(name, *args, **options):
 
 
 def binary(data):
+    """A string with a character for each byte of `data`."""
     if isinstance(data, str):
         data = data.encode(errors="surrogateescape")
     return data and data.decode("latin-1")
@@ -67,7 +68,7 @@ def plain(result):
             return {"deleted": binary(result.key)}
         case varve.DeletedRange():
             return {"start": result.start, "end": result.end,
-                    "has": [result.start in result, result.end in result]}
+                    "has_start": result.start in result, "has_end": result.end in result}
         case varve.Commit():
             return {"changes": [plain(change) for change in result.changes],
                     "revision": result.revision, "position": result.position, "reset": result.reset}
@@ -79,6 +80,7 @@ def plain(result):
 
 
 def invoke(target, name, args, options):
+    """Calls a method of a client, a batch or a transaction, with bytes in place of strings."""
     def convert(one):
         return one.encode("latin-1") if isinstance(one, str) else one
 
@@ -87,6 +89,8 @@ def invoke(target, name, args, options):
 
 
 class PythonDriver:
+    """`call` passes any name that is no method of this class on to the client itself."""
+
     open_client = staticmethod(varve.connect)
 
     def __init__(self, ca_file=None):
@@ -114,7 +118,7 @@ class PythonDriver:
             raise Failure(type(error).__name__, error, error.code, getattr(error, "revision", None),
                           binary(getattr(error, "key", None))) from error
         except (TypeError, ValueError, RuntimeError) as error:
-            raise Failure("Mistake", error) from error
+            raise Failure("UsageError", error) from error
 
     def connect(self, urls, **options):
         self.disconnect()
@@ -127,14 +131,14 @@ class PythonDriver:
     def await_calls(self):
         return [call.result(WAIT_TIMEOUT_S) for call in self.calls]
 
-    def increment(self, key, **options):
+    def increment_by_update(self, key, **options):
         return self.db.update(key, lambda item: str(item.json() + 1 if item else 1), **options)
 
     def update_to(self, key, value):
         return self.db.update(key, lambda _: value)
 
-    def slow_increment(self, key, **options):
-        """Begins an update whose function waits for `end_slow_increment`."""
+    def begin_blocked_update(self, key, **options):
+        """Begins an increment whose function reads, and then waits for `finish_blocked_update`."""
         def increment(item):
             has_begun.set()
             return self.block_until(self.may_end, str(item.json() + 1 if item else 1))
@@ -147,11 +151,11 @@ class PythonDriver:
         event.wait(WAIT_TIMEOUT_S)
         return result
 
-    def end_slow_increment(self):
+    def finish_blocked_update(self):
         self.may_end.set()
         return self.slow.result(WAIT_TIMEOUT_S)
 
-    def count_tries(self, key, callers):
+    def count_tries_of_concurrent_updates(self, key, callers):
         """Updates a key so many times at once, and returns how often the function has run."""
         def increment(item):
             tries.append(item)
@@ -165,7 +169,7 @@ class PythonDriver:
     def transaction(self, steps, **options):
         """Runs a transaction whose function calls these methods, and returns their results. There
         are three further steps: "once" and "each_time" make a call outside of the transaction,
-        in its first attempt or in all, and "throw" raises a ValueError."""
+        in its first attempt or in all, and "throw" raises a ValueError. See transactions.py."""
         def perform(tx, name, args, options):
             if name == "throw":
                 raise ValueError("thrown by the function")
@@ -213,6 +217,7 @@ class PythonDriver:
         self.copy.close()
 
     def last_callback(self):
+        """What the mirror's callback has seen when it last ran."""
         return self.seen
 
     def read_mirror(self):
@@ -223,6 +228,7 @@ class PythonDriver:
         return key in self.copy
 
     def batch(self, ops, lock=None):
+        """With `lock`, the name of a holder, it is guarded by that holder's lock."""
         with self.locks[lock]["entered"].result().batch() if lock else self.db.batch() as batch:
             for name, args, options in ops:
                 invoke(batch, name, args, options)
@@ -240,7 +246,8 @@ class PythonDriver:
         return self.pool.submit(next, self.feed).result(WAIT_TIMEOUT_S)
 
     def begin_lock(self, name, key, **options):
-        """Does not wait for the lock."""
+        """A holder with this name begins a `with` block for the lock. This does not wait until it
+        has the lock, as `await_lock` does. `end_lock` leaves the block."""
         def hold():
             try:
                 with self.db.lock(key, **options) as lock:
@@ -255,7 +262,7 @@ class PythonDriver:
         self.locks[name] = {"entered": entered, "ends": ends, "ended": self.pool.submit(hold)}
 
     def take_lock(self, key, **options):
-        """Without a block."""
+        """Without a `with` block. Returns the holder's id."""
         self.held = self.db.lock(key, **options)
         return self.held.id
 
@@ -337,6 +344,8 @@ class AsyncioDriver(PythonDriver):
 
 
 class JavaScriptDriver:
+    """A subclass has `perform`, which passes a command to driver.js and returns its reply."""
+
     def call(self, name, *args, **options):
         reply = json.loads(self.perform(json.dumps([name, args, options])))
         if "error" in reply:
@@ -372,7 +381,7 @@ class BunDriver(NodeDriver):
     COMMAND = ["bun", "run"]
 
 
-class Site(http.server.ThreadingHTTPServer):
+class WebSite(http.server.ThreadingHTTPServer):
     """Serves the files of a folder to a browser, at another origin than that of any varved."""
 
     class Handler(http.server.SimpleHTTPRequestHandler):
@@ -391,7 +400,7 @@ class Site(http.server.ThreadingHTTPServer):
 
 class ChromiumDriver(JavaScriptDriver):
     def __init__(self):
-        self.browser, self.site = Browser(), Site(TOP)
+        self.browser, self.site = Browser(), WebSite(TOP)
         self.tab = Tab(self.browser)
         self.tab.open("%s/%s/" % (self.site.origin, HERE.relative_to(TOP)))
 

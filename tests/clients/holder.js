@@ -9,6 +9,7 @@ const [key, ttl, journal] = process.argv.slice(2);
 const note = (...words) => appendFileSync(journal, words.join(" ") + "\n");
 
 async function work(lock) {
+  // A few holders keep the lock for so long that they have to renew it.
   for (let steps = Math.random() < 0.03 ? 30 : 2; steps > 0; steps--) {
     const now = Date.now() / 1000;
     lock.signal.throwIfAborted();
@@ -24,10 +25,10 @@ async function work(lock) {
   }
 }
 
-const passing = [varve.LockLostError, varve.UnavailableError, varve.OutcomeUnknownError];
+const temporary = [varve.LockLostError, varve.UnavailableError, varve.OutcomeUnknownError];
 const db = varve.connect(undefined, { timeoutMs: 2000 });
 while (true) {
   await db.lock(key, work, { ttlMs: ttl * 1000 }).catch((error) => {
-    if (!passing.some((kind) => error instanceof kind)) throw error;
+    if (!temporary.some((kind) => error instanceof kind)) throw error;
   });
 }

@@ -1,4 +1,10 @@
-"""Takes a lock again and again, for test_lock_contention.py. So do holder.js and holder.sh."""
+"""Takes a lock again and again, for test_lock_contention.py. So do holder.js and holder.sh.
+
+    holder.py KEY TTL_SECONDS JOURNAL
+
+It appends "works REVISION TIME PID KIND" to the journal for each step of its work, and
+"refused REVISION" if the server refuses a write because the lock is lost.
+"""
 
 import contextlib
 import os
@@ -18,6 +24,7 @@ def note(*words):
 
 
 def work(lock):
+    # A few holders keep the lock for so long that they have to renew it.
     for _ in range(30 if random.random() < 0.03 else 2):
         now = time.time()
         if lock.lost.is_set():

@@ -18,11 +18,10 @@ class Tasks(Case):
     def connect(self, url=None, timeout=WAIT_TIMEOUT_S):
         require_module("urllib3")
         require_module("aiohttp")
-        return require_module("varve.aio").connect(
-            url or self.daemon.url, timeout=timeout)
+        return require_module("varve.aio").connect(url or self.daemon.url, timeout=timeout)
 
-    def run_with_client(self, scenario, url=None):
-        """Afterwards, neither a lock nor a ticket may be left."""
+    def run_and_assert_no_key_is_left(self, scenario, url=None):
+        """Runs `scenario(db)`. No key of the test may be left, such as a lock or a ticket."""
         async def main():
             async with self.connect(url) as db:
                 await asyncio.wait_for(scenario(db), WAIT_TIMEOUT_S)
@@ -30,7 +29,9 @@ class Tasks(Case):
 
         asyncio.run(main())
 
-    def test_fifty_share_a_lock_while_ten_are_cancelled(self):
+    def test_a_lock_has_one_holder_at_a_time_while_holders_and_waiters_are_cancelled(self):
+        workers, cancellations = 50, 10
+
         async def scenario(db):
             holders, tokens = [], []
 
@@ -45,41 +46,47 @@ class Tasks(Case):
                     holders.append(asyncio.current_task())
                     tokens.append(lock.revision)
                     try:
-                        if len(tokens) <= 10:
+                        if len(tokens) <= cancellations:
                             cancel_one()
                         self.assertEqual((await db.get(lock.key)).text, lock.id)
                     finally:
                         holders.pop()
 
-            tasks = [asyncio.create_task(work()) for _ in range(50)]
+            tasks = [asyncio.create_task(work()) for _ in range(workers)]
             await asyncio.wait(tasks)
-            self.assertEqual([task.result() for task in tasks if not task.cancelled()], [None] * 40)
-            self.assertEqual(tokens, sorted(set(tokens)))
+
+            results = [task.result() for task in tasks if not task.cancelled()]  # raises failures
+            self.assertEqual(results, [None] * (workers - cancellations))
+            self.assertEqual(tokens, sorted(set(tokens)))  # each holder has a higher fencing token
 
         for _ in range(budget_choose(1, 3, 100)):
-            self.run_with_client(scenario)
+            self.run_and_assert_no_key_is_left(scenario)
 
-    def test_cancelled_twice_while_a_write_is_on_its_way(self):
+    def test_a_task_waits_for_its_locks_write_even_if_it_is_cancelled_twice(self):
+        """Otherwise the lock could stay: its creation could arrive after the delete that undoes it,
+        or its release could be dropped."""
         proxy = self.enterContext(LossyProxy(self.daemon.port))
 
-        async def work(db):
+        async def take_and_release(db):
             async with db.lock(self.prefix + "lock", ttl=3600):
                 pass
 
         async def scenario(db):
-            for write in (b"PUT /kv", b"POST /kv/batch"):  # the creation, and the release
-                proxy.hold_requests(write)
-                task = asyncio.create_task(work(db))
+            for held_write in (b"PUT /kv", b"POST /kv/batch"):  # the creation, and the release
+                proxy.hold_requests(held_write)
+                task = asyncio.create_task(take_and_release(db))
                 await asyncio.to_thread(until, lambda: proxy.held)
+
                 for _ in range(2):
                     self.assertTrue(task.cancel())
-                    await db.get(self.prefix)
+                    await db.get(self.prefix)  # gives the task time to act on it
+
                 self.assertFalse(task.done())
                 proxy.released.set()
                 await asyncio.wait([task])
                 self.assertTrue(task.cancelled())
 
-        self.run_with_client(scenario, proxy.url)
+        self.run_and_assert_no_key_is_left(scenario, proxy.url)
 
     @pytest.mark.gate
     def test_a_cancelled_wait_for_a_lock_does_not_wait_out_an_outage(self):
@@ -90,35 +97,43 @@ class Tasks(Case):
 
         async def main():
             async with self.connect(proxy.url, timeout=600) as db:
+                # One task has its ticket in the lock's queue when the outage begins. Two arrive
+                # later: one tries only once, and the other would wait without limit.
                 tasks = [asyncio.create_task(db.lock(key, ttl=3600))]
-                await asyncio.to_thread(until, lambda: self.scan("prefix=" + key + ".")["count"])
+                await asyncio.to_thread(until, lambda: self.scan("prefix=%s.queue/" % key)["count"])
                 proxy.go_down()
                 tasks += [asyncio.create_task(db.lock(key, ttl=3600, timeout=timeout))
                           for timeout in (0, None)]
                 await asyncio.sleep(0)  # lets them begin
+
                 for task in tasks:
                     task.cancel()
                 await asyncio.wait(tasks, timeout=WAIT_TIMEOUT_S)
-                self.assertEqual([task.cancelled() for task in tasks], [True] * 3)
+
+                self.assertEqual([task.cancelled() for task in tasks], [True] * len(tasks))
 
         asyncio.run(main())
 
     @pytest.mark.gate
     def test_cancelled_updates_pass_their_turn_on(self):
+        """Updates of one key take turns. One is cancelled in its turn, and one while it waits."""
         async def scenario(db):
             async def block(_):
                 has_begun.set()
                 await asyncio.Event().wait()
 
             has_begun = asyncio.Event()
-            first, second, third = [asyncio.create_task(db.update(self.prefix, change))
-                                    for change in (block, block, lambda _: "third")]
+            running, waiting, last = [asyncio.create_task(db.update(self.prefix, change))
+                                      for change in (block, block, lambda _: "last")]
             await has_begun.wait()
-            first.cancel()
-            second.cancel()
-            await db.delete(self.prefix, if_revision=await third)
 
-        self.run_with_client(scenario)
+            running.cancel()
+            waiting.cancel()
+
+            revision = await last
+            await db.delete(self.prefix, if_revision=revision)  # fails unless that write is there
+
+        self.run_and_assert_no_key_is_left(scenario)
 
     @pytest.mark.gate
     def test_a_cancelled_transaction_writes_nothing_and_sends_no_checks(self):
@@ -139,11 +154,12 @@ class Tasks(Case):
             await asyncio.wait([task])
 
             self.assertTrue(task.cancelled())
-            self.assertNotIn(b"POST", b"".join(proxy.sent))
+            self.assertNotIn(b"POST", b"".join(proxy.sent))  # checks and writes go as a batch
 
-        self.run_with_client(scenario, proxy.url)
+        self.run_and_assert_no_key_is_left(scenario, proxy.url)
 
     def test_a_get_continues_if_another_of_the_same_key_is_cancelled(self):
+        """A transaction fetches each key once, so its second get waits for the first."""
         proxy = self.enterContext(LossyProxy(self.daemon.port))
         proxy.hold_requests(b"GET /kv?")
 
@@ -155,12 +171,13 @@ class Tasks(Case):
             return await waiting
 
         async def scenario(db):
-            self.assertIsNone(await db.transaction(get_twice))
+            self.assertIsNone(await db.transaction(get_twice))  # the key is absent
 
-        self.run_with_client(scenario, proxy.url)
+        self.run_and_assert_no_key_is_left(scenario, proxy.url)
 
     @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
     def test_a_plain_function_may_write_in_a_transaction_but_not_read(self):
+        """A plain function cannot await a get, and would take the coroutine for a found item."""
         def lacks_await(tx):
             tx.put(self.prefix, "found" if tx.get(self.prefix) else "absent")
 
@@ -172,10 +189,11 @@ class Tasks(Case):
             self.assertEqual((await db.get(self.prefix)).text, "v")
             await db.delete(self.prefix)
 
-        self.run_with_client(scenario)
+        self.run_and_assert_no_key_is_left(scenario)
         gc.collect()  # so that Python warns of the get now, and not in a later test
 
     def test_a_transaction_that_leaves_work_for_later_writes_nothing(self):
+        """Its commit would lack the writes of code that has not run yet, such as this credit."""
         async def credit(tx):
             await tx.get(self.prefix + "credit")
             tx.put(self.prefix + "credit", "30")
@@ -195,14 +213,15 @@ class Tasks(Case):
                 with self.assertRaises(TypeError, msg=fn.__name__):
                     await db.transaction(fn)
 
-            self.assertIsInstance(tasks[0].exception(), RuntimeError)
+            forgotten, = tasks  # it has used the transaction after its end
+            self.assertIsInstance(forgotten.exception(), RuntimeError)
             self.assertEqual(await db.count(self.prefix), 0)
 
         tasks = []
-        self.run_with_client(scenario)
+        self.run_and_assert_no_key_is_left(scenario)
 
     @pytest.mark.gate
-    def test_mirrors_and_locks_with_and_without_a_block(self):
+    def test_garbage_collection_ends_no_mirror_or_lock_whose_block_was_never_left(self):
         async def scenario(db):
             async def on_change(mirror):
                 await values.put([item.text for item in mirror.values()])
@@ -210,21 +229,34 @@ class Tasks(Case):
             values, key = asyncio.Queue(), self.prefix + "k"
             await db.mirror(key, on_change=on_change).__aenter__()
             lock = await db.lock(self.prefix + "lock", ttl=3600).__aenter__()
+
             gc.collect()
             await db.put(key, "v")
-            self.assertEqual(await values.get(), [])
+
+            self.assertEqual(await values.get(), [])  # from the mirror's start
             while await values.get() != ["v"]:
                 pass
             self.assertEqual((await db.get(lock.key)).text, lock.id)
             await lock.release()
+            await db.delete(key)
 
-            async with db.mirror(key) as mirror:
-                await db.delete(key)
+        self.run_and_assert_no_key_is_left(scenario)
+
+    @pytest.mark.gate
+    def test_a_mirror_is_stale_after_its_block(self):
+        async def scenario(db):
+            await db.put(self.prefix, "v")
+
+            async with db.mirror(self.prefix) as mirror:
+                await db.delete(self.prefix)
+
             self.assertTrue(mirror.stale)
 
-        self.run_with_client(scenario)
+        self.run_and_assert_no_key_is_left(scenario)
 
     def test_a_mirror_continues_after_its_callback_has_awaited_a_cancelled_task(self):
+        """The callback then raises CancelledError. That must be logged like any other error, and
+        not be taken for a cancellation of the mirror."""
         async def stop_a_worker(mirror):
             sizes.put_nowait(len(mirror))
             worker = asyncio.create_task(asyncio.Event().wait())
@@ -236,11 +268,12 @@ class Tasks(Case):
                 await db.put(self.prefix, "v")
                 await db.delete(self.prefix)
 
+                # The mirror's size at its start, after the put, and after the delete.
                 self.assertEqual([await sizes.get() for _ in range(3)], [0, 1, 0])
 
         sizes = asyncio.Queue()
         with self.assertLogs("varve", "ERROR"):
-            self.run_with_client(scenario)
+            self.run_and_assert_no_key_is_left(scenario)
 
     def test_a_mirror_whose_own_task_is_cancelled_in_its_callback_stops_with_an_error(self):
         async def block_on_a_key(mirror):
@@ -260,19 +293,22 @@ class Tasks(Case):
             await db.delete(self.prefix)
 
         tasks = asyncio.Queue()
-        self.run_with_client(scenario)
+        self.run_and_assert_no_key_is_left(scenario)
 
-    def test_closing_the_client_ends_its_tasks(self):
+    def test_closing_the_client_ends_its_mirrors_and_locks_and_leaves_no_task(self):
         async def main():
             async with self.connect() as db:
                 mirror = await db.mirror(self.prefix)
                 lock = await db.lock(self.prefix + "lock", ttl=3600)
+
             await asyncio.wait_for(lock.lost.wait(), WAIT_TIMEOUT_S)
-            self.assertEqual((mirror.stale, asyncio.all_tasks()), (True, {asyncio.current_task()}))
+            self.assertTrue(mirror.stale)
+            self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
 
         asyncio.run(main())
 
     def test_a_client_keeps_nothing_of_a_loop_that_has_ended(self):
+        """A client may be used by one `asyncio.run` after the other, and must not leak them."""
         async def read():
             await db.get(self.prefix)
             return weakref.ref(asyncio.get_running_loop())
@@ -284,7 +320,9 @@ class Tasks(Case):
         # aiohttp logs the unclosed session, and pytest would keep it alive through that record.
         self.enterContext(unittest.mock.patch.object(asyncio.log.logger, "disabled", True))
         db = self.connect()
-        first_loop = asyncio.run(read())
+
+        first_loop = asyncio.run(read())  # a weak reference
         asyncio.run(read_and_close())
         gc.collect()
+
         self.assertIsNone(first_loop())

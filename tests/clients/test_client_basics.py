@@ -9,7 +9,8 @@ from harness import TOP, WAIT_TIMEOUT_S, ProcessCase, require, require_module, r
 
 pytestmark = [pytest.mark.quick, pytest.mark.integration]
 
-SCRIPT = """
+# Its arguments are the URLs of the client's module and of the server.
+WRITE_GRACE_AND_PRINT_USERS = """
 const { connect } = await import(process.argv[1]);
 const db = connect(process.argv[2], { timeoutMs: 120_000 });
 await db.lock("lock", () => db.put("user/2", "Grace"), { ttlMs: 3_600_000 });
@@ -21,21 +22,25 @@ class Basics(ProcessCase):
     def setUp(self):
         super().setUp()
         self.url = self.daemon.url
-        self.put("user/1", b"Ada")
 
-    def test_python(self):
+    def test_the_blocking_client_writes_under_a_lock_releases_it_and_reads_a_range(self):
         require_module("urllib3")
         varve = require_module("varve")
+        self.put("user/1", b"Ada")
+
         with varve.connect(self.url, timeout=WAIT_TIMEOUT_S) as db:
             with db.lock("lock", ttl=3600):
                 db.put("user/2", "Grace")
-            self.assertEqual([item.text for item in db.range("user/")], ["Ada", "Grace"])
+            users = [item.text for item in db.range("user/")]
+
+        self.assertEqual(users, ["Ada", "Grace"])
         self.assertIsNone(self.get("lock"))
 
-    def test_asyncio(self):
+    def test_the_asyncio_client_writes_under_a_lock_releases_it_and_reads_a_range(self):
         require_module("urllib3")
         require_module("aiohttp")
         aio = require_module("varve.aio")
+        self.put("user/1", b"Ada")
 
         async def main():
             async with aio.connect(self.url, timeout=WAIT_TIMEOUT_S) as db:
@@ -46,13 +51,16 @@ class Basics(ProcessCase):
         self.assertEqual(asyncio.run(main()), ["Ada", "Grace"])
         self.assertIsNone(self.get("lock"))
 
-    def test_javascript(self):
+    def test_the_javascript_client_writes_under_a_lock_releases_it_and_reads_a_range(self):
         node = require_program("node")
         version = subprocess.check_output([node, "-p", "parseInt(process.versions.node)"])
         require(int(version) >= 18, "Node.js is older than version 18")
-
         client = (TOP / "api/clients/js/src/index.js").as_uri()
+        self.put("user/1", b"Ada")
+
         output = subprocess.check_output(
-            [node, "--input-type=module", "-e", SCRIPT, client, self.url], text=True)
+            [node, "--input-type=module", "-e", WRITE_GRACE_AND_PRINT_USERS, client, self.url],
+            text=True)
+
         self.assertEqual(output.split(), ["Ada", "Grace"])
         self.assertIsNone(self.get("lock"))

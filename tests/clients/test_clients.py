@@ -1,660 +1,240 @@
-"""One list of scenarios for the clients in api/clients: each client against each kind of store."""
+"""One list of scenarios for the clients in api/clients: each client against each kind of store.
 
-import binascii
+This file has the scenarios for failures, and those that need a certain kind of store. scenario.py
+has the helpers.
+"""
+
 import concurrent.futures
 import contextlib
-import itertools
-import json
 import os
 import signal
-import socket
 import threading
-import time
 import unittest
 import unittest.mock
 
 import pytest
 
-import listings
-from cluster import LONG_TIMEOUTS, open_site, shard, start_groups
-from drivers import (ALL_BYTES, AsyncioDriver, ChromiumDriver, Failure, NodeDriver, PythonDriver,
-                     op, varve)
-from harness import WAIT_TIMEOUT_S, Daemon, budget_choose, free_port, until
-from lossy import LossyProxy
-from tokens import digest, write_private
+from cluster import LONG_TIMEOUTS, SLOTS, open_site, shard, slot_of, start_groups
+from constants import BATCH_OPS_MAX, MIB
+from drivers import AsyncioDriver, ChromiumDriver, Failure, NodeDriver, PythonDriver, op, varve
+from feeds import FeedScenarios
+from harness import WAIT_TIMEOUT_S, Daemon, b64, budget_choose, free_port, until
+from keys import KeyScenarios
+from locks import LockScenarios
+from scenario import ENDLESS_S, EVERY_TRY, LONG_TTL_S
+from tokens import bearer_token, token_lines, use_token_file
 from transactions import TransactionScenarios
 
 pytestmark = pytest.mark.integration
 
 
-def url_of(daemon):
-    return "%s://127.0.0.1:%d" % ("https" if daemon.tls else "http", daemon.port)
+def url_without_server():
+    return "http://127.0.0.1:%d" % free_port()
 
 
-class Scenarios(TransactionScenarios):
-    """A store gives `urls`, and `owner`, a node that serves the test's keys. They share one tag."""
+class Scenarios(KeyScenarios, TransactionScenarios, FeedScenarios, LockScenarios):
+    def test_without_a_server_a_read_a_watch_and_a_lock_are_unavailable(self):
+        """A watch and a lock wait out an outage, but only once the URL has proved to be right."""
+        self.connect([url_without_server()], timeout=0.1)
 
-    def setUp(self):
-        self.p = "{%s}/" % self.id().split(".")[-1]
-        self.call = self.driver.call
-        self.connect(self.urls)
+        self.assert_fails("Unavailable", "get", self.prefix)
+        self.call("watch", self.prefix)
+        self.assert_fails("Unavailable", "next_commit")
+        self.call("begin_lock", "holder", self.prefix)
+        self.assert_fails("Unavailable", "await_lock", "holder")
 
-    def connect(self, urls, timeout=50, **options):
-        self.call("connect", urls, timeout=timeout, token=self.token, **options)
-        if len(urls) > 1:  # a browser learns only from a read that a node is down
-            self.call("get", self.p)
+    def test_a_write_goes_to_the_next_node_if_nothing_was_sent_to_the_first(self):
+        counter = self.prefix + "k"
+        self.call("connect", [url_without_server(), self.owner_url], token=self.token)
 
-    def fails(self, kind, *args, **options):
-        with self.assertRaises(Failure, msg=(args, options)) as caught:
-            self.call(*args, **options)
-        self.assertEqual(caught.exception.kind, kind, caught.exception)
-        return caught.exception
-
-    def value(self, name):
-        item = self.call("get", self.p + name)
-        return item and item["value"]
-
-    def names(self, *args, **options):
-        return [key.removeprefix(self.p) for key in self.call("keys", *args, **options)]
-
-    def lossy(self, **options):
-        """Connects through a proxy."""
-        proxy = self.enterContext(LossyProxy(self.owner.port, self.owner.tls))
-        self.connect([proxy.url], **options)
-        return proxy
-
-    # Keys
-
-    def test_put_get_delete(self):
-        key = self.p + "k"
-        self.assertIsNone(self.call("get", key))
-        revision = self.call("put", key, "Ada")
-        item = self.call("get", key)
-        self.assertAlmostEqual(item.pop("modified_at"), time.time(), delta=600)
-        self.assertEqual(item,
-                         {"key": key, "value": "Ada", "revision": revision, "expires_at": None})
-        self.assertGreater(self.call("delete", key), revision)
-        self.assertIsNone(self.call("get", key))
-
-    def test_any_bytes(self):
-        pairs = {ALL_BYTES: ALL_BYTES * 300, "a/../b c+d?e#%": "", "\xef\xbb\xbf": "\xef\xbb\xbf",
-                 "\xff" * 4000: "long"}
-        for name, value in pairs.items():
-            self.call("put", self.p + name, value)
-            self.call("batch", [op("check", self.p + name, value=value)])
-        self.assertEqual([(item["key"], item["value"]) for item in self.call("range", self.p)],
-                         [(self.p + name, pairs[name]) for name in sorted(pairs)])
-        if not isinstance(self.driver, PythonDriver):  # no string stands for these keys
-            self.fails("Mistake", "keys", self.p)
-
-    def test_conditions(self):
-        key = self.p + "k"
-        first = self.call("put", key, "1", if_absent=True)
-        self.assertEqual(self.fails("Conflict", "put", key, "2", if_absent=True).revision, first)
-        second = self.call("put", key, "2", if_revision=first)
-        self.fails("Conflict", "put", key, "3", if_revision=0)
-        self.assertEqual(self.fails("Conflict", "delete", key, if_revision=first).revision, second)
-        self.call("delete", key, if_revision=second)
-        self.assertEqual(self.fails("Conflict", "put", key, "4", if_revision=second).revision, 0)
-
-    def test_a_conflict_names_its_key(self):
-        taken, absent = self.p + "taken\xff\n", self.p + "absent"  # the first is not UTF-8
-        self.call("put", taken, "v")
-        second_check_fails = [op("put", self.p + "other", "two\nlines"),
-                              op("check", absent, revision=0), op("check", taken, revision=0)]
-
-        failures = [self.fails("Conflict", "put", taken, "w", if_absent=True),
-                    self.fails("Conflict", "batch", second_check_fails),
-                    self.fails("Conflict", "delete", absent, if_revision=1),
-                    self.fails("Conflict", "touch", absent, ttl=1)]
-
-        self.assertEqual([failure.key for failure in failures], [taken, taken, absent, absent])
-        self.assertIn(absent, str(failures[-1]))
-
-    def test_expiry(self):
-        key = self.p + "k"
-        self.call("put", key, "v", ttl=9000.5)
-        self.assertAlmostEqual(self.call("get", key)["expires_at"], time.time() + 9000, delta=600)
-        self.call("touch", key, ttl=None)
-        self.assertIsNone(self.call("get", key)["expires_at"])
-        self.call("touch", key, ttl=0.0001)
-        until(lambda: self.call("get", key) is None)
-        self.fails("Conflict", "touch", key, ttl=1)
-        self.fails("Refused", "put", key, "v", ttl=0)
-
-    def test_ranges(self):
-        names = ["%04d" % i for i in range(2100)]
-        self.call("batch", [op("put", self.p + name, name) for name in names])
-        self.assertEqual([item["value"] for item in self.call("range", self.p)], names)
-        self.assertEqual(self.names(self.p, reverse=True, limit=1001), names[:-1002:-1])
-        self.assertEqual(self.names(start=self.p + "0007", end=self.p + "0009"), names[7:9])
-        self.assertEqual(self.names(self.p, limit=0), [])
-        self.assertEqual(self.names(self.p, after=self.p + "0007"), names[8:])
-        self.assertEqual(self.names(self.p, after=self.p + "2007", reverse=True), names[2006::-1])
-        self.call("delete_range", self.p + "1")
-        self.call("delete_range", start=self.p + "0", end=self.p + "05")
-        self.assertEqual(self.call("count", self.p), 600)
-
-    def test_random_combinations_of_bounds_equal_the_model(self):
-        keys = listings.keys_under(self.p)
-        self.call("batch", [op("put", key, "") for key in keys])
-
-        for listing in listings.draw(self.p, budget_choose(20, 60, 600)):
-            self.assertEqual(self.call("keys", **listing.given()), listing.expected(keys), listing)
-            forward = listing.but(reverse=False, delimiter=None)  # a count has no folders
-            self.assertEqual(self.call("count", **forward.given()), len(forward.expected(keys)))
-
-    def test_long_keys_are_listed_beyond_the_first_page(self):
-        prefix = self.p + "p" * 4000  # a cursor has this twice, and nearly fills a request
-        keys = ["%s%04d" % (prefix, i) for i in range(1001)]
-        self.call("batch", [op("put", key, "") for key in keys])
-
-        self.assertTrue(self.call("keys", prefix) == keys)
-
-    def test_a_range_with_a_delimiter_has_items_and_folders(self):
-        names = ["a", "b/1", "b/2/3", "c\xff/1", "c\xff2"]
-        self.call("batch", [op("put", self.p + name, "v") for name in names])
-        items = {name: self.call("get", self.p + name) for name in names}
-
-        by_slash = self.call("range", self.p, delimiter="/")
-        by_byte = self.call("range", self.p + "c", delimiter="\xff")
-
-        self.assertEqual(by_slash, [items["a"], {"folder": self.p + "b/"},
-                                    {"folder": self.p + "c\xff/"}, items["c\xff2"]])
-        self.assertEqual(by_byte, [{"folder": self.p + "c\xff"}])
-        self.fails("Refused", "range", self.p, delimiter="")
-
-    def test_long_folders_are_listed_beyond_the_first_page(self):
-        prefix = self.p + "p" * 4000  # a request has room for two such keys, but not for three
-        folders = ["%s%04d/" % (prefix, i) for i in range(1003)]  # a page has 1,000
-        self.call("batch", [op("put", folder + name, "") for folder in folders for name in "ab"])
-
-        forward = self.call("keys", prefix, delimiter="/", start=folders[1])
-        backward = self.call("keys", prefix, delimiter="/", end=folders[-1], reverse=True)
-
-        self.assertTrue(forward == folders[1:])
-        self.assertTrue(backward == folders[-2::-1])
-
-    def test_later_pages_of_folders_keep_the_bounds_and_the_limit(self):
-        # A page has 1,000 names. Forward it ends with a key, and backward with a folder.
-        names = ["%04d%s" % (i, "/" if i % 2 else "") for i in range(1010)]
-        self.call("batch", [op("put", self.p + name, "") for name in names])
-        bounds = {"delimiter": "/", "start": self.p + "0003", "end": self.p + "1007"}
-
-        self.assertEqual(self.names(self.p, **bounds), names[3:1007])
-        self.assertEqual(self.names(self.p, **bounds, reverse=True), names[1006:2:-1])
-        self.assertEqual(self.names(self.p, **bounds, limit=1001), names[3:1004])
-
-    def test_an_empty_after_gives_the_first_page(self):
-        self.call("batch", [op("put", self.p + name, "") for name in "ab"])
-
-        self.assertEqual(self.names(self.p, after=""), ["a", "b"])
-        self.assertEqual(self.names(self.p, after="", reverse=True), ["b", "a"])
-
-    def test_a_deletion_refuses_a_prefix_with_a_bound(self):
-        self.call("batch", [op("put", self.p + name, "") for name in "ab"])
-
-        self.fails("Refused", "delete_range", self.p, start=self.p + "b")
-        self.fails("Refused", "batch", [op("delete_range", self.p, end=self.p + "b")])
-
-        self.assertEqual(self.names(self.p), ["a", "b"])
-
-    def test_get_many_and_put_json(self):
-        a, b, document = self.p + "a", self.p + "b", {"list": [1, None, "x"]}
-        self.call("put_json", a, document, ttl=9000)
-        self.fails("Conflict", "put_json", a, 1, if_absent=True)
-        self.call("batch", [op("put_json", b, [])])
-        self.assertEqual((json.loads(self.value("a")), self.value("b")), (document, "[]"))
-        for keys in ([], [a], [b, self.p + "absent", a, b]):
-            self.assertEqual(self.call("get_many", keys), [self.call("get", key) for key in keys])
-
-    def test_update_keeps_the_expiry_unless_it_gets_a_ttl(self):
-        for key, ttl in ((self.p + "a", 9000.123), (self.p + "b", None)):
-            self.call("increment", key, ttl=ttl)
-            expiry = self.call("get", key)["expires_at"]
-            self.assertEqual(expiry is None, ttl is None)
-            revision = self.call("increment", key)
-            item = self.call("get", key)
-            self.assertEqual((item["value"], item["revision"], item["expires_at"]),
-                             ("2", revision, expiry))
-
-            self.call("increment", key, ttl=90_000)
-            self.assertAlmostEqual(self.call("get", key)["expires_at"], time.time() + 90_000,
-                                   delta=600)
-
-    def test_update_retries_conflicts(self):
-        self.call("slow_increment", self.p + "k", timeout=600)
-        self.call("put", self.p + "k", "10")
-        if self.Driver is ChromiumDriver:  # a request may have conflicted with its own repetition
-            self.fails("OutcomeUnknown", "end_slow_increment")
-        else:
-            self.call("end_slow_increment")
-            self.assertEqual(self.value("k"), "11")
-
-    def test_updates_of_one_key_take_turns(self):
-        self.connect(self.urls, timeout=600)
-        self.assertEqual((self.call("count_tries", self.p + "k", 20), self.value("k")), (20, "20"))
-
-    def test_update_has_a_deadline(self):
-        key = self.p + "k"
-        self.call("slow_increment", key, timeout=600)
-        self.fails("Unavailable", "increment", key, timeout=0.05)  # it waits for its turn
-        self.call("increment", self.p + "other")
-        self.call("end_slow_increment")
-        self.call("increment", key)
-        self.assertEqual(self.value("k"), "2")
-
-    def test_update_with_a_fifth_of_the_responses_lost(self):
-        self.lossy().share_to_lose = 0.2
-        returned = unknown = 0
-        while returned < budget_choose(20, 20, 1000) or unknown < 3:
-            self.assertLess(returned, 2000, "no outcome is ever unknown")
-            try:
-                self.call("increment", self.p + "k")
-                returned += 1
-            except Failure as failure:
-                self.assertEqual(failure.kind, "OutcomeUnknown", failure)
-                unknown += 1
-            self.assertIn(int(self.value("k") or 0), range(returned, returned + unknown + 1))
-
-    def test_batches(self):
-        a, b, large = self.p + "a", self.p + "b", 2 ** 62 + 1
-        self.call("put", b, str(large))
-        result = self.call("batch", [op("check", a, revision=0), op("add", a, 5), op("add", b, 1)])
-        self.assertEqual(result["sums"], ["5", str(large + 1)])
-        self.assertEqual(self.call("add", a, -7), -2)
-        failure = self.fails("Conflict", "batch", [op("delete", a), op("check", b, value="other")])
-        self.assertEqual((failure.revision, self.value("a")), (result["revision"], "-2"))
-        self.assertEqual(self.call("batch", []), {"revision": 0, "sums": []})
-        self.fails("Mistake", "commit_twice", a)
-        self.assertEqual(self.value("a"), "-1")
-
-    def test_mistakes(self):
-        self.call("put", self.p + "k", "text")
-        self.assertEqual(self.fails("Refused", "add", self.p + "k", 1).code, "not_a_number")
-        self.fails("Refused", "get", "")
-        self.fails("Refused", "delete_range", "")
-        self.fails("Refused", "delete_range")
-        self.fails("Mistake", "put", self.p + "k", 5)
-        self.fails("Mistake", "put", self.p + "k", "other", revision=1)
-        self.fails("Mistake", "delete", self.p + "k", revision=1)
-        self.fails("Mistake", "batch", [op("put", self.p + "k", "other", expires=1)])
-        self.assertEqual(self.value("k"), "text")
-        for urls in ([], "", "localhost:7070", "http://a:b@localhost"):
-            self.fails("Mistake", "connect", urls)
-        self.fails("Mistake", "connect", "http://db.example", token="secret")
-        self.call("connect", "http://db.example", token="secret", insecure=True)
-
-    def test_undefined_conditions_and_wrong_types(self):
-        key = self.p + "k"
-        self.call("put", key, "1")
-        for name, args, options in (
-                op("put", key, "2", if_revision=None), op("put", key, "2", if_absent=None),
-                op("put_json", key, 2, if_revision=None), op("delete", key, if_revision=None),
-                op("put", key, "2", if_absent=True, if_revision=1),
-                op("batch", [op("check", key, revision=None), op("delete", key)]),
-                op("batch", [op("delete", key, if_revision=1)]),
-                op("get", 5), op("get", None), op("get_many", key), op("get_many", [key, 5]),
-                op("count", [self.p]), op("count", []), op("count", None), op("count", prefx="a"),
-                op("keys", self.p, limit=-1), op("delete_range", [self.p]), op("mirror", None),
-                op("add", key, True), op("add", key, {"ttl": 1}), op("update_to", key, None),
-                op("increment", key, timeout=0), op("increment", key, retries=1),
-                op("transaction", [op("put", key, "2")], timeout=0),
-                op("transaction", [op("put", key, "2"), op("put", key, 3)]),
-                op("transaction", [op("put", key, "2", if_revision=1)]),
-                op("transaction", [op("delete", key, if_revision=1)]),
-                op("connect", self.urls, max_connections=0)):
-            self.fails("Mistake", name, *args, **options)
-        self.connect(self.urls)
-        self.assertEqual(self.value("k"), "1")
-
-    # Failures
-
-    def test_no_server(self):
-        self.connect(["http://127.0.0.1:%d" % free_port()], timeout=0.1)
-        self.fails("Unavailable", "get", self.p)
-        self.call("watch", self.p)
-        self.fails("Unavailable", "next_commit")
-        self.call("begin_lock", "a", self.p)
-        self.fails("Unavailable", "await_lock", "a")
-
-    def test_a_write_goes_on_if_nothing_was_sent(self):
-        self.call("connect", ["http://127.0.0.1:%d" % free_port(), url_of(self.owner)],
-                  token=self.token)
         if self.Driver is ChromiumDriver:  # fetch does not tell a page why it has failed
-            self.fails("OutcomeUnknown", "add", self.p + "k", 1)
-        self.assertEqual(self.call("add", self.p + "k", 1), 1)
+            self.assert_fails("OutcomeUnknown", "add", counter, 1)
+        self.assertEqual(self.call("add", counter, 1), 1)
 
-    def test_a_write_is_not_repeated(self):
-        proxy = self.lossy()
-        self.connect([proxy.url, url_of(self.owner)])
-        proxy.lose_next(b"POST /kv/batch", 100)
-        self.fails("OutcomeUnknown", "add", self.p + "k", 1)
-        self.assertEqual(self.value("k"), str(proxy.lost))
+    def test_a_write_without_a_response_is_not_repeated_at_the_next_node(self):
+        counter = self.prefix + "k"
+        proxy = self.connect_through_proxy()
+        self.connect([proxy.url, self.owner_url])
+        proxy.lose_next(b"POST /kv/batch", count=EVERY_TRY)
+
+        self.assert_fails("OutcomeUnknown", "add", counter, 1)
+
+        # Each request whose response was lost has added 1, and no other has.
+        self.assertEqual(self.value_of(counter), str(proxy.lost))
         if self.Driver is not ChromiumDriver:  # it sends again by itself, as the README warns
             self.assertEqual(proxy.lost, 1)
 
-    def open_connections(self, proxy):
-        """Leaves four idle connections."""
+    def test_a_read_without_a_response_is_repeated(self):
+        proxy = self.connect_through_proxy()
+        self.connect([proxy.url, self.owner_url])
+        proxy.lose_next(b"GET /kv")
+
+        self.assertIsNone(self.call("get", self.prefix + "absent"))
+
+        self.assertEqual(proxy.lost, 1)
+
+    def leave_four_idle_connections(self, proxy):
         proxy.hold_requests(b"DELETE /kv")
-        self.call("begin_calls", 4, "delete", self.p + "absent")
+        self.call("begin_calls", 4, "delete", self.prefix + "absent")
         until(lambda: len(proxy.held) >= 4)
         proxy.released.set()
         self.call("await_calls")
 
     def test_put_and_delete_are_not_repeated(self):
         """HTTP allows that on a connection that was used before, and aiohttp would do it."""
-        for call in (("put", self.p + "k", "v"), ("delete", self.p + "k")):
-            proxy = self.lossy()
-            self.open_connections(proxy)
-            proxy.lose_next(call[0].encode() + b" /kv", 100)
-            self.fails("OutcomeUnknown", *call)
-            if self.Driver is not ChromiumDriver:
-                self.assertEqual(proxy.lost, 1)
+        key = self.prefix + "k"
+        for request, call in ((b"PUT /kv", ("put", key, "v")), (b"DELETE /kv", ("delete", key))):
+            with self.subTest(request):
+                proxy = self.connect_through_proxy()
+                self.leave_four_idle_connections(proxy)
+                proxy.lose_next(request, count=EVERY_TRY)
 
-    def test_connections_that_are_reset(self):
-        proxy = self.lossy()
-        self.open_connections(proxy)
+                self.assert_fails("OutcomeUnknown", *call)
+
+                if self.Driver is not ChromiumDriver:  # it sends again by itself
+                    self.assertEqual(proxy.lost, 1)
+
+    def test_a_read_succeeds_although_all_idle_connections_get_a_reset(self):
+        proxy = self.connect_through_proxy()
+        self.leave_four_idle_connections(proxy)
+
         proxy.forget_connections("reset")
-        self.assertEqual(self.call("count", self.p), 0)
+
+        self.assertEqual(self.call("count", self.prefix), 0)
+
+    def assert_every_kind_of_call_is_refused(self, code):
+        self.call("watch", self.prefix)
+        self.call("begin_lock", "holder", self.prefix)
+        for call in (("next_commit",), ("await_lock", "holder"), ("get", self.prefix),
+                     ("put", self.prefix, ""), ("mirror", self.prefix)):
+            self.assertEqual(self.assert_fails("Refused", *call).code, code)
 
     def test_a_wrong_token_is_an_error_at_once(self):
-        self.call("connect", self.urls, token="wrong", timeout=600)
-        self.assert_all_is_refused("invalid_token")
+        self.call("connect", self.urls, token="wrong", timeout=ENDLESS_S)
 
-    def assert_all_is_refused(self, code):
-        self.call("watch", self.p)
-        self.call("begin_lock", "a", self.p)
-        for call in (("next_commit",), ("await_lock", "a"), ("get", self.p), ("put", self.p, ""),
-                     ("mirror", self.p)):
-            self.assertEqual(self.fails("Refused", *call).code, code)
-
-    def test_a_read_is_repeated(self):
-        proxy = self.lossy()
-        self.connect([proxy.url, url_of(self.owner)])
-        proxy.lose_next(b"GET /kv")
-        self.assertEqual((self.value("k"), proxy.lost), (None, 1))
-
-    # The feed
-
-    def test_watch(self):
-        self.call("put", self.p + "a", "1")
-        self.call("watch", self.p, initial=True)
-        first = self.call("next_commit")
-        self.assertEqual((first["reset"], first["changes"]), (True, self.call("range", self.p)))
-
-        revision = self.call("batch", [op("put", self.p + "b", ALL_BYTES * 999, ttl=9000),
-                                       op("delete", self.p + "\xff")])["revision"]
-        commit = self.call("next_commit")
-        self.assertEqual((commit["reset"], commit["revision"]), (False, revision))
-        self.assertCountEqual(commit["changes"],
-                              [self.call("get", self.p + "b"), {"deleted": self.p + "\xff"}])
-        self.call("delete_range", start=self.p + "a", end=self.p + "c")
-        self.assertEqual(self.call("next_commit")["changes"],
-                         [{"start": self.p + "a", "end": self.p + "c", "has": [True, False]}])
-
-        self.call("watch", self.p, since=first["position"])
-        self.assertEqual(self.call("next_commit")["revision"], revision)
-
-    def test_watch_resumes(self):
-        proxy = self.lossy()
-        self.call("watch", self.p)
-        first = self.call("next_commit")
-        self.assertEqual((first["reset"], first["changes"]), (True, []))
-        for _ in range(2):
-            proxy.lose_streams()
-            revision = self.call("put", self.p + "k", "v")
-            commit = self.call("next_commit")
-            self.assertEqual((commit["reset"], commit["revision"]), (False, revision))
-
-    def test_watch_begins_anew(self):
-        self.call("put", self.p + "a", "1")
-        self.call("watch", self.p, initial=True, since="0123456789abcdef.1")
-        commit = self.call("next_commit")
-        self.assertEqual((commit["reset"], commit["changes"]), (True, self.call("range", self.p)))
-
-    def mirror_is(self, stale=False, **values):
-        values = {self.p + name: value for name, value in values.items()}
-        return self.call("read_mirror") == {"stale": stale, "values": values}
-
-    def test_mirror(self):
-        self.call("batch", [op("put", self.p + name, "1") for name in ("a", "b1", "b2", "c")])
-        self.call("mirror", self.p)
-        self.assertTrue(self.mirror_is(a="1", b1="1", b2="1", c="1"))
-        self.call("batch", [op("delete", self.p + "a"), op("put", self.p + "d", "2", ttl=9000)])
-        self.call("delete_range", self.p + "b")
-        until(lambda: self.mirror_is(c="1", d="2"))
-
-        self.call("touch", self.p + "c", ttl=0.1)
-        until(lambda: self.mirror_is(d="2"), "the key expires")
-        self.assertEqual([self.call("mirror_has", self.p + name) for name in "cd"], [False, True])
-
-    def test_mirror_calls_back(self):
-        def has_seen(names):
-            return self.call("last_callback")["keys"] == [self.p + name for name in names]
-
-        proxy = self.lossy()
-        self.call("put", self.p + "a", "1")
-        self.call("mirror", self.p)
-        self.assertTrue(has_seen("a"))
-        self.call("put", self.p + "b", "2")
-        until(lambda: has_seen("ab"))
-        self.call("touch", self.p + "a", ttl=0.3)
-        until(lambda: has_seen("b"), "the expiry is reported")
-
-        proxy.hold_requests(b"GET /changes")
-        proxy.lose_streams()
-        self.call("put", self.p + "c", "3")
-        until(lambda: self.call("last_callback")["stale"])
-        proxy.released.set()
-        until(lambda: has_seen("bc"))
-
-        self.call("close_mirror")
-        self.assertTrue(self.mirror_is(stale=True, b="2", c="3"))
-
-    def test_mirror_is_stale_until_it_has_caught_up(self):
-        proxy = self.lossy()
-        self.call("put", self.p + "a", "1")
-        self.call("mirror", self.p)
-        proxy.hold_requests(b"GET /changes")
-        proxy.lose_streams()
-        self.call("batch", [op("delete", self.p + "a"), op("put", self.p + "b", "2")])
-        until(lambda: proxy.held)
-        self.assertTrue(self.mirror_is(stale=True, a="1"))
-        proxy.released.set()
-        until(lambda: self.mirror_is(b="2"))
-
-    # Locks
-
-    def lock(self, name, key=None, **options):
-        self.call("begin_lock", name, key or self.p + "lock", **{"ttl": 3600, **options})
-        return self.call("await_lock", name)
-
-    def test_lock(self):
-        lock = self.lock("a")
-        item = self.call("get", self.p + "lock")
-        self.assertEqual(lock, {"id": item["value"], "revision": item["revision"], "lost": False})
-        if self.Driver is not ChromiumDriver:
-            pid = self.driver.process.pid if isinstance(self.driver, NodeDriver) else os.getpid()
-            self.assertEqual(lock["id"].split(":")[:-1], [socket.gethostname(), str(pid)])
-        self.call("batch", [op("put", self.p + "result", "1")], lock="a")
-        self.fails("Conflict", "batch", [op("check", self.p + "result", revision=0)], lock="a")
-        for timeout in (0, 0.001):
-            self.call("begin_lock", "b", self.p + "lock", timeout=timeout)
-            self.fails("LockTimeout", "await_lock", "b")
-
-        self.call("end_lock", "a")
-        self.fails("LockLost", "batch", [op("put", self.p + "late", "1")], lock="a")
-        self.assertEqual(self.names(self.p), ["result"])
-
-    def test_lock_without_a_block(self):
-        self.assertEqual(self.call("take_lock", self.p + "lock", ttl=3600), self.value("lock"))
-        for _ in range(2):
-            self.call("release_lock")
-            self.assertEqual(self.names(self.p), [])
-
-        self.call("take_lock", self.p + "lock", ttl=3600)
-        self.call("put", self.p + "lock", "other")
-        self.fails("LockLost", "release_lock")
-        self.assertEqual(self.value("lock"), "other")
-
-    def test_lock_in_order(self):
-        tokens = [self.lock("a")["revision"]]
-        for count, name in enumerate("bcd", 1):
-            self.call("begin_lock", name, self.p + "lock", ttl=3600)
-            until(lambda count=count: self.call("count", self.p + "lock.queue/") == count)
-        for before, name in zip("abc", "bcd"):
-            self.call("end_lock", before)
-            tokens.append(self.call("await_lock", name)["revision"])
-        self.call("end_lock", "d")
-        self.assertEqual((tokens, self.names(self.p)), (sorted(set(tokens)), []))
-
-    def test_lock_is_renewed_until_it_is_taken_away(self):
-        def is_renewed():
-            """False if the lock expires first, as it may on a busy machine."""
-            revision = self.lock("a", ttl=3)["revision"]
-            while (item := self.call("get", self.p + "lock")) and item["revision"] == revision:
-                time.sleep(0.05)
-            if not item:
-                self.fails("LockLost", "end_lock", "a")
-            return item
-
-        until(is_renewed, "the lock is renewed")
-        self.call("put", self.p + "lock", "other")
-        self.fails("LockLost", "batch", [op("put", self.p + "late", "1")], lock="a")
-        self.assertTrue(self.call("await_lock", "a")["lost"])
-        self.fails("LockLost", "end_lock", "a")
-        self.assertEqual((self.value("lock"), self.value("late")), ("other", None))
-
-    def test_lock_is_lost_without_a_response(self):
-        proxy = self.lossy()
-        self.lock("a", ttl=1.5)
-        proxy.lose_all()
-        self.assertTrue(self.call("await_loss", "a"))
-        self.fails("LockLost", "end_lock", "a")
-
-    def test_lock_whose_creation_got_no_response(self):
-        proxy = self.lossy()
-        proxy.lose_next(b"PUT /kv")
-        self.assertEqual((self.lock("a")["id"], proxy.lost), (self.value("lock"), 1))
-        self.call("end_lock", "a")
-
-    def test_lock_after_several_lost_responses(self):
-        """The first creation has succeeded, and the second must not make the client forget it."""
-        proxy = self.lossy()
-        proxy.lose_next(b"sync=true", 3)
-        if self.Driver is ChromiumDriver:  # its preflight requests have the same URL
-            proxy.lose_next(b"PUT /kv", 3)
-        self.assertEqual(self.lock("a", timeout=30)["id"], self.value("lock"))
-        self.call("end_lock", "a")
-
-    def test_lock_is_released_on_a_dead_connection(self):
-        proxy = self.lossy()
-        self.lock("a")
-        proxy.forget_connections("reset")
-        self.call("end_lock", "a")
-        self.assertEqual(self.names(self.p), [])
+        self.assert_every_kind_of_call_is_refused("invalid_token")
 
 
 class OneNode(Scenarios):
     token = "secret"
+    VALUE_BYTES_MAX = MIB
 
     @classmethod
     def setUpClass(cls):
-        cls.owner = Daemon(["--max-value-bytes=1MiB"])
+        cls.owner = Daemon(["--max-value-bytes=%d" % cls.VALUE_BYTES_MAX])
         cls.addClassCleanup(cls.owner.remove)
-        write_private(cls.owner.dir + "/tokens", "app read,write %s\n" % digest(cls.token))
-        cls.owner.args += ["--token-file", cls.owner.dir + "/tokens"]
+        use_token_file(cls.owner, token_lines({"app": ("read,write", cls.token)}))
         cls.driver = cls.start_driver()
         cls.addClassCleanup(cls.driver.close)
-        cls.urls = [url_of(cls.owner.start())]
+        cls.owner_url = cls.owner.start().url
+        cls.urls = [cls.owner_url]
 
-    def test_refusals(self):
-        failure = self.fails("Refused", "put", self.p, "x" * (2 << 20))
+    def test_a_value_above_the_servers_limit_is_refused_with_the_servers_code(self):
+        failure = self.assert_fails("Refused", "put", self.prefix, "x" * 2 * self.VALUE_BYTES_MAX)
+
         self.assertEqual(failure.code, "value_too_large")
 
-    def test_get_many_beyond_a_batch(self):
-        self.call("put", "10000", "v")
-        items = self.call("get_many", [str(number) for number in range(10_001)])
-        self.assertEqual(items, [None] * 10_000 + [self.call("get", "10000")])
+    def test_get_many_takes_more_keys_than_a_batch_does(self):
+        *absent, last = keys = [str(number) for number in range(BATCH_OPS_MAX + 1)]
+        self.call("put", last, "v")
+
+        items = self.call("get_many", keys)
+
+        self.assertEqual(items, [None] * len(absent) + [self.call("get", last)])
 
     def test_a_transaction_beyond_a_batch_writes_nothing(self):
-        puts = [op("put", self.p + str(number), "") for number in range(10_000)]  # a full batch
+        """Its read becomes a check, which is one operation too many."""
+        puts = [op("put", self.prefix + str(number), "") for number in range(BATCH_OPS_MAX)]
 
-        failure = self.fails("Refused", "transaction", [op("get", self.p), *puts])
+        failure = self.assert_fails("Refused", "transaction", [op("get", self.prefix), *puts])
 
-        self.assertEqual((failure.code, self.call("count", self.p)), ("batch_too_large", 0))
+        self.assertEqual((failure.code, self.call("count", self.prefix)), ("batch_too_large", 0))
 
     def test_renewals_and_watches_do_not_wait_for_a_connection(self):
-        def is_renewed(key):
+        """Otherwise slow requests that use up max_connections would make the client lose a lock."""
+        max_connections = 2
+
+        def watch_sees_a_renewal(key):
             """False if the lock expires first, as it may on a busy machine."""
-            proxy = self.lossy(max_connections=2)
-            self.lock("a", key, ttl=2)
+            proxy = self.connect_through_proxy(max_connections=max_connections)
+            self.acquire("holder", key, ttl=2)
             proxy.hold_requests(b"DELETE /kv")
-            self.call("begin_calls", 5, "delete", self.p + "absent")
-            until(lambda: len(proxy.held) >= 2)
+            self.call("begin_calls", max_connections + 3, "delete", self.prefix + "absent")
+            until(lambda: len(proxy.held) >= max_connections)
 
             self.call("watch", key, progress=True)
-            self.call("next_commit")
+            self.call("next_commit")  # the watch has begun
             renewal = self.call("next_commit")["changes"]
-            self.assertEqual(len(proxy.held), 2)
+
+            self.assertEqual(len(proxy.held), max_connections)  # the other calls still wait
             proxy.released.set()
             self.call("await_calls")
             with contextlib.suppress(Failure):  # it may be lost by now
-                self.call("end_lock", "a")
+                self.call("end_lock", "holder")
             return renewal
 
-        self.assertTrue(any(is_renewed(self.p + name) for name in "abcde"))
+        self.assertTrue(any(watch_sees_a_renewal(self.prefix + str(tries)) for tries in range(5)))
 
-    def test_a_time_of_change_after_the_year_9999(self):
-        put = {"op": "put", "key": self.p + "k", "value": "dg==", "modified_at_ms": 2**48 - 1}
-        token = [("Authorization", "Bearer " + self.token)]
-        self.owner.request("POST", "/kv/batch", {"ops": [put]}, token)
-        self.assertEqual(self.value("k"), "v")
+    def test_a_key_whose_time_of_change_is_after_the_year_9999_can_be_read(self):
+        """The server takes times of up to 48 bits, but Python's datetime ends with that year."""
+        key = self.prefix + "k"
+        put = {"op": "put", "key": key, "value": b64(b"v"), "modified_at_ms": 2**48 - 1}
+        self.owner.request("POST", "/kv/batch", {"ops": [put]}, bearer_token(self.token))
 
-    def test_a_slow_link(self):
-        """Each way takes longer than the timeout. A busy machine may need several tries."""
-        def arrives(*call):
+        self.assertEqual(self.value_of(key), "v")
+
+    def test_a_transfer_on_a_slow_link_may_take_longer_than_the_timeout(self):
+        """The timeout measures silence. A busy machine may need several tries."""
+        def try_call(*call):
             with contextlib.suppress(Failure):
                 return self.call(*call)
 
-        proxy = self.lossy()
+        proxy = self.connect_through_proxy(timeout=1)
         proxy.bytes_per_second = 400_000
-        self.connect([proxy.url], timeout=1)
-        value = "x" * 600_000
-        until(lambda: arrives("put", self.p, value))
-        self.assertEqual(until(lambda: arrives("get", self.p))["value"], value)
+        value = "x" * 600_000  # takes at least 1.5 s in each direction
 
-    def test_watch_shows_progress(self):
-        self.call("watch", self.p, progress=True)
+        until(lambda: try_call("put", self.prefix, value))
+        item = until(lambda: try_call("get", self.prefix))
+
+        self.assertEqual(item["value"], value)
+
+    def test_a_watch_with_progress_yields_empty_commits_for_writes_outside_its_prefix(self):
+        self.call("watch", self.prefix, progress=True)
         self.call("next_commit")
+
         revision = self.call("put", "elsewhere", "v")
+
         while (commit := self.call("next_commit"))["revision"] < revision:
             pass
         self.assertEqual((commit["reset"], commit["changes"]), (False, []))
 
-    def test_a_watch_that_cannot_begin(self):
-        def is_served():
+    def test_a_watch_or_mirror_that_cannot_begin_fails_although_reads_are_served(self):
+        """Only one that has begun waits out an outage. Before, the cause may be permanent."""
+        def read_is_served():
             with contextlib.suppress(Failure):  # the timeout is short
-                return self.call("get", self.p) is None
+                return self.call("get", self.prefix) is None
 
-        proxy = self.lossy(timeout=0.3)
-        until(is_served)
-        proxy.lose_next(b"GET /changes", 1000)
-        self.fails("Unavailable", "mirror", self.p)
-        self.call("watch", self.p)
-        self.fails("Unavailable", "next_commit")
+        proxy = self.connect_through_proxy(timeout=0.3)
+        until(read_is_served)
 
-    def test_a_restart(self):
-        self.call("watch", self.p)
+        proxy.lose_next(b"GET /changes", count=1000)  # all of them
+
+        self.assert_fails("Unavailable", "mirror", self.prefix)
+        self.call("watch", self.prefix)
+        self.assert_fails("Unavailable", "next_commit")
+
+    def test_a_watch_and_a_wait_for_a_lock_outlast_a_restart_of_the_server(self):
+        self.call("watch", self.prefix)
         self.call("next_commit")
+
         self.owner.stop()
-        self.call("begin_lock", "a", "{other}/lock", ttl=3600)
+        self.call("begin_lock", "holder", "{unwatched}/lock", ttl=LONG_TTL_S)
         self.owner.start()
-        self.call("await_lock", "a")
-        self.call("end_lock", "a")
-        self.call("get", self.p)
-        revision = self.call("put", self.p + "k", "v")
+
+        self.call("await_lock", "holder")
+        self.call("end_lock", "holder")
+        self.call("get", self.prefix)  # unlike a write, it is repeated if its connection is dead
+        revision = self.call("put", self.prefix + "k", "v")
         self.assertEqual(self.call("next_commit")["revision"], revision)
 
 
@@ -664,73 +244,93 @@ class OneNodeWithTls(OneNode):
     @classmethod
     def start_driver(cls):
         cls.owner.use_tls(is_ca=False)  # Deno refuses the certificate of a CA from a server
-        cls.ca_file = cls.owner.dir + "/server.pem"
+        cls.ca_file = cls.owner.certificate
         return cls.Driver(cls.ca_file)
 
     def use_driver(self, driver):
+        """`self.call` goes to this driver for the rest of the test."""
         self.addCleanup(driver.close)
         self.call = driver.call
 
     def test_a_wrong_certificate_is_an_error_at_once(self):
-        self.connect([self.urls[0].replace("127.0.0.1", "localhost")], timeout=600)
-        self.assert_all_is_refused("untrusted_certificate")
-        self.use_driver(self.Driver())
-        self.connect(self.urls, timeout=600)
-        self.assert_all_is_refused("untrusted_certificate")
+        # The certificate is valid only for the address.
+        self.connect([self.owner_url.replace("127.0.0.1", "localhost")], timeout=ENDLESS_S)
+        self.assert_every_kind_of_call_is_refused("untrusted_certificate")
+
+        # This client does not know the CA.
+        self.use_driver(self.Driver(ca_file=None))
+        self.connect(self.urls, timeout=ENDLESS_S)
+        self.assert_every_kind_of_call_is_refused("untrusted_certificate")
 
     def test_writes_and_a_mirror_wait_out_a_restart(self):
-        self.call("mirror", self.p)
-        self.owner.stop()
-        until(lambda: self.mirror_is(stale=True))
-        self.call("begin_calls", 3, "add", self.p + "k", 1)
-        self.owner.start()
-        self.assertCountEqual(self.call("await_calls"), [1, 2, 3])
-        until(lambda: self.mirror_is(k="3"))
+        counter, writes = self.prefix + "k", 3
+        self.call("mirror", self.prefix)
 
-    def test_connections_that_are_silent(self):
-        """The read waits for half of its timeout. By then, the idle connections of a second client
-        are too old to be used for its write."""
-        calls = []
-        for _ in range(2):
-            self.use_driver(self.Driver())
-            proxy = self.lossy(timeout=12)
-            self.open_connections(proxy)
-            proxy.forget_connections("silence")
-            calls.append(self.call)
-        self.assertIsNone(calls[1]("get", self.p))
-        self.assertEqual(calls[0]("add", self.p, 1), 1)
+        self.owner.stop()
+        until(lambda: self.mirror_holds({}, stale=True))
+        self.call("begin_calls", writes, "add", counter, 1)
+        self.owner.start()
+
+        self.assertCountEqual(self.call("await_calls"), range(1, writes + 1))
+        until(lambda: self.mirror_holds({"k": str(writes)}))
+
+    def client_with_silent_connections(self, timeout):
+        """Returns the `call` of a new client, whose idle connections lead nowhere."""
+        self.use_driver(self.Driver())
+        proxy = self.connect_through_proxy(timeout=timeout)
+        self.leave_four_idle_connections(proxy)
+        proxy.forget_connections("silence")
+        return self.call
+
+    def test_reads_and_writes_succeed_after_a_nat_has_forgotten_the_idle_connections(self):
+        """A read tries a new connection after half of its timeout. A write has no second try, so no
+        connection is used after four idle seconds. The read here takes longer than that."""
+        writer = self.client_with_silent_connections(timeout=12)
+        reader = self.client_with_silent_connections(timeout=12)
+
+        self.assertIsNone(reader("get", self.prefix))
+        self.assertEqual(writer("add", self.prefix, 1), 1)
 
 
 class ThousandKeys(unittest.TestCase):
     @pytest.mark.races_timer
     def test_mirrors_end_with_the_keys_that_were_renewed(self):
-        """The server restarts while the keys live. Nothing is written after that."""
+        """The server restarts while the keys live. Nothing is written after that, so each mirror
+        must notice the expiries by itself."""
         daemon = Daemon()
         self.addCleanup(daemon.remove)
-        drivers = [PythonDriver(), AsyncioDriver(), NodeDriver()]
+        writer, *_ = drivers = [PythonDriver(), AsyncioDriver(), NodeDriver()]
         daemon.start()
         for driver in drivers:
             self.addCleanup(driver.close)
-            driver.call("connect", url_of(daemon))
+            driver.call("connect", daemon.url)
             driver.call("mirror", "k/")
-
         keys = ["k/%04d" % number for number in range(1000)]
-        drivers[0].call("batch", [op("put", key, "", ttl=6) for key in keys])
-        drivers[0].call("batch", [op("touch", key, ttl=9000) for key in keys[::2]])
+        renewed = keys[::2]
+
+        writer.call("batch", [op("put", key, "", ttl=6) for key in keys])
+        writer.call("batch", [op("touch", key, ttl=LONG_TTL_S) for key in renewed])
         daemon.stop()
         daemon.start()
+
         for driver in drivers:
             until(lambda driver=driver: driver.call("last_callback") ==
-                  {"stale": False, "keys": keys[::2]})
+                  {"stale": False, "keys": renewed})
 
 
 class OnSite(Scenarios):
+    """A subclass has `start_store`, which starts clusters."""
+
     @classmethod
     def setUpClass(cls):
         cls.site = open_site(cls)
         cls.token, cls.driver = cls.site.token, cls.Driver(cls.site.ca_file)
         cls.addClassCleanup(cls.driver.close)
         cls.start_store()
+
+    @property
+    def owner_url(self):
+        return self.owner.address_url
 
 
 class Cluster(OnSite):
@@ -741,59 +341,63 @@ class Cluster(OnSite):
         # The first of the group has etcd's leader, so it comes last here, which saves an election.
         cls.nodes = cls.site.group("n", http_threads=1, **LONG_TIMEOUTS).start().nodes[::-1]
         cls.nodes[0].kill()
-        cls.urls, cls.owner = [url_of(node) for node in cls.nodes], cls.nodes[1]
+        cls.urls, cls.owner = [node.address_url for node in cls.nodes], cls.nodes[1]
 
-    def strike_in_turn(self, progress):
-        """Kills or pauses each node, until the client has made progress without it."""
+    def kill_or_pause_each_node_in_turn(self, progress):
+        """Restarts each when the client has made progress without it. The second one is paused."""
         def await_progress():
             progress.clear()
-            self.assertTrue(progress.wait(120))
+            self.assertTrue(progress.wait(WAIT_TIMEOUT_S))
 
         for _ in range(budget_choose(1, 1, 30)):
             for node in self.nodes:
                 await_progress()
                 node.signal(signal.SIGSTOP if node is self.nodes[1] else signal.SIGKILL)
-                await_progress()
+                await_progress()  # perhaps of a write from before the fault
                 await_progress()
                 node.kill()
                 node.start()
 
-    def begin_impatient_watch(self):
-        """Returns None if the client's short timeout strikes before its first response."""
+    def begin_watch_and_mirror_with_short_timeout(self):
+        """Returns None if that timeout strikes before the first response."""
         try:
             self.connect(self.urls, timeout=1)
-            self.call("mirror", self.p)
-            self.call("watch", self.p)
+            self.call("mirror", self.prefix)
+            self.call("watch", self.prefix)
             return self.call("next_commit")
         except Failure as failure:
             self.assertEqual(failure.kind, "Unavailable", failure)
             return None
 
     @pytest.mark.races_timer
-    def test_counting_and_watching_under_faults(self):
-        self.nodes[0].start()
+    def test_counting_while_nodes_fail_repeats_no_add_and_a_watch_misses_none(self):
+        counter = self.prefix + "k"
+        self.nodes[0].start()  # it is down in all other tests
         self.addCleanup(self.nodes[0].kill)
-        until(self.begin_impatient_watch, "the watch begins")
+        until(self.begin_watch_and_mirror_with_short_timeout, "the watch begins")
 
         sums, unknown, progress = [], 0, threading.Event()
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            faults = pool.submit(self.strike_in_turn, progress)
-            while not concurrent.futures.wait([faults], 0.005).done:
+            faults = pool.submit(self.kill_or_pause_each_node_in_turn, progress)
+            while not concurrent.futures.wait([faults], timeout=0.005).done:
                 try:
-                    sums.append(self.call("add", self.p + "k", 1))
+                    sums.append(self.call("add", counter, 1))
                     progress.set()
                 except Failure as failure:
                     self.assertIn(failure.kind, ("OutcomeUnknown", "Unavailable"))
                     unknown += failure.kind == "OutcomeUnknown"
         faults.result()
 
+        # Each add has taken effect at most once. One that the paused node got has no response.
         self.assertEqual(sums, sorted(set(sums)))
         self.assertGreater(unknown, 0)
         self.assertLessEqual(sums[-1], len(sums) + unknown)
+
+        # The watch yields each value exactly once, and the mirror reaches the last one.
         for count in range(1, sums[-1] + 1):
             commit = self.call("next_commit")
             self.assertEqual([change["value"] for change in commit["changes"]], [str(count)])
-        until(lambda: int(self.call("read_mirror")["values"].get(self.p + "k", 0)) >= sums[-1])
+        until(lambda: int(self.call("read_mirror")["values"].get(counter, 0)) >= sums[-1])
 
 
 class Shards(OnSite):
@@ -801,65 +405,80 @@ class Shards(OnSite):
 
     @classmethod
     def start_store(cls):
-        start_groups([cls.site.group(name, 1, http_threads=1, **LONG_TIMEOUTS)
+        start_groups([cls.site.group(name, nodes=1, http_threads=1, **LONG_TIMEOUTS)
                       for name in ("low", "high")])
-        cls.groups = cls.site.nodes
-        shard(low=cls.groups[0], high=cls.groups[1])
+        cls.low, cls.high = cls.site.nodes
+        shard(low=cls.low, high=cls.high)
 
     def setUp(self):
-        is_high = binascii.crc_hqx(self.id().split(".")[-1].encode(), 0) % 16384 >= 8192
-        self.owner, self.urls = self.groups[is_high], [url_of(self.groups[not is_high])]
+        tag = self.id().split(".")[-1]
+        is_low = slot_of(tag) < SLOTS // 2
+        self.owner, other = (self.low, self.high) if is_low else (self.high, self.low)
+        self.urls = [other.address_url]
         super().setUp()
 
-    def test_keys_without_a_tag(self):
-        keys = ["k%d" % i for i in range(8)]
+    def test_keys_without_a_tag_are_read_listed_and_deleted_across_groups(self):
+        keys = ["k%d" % i for i in range(8)]  # both groups get some
         for key in keys:
             self.call("put", key, key)
-        self.assertEqual([self.call("get", key)["value"] for key in keys], keys)
+
+        self.assertEqual([self.value_of(key) for key in keys], keys)
         self.assertEqual([item["key"] for item in self.call("range", "k")], keys)
         self.assertEqual([item["value"] for item in self.call("get_many", keys)], keys)
-        self.assertEqual(self.call("keys", "k", after="k2", limit=4), keys[3:7])
-        self.assertEqual(self.call("keys", "k", after="k5", reverse=True), keys[4::-1])
-        self.assertEqual(self.fails("Refused", "mirror", "k").code, "needs_group")
+        self.assertEqual(self.call("keys", "k", after="k2", limit=4), ["k3", "k4", "k5", "k6"])
+        self.assertEqual(self.call("keys", "k", after="k5", reverse=True), keys[:5][::-1])
+
         self.call("delete_range", "k")
         self.assertEqual(self.call("count", "k"), 0)
-        self.assertEqual(self.fails("Refused", "batch", [op("delete", key) for key in keys]).code,
-                         "cross_slot")
+
+    def test_a_mirror_or_a_batch_of_keys_without_a_tag_is_refused(self):
+        deletes = [op("delete", "k%d" % i) for i in range(8)]
+
+        self.assertEqual(self.assert_fails("Refused", "mirror", "k").code, "needs_group")
+        self.assertEqual(self.assert_fails("Refused", "batch", deletes).code, "cross_slot")
 
     def test_a_transaction_without_one_tag_is_refused(self):
+        written = self.prefix + "k"
         reads = [op("get", "{a}/k"), op("get", "{b}/k")]
 
-        for steps in reads, [*reads, op("put", self.p + "k", "v")]:
-            self.assertEqual(self.fails("Refused", "transaction", steps).code, "cross_slot")
+        for steps in reads, [*reads, op("put", written, "v")]:
+            self.assertEqual(self.assert_fails("Refused", "transaction", steps).code, "cross_slot")
 
-        self.assertIsNone(self.value("k"))
+        self.assertIsNone(self.value_of(written))
 
-    def test_a_lock_without_a_tag(self):
-        first = self.lock("a", "lock")
-        self.call("begin_lock", "b", "lock", ttl=3600)
-        self.call("end_lock", "a")
-        self.assertGreater(self.call("await_lock", "b")["revision"], first["revision"])
-        self.call("end_lock", "b")
+    def test_a_lock_without_a_tag_passes_to_its_waiter(self):
+        """The lock and the tickets of its queue may then belong to different groups."""
+        first = self.acquire("first", "lock")
+        self.call("begin_lock", "second", "lock", ttl=LONG_TTL_S)
+
+        self.call("end_lock", "first")
+
+        self.assertGreater(self.call("await_lock", "second")["revision"], first["revision"])
+        self.call("end_lock", "second")
 
 
 @pytest.mark.gate
 class PythonOneNode(OneNodeWithTls, unittest.TestCase):
     Driver = PythonDriver
 
-    def test_a_refusal_before_the_body_is_sent(self):
-        self.assertEqual(self.fails("Refused", "put", "k", "x" * (40 << 20)).code,
-                         "value_too_large")
+    def test_a_refusal_is_reported_although_it_arrives_before_the_body_is_sent(self):
+        """The value is far larger than the buffers of a connection."""
+        failure = self.assert_fails("Refused", "put", "k", "x" * 40 * MIB)
+
+        self.assertEqual(failure.code, "value_too_large")
 
     def test_an_empty_ca_file_does_not_mean_the_cas_of_the_system(self):
         with unittest.mock.patch.dict(os.environ, VARVE_CACERT=os.devnull):
             self.assertRaisesRegex(ValueError, "no certificate", varve.connect, self.urls)
 
-    def test_closing_ends_a_watch(self):
-        self.call("watch", self.p)
+    def test_closing_the_client_ends_a_watch_in_another_thread_without_an_error(self):
+        self.call("watch", self.prefix)
         self.call("next_commit")
-        rest = self.driver.pool.submit(list, self.driver.feed)
+        further_commits = self.driver.pool.submit(list, self.driver.feed)
+
         self.driver.db.close()
-        self.assertEqual(rest.result(120), [])
+
+        self.assertEqual(further_commits.result(WAIT_TIMEOUT_S), [])
 
 
 class PythonCluster(Cluster, unittest.TestCase):

@@ -19,7 +19,9 @@ import pytest
 
 from cluster import cut_power, open_site
 from drivers import HERE, TOP, varve
+from exit_status import VarveExit
 from harness import clean_env, require_program, until
+from processes import read_journal
 from programs import varve_path
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
@@ -29,6 +31,7 @@ FAULTS = int(os.environ.get("HOLDERS_FAULTS", 6))
 KEY, TTL_S = "lock", 2
 KINDS = ("python", "js", "command")
 
+# One step of a holder's work. `token` is the lock's revision, which is its fencing token.
 Step = collections.namedtuple("Step", "token time pid kind")
 
 
@@ -44,6 +47,7 @@ class Holders(unittest.TestCase):
         self.processes, self.ends = {}, threading.Event()
 
     def keep_running(self, number):
+        """Runs a holder, and starts it again whenever it ends."""
         arguments = {
             "python": [sys.executable, HERE / "holder.py", KEY, str(TTL_S)],
             "js": ["node", "--no-warnings", HERE / "holder.js", KEY, str(TTL_S)],
@@ -61,11 +65,13 @@ class Holders(unittest.TestCase):
                 process.kill()
             errors = process.communicate()[1]
             # The command also exits when it is done, or has met a node that is down.
-            self.assertIn(process.returncode, (-signal.SIGKILL, 0, 3, 4, 6), errors)
+            self.assertIn(process.returncode, (-signal.SIGKILL, VarveExit.OK, VarveExit.UNREACHABLE,
+                                               VarveExit.REFUSED, VarveExit.OUTCOME_UNKNOWN),
+                          errors)
 
     def lines(self, word):
-        lines = (line.split() for line in self.journal.read_text().split("\n")[:-1])
-        return [words[1:] for words in lines if words[0] == word]
+        """The rest of each line of the journal that begins with this word; see holder.py."""
+        return [rest for first, *rest in read_journal(self.journal) if first == word]
 
     def steps(self):
         return [Step(int(token), float(at), int(pid), kind)
@@ -84,34 +90,50 @@ class Holders(unittest.TestCase):
 
         return until(find, lambda: "a new holder\n" + self.group.log_tails())
 
-    def strike(self, kind, number):
+    def strike(self, kind, signal_number):
         """Sends a signal to a holder and to a waiter. Returns when somebody else has the lock."""
         # In a long queue, the wait for a certain kind would take most of the time.
         pid = self.await_holder([kind] if HOLDERS < 10 else KINDS).pid
         processes = list(self.processes.values())
         struck = [one for one in processes if one.pid == pid] + [random.choice(processes)]
         for process in struck:
-            process.send_signal(number)
+            process.send_signal(signal_number)
         self.await_holder()
         for process in struck:
             process.send_signal(signal.SIGCONT)
 
     def cause_faults(self):
-        """For three faults in each six, one machine is off, with its member of etcd."""
-        faults = itertools.cycle(itertools.product((signal.SIGSTOP, signal.SIGKILL), KINDS))
+        """Pauses and kills each kind of holder in turn. For half of each such cycle, one machine
+        is off, with its member of etcd."""
+        cycle = list(itertools.product((signal.SIGSTOP, signal.SIGKILL), KINDS))
+        power_off_before, power_on_before = cycle[1], cycle[4]
         off = None
-        for count, (number, kind) in zip(range(FAULTS), faults):
-            if count % 6 == 1:
+        for fault in itertools.islice(itertools.cycle(cycle), FAULTS):
+            if fault == power_off_before:
                 self.await_holder()
                 off = random.choice(self.group.machines)
                 cut_power([off])
-            elif count % 6 == 4:
+            elif fault == power_on_before:
                 off.start()
                 off.node.wait_ready()
-            self.strike(kind, number)
+            signal_number, kind = fault
+            self.strike(kind, signal_number)
 
-    def check_guarded_writes(self, feed, last_revision):
-        """Each was committed while the lock had its writer's id. Returns their number."""
+    def run_holders_under_faults(self):
+        with concurrent.futures.ThreadPoolExecutor(HOLDERS) as pool:
+            runners = [pool.submit(self.keep_running, number) for number in range(HOLDERS)]
+            try:
+                self.cause_faults()
+            finally:
+                self.ends.set()
+                for process in list(self.processes.values()):
+                    process.kill()
+        for runner in runners:
+            runner.result()
+
+    def assert_only_the_holder_has_written(self, feed, last_revision):
+        """Each guarded write was committed while the lock had its writer's id. Returns their
+        number."""
         lock, tokens = None, []
         for commit in feed:
             for change in commit.changes:
@@ -128,21 +150,15 @@ class Holders(unittest.TestCase):
         self.assertEqual(tokens, sorted(tokens))
         return len(tokens)
 
-    def test_one_at_a_time(self):
+    def test_only_one_holder_works_and_writes_at_a_time_under_faults(self):
+        """Processes in all three clients compete for one lock. They note each step of their work
+        in a journal, with the lock's fencing token, and make writes that the lock guards."""
         db = self.enterContext(varve.connect([node.address_url for node in self.group.nodes],
                                              token=self.site.token, ssl_context=self.site.tls))
         beginning = next(db.watch(KEY)).position
         began = time.monotonic()
-        with concurrent.futures.ThreadPoolExecutor(HOLDERS) as pool:
-            runners = [pool.submit(self.keep_running, number) for number in range(HOLDERS)]
-            try:
-                self.cause_faults()
-            finally:
-                self.ends.set()
-                for process in list(self.processes.values()):
-                    process.kill()
-        for runner in runners:
-            runner.result()
+
+        self.run_holders_under_faults()
 
         # A step's time is read before its holder looks at the lock. So not even a holder that was
         # paused has a step after the first of its successor.
@@ -150,14 +166,15 @@ class Holders(unittest.TestCase):
         for earlier, later in itertools.pairwise(steps):
             self.assertLessEqual(earlier.token, later.token, (earlier, later))
         self.assertEqual(len({step.token for step in steps}),
-                         len({(step.token, step.pid) for step in steps}))
+                         len({(step.token, step.pid) for step in steps}), "two share a token")
 
         def mark_end():
             with contextlib.suppress(varve.Unavailable, varve.OutcomeUnknown):  # an election
                 return db.put(KEY + "/end", "")
 
         last_revision = until(mark_end, "the last write")
-        writes = self.check_guarded_writes(db.watch(KEY, since=beginning), last_revision)
+        writes = self.assert_only_the_holder_has_written(db.watch(KEY, since=beginning),
+                                                         last_revision)
         self.assertGreater(writes, 0)
         kinds = collections.Counter(kind for _, kind in {(s.token, s.kind) for s in steps})
         print("%d holders, %d faults, %.0f s: acquisitions %s; guarded writes: %d accepted, "

@@ -17,18 +17,23 @@ import unittest.mock
 import pytest
 
 from chromium import Browser, Tab
-from drivers import TOP, Site
-from harness import WAIT_TIMEOUT_S, require_module, require_program, until
+from constants import MIB
+from drivers import WebSite
+from harness import TOP, WAIT_TIMEOUT_S, require_module, require_program, until
 from lossy import LossyProxy
+from processes import start_process
 from programs import varve_path
 from recipes import RecipeCase
+from tokens import bearer_token
 
 pytestmark = pytest.mark.integration
 
-PHOTO = random.Random(1).randbytes(3 << 20)
+PHOTO = random.Random(1).randbytes(3 * MIB)
+# What an interrupted download has left. It differs from the photo, so a new download would show.
+PARTIAL_FILE = bytes(100001)
 
-# All of the client is in use before gunicorn forks its workers.
-PRELOADED = """
+# All of the client is in use before gunicorn forks its workers. Each request adds a visit.
+APP_THAT_COUNTS_VISITS = """
 import varve
 
 db = varve.connect(timeout=60)
@@ -47,70 +52,91 @@ def app(request, respond):
 
 
 class Open(RecipeCase):
-    def assert_downloads(self, command, begun):
-        """If the download resumes, the bytes that the file has at first stay."""
+    def assert_downloads_photo(self, command, resumes_after=b""):
+        """The file has the bytes `resumes_after` at first, which must stay."""
         self.assertEqual(self.request("PUT", "files/photo.jpg", PHOTO).status, 200)
-        if begun:
-            (self.home / "photo.jpg").write_bytes(begun)
-        self.shell(command)
-        self.assertTrue((self.home / "photo.jpg").read_bytes() == begun + PHOTO[len(begun):])
+        if resumes_after:
+            (self.home / "photo.jpg").write_bytes(resumes_after)
 
-    def test_curl(self):
+        self.shell(command)
+
+        expected = resumes_after + PHOTO[len(resumes_after):]
+        self.assertTrue((self.home / "photo.jpg").read_bytes() == expected)
+
+    def test_curl_uploads_a_file_and_resumes_its_download(self):
         require_program("curl")
-        settings, upload = self.recipe("curl", "files")
+        settings, upload = self.recipe("curl", token="files")
         self.write(".curlrc", settings)
         self.request("DELETE", "files/photo.jpg")
         (self.home / "photo.jpg").write_bytes(PHOTO)
+
         self.shell(upload)
+
         self.assertTrue(self.request("GET", "files/photo.jpg").body == PHOTO)
-        self.assert_downloads("curl -f -C - -O %sphoto.jpg" % upload.split()[-1], bytes(100001))
+        folder_url = upload.split()[-1]
+        self.assert_downloads_photo("curl -f -C - -O %sphoto.jpg" % folder_url,
+                                    resumes_after=PARTIAL_FILE)
 
-    def test_wget(self):
+    def test_wget_downloads_only_what_is_missing_of_a_file(self):
         require_program("wget")
-        settings, download = self.recipe("wget", "files")
+        settings, download = self.recipe("wget", token="files")
         self.write(".wgetrc", settings)
-        for begun in (b"", bytes(100001), bytes(len(PHOTO))):
-            self.assert_downloads(download, begun)
 
-    def test_rclone(self):
+        for missing, present in (("all", b""), ("a part", PARTIAL_FILE),
+                                 ("nothing", bytes(len(PHOTO)))):
+            with self.subTest(missing=missing):
+                self.assert_downloads_photo(download, resumes_after=present)
+
+    def test_rclone_downloads_a_file(self):
         require_program("rclone")
-        settings, download = self.recipe("rclone", "files")
+        settings, download = self.recipe("rclone", token="files")
         self.write(".config/rclone/rclone.conf", settings)
-        self.assert_downloads(download, b"")
 
-    def test_ccache(self):
-        """Its own time limits are too short for a busy machine."""
+        self.assert_downloads_photo(download)
+
+    def compile_without_local_cache(self):
+        """Returns the figures of ccache, and the object file."""
+        stats = self.shell("rm -rf .cache main.o && ccache cc -c main.c && ccache --print-stats")
+        figures = dict(line.split("\t") for line in stats.splitlines())
+        return ({"misses": int(figures["cache_miss"]), "hits": int(figures["direct_cache_hit"]),
+                 "errors": int(figures["remote_storage_error"])},
+                (self.home / "main.o").read_bytes())
+
+    def test_ccache_finds_the_result_of_an_earlier_build_in_the_store(self):
         require_program("ccache")
-        settings = self.recipe("ccache", "ccache")[0].rstrip()
+        settings = self.recipe("ccache", token="ccache")[0].rstrip()
+        # Its own time limits are too short for a busy machine.
         self.write(".config/ccache/ccache.conf",
                    settings + "|connect-timeout=60000|operation-timeout=60000\n")
         self.write("main.c", "int main(void) { return 42; }\n")
-        builds = []
-        for _ in range(2):
-            stats = self.shell("rm -rf .cache main.o && ccache cc -c main.c &&"
-                               " ccache --print-stats")
-            figures = dict(line.split("\t") for line in stats.splitlines())
-            builds.append((figures["cache_miss"], figures["direct_cache_hit"],
-                           figures["remote_storage_error"], (self.home / "main.o").read_bytes()))
-        self.assertEqual(builds, [("1", "0", "0", builds[0][3]), ("0", "1", "0", builds[0][3])])
 
-    def test_rate_limiter(self):
-        self.write("limit.py", self.recipe("A rate limiter", "rate")[0] +
-                   'print(*(is_allowed(user, 2, 3600) for user in "aabab"))')
+        first, compiled = self.compile_without_local_cache()
+        second, fetched = self.compile_without_local_cache()
+
+        self.assertEqual(first, {"misses": 1, "hits": 0, "errors": 0})
+        self.assertEqual(second, {"misses": 0, "hits": 1, "errors": 0})
+        self.assertEqual(fetched, compiled)
+
+    def test_the_rate_limiter_refuses_only_the_third_call_of_a_user_with_a_limit_of_two(self):
+        self.write("limit.py", self.recipe("A rate limiter", token="rate")[0] +
+                   'print(*(is_allowed(user, limit=2, window_s=3600) for user in "aabab"))')
+
         self.assertEqual(self.shell(sys.executable + " limit.py"), "True True True False True\n")
 
 
 class WithTokens(Open):
     has_tokens = True
 
-    def test_git(self):
+    def test_git_clones_a_repository_whose_files_are_keys(self):
         require_program("git")
         self.shell("git init -q source && cd source && git -c user.name=a -c user.email=a@a "
                    "commit -q --allow-empty -m first && git update-server-info")
         top = self.home / "source/.git"
         for path in filter(lambda path: path.is_file(), top.rglob("*")):
             self.request("PUT", "files/project.git/%s" % path.relative_to(top), path.read_bytes())
-        self.shell(self.recipe("git", "files")[0])
+
+        self.shell(self.recipe("git", token="files")[0])  # clones it as "project"
+
         self.assertEqual(self.shell("git -C project log --format=%s"), "first\n")
 
 
@@ -121,12 +147,13 @@ class Applications(RecipeCase):
     def setUpClass(cls):
         cls.pages = tempfile.mkdtemp()
         cls.addClassCleanup(shutil.rmtree, cls.pages)
-        cls.site = Site(cls.pages)
+        cls.site = WebSite(cls.pages)
         cls.addClassCleanup(cls.site.close)
         cls.args = ["--cors-origins", cls.site.origin]
         super().setUpClass()
 
     def use_token(self, token):
+        """Programs find the server, this token, the client for Python and varve from now on."""
         self.env |= {"VARVE_URL": self.daemon.url,
                      "VARVE_CLIENT_TOKEN": token, "PYTHONDONTWRITEBYTECODE": "1",
                      "PYTHONPATH": str(TOP / "api/clients/python/src"),
@@ -137,13 +164,10 @@ class Applications(RecipeCase):
         return super().recipe(heading, token)
 
     def start(self, *command):
-        process = subprocess.Popen(command, cwd=self.home, env=self.env, text=True,
-                                   stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        self.enterContext(process)
-        self.addCleanup(process.kill)
-        return process
+        return start_process(self, command, cwd=self.home, env=self.env, text=True,
+                             stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
-    def start_in_outage(self, program):
+    def start_while_server_is_down(self, program):
         """The server starts only when the program has failed to reach it, and sleeps."""
         says_so = ("import time; sleep = time.sleep\n"
                    "def first(seconds): print('sleeps'); time.sleep = sleep\n"
@@ -155,24 +179,27 @@ class Applications(RecipeCase):
         self.assertEqual(said, "sleeps\n")
         return process
 
-    def count(self, prefix):
-        token = [("Authorization", "Bearer " + prefix.partition("/")[0])]
+    def count_keys(self, prefix):
+        token = bearer_token(prefix.partition("/")[0])
         return self.daemon.request("GET", "/kv/range?prefix=" + prefix, None, token).json()["count"]
 
-    def test_leader_election(self):
-        program, command = self.recipe("Leader election", "leader")
-        self.assertLessEqual(len([line for line in program.splitlines() if line]), 10)
-        lead = "def lead(lock): print(lock.revision)\n"
-        first = self.start_in_outage(lead + program)
-        token = int(first.stdout.readline())
-
+    def test_the_leader_outlasts_an_outage_and_hands_over_to_a_waiter_on_sigint(self):
+        """The first is the recipe's program, and the second its `varve lock`. Each prints its
+        fencing token when it leads."""
+        program, command = self.recipe("Leader election", token="leader")
+        self.assertLessEqual(len([line for line in program.splitlines() if line]), 10,
+                             "the recipe is no longer short")
+        first = self.start_while_server_is_down("def lead(lock): print(lock.revision)\n" + program)
+        first_token = int(first.stdout.readline())
         self.write("scheduler", "#!/bin/sh\necho $VARVE_LOCK_REVISION\n").chmod(0o755)
         second = self.start("sh", "-c", command)
-        self.daemon.until(lambda: self.count("leader/scheduler.queue/") == 1)
-        first.send_signal(signal.SIGINT)
-        self.assertGreater(int(second.stdout.readline()), token)
+        self.daemon.until(lambda: self.count_keys("leader/scheduler.queue/") == 1, "it waits")
 
-    def load(self, heading, token, url=None):
+        first.send_signal(signal.SIGINT)
+
+        self.assertGreater(int(second.stdout.readline()), first_token)
+
+    def load_recipe(self, heading, token, url=None):
         """Runs a recipe in this process, and returns what it defines."""
         program = self.recipe(heading, token)[0]
         variables = {"VARVE_URL": url or self.env["VARVE_URL"], "VARVE_CLIENT_TOKEN": token}
@@ -184,7 +211,7 @@ class Applications(RecipeCase):
         return types.SimpleNamespace(**names)
 
     def test_an_index_follows_its_record(self):
-        recipe = self.load("A secondary index", "users")
+        recipe = self.load_recipe("A secondary index", token="users")
         recipe.save_user("1", {"email": "old"})
         recipe.save_user("2", {"email": "gone"})
 
@@ -198,43 +225,45 @@ class Applications(RecipeCase):
         self.assertEqual(list(recipe.db.keys("users/")), ["users/by-email/new", "users/by-id/1"])
 
     def test_the_id_of_a_user_may_be_a_number(self):
-        recipe = self.load("A secondary index", "users")
+        recipe = self.load_recipe("A secondary index", token="users")
 
         recipe.save_user(42, {"email": "ada"})
 
         self.assertEqual(recipe.find_user("ada"), {"email": "ada"})
 
     def test_an_index_stays_exact_while_users_compete_for_addresses(self):
-        def change_and_find(_):
-            email = random.choice("abcd")
+        def change_a_user_and_find_one(_):
+            user_id, email = random.choice("123"), random.choice("abcd")
             with contextlib.suppress(ValueError):  # the address is taken
-                recipe.save_user(random.choice("123"), random.choice([None, {"email": email}]))
+                recipe.save_user(user_id, random.choice([None, {"email": email}]))  # None deletes
             self.assertIn(recipe.find_user(email), (None, {"email": email}))
 
-        recipe = self.load("A secondary index", "users")
+        recipe = self.load_recipe("A secondary index", token="users")
 
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
-            list(pool.map(change_and_find, range(200)))
+            list(pool.map(change_a_user_and_find_one, range(200)))
 
+        # The index has exactly one entry for each user, whose value is the user's id.
         index = [(item.key, item.text) for item in recipe.db.range("users/by-email/")]
-        self.assertCountEqual(index, [("users/by-email/" + item.json()["email"], item.key[-1])
-                                      for item in recipe.db.range("users/by-id/")])
+        expected = [("users/by-email/" + user.json()["email"], user.key.rpartition("/")[2])
+                    for user in recipe.db.range("users/by-id/")]
+        self.assertCountEqual(index, expected)
 
     def test_transfers_never_overdraw_a_balance(self):
-        recipe = self.load("A transfer between two balances", "bank")
+        recipe = self.load_recipe("A transfer between two balances", token="bank")
         recipe.db.put("bank/balances/ada", "100")
 
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             transfers = [pool.submit(recipe.transfer, "ada", "grace", 30) for _ in range(8)]
-        recipe.transfer("ada", "ada", 10)
+        recipe.transfer("ada", "ada", 10)  # this must change nothing
 
-        # 100 is enough for three times 30.
+        # 100 is enough for three times 30, so the other five fail, and 10 are left.
         self.assertCountEqual([type(transfer.exception()) for transfer in transfers],
                               [type(None)] * 3 + [ValueError] * 5)
         self.assertEqual((recipe.total("ada"), recipe.total("ada", "grace")), (10, 100))
 
     def test_a_transfer_refuses_a_fraction(self):
-        recipe = self.load("A transfer between two balances", "bank")
+        recipe = self.load_recipe("A transfer between two balances", token="bank")
         recipe.db.put("bank/balances/ada", "100")
 
         self.assertRaises(TypeError, recipe.transfer, "ada", "grace", 0.5)
@@ -243,8 +272,8 @@ class Applications(RecipeCase):
 
     def test_a_write_with_a_marker_happens_once_although_its_response_is_lost(self):
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        bank = self.load("A transfer between two balances", "bank")
-        recipe = self.load("A write that is safe to repeat", "bank", proxy.url)
+        bank = self.load_recipe("A transfer between two balances", token="bank")
+        recipe = self.load_recipe("A write that is safe to repeat", token="bank", url=proxy.url)
         bank.db.put("bank/balances/ada", "100")
         proxy.lose_next(b"POST /kv/batch")
 
@@ -252,23 +281,25 @@ class Applications(RecipeCase):
             recipe.run_once("order-17", lambda tx: bank.move(tx, "ada", "grace", 30))
 
         self.assertEqual((proxy.lost, bank.total("grace")), (1, 30))
-        self.assertIsNotNone(bank.db.get("bank/done/order-17").expires_at)
+        self.assertIsNotNone(bank.db.get("bank/done/order-17").expires_at)  # the marker
 
     def test_no_marker_is_written_for_a_function_that_nobody_would_await(self):
         async def pay(tx):
             tx.put("bank/paid", "")
 
-        recipe = self.load("A write that is safe to repeat", "bank")
+        recipe = self.load_recipe("A write that is safe to repeat", token="bank")
 
         self.assertRaises(TypeError, recipe.run_once, "order-17", pay)
 
         self.assertEqual(list(recipe.db.keys("bank/")), [])
 
     def test_a_batch_with_a_marker_happens_once_although_curl_repeats_it(self):
+        """The recipe's command deposits 100 under the id deposit-18, and prints the last status.
+        A 412 means that an earlier try has written the id's marker."""
         require_program("curl")
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        bank = self.load("A transfer between two balances", "bank")
-        command = self.recipe("A write that is safe to repeat", "bank")[1]
+        bank = self.load_recipe("A transfer between two balances", token="bank")
+        command = self.recipe("A write that is safe to repeat", token="bank")[1]
         proxy.lose_next(b"POST /kv/batch")
 
         after_a_loss = self.shell(command.replace(self.env["VARVE_URL"], proxy.url))
@@ -279,10 +310,11 @@ class Applications(RecipeCase):
         self.assertIsNotNone(bank.db.get("bank/done/deposit-18").expires_at)
 
     def test_curl_repeats_a_batch_with_a_marker_after_a_503_with_a_body(self):
+        """It would fail instead if the recipe sent its output to /dev/null."""
         require_program("curl")
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        bank = self.load("A transfer between two balances", "bank")
-        command = self.recipe("A write that is safe to repeat", "bank")[1]
+        bank = self.load_recipe("A transfer between two balances", token="bank")
+        command = self.recipe("A write that is safe to repeat", token="bank")[1]
         proxy.refuse_next(b"POST /kv/batch")
 
         printed = self.shell(command.replace(self.env["VARVE_URL"], proxy.url))
@@ -290,35 +322,47 @@ class Applications(RecipeCase):
         self.assertEqual((printed, proxy.marks_to_refuse), ("200\n", []))
         self.assertEqual(bank.total("ada"), 100)  # the recipe's deposit
 
-    def test_job_queue(self):
-        """The first worker dies in the middle of a job."""
-        program = self.recipe("A job queue", "jobs")[0].replace("ttl=15", "ttl=2")
-        dies = "for i in range(12): submit(str(i))\nimport os; work(lambda job: os._exit(7))"
-        self.assertEqual(self.start(sys.executable, "-c", program + dies).wait(), 7)
+    def test_the_job_queue_finishes_all_jobs_although_a_worker_dies_in_the_middle_of_one(self):
+        jobs, exit_in_job = 12, 7
+        # The dead worker's claim on its job expires after this ttl.
+        program = self.recipe("A job queue", token="jobs")[0].replace("ttl=15", "ttl=2")
+        submits_and_dies = ("for i in range(%d): submit(str(i))\n"
+                            "import os; work(lambda job: os._exit(%d))" % (jobs, exit_in_job))
+        first_worker = self.start(sys.executable, "-c", program + submits_and_dies)
+        self.assertEqual(first_worker.wait(), exit_in_job)
+
         for _ in range(2):
-            self.start_in_outage(program + "work(str.upper)")
-        self.daemon.until(lambda: self.count("jobs/todo/") == 0)
-        self.assertEqual(self.count("jobs/done/"), 12)
+            self.start_while_server_is_down(program + "work(str.upper)")
+
+        self.daemon.until(lambda: self.count_keys("jobs/todo/") == 0)
+        self.assertEqual(self.count_keys("jobs/done/"), jobs)
 
     def test_bad_jobs_do_not_stop_a_worker(self):
-        program = self.recipe("A job queue", "jobs")[0].replace("ttl=15", "ttl=3600")
+        """The worker multiplies a number by 6. One job is no number, and one not even text. The
+        recipe tries each three times, and then moves it to jobs/failed/."""
+        program = self.recipe("A job queue", token="jobs")[0].replace("ttl=15", "ttl=3600")
         self.addCleanup(self.shell, "varve del --prefix jobs/ --yes")
         self.write("worker.py", program + """
 db.delete_range("jobs/")
 for job in ("bad", b"\\xff", "7"): submit(job)
 for _ in range(TRIES + 1): work_once(lambda job: str(int(job) * 6))
 print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
-        output = self.shell(sys.executable + " worker.py")
-        self.assertIn(str([("done", b"42"), ("failed", b"bad"), ("failed", b"\xff")]), output)
-        self.assertEqual(output.count("has failed"), 6)
 
-    def test_cron(self):
-        line = self.recipe("A cron job on several machines", "cron")[0]
-        command = line.split(maxsplit=5)[5].replace("1m", "1h")
+        output = self.shell(sys.executable + " worker.py")
+
+        self.assertIn(str([("done", b"42"), ("failed", b"bad"), ("failed", b"\xff")]), output)
+        self.assertEqual(output.count("has failed"), 2 * 3)  # each try of the two is logged
+
+    def test_a_cron_job_runs_on_only_one_of_several_machines_and_fails_on_none(self):
+        line = self.recipe("A cron job on several machines", token="cron")[0]
+        *_schedule, command = line.split(maxsplit=5)
+        command = command.replace("1m", "1h")  # the lock must outlast a slow test
         self.write("report", "#!/bin/sh\necho ran >>runs\n").chmod(0o755)
+
         machines = [self.start("sh", "-c", command) for _ in range(3)]
         self.assertEqual([machine.wait() for machine in machines], [0, 0, 0])
         self.shell(command)  # on a machine whose clock is late
+
         self.assertEqual((self.home / "runs").read_text(), "ran\n")
 
     def serve(self, module, *args):
@@ -340,34 +384,37 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
 
         return post
 
-    def fill_cart(self, post):
-        """Sends 40 requests, half of them while the store restarts."""
-        paths = ["/carts/ada/%d" % number for number in range(40)]
+    def assert_all_succeed_through_a_restart(self, post, paths):
+        """Posts to the paths concurrently, and to half of them while the store restarts."""
+        half = len(paths) // 2
         with concurrent.futures.ThreadPoolExecutor(10) as pool:
-            before = list(pool.map(post, paths[:20]))
+            before = list(pool.map(post, paths[:half]))
             self.daemon.stop()
-            during = pool.map(post, paths[20:])
+            during = pool.map(post, paths[half:])
             self.daemon.start()
-            self.assertEqual([*before, *during], [200] * 40)
+            self.assertEqual([*before, *during], [200] * len(paths))
 
-    def assert_follows_the_flag(self, post):
+    def assert_shop_closes_when_its_flag_is_set(self, post):
         self.request("PUT", "shop/flags/closed", b"")
         self.addCleanup(self.request, "DELETE", "shop/flags/closed")
         until(lambda: post("/carts/eve/tea") == 403)
 
-    def test_fastapi_under_uvicorn(self):
+    def test_the_fastapi_service_loses_no_product_of_a_cart_when_the_store_restarts(self):
         require_module("fastapi")
-        program = self.recipe("A FastAPI service", "shop")[0]
+        program = self.recipe("A FastAPI service", token="shop")[0]
         self.write("shop.py", program.replace("connect()", "connect(timeout=60)"))
         post = self.serve("uvicorn", "--fd=0", "shop:app")
-        self.fill_cart(post)
-        self.assertCountEqual(self.request("GET", "shop/carts/ada").json(), map(str, range(40)))
-        self.assert_follows_the_flag(post)
+        products = [str(number) for number in range(40)]
+
+        self.assert_all_succeed_through_a_restart(post, ["/carts/ada/" + one for one in products])
+
+        self.assertCountEqual(self.request("GET", "shop/carts/ada").json(), products)
+        self.assert_shop_closes_when_its_flag_is_set(post)
 
     def test_fastapi_starts_again_in_each_test(self):
         """`with TestClient(app)` runs the lifespan like this, each time on a new event loop."""
         require_module("fastapi")
-        self.write("twice.py", self.recipe("A FastAPI service", "shop")[0] + """
+        self.write("twice.py", self.recipe("A FastAPI service", token="shop")[0] + """
 import asyncio
 
 async def test():
@@ -376,28 +423,44 @@ async def test():
 
 asyncio.run(test())
 asyncio.run(test())""")
+
         self.shell(sys.executable + " twice.py")
+
         self.assertEqual(self.request("GET", "shop/carts/twice").json(), ["tea", "tea"])
 
-    def test_gunicorn_with_preload(self):
+    def test_workers_that_gunicorn_forks_can_use_a_client_and_a_mirror_from_before(self):
+        """Each request to the application counts a visit, under a lock."""
         self.use_token("shop")
-        self.write("shop.py", PRELOADED)
+        self.write("shop.py", APP_THAT_COUNTS_VISITS)
         post = self.serve("gunicorn", "--bind=fd://0", "--preload", "--workers=3", "shop:app")
-        self.fill_cart(post)
-        self.assertEqual(self.request("GET", "shop/visits").body, b"40")
-        self.assert_follows_the_flag(post)
+        paths = ["/carts/ada/%d" % number for number in range(40)]
 
-    def test_feature_flags(self):
-        page, command = self.recipe("Feature flags in a browser", "flags")
+        self.assert_all_succeed_through_a_restart(post, paths)
+
+        self.assertEqual(int(self.request("GET", "shop/visits").body), len(paths))
+        self.assert_shop_closes_when_its_flag_is_set(post)
+
+    def test_a_page_shows_its_button_only_while_the_feature_flag_is_on(self):
+        page, turn_on = self.recipe("Feature flags in a browser", token="flags")
         self.write(self.pages + "/index.html", page)
         os.symlink(TOP / "api/clients/js/src", self.pages + "/varve")
         browser = Browser()
         self.addCleanup(browser.close)
         tab = Tab(browser)
+        is_hidden = "document.querySelector('button').hidden"
+
+        # The page opens while the server is down.
         self.daemon.stop()
         tab.open(self.site.origin)
         self.daemon.start()
-        for change, is_hidden in ((command, "false"), ("varve del --prefix flags/ --yes", "true"),
-                                  (command, "false"), (command.strip() + " --ttl 300ms", "true")):
-            self.shell(change)
-            tab.until("document.querySelector('button').hidden == " + is_hidden)
+
+        self.shell(turn_on)
+        tab.until(is_hidden + " == false")
+        self.shell("varve del --prefix flags/ --yes")
+        tab.until(is_hidden + " == true")
+
+        # A flag also turns off when it expires.
+        self.shell(turn_on)
+        tab.until(is_hidden + " == false")
+        self.shell(turn_on.strip() + " --ttl 300ms")
+        tab.until(is_hidden + " == true")

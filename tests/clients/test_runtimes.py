@@ -11,10 +11,12 @@ import unittest.mock
 import pytest
 
 from drivers import QUIET_RUNTIMES, TOP, BunDriver, DenoDriver, Failure, NodeDriver, op
-from harness import WAIT_TIMEOUT_S, Case, clean_env, free_port, until, url64
+from harness import WAIT_TIMEOUT_S, Case, b64, clean_env, until, url64
 from lossy import LossyProxy
-from test_clients import Cluster, OneNodeWithTls, Shards, url_of
+from scenario import ENDLESS_S, EVERY_TRY, LONG_TTL_S
+from test_clients import Cluster, OneNodeWithTls, Shards, url_without_server
 from tokens import write_private
+from transactions import outside_in_first_attempt
 
 pytestmark = pytest.mark.integration
 
@@ -26,45 +28,47 @@ class Differences:
 
     def setUp(self):
         super().setUp()
-        self.url = url_of(self.daemon)
+        self.url = self.daemon.url
         driver = self.Driver()
         self.addCleanup(driver.close)
         self.call = driver.call
 
     def test_no_kind_of_write_is_sent_twice_when_its_connection_breaks(self):
+        """In Deno and Bun, `fetch` does that by itself, unless the body is a stream."""
         key = self.prefix + "k"
         writes = [(b"PUT /kv", "put", key, "1"), (b"PUT /kv", "put", key + "-empty", ""),
-                  (b"POST /kv", "add", key, 1), (b"POST /kv", "increment", key),
+                  (b"POST /kv", "add", key, 1), (b"POST /kv", "increment_by_update", key),
                   (b"POST /kv", "transaction", [op("get", key), op("put", key, "")]),
                   (b"DELETE /kv", "delete", key), (b"DELETE /kv", "delete_range", key)]
 
-        for mark, *write in writes:
+        for request, *write in writes:
             with self.subTest(write), LossyProxy(self.daemon.port) as proxy:
                 self.call("connect", proxy.url, timeout=WAIT_TIMEOUT_S)
                 self.call("get", key)  # a runtime may repeat only on a connection that it has used
-                proxy.lose_next(mark, 100)
+                proxy.lose_next(request, count=EVERY_TRY)
 
                 self.assertRaisesRegex(Failure, "^OutcomeUnknown", self.call, *write)
 
                 self.assertEqual(proxy.lost, 1)
 
     def assert_write_passes_over(self, first_url, timeout=WAIT_TIMEOUT_S):
+        """The write must take effect exactly once, at the second URL."""
         self.call("connect", [first_url, self.url], timeout=timeout)
         self.assertEqual(self.call("add", self.prefix + "k", 1), 1)
 
     def test_a_write_passes_over_a_node_that_refuses_connections(self):
-        self.assert_write_passes_over("http://127.0.0.1:%d" % free_port())
+        self.assert_write_passes_over(url_without_server())
 
     @pytest.mark.races_timer
     def test_a_write_to_the_only_server_is_unavailable_if_that_refuses_connections(self):
         """No probe comes before this write, so the client must understand the error of `fetch`."""
-        self.call("connect", "http://127.0.0.1:%d" % free_port(), timeout=0.5)
+        self.call("connect", url_without_server(), timeout=0.5)
 
         self.assertRaisesRegex(Failure, "^Unavailable", self.call, "add", self.prefix + "k", 1)
 
     def test_a_write_passes_over_a_node_that_is_busy(self):
         proxy = self.enterContext(LossyProxy(self.daemon.port))
-        proxy.refuse_next(b"POST /kv/batch", 100)
+        proxy.refuse_next(b"POST /kv/batch", count=EVERY_TRY)
 
         self.assert_write_passes_over(proxy.url)
 
@@ -78,28 +82,32 @@ class Differences:
         self.assert_write_passes_over("http://%s:%d" % silent.getsockname(), timeout=6)
 
     def test_a_transaction_that_leaves_work_for_later_writes_nothing(self):
+        """Its commit would lack the writes of code that has not run yet."""
+        key = self.prefix
         self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)
 
         with self.assertRaisesRegex(Failure, "without awaiting"):
-            self.call("forget_helper", self.prefix)
+            self.call("transaction_with_unawaited_helper", key)
         for is_async in False, True:
             with self.assertRaisesRegex(Failure, "generator"):
-                self.call("pass_generator", self.prefix, is_async)
+                self.call("transaction_with_generator", key, is_async)
 
-        self.assertIsNone(self.call("get", self.prefix))
+        self.assertIsNone(self.call("get", key))
 
     def test_an_exception_in_the_callback_of_a_mirror_is_logged_and_ends_nothing(self):
+        key = self.prefix
         for is_async in False, True:
-            self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)
-            self.call("put", self.prefix, "1")
-            self.call("parsing_mirror", self.prefix, is_async)
+            with self.subTest(callback_is_async=is_async):
+                self.call("connect", self.url, timeout=WAIT_TIMEOUT_S)
+                self.call("put", key, "1")
+                self.call("mirror_that_parses_json", key, is_async)
 
-            self.call("put", self.prefix, "no JSON")
-            logged = until(lambda: self.call("logged"))
-            self.call("put", self.prefix, "2")
+                self.call("put", key, "no JSON")
+                logged = until(lambda: self.call("logged"))
+                self.call("put", key, "2")
 
-            self.assertIn("SyntaxError", logged[0])
-            until(lambda: self.call("last_callback") == 2)
+                self.assertIn("SyntaxError", logged[0])
+                until(lambda: self.call("last_callback") == 2, "it parses the next value")
 
 
 @pytest.mark.gate
@@ -124,6 +132,8 @@ class DenoDifferences(Differences, Case):
     Driver = DenoDriver
 
     def test_the_permission_for_the_network_is_enough(self):
+        """A lock's id is HOST:PID:RANDOM. The host's name would need another permission, so "deno"
+        takes its place."""
         script = """import { connect } from "%s";
             const lock = await connect("%s").lock("%slock");
             await lock.release();
@@ -144,107 +154,136 @@ class BunDifferences(Differences, Case):
 class RuntimeOneNode(OneNodeWithTls):
     """Adds the scenarios that only the client for JavaScript has."""
 
-    def test_variables(self):
+    def start_runtime_with_variables(self, ca_file, **variables):
+        """Besides these, it gets VARVE_URL and VARVE_CACERT. It trusts only `ca_file`."""
+        self.use_driver(self.Driver(ca_file, VARVE_URL=self.owner_url, VARVE_CACERT=self.ca_file,
+                                    **variables))
+
+    def test_varve_cacert_alone_is_an_error_that_names_the_runtimes_own_variable(self):
+        """`fetch` cannot be given a CA, so the client must not ignore that variable in silence."""
+        self.start_runtime_with_variables(ca_file=None)
+
+        failure = self.assert_fails("UsageError", "connect", None)
+
+        self.assertIn(self.Driver.CA_VARIABLE, str(failure))
+
+    def test_connect_without_a_url_takes_the_url_and_the_token_from_variables(self):
+        self.start_runtime_with_variables(self.ca_file, VARVE_CLIENT_TOKEN=self.token)
+
+        self.call("connect", None)
+
+        self.call("put", self.prefix, "")  # the server needs the token
+
+    def test_the_variable_for_a_token_file_wins_over_that_for_a_token(self):
         token_file = self.owner.dir + "/token"
         write_private(token_file, self.token + "\n")
-        variables = {"VARVE_URL": self.urls[0], "VARVE_CACERT": self.ca_file}
-        self.use_driver(self.Driver(**variables))
-        self.assertIn(self.Driver.CA_VARIABLE, str(self.fails("Mistake", "connect", None)))
+        self.start_runtime_with_variables(self.ca_file, VARVE_CLIENT_TOKEN="wrong",
+                                          VARVE_CLIENT_TOKEN_FILE=token_file)
 
-        self.use_driver(self.Driver(self.ca_file, **variables, VARVE_CLIENT_TOKEN=self.token))
-        self.call("connect", None)
-        self.call("put", self.p, "")
-
-        self.use_driver(self.Driver(self.ca_file, **variables, VARVE_CLIENT_TOKEN="wrong",
-                                    VARVE_CLIENT_TOKEN_FILE=token_file))
+        # In an old Node the client cannot read files, and says so.
         lacks_modules = ["node", "-p", "!process.getBuiltinModule"]
         if self.Driver is NodeDriver and subprocess.check_output(lacks_modules) == b"true\n":
-            self.assertIn("needs Node 20.16", str(self.fails("Mistake", "connect", None)))
+            self.assertIn("needs Node 20.16", str(self.assert_fails("UsageError", "connect", None)))
         else:
             self.call("connect", None)
-            self.call("put", self.p, "")
+            self.call("put", self.prefix, "")  # the server needs the right token
 
     def test_an_aborted_wait_for_a_lock_does_not_wait_out_an_outage(self):
         """Without the abort, each call would try for ten minutes."""
-        proxy = self.lossy(timeout=600)
-        self.call("put", self.p + "lock", "other")
-        self.call("begin_lock", "queued", self.p + "lock", ttl=3600)
-        until(lambda: self.call("count", self.p + "lock.queue/") == 1)
+        proxy = self.connect_through_proxy(timeout=ENDLESS_S)
+        self.call("put", self.lock_key, "another holder")
+        self.call("begin_lock", "queued", self.lock_key, ttl=LONG_TTL_S)
+        until(lambda: self.call("count", self.lock_key + ".queue/") == 1)
         proxy.go_down()
-        self.call("begin_lock", "once", self.p + "lock", ttl=3600, timeout=0)
-        self.call("begin_lock", "arriving", self.p + "lock", ttl=3600)
+        self.call("begin_lock", "trying once", self.lock_key, ttl=LONG_TTL_S, timeout=0)
+        self.call("begin_lock", "arriving", self.lock_key, ttl=LONG_TTL_S)
+
         self.call("abort_waits")
-        for name in "queued", "once", "arriving":
-            self.fails("Abort", "await_lock", name)
+
+        for waiter in "queued", "trying once", "arriving":
+            self.assert_fails("Abort", "await_lock", waiter)
 
     def stringified(self, *call, **options):
+        """What `JSON.stringify` makes of the call's result, parsed again."""
         return json.loads(self.call("stringified", *call, **options))
 
-    def test_items_and_folders_survive_stringify(self):
-        text, binary = self.p + "a", self.p + "b\xff"
+    def test_json_stringify_gives_items_and_folders_as_text_or_else_as_base64(self):
+        text, binary = self.prefix + "a", self.prefix + "b\xff"
         revision = self.call("batch", [op("put", text, "Ada"), op("put", binary, "\xff"),
-                                       op("put", self.p + "c/1", "")])["revision"]
+                                       op("put", self.prefix + "c/1", "")])["revision"]
         stamp = {"revision": revision, "modifiedAt": unittest.mock.ANY, "expiresAt": None}
 
-        listed = self.stringified("range", self.p, delimiter="/")
+        listed = self.stringified("range", self.prefix, delimiter="/")
 
         self.assertEqual(listed, [
             {"key": text, "value": "Ada", "encoding": "utf8", **stamp},
-            {"key64": url64(binary.encode("latin-1")), "value": "/w==", "encoding": "base64",
+            {"key64": url64(binary.encode("latin-1")), "value": b64(b"\xff"), "encoding": "base64",
              **stamp},
-            {"key": self.p + "c/"}])
+            {"key": self.prefix + "c/"}])
 
-    def test_commits_and_mirrors_survive_stringify(self):
-        self.call("watch", self.p)
+    def test_json_stringify_gives_the_items_of_a_mirror_and_the_changes_of_a_commit(self):
+        written, deleted = self.prefix + "a", self.prefix + "b"
+        self.call("watch", self.prefix)
         self.call("next_commit")
-        self.call("batch", [op("put", self.p + "a", "1"), op("delete", self.p + "b")])
-        item = self.stringified("get", self.p + "a")
-        self.call("mirror", self.p)
+        self.call("batch", [op("put", written, "1"), op("delete", deleted)])
+        item = self.stringified("get", written)
+        self.call("mirror", self.prefix)
 
         self.assertEqual(self.stringified("the_mirror"), [item])
         self.assertCountEqual(self.stringified("next_commit")["changes"],
-                              [{"type": "put", "key": self.p + "a", "item": item},
-                               {"type": "delete", "key": self.p + "b"}])
+                              [{"type": "put", "key": written, "item": item},
+                               {"type": "delete", "key": deleted}])
 
     def test_a_counter_is_a_number_until_that_would_round_it(self):
+        max_safe_integer = 2**53 - 1
         for sign in 1, -1:
-            key, largest = self.p + str(sign), sign * (2**53 - 1)
+            key, largest = self.prefix + str(sign), sign * max_safe_integer
 
-            self.assertEqual(self.stringified("add", key, largest), largest)
-            self.assertEqual(self.call("describe_sum", key, 2 * sign),
+            self.assertEqual(self.stringified("add", key, largest), largest)  # a bigint would throw
+            self.assertEqual(self.call("add_and_describe_type", key, 2 * sign),
                              "bigint %d" % (largest + 2 * sign))
 
-    def test_watch_takes_its_prefix_as_range_does(self):
-        self.call("batch", [op("put", self.p + name, "") for name in ("a/1", "b/1")])
+    def test_watch_takes_its_prefix_in_an_object_of_options_as_range_does(self):
+        self.call("batch", [op("put", self.prefix + name, "") for name in ("a/1", "b/1")])
 
-        self.call("watch_like_range", prefix=self.p + "a/", initial=True)
+        self.call("watch_with_options_object", prefix=self.prefix + "a/", initial=True)
 
-        self.assertEqual(self.call("next_commit")["changes"], self.call("range", self.p + "a/"))
+        self.assertEqual(self.call("next_commit")["changes"],
+                         self.call("range", self.prefix + "a/"))
 
     def test_watch_does_not_take_a_wrong_prefix_for_all_keys(self):
-        for options in {"prefix": None}, {"prefx": self.p}, {"start": self.p}:
-            self.call("watch_like_range", **options)
-            self.fails("Mistake", "next_commit")
+        for options in {"prefix": None}, {"prefx": self.prefix}, {"start": self.prefix}:
+            self.call("watch_with_options_object", **options)
+
+            self.assert_fails("UsageError", "next_commit")
 
     def test_a_transaction_that_forgets_an_await_writes_nothing(self):
-        self.fails("Mistake", "forget_await", self.p + "k")
+        key = self.prefix + "k"
 
-        self.assertIsNone(self.value("k"))
+        self.assert_fails("UsageError", "transaction_with_unawaited_get", key)
+
+        self.assertIsNone(self.value_of(key))
 
     def test_a_transaction_that_is_aborted_before_its_commit_writes_nothing(self):
-        self.fails("Abort", "transaction", [op("put", self.p + "k", ""), op("once", "abort_waits")])
+        key = self.prefix + "k"
 
-        self.assertIsNone(self.value("k"))
+        self.assert_fails("Abort", "transaction",
+                          [op("put", key, ""), outside_in_first_attempt("abort_waits")])
 
-    def test_an_abort_while_the_lock_is_being_created(self):
-        proxy = self.lossy()
+        self.assertIsNone(self.value_of(key))
+
+    def test_an_abort_while_the_put_of_a_lock_is_on_its_way_leaves_no_lock(self):
+        """The client must wait for that put, and then delete the key."""
+        proxy = self.connect_through_proxy()
         proxy.hold_requests(b"PUT /kv")
-        self.call("begin_lock", "a", self.p + "lock", ttl=3600)
+        self.call("begin_lock", "holder", self.lock_key, ttl=LONG_TTL_S)
         until(lambda: proxy.held)
+
         self.call("abort_waits")
         proxy.released.set()
-        self.fails("Abort", "await_lock", "a")
-        self.assertEqual(self.names(self.p), [])
+
+        self.assert_fails("Abort", "await_lock", "holder")
+        self.assertEqual(self.list_names(), [])
 
 
 @pytest.mark.gate

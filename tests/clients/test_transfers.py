@@ -19,6 +19,7 @@ from cluster import LONG_TIMEOUTS, open_site
 from drivers import HERE, TOP, varve
 from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, clean_env, require_module,
                      require_program, until)
+from processes import read_journal, start_process
 
 pytestmark = pytest.mark.integration
 
@@ -32,7 +33,7 @@ TRANSFERS_PER_ROUND, AUDITS_PER_ROUND = 20, 3
 
 
 class Bank(unittest.TestCase):
-    def open_bank(self, db, variables):
+    def open_bank_and_start_workers(self, db, variables):
         """Writes the opening balances, and starts the workers with these variables."""
         require_program("node")
         require_module("aiohttp")
@@ -51,15 +52,13 @@ class Bank(unittest.TestCase):
         if kind == "js":
             program = ["node", "--no-warnings", HERE / "teller.js"]
         env = clean_env({"TELLER_SEED": str(random.getrandbits(32)), **variables})
-        teller = self.enterContext(subprocess.Popen(
-            [*program, kind, str(WORKERS[kind]), self.journal], env=env, stdin=subprocess.DEVNULL))
-        self.addCleanup(teller.kill)
-        return teller
+        return start_process(self, [*program, kind, str(WORKERS[kind]), self.journal], env=env,
+                             stdin=subprocess.DEVNULL)
 
     def lines(self):
-        return [line.split() for line in self.journal.read_text().split("\n")[:-1]]
+        return read_journal(self.journal)
 
-    def await_round(self):
+    def await_transfers_and_audits(self):
         """Waits until each client has done its share."""
         def has_done_its_share(kind, lines):
             transfers = sum(line[0] == kind and line[-1] == "done" for line in lines)
@@ -84,7 +83,7 @@ class Bank(unittest.TestCase):
 
     def close_bank(self):
         """Stops the workers, and returns each commit since the opening."""
-        self.await_round()
+        self.await_transfers_and_audits()
         for teller in self.tellers.values():
             teller.kill()
             teller.wait()
@@ -98,6 +97,7 @@ class Bank(unittest.TestCase):
             commits.append(commit)
 
     def assert_serializable(self, commits):
+        """Each audit and each commit shows the same total, and no pair of partners is overdrawn."""
         totals = [(kind, int(rest[0])) for kind, what, *rest in self.lines() if what == "audit"]
         self.assertEqual([one for one in totals if one[1] != TOTAL], [], "audits saw a mixed state")
 
@@ -124,13 +124,15 @@ class Bank(unittest.TestCase):
 class OneServer(Bank):
     @pytest.mark.gate
     def test_transfers_are_serializable_through_restarts(self):
+        """Workers in all three clients move money between accounts. The total never changes, no
+        transfer overdraws, and each has happened as often as its client has said."""
         daemon = Daemon(["--changes-keep=1d"])  # the changes of the whole run are read at its end
         self.addCleanup(daemon.remove)
-        url = "http://127.0.0.1:%d" % daemon.start().port
-        self.open_bank(varve.connect(url, timeout=WAIT_TIMEOUT_S), {"VARVE_URL": url})
+        db = varve.connect(daemon.start().url, timeout=WAIT_TIMEOUT_S)
+        self.open_bank_and_start_workers(db, {"VARVE_URL": daemon.url})
 
         for end_server in [daemon.kill, daemon.stop] * budget_choose(1, 1, 100):
-            self.await_round()
+            self.await_transfers_and_audits()
             end_server()
             daemon.start()
 
@@ -139,6 +141,8 @@ class OneServer(Bank):
 
 class ThreeNodes(Bank):
     def test_transfers_are_serializable_through_kills_of_the_leader(self):
+        """Workers in all three clients move money between accounts. The total never changes, no
+        transfer overdraws, and each has happened as often as its client has said."""
         def find_leader():
             return next((machine for machine in group.machines if machine.member.is_leader()), None)
 
@@ -146,14 +150,15 @@ class ThreeNodes(Bank):
         group = site.group("bank", http_threads=1, changes_keep="1d", **LONG_TIMEOUTS).start()
         urls = [node.address_url for node in group.nodes]
         db = varve.connect(urls, token=site.token, ssl_context=site.tls, timeout=WAIT_TIMEOUT_S)
-        self.open_bank(db, {"VARVE_URL": ",".join(urls), "VARVE_CLIENT_TOKEN": site.token,
-                            "VARVE_CACERT": site.ca_file, "NODE_EXTRA_CA_CERTS": site.ca_file})
+        self.open_bank_and_start_workers(db, {
+            "VARVE_URL": ",".join(urls), "VARVE_CLIENT_TOKEN": site.token,
+            "VARVE_CACERT": site.ca_file, "NODE_EXTRA_CA_CERTS": site.ca_file})
 
         for _ in range(budget_choose(1, 3, 50)):
-            self.await_round()
+            self.await_transfers_and_audits()
             leader = until(find_leader, "etcd has a leader")
             leader.kill()
-            self.await_round()
+            self.await_transfers_and_audits()
             leader.start()
             leader.node.wait_ready()
 

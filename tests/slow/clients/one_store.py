@@ -19,8 +19,10 @@ from tokens import digest, write_private
 CONTRACT = ["test_" + name for name in ("keys", "values", "raw", "batch", "conditional", "counters",
                                         "expiry", "touch", "times", "range", "delete_range",
                                         "reads", "scan.Count", "scan.Stream")]
-RECIPES = ["test_recipes.WithTokens.test_curl", "test_recipes.WithTokens.test_ccache",
-           "test_recipes.WithTokens.test_git", "raw_clients.WithTokens.test_tofu"]
+RECIPES = ["test_recipes.WithTokens.test_curl_uploads_a_file_and_resumes_its_download",
+           "test_recipes.WithTokens.test_ccache_finds_the_result_of_an_earlier_build_in_the_store",
+           "test_recipes.WithTokens.test_git_clones_a_repository_whose_files_are_keys",
+           "raw_clients.WithTokens.test_tofu"]
 
 # This is all that differs from a single store. config/guides/shards.md tells users of it.
 #
