@@ -25,8 +25,9 @@ class ClosedPort(MembersCase):
             restarted.node.stop()
             restarted.start()
 
-            restarted.node.until(
-                lambda: "port %d;" % etcd_client_port(first) in health_reason(restarted.node))
+            # It names only one port, that of the first machine which it finds to be blocked.
+            restarted.node.until(lambda: any("port %d;" % port in health_reason(restarted.node)
+                                             for _, port in blocked))
         restarted.node.wait_ready()  # once the firewall is open
 
     def test_health_of_a_joining_node_names_the_etcd_port_that_a_firewall_blocks(self):
