@@ -419,10 +419,12 @@ class Snapshots(ModelCase):
         return lost, current, moments[-1]
 
     def test_each_machine_that_is_replaced_by_its_snapshot_leaves_a_restorable_timeline(self):
+        """A snapshot lacks the last writes of the lost machine, so its backup begins a new
+        timeline. A moment is a revision, with the content that the store had then."""
         self.use_encryption()
 
         lost_timelines, current_timeline, last_moment = self.lose_machines(max(RESTORES // 4, 1))
-        wait_until_brief_keys_have_expired()
+        wait_until_brief_keys_have_expired()  # the moments leave out the keys with a short ttl
 
         # A restore offers the end of each timeline, and can reach a random moment of the lost ones.
         ends = {timeline: moments[-1].content for timeline, moments in lost_timelines.items()}
@@ -432,7 +434,7 @@ class Snapshots(ModelCase):
             self.assertEqual(self.restored_content(*chosen, "--until", moment.revision),
                              moment.content)
             self.assert_versions_equal_model(moments, self.random.choice(moments), *chosen)
-        print("%d lines are equal" % (len(lost_timelines) + 1), file=sys.stderr)
+        print("%d timelines are equal" % (len(lost_timelines) + 1), file=sys.stderr)
 
 
 class Freshness(ModelCase):

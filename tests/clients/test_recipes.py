@@ -400,6 +400,8 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
         until(lambda: post("/carts/eve/tea") == 403)
 
     def test_the_fastapi_service_loses_no_product_of_a_cart_when_the_store_restarts(self):
+        """The recipe's POST /carts/USER/PRODUCT adds to a list in one key. It responds with 403
+        while its mirror of the feature flags has the key shop/flags/closed."""
         require_module("fastapi")
         program = self.recipe("A FastAPI service", token="shop")[0]
         self.write("shop.py", program.replace("connect()", "connect(timeout=60)"))

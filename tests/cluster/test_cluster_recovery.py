@@ -71,11 +71,14 @@ class Recovery(MembersCase):
 
             change_addresses(nodes)
             newest = self.assert_init_is_refused_and_names_newest_node(stale, others)
+
+            # The operator follows that advice. The other nodes run, so the tool can compare stores.
             start_without_quorum(stale)
             newest.stop()
             self.assertIn("No machine has a newer store", node_tool(newest, "init", "--again"))
             newest.start()
 
+            # The others join again. One has lost etcd's WAL too, which must not stop it.
             for node in nodes:
                 if node is not newest:
                     self.join_again(node, newest, has_lost_etcd_wal=node is stale)

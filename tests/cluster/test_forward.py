@@ -491,6 +491,7 @@ class Tokens(Store):
             node.wait_ready()
 
     def test_a_token_that_waits_for_a_group_leaves_room_for_others(self):
+        """A group's share is no hard limit: the room beyond it is divided among the tokens."""
         def send_read_for_c(token):
             conn = self.enterContext(self.a.connect())
             conn.send(make_request("GET", "/raw/" + key_in_group("c"), headers=bearer_token(token)))

@@ -104,7 +104,8 @@ class Writes(LogCase):
         self.start(request_log="writes", log_format="text")
         numbers = range(300)
 
-        self.resp().call("del", *("key %d\n" % number for number in numbers))
+        conn = self.resp()  # it authenticates with the token named "both"
+        conn.call("del", *("key %d\n" % number for number in numbers))
         self.daemon.stop()  # completes the log
 
         lines = [line for line in self.daemon.log().splitlines() if " request method=del " in line]

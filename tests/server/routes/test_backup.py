@@ -513,7 +513,8 @@ class SeparateMounts(unittest.TestCase):
                 least_free_mib = min(least_free_mib, self.disk.free_mib())
 
         self.assertIn(b"would fill the disk", drill.result().stderr)
-        # A drill leaves a tenth of the disk alone, but its last flush may take a part of that.
+        # A drill stops when a tenth of the disk (10 MiB) is left, but its last flush may take a
+        # part of that. So this demands only that the disk never comes close to being full.
         self.assertGreaterEqual(least_free_mib, 3)
 
     def test_a_drill_advises_another_tmpdir_if_its_store_fits_but_cannot_be_opened(self):
