@@ -32,7 +32,8 @@ class Expiry(RouteCase):
     def assert_expires_after(self, expires_at, sent_at, ttl):
         """`expires_at` must be `ttl` seconds after the commit, rounded up to a whole second."""
         self.assertIs(type(expires_at), int)
-        self.assertGreaterEqual(expires_at, sent_at + ttl)
+        # The store's clock has whole milliseconds, so the commit can appear to precede `sent_at`.
+        self.assertGreaterEqual(expires_at * 1000, int(sent_at * 1000) + ttl * 1000)
         self.assertLess(expires_at, time.time() + ttl + 1)
 
     def test_every_way_to_read_shows_expires_at_only_for_a_key_that_expires(self):
