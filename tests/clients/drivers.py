@@ -293,13 +293,22 @@ class Blocking:
 
         return asyncio.run_coroutine_threadsafe(run(), self.loop).result(WAIT_TIMEOUT_S)
 
+    def call_in_loop(self, function, *args, **options):
+        """Objects of asyncio are not thread-safe, so even a call that does not wait belongs in the
+        loop's thread. `anext` also ties a generator to the loop, which closes it once it has been
+        dropped. Otherwise this thread would close its TLS connection while the loop reads it."""
+        async def call():
+            return function(*args, **options)
+
+        return self.wait(call())
+
     def wrap(self, result):
         if inspect.isawaitable(result):
             return self.wrap(self.wait(result))
         if inspect.isasyncgen(result):
-            return iter(lambda: self.wait(anext(result, None)), None)
+            return iter(lambda: self.wait(self.call_in_loop(anext, result, None)), None)
         if inspect.ismethod(result):
-            return lambda *args, **options: self.wrap(result(*args, **options))
+            return lambda *args, **options: self.wrap(self.call_in_loop(result, *args, **options))
         if isinstance(result, contextlib.AbstractAsyncContextManager):
             return Blocking(result, self.loop)
         return result
