@@ -43,9 +43,11 @@ endforeach
 # These tests wait more than they compute, so even two cores have several at a time. But no
 # other test runs beside them. Meson calls setsid for each test, and Linux then gives each the same
 # share of the processors (autogroup in sched(7)): the twenty servers here would get as much as one
-# test in C, and their requests would time out.
+# test in C, and their requests would time out. A worker that crashes is not replaced, because
+# pytest-xdist would then wait forever instead of reporting the failure.
 test('python', pytest,
-  args: ['-k', 'not races_timer', '--numprocesses=5', '--dist=loadscope', '--durations=10'],
+  args: ['-k', 'not races_timer', '--numprocesses=5', '--dist=loadscope', '--max-worker-restart=0',
+         '--durations=10'],
   workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
   suite: ['python', 'concurrent'], is_parallel: false, priority: -1, timeout: 900)
 
