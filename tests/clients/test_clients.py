@@ -475,6 +475,7 @@ class PythonOneNode(OneNodeWithTls, unittest.TestCase):
         self.call("watch", self.prefix)
         self.call("next_commit")
         further_commits = self.driver.pool.submit(list, self.driver.feed)
+        self.call("get", self.prefix)  # meanwhile the watch begins to wait for the server
 
         self.driver.db.close()
 

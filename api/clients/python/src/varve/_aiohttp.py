@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable
 from types import SimpleNamespace
 from typing import Any
+from weakref import WeakSet
 
 try:
     import aiohttp
@@ -106,6 +107,7 @@ class _LoopState:
         self.failed_at = -math.inf
         self.turns = Turns(_Signal)
         self.tasks: set[asyncio.Task[None]] = set()  # the loop has only weak references to them
+        self.streams: WeakSet[_Stream] = WeakSet()
 
     def choose_session(self) -> aiohttp.ClientSession:
         # When one connection has died, the idle ones are likely dead too. Let them expire.
@@ -121,6 +123,9 @@ class AsyncNetwork:
     async def close(self) -> None:
         if state := self._states.get((os.getpid(), asyncio.get_running_loop())):
             await stop_tasks(state.tasks)
+            # Closing a session does not wake a task that waits for more of a response.
+            for stream in list(state.streams):
+                stream.interrupt()
             await state.pooled.close()
             await state.unpooled.close()
 
@@ -157,7 +162,9 @@ class AsyncNetwork:
                 trace_request_ctx=progress,
             )
             if request.is_stream and response.status == 200:
-                return Reply(response.status, response.headers, _Stream(response))
+                stream = _Stream(response)
+                state.streams.add(stream)
+                return Reply(response.status, response.headers, stream)
             async with response:
                 return Reply(response.status, response.headers, await response.read())
         except _ERRORS as error:
