@@ -8,6 +8,7 @@ import weakref
 
 import pytest
 
+from constants import MIB
 from harness import WAIT_TIMEOUT_S, Case, budget_choose, require_module, until
 from lossy import LossyProxy
 
@@ -326,3 +327,32 @@ class Tasks(Case):
         gc.collect()
 
         self.assertIsNone(first_loop())
+
+    def test_closing_the_client_ends_a_read_whose_response_has_stalled(self):
+        """aiohttp drops its own timeout when it is closed, so nothing else would end the read."""
+        first_half = bytes(32 * MIB)  # more than the buffers of a connection hold
+
+        async def main():
+            client_is_reading = asyncio.Event()
+            connections = []  # keeps them open
+
+            async def send_half_of_a_response(reader, writer):
+                connections.append(writer)
+                await reader.readuntil(b"\r\n\r\n")
+                writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % (64 * MIB))
+                writer.write(first_half)
+                await writer.drain()
+                client_is_reading.set()
+
+            server = await asyncio.start_server(send_half_of_a_response, "127.0.0.1", 0)
+            db = self.connect("http://127.0.0.1:%d" % server.sockets[0].getsockname()[1])
+            read = asyncio.create_task(db.get("key"))
+            await asyncio.wait_for(client_is_reading.wait(), WAIT_TIMEOUT_S)
+
+            await db.close()
+
+            with self.assertRaisesRegex(RuntimeError, "the client is closed"):
+                await asyncio.wait_for(read, WAIT_TIMEOUT_S)
+            server.close()
+
+        asyncio.run(main())

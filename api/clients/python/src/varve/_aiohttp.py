@@ -107,7 +107,7 @@ class _LoopState:
         self.failed_at = -math.inf
         self.turns = Turns(_Signal)
         self.tasks: set[asyncio.Task[None]] = set()  # the loop has only weak references to them
-        self.streams: WeakSet[_Stream] = WeakSet()
+        self.responses: WeakSet[aiohttp.ClientResponse] = WeakSet()
 
     def choose_session(self) -> aiohttp.ClientSession:
         # When one connection has died, the idle ones are likely dead too. Let them expire.
@@ -124,8 +124,8 @@ class AsyncNetwork:
         if state := self._states.get((os.getpid(), asyncio.get_running_loop())):
             await stop_tasks(state.tasks)
             # Closing a session does not wake a task that waits for more of a response.
-            for stream in list(state.streams):
-                stream.interrupt()
+            for response in list(state.responses):
+                response.close()
             await state.pooled.close()
             await state.unpooled.close()
 
@@ -161,10 +161,9 @@ class AsyncNetwork:
                 allow_redirects=False,
                 trace_request_ctx=progress,
             )
+            state.responses.add(response)
             if request.is_stream and response.status == 200:
-                stream = _Stream(response)
-                state.streams.add(stream)
-                return Reply(response.status, response.headers, stream)
+                return Reply(response.status, response.headers, _Stream(response))
             async with response:
                 return Reply(response.status, response.headers, await response.read())
         except _ERRORS as error:
