@@ -9,6 +9,7 @@ root=${root%/tests/*}
 build=${SHOW_BUILD:-$root/build-show}
 work=   # the directory of this run, which is removed at the end
 daemon= # the process id of the running varved, which is killed at the end
+cgroup= # the folder of limit_memory, which is removed at the end
 export PYTHONPATH="$root/tests/support/python:$root/api/clients/python/src"
 export PYTHONDONTWRITEBYTECODE=1
 
@@ -24,10 +25,11 @@ shown() {
     exit 0
 }
 
-# Kills the daemon, and removes the directory of the run.
+# Kills the daemon, and removes the directory and the cgroup of the run.
 clean_up() {
     [ -z "$daemon" ] || kill -9 "$daemon" 2>/dev/null
     [ -z "$work" ] || rm -rf "$work"
+    [ -z "$cgroup" ] || rmdir "$cgroup"
 }
 trap clean_up EXIT
 trap 'exit 1' INT TERM
@@ -50,6 +52,32 @@ prepare() {
     [ -x "$VARVED" ] || fail "no daemon at $VARVED"
     export VARVED
     work=$(mktemp -d "$build/show-XXXXXX") || fail "no folder to work in"
+}
+
+# require_free_disk GB: fails unless $work has that much room.
+require_free_disk() {
+    free_gb=$(($(df --output=avail --block-size=1 "$work" | tail -n 1) / 1000000000))
+    [ "$free_gb" -ge "$1" ] || fail "it needs $1 GB of disk, but $build has only $free_gb GB free"
+}
+
+# limit_memory BYTES: writes the program $with_memory_limit. It executes its arguments in a cgroup
+# that has this much memory, including the page cache, and no swap.
+limit_memory() {
+    if [ -d /sys/fs/cgroup/memory ]; then
+        cgroup=/sys/fs/cgroup/memory$(sed -n 's/^[0-9]*:memory://p' /proc/self/cgroup)/varve-$$
+        mkdir "$cgroup" && echo "$1" >"$cgroup/memory.limit_in_bytes" &&
+            echo 0 >"$cgroup/memory.swappiness" || fail "no cgroup can be made"
+        launcher="echo \$\$ >'$cgroup/cgroup.procs' && exec"
+    else
+        # With cgroups of version 2, systemd owns the tree.
+        [ "$(id -u)" -eq 0 ] && manager=--system || manager=--user
+        launcher="exec systemd-run $manager --quiet --scope -p MemoryMax=$1 -p MemorySwapMax=0"
+    fi
+
+    with_memory_limit=$work/with-memory-limit
+    printf '#!/bin/sh\n%s "$@"\n' "$launcher" >"$with_memory_limit"
+    chmod +x "$with_memory_limit"
+    "$with_memory_limit" true || fail "the memory cannot be limited"
 }
 
 # run_pytest TEST: runs a file, class or test under tests/, with its output. It must not be skipped.
