@@ -373,7 +373,7 @@ static enum cli_exit touch(struct cli *cli, int count, char **operands)
 const struct command command_touch = {
     .name = "touch",
     .operands = "KEY",
-    .summary = "set a key's expiry with --ttl, or remove it; the value stays",
+    .summary = "set a key's expiry with --ttl, or clear its expiry; keeps the value",
     .options = WITH(ttl) | WITH(no_sync),
     .operands_min = 1,
     .operands_max = 1,

@@ -11,7 +11,7 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
     [CLUSTER_FLAG_NAME] = {"name", FLAG_TEXT, "NAME",
                            "the node's name; by default the first part of the host name"},
     [CLUSTER_FLAG_ADDRESS] = {"address", FLAG_TEXT, "HOST[:PORT]",
-                              "where other nodes reach it; by default the host name"},
+                              "address for other nodes; by default the host name"},
     [CLUSTER_FLAG_SECRET_FILE] = {"secret_file", FLAG_TEXT, "FILE",
                                   "the cluster's secret; by default the machine's own"},
     [CLUSTER_FLAG_TIMEOUT] = {"timeout", FLAG_DURATION, "TIME",
@@ -185,7 +185,7 @@ static int run_cluster(char **operands, const struct flag_value *values)
 const struct tool_command tool_cluster = {
     .name = "cluster",
     .arguments = "ACTION [OPERAND]",
-    .summary = "init, join or leave a cluster; print a secret, ca or token",
+    .summary = "init, join or leave a cluster; print a secret, CA or token",
     .details = "  init            create a cluster from this machine's varved and its data\n"
                "  join HOST       add this machine to the cluster of HOST\n"
                "  leave [STORE]   make this machine a single server; with STORE, convert only "
@@ -204,7 +204,7 @@ const struct tool_command tool_cluster = {
 /* varve-tool secure */
 
 static const struct flag secure_flags[] = {
-    {"address", FLAG_TEXT, "HOST[:PORT]", "where clients reach it; by default the host name"},
+    {"address", FLAG_TEXT, "HOST[:PORT]", "address for clients; by default the host name"},
     {"secret_file", FLAG_TEXT, "FILE", "the secret; by default the machine's own, or a new one"},
     {"timeout", FLAG_DURATION, "TIME", "how long to wait until the server is ready", 1, 0, "2m"},
 };

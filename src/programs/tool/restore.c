@@ -23,7 +23,7 @@
 enum { UNTIL, HISTORY, ABOVE, KEY_FILE, SALVAGE, REPLACE, MAX_AGE = SALVAGE };
 #define COMMON_FLAGS                                                                               \
     [UNTIL] = {"until", FLAG_TEXT, "WHEN",                                                         \
-               "stop at a time (2026-03-01T14:05Z), a time ago (1h) or a revision"},               \
+               "stop at a time (2026-03-01T14:05Z), an age (1h) or a revision"},                   \
     [HISTORY] = {"history", FLAG_TEXT, "ID", "which store to restore, if the bucket has several"}, \
     [ABOVE] = {"above",    FLAG_COUNT,                                                             \
                "REVISION", "let new revisions continue far above this one",                        \
@@ -37,7 +37,7 @@ static const struct flag restore_flags[] = {
 };
 static const struct flag drill_flags[] = {
     COMMON_FLAGS,
-    [MAX_AGE] = {"max_age", FLAG_DURATION, "TIME", "fail if the restored state is older", 1},
+    [MAX_AGE] = {"max_age", FLAG_DURATION, "TIME", "maximum age of the restored state", 1},
 };
 
 struct restoration {
