@@ -18,28 +18,29 @@ _backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repa
 *secure* [*--address* _HOST_[:_PORT_]] [*--secret-file* _FILE_] [*--timeout* _TIME_]
 	Restart this machine's *varved* with TLS and tokens, open it to the network, and print what a
 	client needs. It needs root and systemd, and can be repeated. Without systemd, use the setting
-	*secret_file*. A later *cluster init* keeps the CA and the tokens. To narrow the network, set
-	*listen* in _varved.conf_.
+	*secret_file*. A later *cluster init* keeps the CA and the tokens. To listen on fewer addresses,
+	set *listen* in _varved.conf_.
 
 # SETTING UP A CLUSTER
 
 These actions need root. They write the cluster's secret and a drop-in for *varved.service*, restart
-it, and wait until the node is ready. Each can be run again. _cluster.md_ is the guide, and
+the service, and wait until the node is ready. Each can be run again. _cluster.md_ is the guide, and
 *varve-tool cluster --help* lists the options.
 
 If *varved* does not start, they print its last errors from systemd's journal. They then put the
 earlier settings back, unless the store has changed meanwhile.
 
-Without systemd, stop *varved*, and run *init --again*, *join* or *leave* as its user and with its
-settings: *--config* _FILE_, or its variables, which must include *VARVE_DATA_DIR*. They then only
-prepare the data for its next start. _containers.md_ has examples.
+Without systemd, stop *varved*, and run *init --again*, *join* or *leave* as the user that runs
+*varved*. Pass the same settings, with *--config* _FILE_ or in environment variables, which must
+include *VARVE_DATA_DIR*. The actions then only prepare the data for the next start of *varved*.
+_containers.md_ has examples.
 
 *cluster init* [*--again* [*--from* _BACKUP_]]
 	Create a cluster from this machine's *varved* and its data, and print the secret. With *--again*,
 	replace the current cluster. Use that after the loss of most machines, or for a restore.
-	Unless it restores, it asks the other machines, also at the new addresses in *--hosts*. It
-	refuses if one has a newer store, and asks you if one does not respond. *--accept-data-loss*
-	overrides both.
+	Unless it restores a backup, it first contacts the other machines, including any new addresses
+	in *--hosts*. It refuses to continue if one of them has a newer store, and asks for confirmation
+	if one does not respond. *--accept-data-loss* overrides both checks.
 
 *cluster join* [*--again*] _HOST_
 	Add this machine to the cluster of _HOST_. The secret is read from the terminal, standard input or
@@ -60,8 +61,9 @@ prepare the data for its next start. _containers.md_ has examples.
 # LEAVING A CLUSTER
 
 The store of a node opens only with its cluster's settings. *cluster leave* _STORE_ turns it into a
-plain store, which a single *varved* can serve, or from which you can create a new cluster. It has
-only the writes that this node had applied, so choose the newest by *cluster position*.
+plain store, which a single *varved* can serve, or from which you can create a new cluster. It
+contains only the writes that this node had applied, so use *cluster position* to find the node with
+the newest store.
 
 The store gets a new history id, skips some revisions, and cannot return to its cluster. The same
 happens with *restore*, and with a *repair* that changes anything. *backup*, *verify*, *check* and
@@ -75,10 +77,10 @@ _BACKUP_ is the directory of a backup, or a bucket that *varve backup to* has wr
 A bucket allows point-in-time recovery. The restore takes the newest full backup (base) before that
 time, applies the later commits, and prints the revision and the time that it has reached.
 
-If an object is missing or damaged, the restore names it, says up to when a restore is possible, and
-creates no store. It also reports each gap before the base that it uses. If a base is damaged, it
-tries an older one; *drill* then exits with 1. A request that fails with a temporary error is
-retried for five minutes.
+If an object is missing or damaged, the restore names it, prints the latest time that can be
+restored, and creates no store. It also reports each gap before the base that it uses. If a base is
+damaged, it tries an older one; *drill* then exits with 1. A request that fails with a temporary
+error is retried for five minutes.
 
 *--until* _WHEN_
 	Stop before the first commit that is later than this time, or above this revision. A time needs
@@ -87,8 +89,8 @@ retried for five minutes.
 
 *--history* _ID_
 	Which store to restore. It is required if the bucket has several, because the newest may be an
-	empty one that has started in place of the lost one. A store that was rolled back has several
-	timelines, each with an _ID_ of its own.
+	empty one that was started after the real store was lost. A store that was rolled back has
+	several timelines, each with an _ID_ of its own.
 
 	If a server and its clone have both written to the bucket, the restore lists their timelines as
 	_ID_._REVISION_. Give one of those.
@@ -102,12 +104,13 @@ retried for five minutes.
 	and the exit status is 1.
 
 *--replace*
-	Only for *restore*. If _STORE_ exists, restore beside it, rename it to _STORE.old-N_, and give
-	the restored store its name. So it keeps its settings and its tokens. Stop *varved* first.
+	Only for *restore*. If _STORE_ exists, restore into a new folder next to it, rename _STORE_ to
+	_STORE.old-N_, and rename the new folder to _STORE_. The server therefore keeps its settings and
+	its tokens. Stop *varved* first.
 
-	New revisions continue far above those of the replaced store. If damage hides those, it prints a
-	warning and continues. It refuses a folder that is no store, a backup, and a store that contains
-	other folders.
+	New revisions continue far above those of the replaced store. If that store is too damaged to
+	read its revision, the restore prints a warning and continues. It refuses to replace a backup, a
+	folder that is not a store, or a store that contains other folders.
 
 	To go back, make a backup of _STORE.old-N_ with *backup*, and restore that with *--replace*. Or
 	stop *varved* and swap the names of the two folders; the revisions then go back too.
@@ -118,8 +121,9 @@ retried for five minutes.
 
 *--above* _REVISION_
 	Let new revisions continue far above this one, so that fencing tokens keep growing. A restore
-	always continues above all revisions in its bucket, and in the store that it replaces. So this is
-	needed only if that store is lost. Give the highest revision that it had reached.
+	always continues above all revisions in its bucket, and in the store that it replaces. So you
+	need this option only if the original store is lost. Give the highest revision that the lost
+	store had reached.
 
 # THE DRILL
 
@@ -155,11 +159,12 @@ a loss, and its last line says so. Lines that begin with "possibly lost" name wh
 but do not prevent the repair.
 
 *--dry-run*
-	Print what is damaged, and what is lost by file, revisions and keys. Change nothing.
+	Print what is damaged, and which files, revisions and keys are affected by a loss. Change
+	nothing.
 
 *--accept-data-loss*
 	Repair even if data is lost. Keys in the printed ranges may then be missing, have an older
-	value, or be back after a delete.
+	value, or reappear although they were deleted.
 
 *--stop-at-damage*
 	Also drop all writes after the first one that the WAL has lost. The store is then exactly as it
@@ -181,21 +186,21 @@ but do not prevent the repair.
 	The limit is lifted just before each kill.
 
 *--kill-every* _TIME_
-	Kill the process that has the store open at this interval, such as *10s*, and check that the next
-	one finds all acknowledged writes.
+	At this interval, such as *10s*, kill the process that has the store open, and check that the
+	next process finds all acknowledged writes.
 
 *--seed* _N_
-	Take the keys and values of an earlier run. With one thread the operations are the same too.
+	Reuse the keys and values of an earlier run. With one thread the operations are the same too.
 
 *--leveled*
-	Compact as the setting *compaction* = leveled does.
+	Use leveled compaction, as with the setting *compaction* = leveled.
 
 # RUNNING AS ROOT
 
-In a directory of another user, root reads and creates files as that user, so you need no *chown*
-afterwards. For safety, it follows no symbolic link in that directory. If the path to the directory
-has a link of another user, that link must lead to a directory of the same user. *varved* and
-*varve* do the same.
+When root runs *varve-tool* on a directory that belongs to another user, it reads and creates files
+as that user, so you need no *chown* afterwards. For safety, it follows no symbolic link in that
+directory. If the path to the directory contains a link that another user owns, that link must lead
+to a directory that the same user owns. *varved* and *varve* do the same.
 
 # EXAMPLES
 

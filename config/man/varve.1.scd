@@ -24,12 +24,14 @@ shell variable that you forgot to set never means "all keys", or "the default".
 *--url* _URL_
 	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_.
 
-	Without one, *varve* finds this machine's server by its settings, or else uses
-	http://127.0.0.1:7070. If you may read the server's secret, it also derives the CA, and the
-	administrator's token unless you give one. That token goes to no other address.
+	Without this option, *varve* looks up the local server's address in that server's settings, or
+	else uses http://127.0.0.1:7070. If you can read the server's secret, *varve* derives the CA
+	from it, and also the administrator's token unless you give a token. The derived token is never
+	sent to any other address.
 
 	_URL_ may also be the directory of a store that no other process has open. *put*, *incr*, *batch*
-	and *import* create the store if it is missing. Its path then needs a slash, as in *./data*.
+	and *import* create the store if it is missing. In that case the path must contain a slash, as
+	in *./data*.
 
 	For a cluster, give the addresses of several nodes with commas between them. *varve* tries the
 	next one if there is no connection, or if a node is starting, stopping or cut off. It never
@@ -49,7 +51,7 @@ shell variable that you forgot to set never means "all keys", or "the default".
 
 *--timeout* _TIME_
 	How long to wait for a connection, and then for any data to be transferred: *500ms*, *10s* (the
-	default) or *1m*. To allow for slow links, it grows by a second for each 32 KB that were sent.
+	default) or *1m*. To allow for slow links, it grows by a second for every 32 KB sent.
 	Commands whose time depends on the store's size, such as *backup*, wait as long as the server can
 	be reached.
 
@@ -69,7 +71,7 @@ shell variable that you forgot to set never means "all keys", or "the default".
 
 The names that other clients use work too: *set* for *put*, *rm* and *delete* for *del*, *list* and
 *keys* for *ls*, *status* for *health*, and *info* for *stats*. A _PREFIX_ is the beginning of keys,
-never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_.
+never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix* _PREFIX_.
 
 ## Read and write keys
 
@@ -87,8 +89,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	if the key was absent.
 
 *touch* _KEY_ [*--ttl* _TIME_] [*--no-sync*]
-	Let the key expire _TIME_ from now. Without *--ttl*, it never expires. It keeps its value and its
-	modification time, and gets a new revision. If there is no such key, the exit status is 5.
+	Make the key expire _TIME_ from now. Without *--ttl*, it never expires. It keeps its value and
+	its modification time, and gets a new revision. If there is no such key, the exit status is 5.
 
 *ttl* _KEY_
 	Print the seconds until the key expires, by the server's clock, or -1 if it never does. If there
@@ -105,9 +107,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	modification and expiry times in UTC; on a terminal it also prints a heading. *--dirs* lists keys
 	like folders, up to the next slash. *-0* ends each key with a NUL byte, for *xargs -0*.
 
-	The prefix and the bounds can be combined, and each narrows the range. *--after* continues behind
-	a key, or with *--dirs* behind a folder, in the direction of the listing. So the last line of
-	one page gives the next page, also with *-r*.
+	The prefix and the bounds can be combined, and each narrows the range. *--after* continues after
+	a key, or with *--dirs* after a folder, in the direction of the listing. To get the next page,
+	pass the last line of a page to *--after*; this also works with *-r*.
 
 	*-v*, *--values* adds a tab and the value; control characters and bytes that are not text are
 	escaped. With *-0* key and value are exact, and each ends with a NUL byte. With *--json* a value
@@ -134,9 +136,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*--initial* prints the current keys first, and then a line *synced*. If the connection breaks
 	before that line, it prints a line *start*, and all keys again.
 
-	Once it has reached the server it resumes by itself, also after a restart or at another node, and
-	misses and repeats nothing. If the server no longer has the changes that it needs, the exit
-	status is 4.
+	Once it has connected, it resumes automatically, even after a server restart or on another node,
+	without missing or repeating a change. If the server no longer has the changes that it needs,
+	the exit status is 4.
 
 	*--exec* runs _COMMAND_ with *sh*(1) instead of printing: once for the current keys, and once for
 	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
@@ -145,33 +147,33 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*--expirations* adds a line {"op":"expire","key":...} for each key that expires while it runs,
 	also for keys that were there before. *--exec* runs once for each such line. The line comes
 	within about two seconds, once the server has confirmed that the key is gone and was not
-	deleted. This machine's clock plays no part. If a key is written again around the time at which it
-	expires, *watch* goes by the timestamps in the feed, so keep the clocks of a cluster's nodes in
-	step. *watch* keeps the names of all keys with a time to live in memory.
+	deleted. This machine's clock is not used. If a key is written again around the time at which it
+	expires, *watch* relies on the timestamps in the feed, so keep the clocks of a cluster's nodes
+	synchronized. *watch* keeps the names of all keys with a time to live in memory.
 
 	Unlike commits, expirations are not stored. After *--since*, a key that has expired while no
 	*watch* was running is reported only if it was written after _POSITION_.
 
 *lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] [*--at-least* _TIME_] *--* _COMMAND_...
 	Take the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status. Waiters
-	get the lock in the order in which they came. If somebody else still has it after *--wait*, the
-	command does not run, and the exit status is 5. Without *--wait* there is no limit.
+	get the lock in the order in which they arrived. If somebody else still has it after *--wait*,
+	the command does not run, and the exit status is 5. Without *--wait* there is no limit.
 
-	The lock is renewed until the command and all its descendants have exited, daemons too. If this
-	machine fails, it is free again after *--ttl*, by default 15s. If it cannot be renewed in time,
-	all these processes get SIGTERM, and then SIGKILL before the lock expires, and the exit status is
-	6. The time between the two signals is a sixth of *--ttl*, but at most 10s. The signals are also
-	sent if *varve* is killed or stays stopped, and if a renewal finds that somebody has deleted or
-	overwritten the key. Only root can kill another user's processes, so put *sudo* before *varve*, and
-	not inside the command.
+	The lock is renewed until the command and all its descendants, including daemons, have exited.
+	If this machine fails, the lock is free again after *--ttl*, by default 15s. If it cannot be
+	renewed in time, all these processes get SIGTERM, and then SIGKILL before the lock expires, and
+	the exit status is 6. The time between the two signals is a sixth of *--ttl*, but at most 10s.
+	The signals are also sent if *varve* is killed or stays stopped, and if a renewal finds that
+	somebody has deleted or overwritten the key. Only root can kill another user's processes, so put
+	*sudo* before *varve*, and not inside the command.
 
 	With *--at-least*, the lock stays taken for that time from the command's start, even if the
 	command fails. *varve* does not wait for that; it leaves the key to expire. Together with
 	*--wait 0*, this lets a cron job run on only one of several machines.
 
 	The command keeps the terminal. It and its descendants get the signals that are sent to *varve*.
-	It finds the fencing token in *VARVE_LOCK_REVISION*, and the lock's value, _HOST_:_PID_:_RANDOM_,
-	in *VARVE_LOCK_ID*.
+	The command finds the fencing token in *VARVE_LOCK_REVISION*, and the lock's value,
+	_HOST_:_PID_:_RANDOM_, in *VARVE_LOCK_ID*.
 
 ## Batches, export and import
 
@@ -182,8 +184,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*--skip-damaged*] [*--stale*]
 	Print keys from one consistent snapshot, as one line of JSON each, with value, revision,
-	modification time and expiry. The last line has their number. To write a file, redirect the output.
-	If _PREFIX_ looks like a file name and no key has it, that is a usage error.
+	modification time and expiry. The last line holds the number of keys. To write a file, redirect
+	the output. If _PREFIX_ looks like a file name and matches no key, that is a usage error.
 
 	If the output is read too slowly, the server closes the stream. The export then resumes after its
 	last key, except with *--skip-damaged*. If the store has changed meanwhile, the export is complete
@@ -192,8 +194,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*--skip-damaged* leaves out what cannot be read, instead of failing. It says how much that is, on
 	standard error and in the last line.
 
-	*--stale* is for a node whose cluster has lost its quorum. It reads what that node has, which may
-	lack the last acknowledged writes. In a sharded store, use *backup --stale* instead.
+	*--stale* is for a node whose cluster has lost its quorum. It reads that node's own data, which
+	may be missing the last acknowledged writes. In a sharded store, use *backup --stale* instead.
 
 *import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
 	Write the keys that *export* has printed, from _FILE_ or from standard input (*-*). Several
@@ -203,12 +205,13 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	The last line must be {"count":_N_}, with the number of keys. If it is missing, the keys are
 	written, but the exit status is 7.
 
-	Keys keep their modification time and their expiry. Those that have expired by this machine's clock
-	are left out. A value that is too large for a batch is sent alone. It then gets a new modification
-	time, and may expire a little later.
+	Keys keep their modification time and their expiry. Keys that have expired according to this
+	machine's clock are left out. A value that is too large for a batch is sent alone. It then gets
+	a new modification time, and may expire a little later.
 
-	A line has the same form as a put of *batch*, so it may have "ttl" or "ttl_ms". An unknown member,
-	or another operation, stops the import with a usage error. Earlier keys may be written by then.
+	A line has the same form as a put in *batch*, so it may have "ttl" or "ttl_ms". An unknown
+	member, or another operation, stops the import with a usage error. Earlier keys may already have
+	been written.
 
 	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. With a
 	_DIRECTORY_, each regular file becomes a value, whose key is its path within the directory.
@@ -228,12 +231,12 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 
 ## Tokens
 
-These need the scope admin, and change all nodes and groups. Nodes that do not respond are named on
-standard error.
+These commands need the scope admin, and apply to all nodes and groups. Nodes that do not respond
+are named on standard error.
 
 *token create* _NAME_ *--scopes* _SCOPES_ [*--prefix* _PREFIX_]
-	Print a new token, only this once. _SCOPES_ are any of read, write, admin, backup and metrics, with
-	commas. You cannot grant more than you have.
+	Create a token and print it. It cannot be shown again. _SCOPES_ are any of read, write, admin,
+	backup and metrics, separated by commas. You cannot grant more than you have.
 
 *token ls* [*--stale*]
 	List the names, scopes and prefixes of all tokens, and where each comes from. It marks managed
@@ -256,11 +259,12 @@ The guides are _cluster.md_ and _shards.md_.
 	Print the nodes of a cluster: their state, how many entries of etcd's log they are behind, when
 	they were last heard from, their version, and their member of etcd. Also print how many machines
 	the cluster can lose. For a sharded store, print each group, with its slots and its move.
-	Nodes whose token files or settings differ are named, which does not change the exit status.
+	It also names the nodes whose token files or settings differ; this does not affect the exit
+	status.
 
 	The exit status is 0 if all nodes are ready, and 5 if the cluster serves without some nodes or
 	members. It is 4 if none of the given nodes serves, or if the cluster is split. For a sharded
-	store, the worst group decides.
+	store, the exit status is that of the least healthy group.
 
 *cluster init*
 	Create a cluster at the first host of the setting *cluster_join*. This is for containers; with
@@ -276,8 +280,8 @@ The guides are _cluster.md_ and _shards.md_.
 
 *cluster shard* _URL_...
 	Combine several clusters into one sharded store. Each _URL_ names one cluster, which becomes a
-	group. They get even shares of the 16,384 slots if all are empty. If the first has keys it gets all
-	slots, and the others must be empty. Nobody may write meanwhile.
+	group. If all clusters are empty, they get equal shares of the 16,384 slots. If the first holds
+	keys, it gets all slots, and the others must be empty. Stop all writes while the command runs.
 
 *cluster add* _URL_
 	Add an empty cluster as a group without slots. If it is a group already, update its addresses.
@@ -292,18 +296,19 @@ The guides are _cluster.md_ and _shards.md_.
 	of the old group twice, so move many slots at once.
 
 *cluster rebalance* [*--empty* _GROUP_,...] [*--dry-run*]
-	Move slots until all groups have even shares, and those of *--empty* have none. It first waits
-	for every move that it finds, so it can be run again after a failure.
+	Move slots until all groups have equal shares, and the groups named in *--empty* have none. It
+	first waits for every move that it finds, so it can be run again after a failure.
 
 *cluster confirm* _GROUP_ [*--drop*]
-	A group that was restored serves its slots only when all other groups have said that they do not
-	have them. This command makes it stop waiting for groups that do not respond. *--drop* also gives
-	up the slots that others claim. Also use *--drop* if two groups claim the same slots, and both have
-	stopped serving them.
+	A group that was restored serves its slots only when all other groups have confirmed that they
+	do not own those slots. This command makes it stop waiting for groups that do not respond.
+	*--drop* also gives up the slots that others claim. Also use *--drop* if two groups claim the
+	same slots, and both have stopped serving them.
 
 *cluster assign* _FIRST_-_LAST_ *--to* _GROUP_
-	Give slots that have no owner to _GROUP_. No keys are copied, so the slots have only the keys that
-	this group still holds. It serves them once all other groups have said that they do not have them.
+	Give slots that have no owner to _GROUP_. No keys are copied, so the slots contain only the keys
+	that this group still holds. The group serves the slots once all other groups have confirmed
+	that they do not own them.
 
 ## Backups
 
@@ -332,16 +337,17 @@ The guide is _backup.md_.
 	(*--every*), and the changes in between every 10 seconds (*--interval*). *varve-tool restore*
 	can then restore to any time in the last 14 days (*--keep*). Older data is removed.
 
-	Without *--keep*, at most one base is removed for each *--every*. A *--keep* below both *--every*
-	and an hour is refused, because *m* means minutes. A *--keep* such as 90m removes no base that is
-	over a day old.
+	Without *--keep*, at most one base is removed in each *--every* period. Because *m* means
+	minutes and is easily mistaken for months, there are two safeguards. A *--keep* that is shorter
+	than both *--every* and one hour is refused. A *--keep* given in minutes, such as 90m, never
+	removes a base that is over a day old.
 
 	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. It must be empty or hold such a backup, and lie
 	outside any store and outside the folders of another backup. The token needs the scope *backup*,
 	and the server a *backup_dir*.
 
-	Give *--url* all nodes of one cluster or group. If it fails at the start, it exits. Later failures
-	are logged, and it tries again. The unit *varve-backup.service* runs it.
+	List all nodes of one cluster or group in *--url*. The command exits if it fails at startup. It
+	logs later failures, and retries. The unit *varve-backup.service* runs it.
 
 *backup ls* _BUCKET_
 	List the periods that can be restored: the store's history id, the first and last time, the size,
@@ -350,16 +356,18 @@ The guide is _backup.md_.
 	clone of the store has written to its folder.
 
 *backup undo* _BUCKET_ _PREFIX_|*--all* *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
-	Bring the keys with _PREFIX_, or all keys, back into the server as they were at _WHEN_: a time ago
-	such as 1h, a time with its zone, or a revision. It shows how many keys are missing, changed and
-	new, and asks, unless you give *--yes*. It restores the missing ones, and with *--overwrite* the
-	changed ones too. The exit status is 1 if no key has _PREFIX_, neither then nor now.
+	Restore the keys with _PREFIX_, or all keys, on the server to their state at _WHEN_. _WHEN_ is a
+	duration such as 1h (that long ago), a time with its zone, or a revision. The command shows how
+	many keys are missing, changed and new, and asks for confirmation, unless you give *--yes*. It
+	restores the missing ones, and with *--overwrite* the changed ones too. The exit status is 1 if
+	no key matches _PREFIX_, either at _WHEN_ or now.
 
-	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The token
-	must read and write _PREFIX_. It downloads only the tables that may have these keys, into *TMPDIR*
-	or else _/var/tmp_, and refuses if they would nearly fill that disk. It restores from the server's
-	own history, unless *--history* names that of another store. It refuses a time that the bucket may
-	not have reached yet; a revision in the bucket always works.
+	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The
+	token must allow reading and writing _PREFIX_. The command downloads only the tables that may
+	contain these keys, into *TMPDIR* or else _/var/tmp_, and refuses if they would nearly fill that
+	disk. It restores from the server's own history, unless *--history* names another store's
+	history. It refuses a time that the bucket may not have reached yet; a revision in the bucket
+	always works.
 
 *backup undo* _NAME_ _PREFIX_|*--all* [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
 	The same, from a single backup. _NAME_ is its directory, or else its name on the server, for
@@ -367,14 +375,15 @@ The guide is _backup.md_.
 
 *backup versions* _BUCKET_ _KEY_ [*--since* _WHEN_] [*--history* _ID_]
 	List the key's value at _WHEN_, and each later change, with its time and revision: *put*, *delete*
-	or *delete_range*. *absent* is a key that did not exist, and *gap* a period whose changes the
-	bucket lacks. The default for _WHEN_ is the oldest state. *--json* prints one object on each line,
-	with the whole value. It needs no server, and room only for the tables that may have the key. The
-	exit status is 7 if damage has left the list incomplete.
+	or *delete_range*. *absent* means that the key did not exist, and *gap* marks a period whose
+	changes are missing from the bucket. The default for _WHEN_ is the oldest state. *--json* prints
+	one object on each line, with the whole value. It needs no server, and disk space only for the
+	tables that may contain the key. The exit status is 7 if damage has left the list incomplete.
 
 *backup key*
-	Print a new key for an encrypted bucket. Keep it in a private file, and give that to every command
-	for the bucket, with *--key-file* _FILE_. Without the key, nothing can be restored.
+	Print a new key for an encrypted bucket. Keep it in a private file, and pass that file as
+	*--key-file* _FILE_ to every command that uses the bucket. Without the key, nothing can be
+	restored.
 
 ## Maintenance
 
@@ -389,11 +398,11 @@ The guide is _backup.md_.
 	them, so that scans and backups work again. That needs the scopes *admin* and *write*.
 
 	Keys that could not be read are absent afterwards; an older value never takes their place. A key
-	that you have written since the damage is kept, even if it is named. The folder _lost/_ in the
-	store gets the damaged files, and lists of the deleted keys.
+	that you have written since the damage is kept, even if the output lists it. The damaged files
+	and lists of the deleted keys are saved in the store's folder _lost/_.
 
 	An empty list does not prove that the store is intact, because the command looks only at damage
-	that a read has already met. *backup* reads everything. _troubleshooting.md_ has the steps.
+	that a read has already found. *backup* reads everything. _troubleshooting.md_ has the steps.
 
 ## Other commands
 
@@ -402,8 +411,8 @@ The guide is _backup.md_.
 	*sh*(1). A JSON object or array needs no quotes, and is taken as it is typed, as in
 	*PUT user:1 {"name": "Alice"}*. Lines may end with CR LF. To leave, type *quit* or Ctrl-D.
 
-	Ctrl-C clears the line, or stops the running command. If that command still waits, a second Ctrl-C
-	leaves the shell.
+	Ctrl-C clears the line, or stops the running command. If that command is still waiting, a second
+	Ctrl-C leaves the shell.
 
 	A script continues after a failure. Its exit status is that of the first failure, or 6 if any
 	write may or may not have happened.
@@ -417,10 +426,11 @@ The guide is _backup.md_.
 # SHARDED STORES
 
 *--url* may name nodes of any group: *varve* finds the group of each key. *ls*, *count*, *export*,
-*import* and *del --prefix* cover all groups, with a snapshot or a commit in each, and fail if one
-is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. The keys of a
-*batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or *--group*.
-*backup*, *flush*, *compact*, *health*, *stats* and *top* concern only the node and its group.
+*import* and *del --prefix* cover all groups, with a separate snapshot or commit in each, and fail
+if any group is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. The
+keys of a *batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or
+*--group*. *backup*, *flush*, *compact*, *health*, *stats* and *top* concern only the node and its
+group.
 
 # EXIT STATUS
 
@@ -441,8 +451,8 @@ is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group.
 *AWS_PROFILE*, *AWS_SHARED_CREDENTIALS_FILE*, *AWS_CONFIG_FILE*
 	The profile, and its files. The default is *default* in _~/.aws/credentials_ and
 	_~/.aws/config_. A profile that you name must exist. Its *region* and *endpoint_url* always apply.
-	Its keys or its *credential_process* are used if the keys above are not set. It is read again
-	before its keys expire, and when they are refused.
+	Its keys or its *credential_process* are used if the keys above are not set. The profile is read
+	again before its keys expire, and when they are refused.
 
 *AWS_REGION*, *AWS_ENDPOINT_URL*, *AWS_CA_BUNDLE*
 	The bucket's region (by default us-east-1), the URL of a server other than Amazon's, and the
@@ -453,14 +463,14 @@ is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group.
 	directly.
 
 *VARVE_URL*, *VARVE_CLIENT_TOKEN_FILE*, *VARVE_CACERT*
-	Stand for *--url*, *--token-file* and *--cacert*. *varved* ignores them. Its own
+	Defaults for *--url*, *--token-file* and *--cacert*. *varved* ignores them. The similarly named
 	*VARVE_TOKEN_FILE* is the server's list of digests, which a client cannot use.
 
 *VARVE_CLIENT_TOKEN*
 	The token itself, if no token file is named. *varved* ignores it.
 
 *VARVE_CLIENT_INSECURE*
-	*true* stands for *--insecure*. *varved* ignores it.
+	*true* is the same as *--insecure*. *varved* ignores it.
 
 *VARVE_LOCK_REVISION*, *VARVE_LOCK_ID*
 	Set by *lock* for its command. *varved* ignores them.

@@ -11,8 +11,9 @@ clients. It stays in the foreground, and writes its server log to standard error
 describes the interface, and /ui is a console for browsers.
 
 Each setting of *varved.conf*(5) is also an option and an environment variable: log_level
-is --log-level and VARVE_LOG_LEVEL, too. Options override the environment, which overrides the file.
-Only the VARVE_LISTEN that *varve-tool*(1) sets gives way to a listen in the file.
+can also be set with --log-level or VARVE_LOG_LEVEL. Options override the environment, which
+overrides the file. There is one exception: listen in the file overrides a VARVE_LISTEN that
+*varve-tool*(1) has set.
 
 # OPTIONS
 
@@ -21,15 +22,16 @@ Only the VARVE_LISTEN that *varve-tool*(1) sets gives way to a listen in the fil
 # SIGNALS
 
 *SIGHUP*
-	Read the settings, the tokens and the certificate again. If there is a mistake, nothing changes.
+	Read the settings, the tokens and the certificate again. If any of them is invalid, nothing
+	changes.
 
 *SIGTERM*, *SIGINT*
 	Finish the running requests, close the store, and exit.
 
 # FILES
 
-These are the paths of the Debian packages. An installation from the sources has _/usr/local/etc_
-and _/usr/local/share_ instead, and one from the archive has _/usr/local/share_.
+These are the paths of the Debian packages. An installation from the sources uses _/usr/local/etc_
+and _/usr/local/share_ instead, and one from the archive uses _/usr/local/share_.
 
 _/etc/varve/varved.conf_
 	The settings of the systemd service. *varved* reads a file only if *--config* or
