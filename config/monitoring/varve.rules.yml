@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} cannot be scraped'
-          description: Run systemctl status varved there.
+          description: Run systemctl status varved on that machine.
           runbook: monitoring.md#varvedown
       - alert: VarveNotReady
         expr: varve_state{state="ok"} == 0 unless on (instance) varve_state{state="damaged"} == 1
@@ -32,14 +32,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The disk of {{ $labels.instance }} is full, and puts fail'
-          description: Delete keys or make room. Puts then resume without a restart.
+          description: Delete keys or free some disk space. Puts then resume without a restart.
           runbook: monitoring.md#varvenospace
       - alert: VarveWritesStalled
         expr: varve_state{state="stalled"} == 1
         labels: {severity: critical}
         annotations:
           summary: 'Writes are stalled on {{ $labels.instance }}'
-          description: Run varve health, which says what they wait for. Check the disk.
+          description: Run varve health, which says what the writes are waiting for. Check the disk.
           runbook: monitoring.md#varvewritesstalled
       - alert: VarveDamagedTables
         expr: varve_tables_damaged > 0
@@ -54,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left'
-          description: Make room before puts fail. varve du shows which keys take the space.
+          description: Free some space before puts fail. varve du shows which keys use it.
           runbook: monitoring.md#varvediskfillsup
       - alert: VarveServerErrors
         expr: |
@@ -63,7 +63,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests'
+          summary: '{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} fail'
           description: Run varve health, and see varve_http_requests_total for the statuses.
           runbook: monitoring.md#varveservererrors
       # A series begins with its first request, which increase() cannot see. So a new series counts
@@ -81,7 +81,7 @@ groups:
             )
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} responded with 500: data may be damaged, or its disk fails'
+          summary: '{{ $labels.instance }} returned a 500: its data or its disk may be damaged'
           description: The server log names the file. Check the disk (dmesg).
           runbook: monitoring.md#varvedamageddata
       - alert: VarveWritesSlowed
@@ -89,7 +89,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} delays writes: compaction does not keep up'
+          summary: '{{ $labels.instance }} is delaying writes, because compaction cannot keep up'
           description: Write less, or check the disk. varve top shows the compaction debt.
           runbook: monitoring.md#varvewritesslowed
       - alert: VarveCompactionBehind
@@ -109,7 +109,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync its WAL'
+          summary: '{{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync its WAL'
           description: Durable writes wait for the disk. Check it (iostat -x 1).
           runbook: monitoring.md#varveslowsyncs
       - alert: VarveConnectionsNearLimit
@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections'
-          description: Look for a client that leaks them, or raise max_connections.
+          description: Look for a client that leaks connections, or raise max_connections.
           runbook: monitoring.md#varveconnectionsnearlimit
       - alert: VarveFollowersNearLimit
         expr: varve_waiting_requests / varve_waiting_requests_limit > 0.9
@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} will soon refuse subscribers of the change feed'
-          description: Raise max_connections, of which they get three quarters.
+          description: Raise max_connections. Subscribers may use three quarters of it.
           runbook: monitoring.md#varvefollowersnearlimit
       - alert: VarveFollowersLost
         expr: increase(varve_changes_followers_lost_total[15m]) > 0
@@ -156,7 +156,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The token {{ $labels.token }} is at its limit of {{ $labels.resource }}
+          summary: The token {{ $labels.token }} has reached its limit on {{ $labels.resource }}
           description: Its requests to {{ $labels.instance }} get a 503. Send fewer, or raise the limit.
           runbook: monitoring.md#varvetokenatlimit
       - alert: VarveCertificateExpires
@@ -164,7 +164,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: Renew it. The label certificate says which one it is.
+          description: Renew it. The label "certificate" says which one it is.
           runbook: monitoring.md#varvecertificateexpires
       # Revisions only grow, also through a restore or a repair, which skip more than 2^40 of them. A
       # store that has started empty may overtake a small one. But its history id gives it away, which
@@ -203,7 +203,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has made no backup for two days, and no continuous one is current'
+          summary: '{{ $labels.instance }} has neither a recent backup nor a current continuous one'
           description: Run varve backup to see why, or set up a continuous backup.
           runbook: monitoring.md#varvebackupold
       - alert: VarveOffsiteBackupOld
@@ -216,7 +216,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The newest writes of {{ $labels.instance }} have no copy on another machine
+          summary: The newest writes of {{ $labels.instance }} are not in a continuous backup
           description: See journalctl -u varve-backup on the machine that sends the backup.
           runbook: monitoring.md#varveoffsitebackupold
       # The range bridges a restart, and the reports of a second command that works.
@@ -251,21 +251,21 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} sees no node that is ready, not even itself'
-          description: Start the machines that are down. varve health says what this one waits for.
+          summary: '{{ $labels.instance }} sees no ready node in its cluster, not even itself'
+          description: Start the machines that are down. varve health says what this node waits for.
           runbook: monitoring.md#varveclusterdown
       - alert: VarveNodeFailed
         expr: varve_state{state="failed"} == 1
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has closed its store, and only its etcd runs'
+          summary: '{{ $labels.instance }} has closed its store, and only its etcd is still running'
           description: Run varve health there, which says why.
           runbook: monitoring.md#varvenodefailed
       - alert: VarveClusterSplit
         expr: varve_cluster_foreign_hosts > 0
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} finds machines in another cluster of the same name'
+          summary: '{{ $labels.instance }} has found a second cluster with the same name'
           description: Some machines have missed a restore, and both sides may accept writes.
           runbook: monitoring.md#varveclustersplit
       - alert: VarveNodesDiffer
@@ -273,7 +273,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has another token file or other settings than its peers'
+          summary: '{{ $labels.instance }} differs from its peers in its token file or settings'
           description: varve cluster status names the nodes and the settings.
           runbook: monitoring.md#varvenodesdiffer
       - alert: VarveEtcdAlarm
@@ -281,16 +281,16 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} finds that etcd has raised an alarm, and takes no writes'
-          description: varve cluster status names it.
+          summary: '{{ $labels.instance }} reports an etcd alarm: the cluster accepts no writes'
+          description: varve cluster status names the alarm.
           runbook: monitoring.md#varveetcdalarm
       - alert: VarveNoSpareMachine
         expr: varve_cluster_can_lose == 0 and varve_cluster_ready == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The cluster of {{ $labels.instance }} stops if one more machine fails
-          description: varve cluster status shows which node or which member of etcd is missing.
+          summary: The cluster of {{ $labels.instance }} will stop if one more machine fails
+          description: varve cluster status shows which node or etcd member is missing.
           runbook: monitoring.md#varvenosparemachine
       - alert: VarveNodeMissing
         expr: varve_cluster_nodes - varve_cluster_nodes_ready > 0 and varve_cluster_ready == 1
@@ -306,7 +306,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is {{ $value }} entries behind etcd''s log'
-          description: Its disk or its link is slower than the writes.
+          description: Its disk or its network link cannot keep up with the writes.
           runbook: monitoring.md#varvenodebehind
       - alert: VarveSlowEtcdDisk
         expr: |
@@ -315,7 +315,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'etcd on {{ $labels.instance }} needs {{ $value | humanizeDuration }} for a sync'
+          summary: 'etcd on {{ $labels.instance }} takes {{ $value | humanizeDuration }} per sync'
           description: Its slow disk can delay the writes of all nodes. Check it (iostat -x 1).
           runbook: monitoring.md#varveslowetcddisk
       - alert: VarveFetchingLong
@@ -324,15 +324,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has been fetching the store of a peer for an hour'
-          description: If the fetch starts again and again, raise etcd_keep_bytes.
+          description: If the fetch keeps restarting, raise etcd_keep_bytes.
           runbook: monitoring.md#varvefetchinglong
       - alert: VarveLogNotTrimmed
         expr: varve_cluster_log_bytes / varve_cluster_log_bytes_limit > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'etcd''s log has {{ $value | humanizePercentage }} of the size at which puts are refused'
-          description: Fewer than two nodes keep up. Start or remove the others.
+          summary: 'etcd''s log is at {{ $value | humanizePercentage }} of the size at which puts are refused'
+          description: Fewer than two nodes are up to date. Start or remove those that are not.
           runbook: monitoring.md#varvelognottrimmed
       - alert: VarvePutsRefused
         expr: varve_cluster_puts_refused == 1
@@ -340,7 +340,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} refuses puts, because disks or etcd are nearly full'
-          description: Run varve health, which says which. Deletes still work.
+          description: Run varve health to see which of the two it is. Deletes still work.
           runbook: monitoring.md#varveputsrefused
       - alert: VarveCannotHeal
         expr: varve_cluster_needs_healing == 1
@@ -348,7 +348,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} needs a fresh copy of the store, and cannot fetch one'
-          description: It needs two other nodes that keep up, and room on its disk.
+          description: It needs two other nodes that are up to date, and free space on its disk.
           runbook: monitoring.md#varvecannotheal
       - alert: VarveGroupDown
         expr: varve_cluster_groups_down > 0
@@ -356,15 +356,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} finds no healthy node in {{ $value }} groups'
-          description: The keys of their slots cannot be reached. varve cluster status names them.
+          description: Their keys are unavailable. varve cluster status names the groups.
           runbook: monitoring.md#varvegroupdown
       - alert: VarveSlotsDisputed
         expr: varve_cluster_slots_disputed > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} finds {{ $value }} slots without exactly one owner'
-          description: Usually a group was restored. varve cluster status names the slots.
+          summary: '{{ $labels.instance }} finds {{ $value }} slots that are disputed or unowned'
+          description: This usually follows a restore. varve cluster status names the slots.
           runbook: monitoring.md#varveslotsdisputed
       - alert: VarveMoveUnfinished
         expr: varve_cluster_slots_moving > 0
