@@ -53,7 +53,7 @@ static const char waits_for_replacement[] =
     "the data of this node's etcd is damaged; the node replaces it once the others have a quorum "
     "without it, so see that they run";
 static const char waits_for_third_opinion[] =
-    "this node's etcd has other data than the others that respond, and no majority says which is "
+    "this node's etcd differs from the others that respond, and no majority says which is "
     "damaged; start the other machines, or see cluster.md";
 static const char waits_for_namesake[] =
     "this node replaces an earlier one with its name or address, once it is sure that that is gone";
@@ -787,7 +787,7 @@ static void allow_readiness(struct members *members, const struct member_list *l
 static void stop_diverged_etcd(struct members *members)
 {
     log_write(&members->options.log, VARVE_LOG_WARNING,
-              "this node's etcd has other data than a majority of the members; stopping it");
+              "this node's etcd differs from a majority of the members; stopping it");
     atomic_store(&members->has_vote, false);
     child_stop(&members->child);
     members->damaged_exits = JOIN_DAMAGED_EXITS_MIN;

@@ -56,7 +56,7 @@ KINDS = {
     "power_cut_during_join": (3, "all %s copies" % EVERYTHING),
     "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
 }
-OUTVOTED = "other data than a majority"  # a node logs this if it finds its etcd damaged
+OUTVOTED = "differs from a majority"  # a node logs this if it finds its etcd damaged
 # What a wiped machine logs before each step of joining.
 JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining etcd as",
               "do not reach this one's etcd yet|receives the log|: fetching", ": fetching")

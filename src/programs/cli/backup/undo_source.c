@@ -117,7 +117,7 @@ static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket
         (void)utc_format(request->until_ms, source->until);
     else
         snprintf(source->until, sizeof source->until, "%" PRIu64, request->until_revision);
-    fprintf(stderr, "For the same moment in a second run, use --until %s\n", source->until);
+    fprintf(stderr, "To go back to the same moment again, use --until %s\n", source->until);
     print_backup_state(restore->result.revision, restore->result.time_ms);
     return CLI_OK;
 }
