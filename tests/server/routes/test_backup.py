@@ -393,7 +393,7 @@ class Offsite(unittest.TestCase):
 
         sent_at = int(time.time())
         own = report("history=%s&age_ms=%d" % (own_history, age_s * 1000))
-        self.assertEqual(own.json(), {"accepted": True})
+        self.assertEqual(own.body, b'{"accepted":true}')  # 0.3.0 accepts only these exact bytes
         self.assertTrue(sent_at - age_s <= self.metric(metric) <= time.time() - age_s)
 
         self.assertEqual(report("history=" + own_history).status, 400)  # the age is required

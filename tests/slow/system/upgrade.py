@@ -175,6 +175,7 @@ class Upgrade(BucketCase):
                 until(is_healthy, group.log_tails)
                 load.wait_for_progress()
 
+            self.assertNotIn("another store", sender.log())  # as if its reports were rejected
             sender.stop()
             with programs_of(release):
                 sender = self.start_backup(nodes)
