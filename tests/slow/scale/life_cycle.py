@@ -10,7 +10,6 @@ import collections
 import concurrent.futures
 import contextlib
 import json
-import os
 import pathlib
 import re
 import subprocess
@@ -76,10 +75,7 @@ class LifeCycle:
         backup_dir.mkdir()
         daemon.args = ["--secret-file", secret, "--peer-url", daemon.url,
                        "--backup-dir", backup_dir]
-
-        # As under systemd, the backups have a mount of their own, so each base begins with a copy.
-        daemon.launcher = [launcher, *harness.require_namespaces("--mount"),
-                           "sh", "-c", 'mount --bind "$0" "$0" && exec "$@"', backup_dir]
+        daemon.launcher = [launcher]
         daemon.start()
         self.env = {"VARVE_URL": daemon.url, "VARVE_CACERT": str(ca_file),
                     "VARVE_CLIENT_TOKEN": self.admin_token}

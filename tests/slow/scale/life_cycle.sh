@@ -12,7 +12,7 @@ title="the life of a large store"
 . "$(dirname "$0")/../../support/script.sh"
 
 gb=${1:-10}
-disk_gb=$((4 * gb + 5)) # the store, its copy for a base, the bucket, and room for compactions
+disk_gb=$((4 * gb + 5)) # the store, the bucket and the restore, and room for compactions
 
 prepare
 require_free_disk "$disk_gb"

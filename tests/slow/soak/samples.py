@@ -5,12 +5,11 @@ and `figures`, which is {name of the figure: {whose it is: its value}}. Sizes ar
 """
 
 import collections
-import contextlib
 import itertools
-import os
-import pathlib
 import re
 import statistics
+
+from usage import disk_bytes, measure_process
 
 MIB = 1 << 20
 MEMTABLE_BYTES = 64 * MIB
@@ -26,28 +25,6 @@ BASES_KEPT = 3
 IDLE_BACKUP_MEMORY_MAX = 32 * MIB
 # What must stand still in the last minute of an idle phase.
 STILL = ("tables written", "log lines", "bucket requests")
-
-
-def measure_process(pid):
-    """The figures of a process, as Linux reports them."""
-    text = "".join(pathlib.Path(f"/proc/{pid}/{name}").read_text() for name in ("status", "io"))
-    fields = {name: int(value) for name, value in re.findall(r"(?m)^(\w+):\s+(\d+)", text)}
-    # utime and stime; see proc(5).
-    times = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
-    return {"memory": fields["VmRSS"] * 1024, "threads": fields["Threads"],
-            "descriptors": len(os.listdir(f"/proc/{pid}/fd")), "written": fields["write_bytes"],
-            "processor": sum(map(int, times)) / os.sysconf("SC_CLK_TCK")}
-
-
-def disk_bytes(folder):
-    """The space that the files take, like `du`. Hard links count once."""
-    sizes = {}
-    for parent, _, names in os.walk(folder):
-        for name in names:
-            with contextlib.suppress(FileNotFoundError):  # it has just been removed
-                info = os.stat(os.path.join(parent, name))
-                sizes[info.st_ino] = info.st_blocks * 512
-    return sum(sizes.values())
 
 
 def measure_node(node):

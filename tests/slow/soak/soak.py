@@ -5,7 +5,6 @@ import concurrent.futures
 import json
 import os
 import subprocess
-import threading
 import time
 import urllib.request
 import zlib
@@ -16,7 +15,8 @@ import harness
 from buckets import BackupProcess, BucketCase, FolderAsS3, export
 from clients import Clients, Follower
 from cluster import open_site, varve
-from samples import disk_bytes, find_problems, measure_node, measure_process
+from samples import find_problems, measure_node
+from usage import disk_bytes, in_background, measure_process
 
 pytestmark = pytest.mark.races_timer
 
@@ -26,20 +26,6 @@ CYCLE_S = sum(PHASE_SECONDS.values())
 SAMPLE_EVERY_S = 5
 SETTINGS = {"cache": "builds/ 100MiB"}
 LAST_KEY = "the-end"  # tells the follower to stop
-
-
-def in_background(function, *args):
-    """Returns the Future of the call. Its thread does not keep a failed test from exiting."""
-    future = concurrent.futures.Future()
-
-    def call():
-        try:
-            future.set_result(function(*args))
-        except BaseException as error:
-            future.set_exception(error)
-
-    threading.Thread(target=call, daemon=True).start()
-    return future
 
 
 def checksums(place):

@@ -26,6 +26,7 @@ def measure_process(pid):
     """The figures of a process, as Linux reports them."""
     text = "".join(pathlib.Path(f"/proc/{pid}/{name}").read_text() for name in ("status", "io"))
     fields = {name: int(value) for name, value in re.findall(r"(?m)^(\w+):\s+(\d+)", text)}
+    # utime and stime; see proc(5).
     times = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
     return {"memory": fields["VmRSS"] * 1024, "threads": fields["Threads"],
             "descriptors": len(os.listdir(f"/proc/{pid}/fd")), "written": fields["write_bytes"],
