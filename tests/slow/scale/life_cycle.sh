@@ -6,7 +6,7 @@
 #   tests/slow/scale/life_cycle.sh [GB]
 #
 # No acknowledged write may be lost, the restore must equal the store, and the engine must keep its
-# three bounds. Prints the time, latencies, memory and disk of each step. It takes half an hour, and
+# three bounds. Prints the time, latencies, memory and disk of each step. It takes 20 minutes, and
 # needs 45 GB of free disk and the right to make a cgroup: root, or a session of systemd.
 title="the life of a large store"
 . "$(dirname "$0")/../../support/script.sh"
