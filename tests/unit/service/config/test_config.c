@@ -122,6 +122,15 @@ TEST(a_duration_has_its_unit_in_the_value)
     ck_file_refused(varve_slice_str("idle_timeout_ms = 1500\n"), "no such setting");
 }
 
+TEST(the_refusal_of_a_former_name_suggests_the_present_one)
+{
+    ck_file_refused(varve_slice_str("idle_timeout_ms = 1500\n"), "did you mean idle_timeout?");
+    ck_file_refused(varve_slice_str("cluster_secret_file = old\n"), "did you mean secret_file?");
+    ck_load_refused(ARGS("--sync"), (char *[]){"VARVE_IDLE_TIMEOUT_MS=1500", NULL},
+                    "did you mean idle_timeout?");
+    ck_file_refused(varve_slice_str("favourite_colour = red\n"), "--help lists them all");
+}
+
 /* The systemd drop-ins that varve-tool 0.3.0 wrote set VARVE_CLUSTER_SECRET_FILE. An operator
  * may override that with the present name, in either order. */
 TEST(old_name_of_the_secret_file_works_only_as_a_variable_and_yields_to_the_new)
