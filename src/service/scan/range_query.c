@@ -98,6 +98,14 @@ static enum varve_status parse_after(struct range_query *range, struct query *qu
     if (after.size == 0)
         return VARVE_OK;
 
+    /* Taken as a key, a cursor would lead to the same page again and again. Its checksum tells it
+     * from any ordinary key, and after64 accepts all keys. */
+    struct cursor cursor;
+    if (query_find(query, "after") != NULL &&
+        cursor_decode(after, &range->cursor_bytes, &cursor) == VARVE_OK)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           "\"after\" takes a key, but this is a cursor; send it as \"cursor\"");
+
     const bool names_folder = range_query_common_prefix(range, after).size == after.size;
     const enum varve_status status = continue_behind(range, after, names_folder, &range->after);
     if (status != VARVE_OK)

@@ -479,6 +479,13 @@ class Cursors(RangeCase):
                       self.prefix_query()):
             self.assert_range_rejected(query + "&" + of_reversed_bounds, code="invalid_cursor")
 
+    def test_a_cursor_in_place_of_the_key_of_after_is_refused(self):
+        cursor = self.cursor_after("d0", self.prefix_query()).removeprefix("cursor=")
+
+        self.assert_range_rejected(self.prefix_query() + "&after=" + cursor,
+                                   code="invalid_parameter", names="this is a cursor")
+        self.scan(self.prefix_query() + "&after64=" + url64(cursor.encode()))
+
     def test_the_limit_and_the_form_of_the_items_may_change_between_pages(self):
         cursor = self.cursor_after("d0", self.prefix_query())
 
