@@ -701,7 +701,8 @@ paths:
             Continues behind this key, in the direction of the listing: only greater keys, or with
             `reverse` only smaller ones. Pass the last key that you have seen, to get the next page
             or to poll for new keys. With `delimiter`, if it is the `prefix` of an item, the listing
-            continues behind all keys with that prefix. If it is empty, it excludes nothing.
+            continues behind all keys with that prefix. If it is empty, it excludes nothing. A
+            `next_cursor` is refused here; it belongs in `cursor`.
           schema: {type: string}
           example: user/1
         - name: after64
@@ -4038,7 +4039,7 @@ components:
                 type: /errors/length-required
                 title: 'The body''s length is missing'
                 status: 411
-                detail: 'the request has no body; if the body is empty, send Content-Length: 0'
+                detail: 'the request has no body; for an empty value, send Content-Length: 0'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: length_required
     PreconditionFailed:
