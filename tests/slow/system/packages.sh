@@ -1,6 +1,6 @@
 #!/bin/sh
 # config/packaging/release.sh builds Debian packages from the source archive, and they work in a new
-# system that runs systemd: installation, upgrade with edited settings, automatic backup, restore
+# system that runs systemd: installation, upgrades with edited and with refused settings, backup,
 # drill, restore, the unit varve-backup, a second store, another directory, TLS and tokens, purge.
 #
 #   tests/slow/system/packages.sh [RELEASE]     default: bookworm

@@ -8,7 +8,21 @@ has_value() {
     [ "$(varve get user/1)" = "$1" ]
 }
 
-apt-get -qq install -y /packages/*.deb
+# fails_with TEXT COMMAND...
+fails_with() {
+    text=$1
+    shift
+    if "$@" >/output 2>&1; then
+        exit 1
+    fi
+    grep "$text" /output
+}
+
+# A first installation fails with varved's reason while another program has the port.
+systemd-run --unit=squatter --socket-property=ListenStream=127.0.0.1:7070 true
+fails_with 'Address already in use' apt-get -qq install -y /packages/*.deb
+systemctl stop squatter.socket
+apt-get -qq install -y -f
 systemctl is-active varved
 systemctl is-enabled varved
 varve put user/1 Ada
@@ -23,6 +37,16 @@ dpkg --force-confold -i /next.deb
 has_value Ada
 grep '^changes_keep = 6h$' $settings
 
+# An upgrade fails, and leaves the old process running, if the new version refuses the settings.
+before=$(systemctl show -P InvocationID varved)
+echo 'idle_timeout_ms = 1500' >>$settings
+fails_with 'did you mean idle_timeout' dpkg --force-confold -i /next.deb
+[ "$(systemctl show -P InvocationID varved)" = "$before" ]
+has_value Ada
+sed -i '$d' $settings
+apt-get -qq install -y -f
+[ "$(systemctl show -P InvocationID varved)" != "$before" ]
+
 # An error makes the reload fail and changes nothing.
 echo 'max_connections = many' >>$settings
 if systemctl reload varved; then
@@ -32,9 +56,9 @@ sed -i '$d' $settings
 systemctl reload varved
 has_value Ada
 
-# An automatic backup, then a restore drill, then a restore.
-wait_until sh -c "ls $backups | grep '^auto-.*Z$'"
-backup=$(ls -d $backups/auto-*Z)
+# A local backup, then a restore drill, then a restore.
+varve backup monday
+backup=$backups/monday
 varve-tool drill "$backup" /var/tmp/drill
 varve put user/1 Eve
 systemctl stop varved
