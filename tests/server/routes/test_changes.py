@@ -283,6 +283,7 @@ class Forms(FeedCase):
     @pytest.mark.full_only
     def test_a_long_poll_ends_with_the_whole_commit_that_reaches_its_limit_or_4_mib(self):
         self.start_daemon()
+        self.poll("")  # before the first subscriber, a flush would discard the changes
         one_change = self.commit(put("z"))
         three_changes = self.commit(put("a1"), put("a2"), put("a3"))
         large = [self.commit(put("large", bytes(2 * MIB))) for _ in range(4)]
