@@ -23,8 +23,8 @@ import pytest
 import listings
 from cluster import LONG_TIMEOUTS, SLOTS, open_site, replace_map, slot_of, start_groups, varve
 from constants import KIB, MIB, UNCHARGED_BYTES
-from harness import (ACCEPT_NDJSON, RAW, WAIT_TIMEOUT_S, b64, budget_choose, make_request,
-                     not_under_tsan, pause, until, url64)
+from harness import (ACCEPT_NDJSON, RAW, b64, budget_choose, make_request, not_under_tsan,
+                     pause, until, url64)
 from probes import limit_receive_buffer, metrics_text
 from tokens import bearer_token, token_lines, write_private
 
@@ -87,6 +87,25 @@ class Store(unittest.TestCase):
 
     def tell_a_that_b_is_at(self, *urls):
         self.set_map(self.a, groups=self.map["groups"] | {"b": [{"url": url} for url in urls]})
+
+    @contextlib.contextmanager
+    def fake_b(self, response):
+        """Replaces b, for a, by a server that sends this response to each GET. Yields the list of
+        the targets that it receives, among which are a's health checks and its polls of the map."""
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                targets.append(self.path)
+                self.wfile.write(response)
+
+        targets = []
+        with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+            server.socket = self.fake_node_tls.wrap_socket(server.socket, server_side=True)
+            threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+            try:
+                self.tell_a_that_b_is_at("https://127.0.0.1:%d" % server.server_port)
+                yield targets
+            finally:
+                server.shutdown()
 
     def own_key_in_group(self, group, form="%d"):
         """Such a key begins with `self.prefix`, so no other test uses it."""
@@ -382,17 +401,11 @@ class Forwarding(Store):
     def test_in_reverse_after_is_forwarded_as_end(self):
         """In reverse, `after` is an upper bound, here a tighter one than `end`. A group that still
         runs 0.3.0 would take it for a lower bound."""
-        with socket.create_server(("127.0.0.1", 0)) as fake_b, self.a.connect() as client:
-            fake_b.settimeout(WAIT_TIMEOUT_S)
-            self.tell_a_that_b_is_at("https://127.0.0.1:%d" % fake_b.getsockname()[1])
+        with self.fake_b(b"HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n") as targets:
+            self.a.request("GET", "/kv/range?after=m&end=x&reverse=true&group=b")
 
-            client.send(make_request("GET", "/kv/range?after=m&end=x&reverse=true&group=b"))
-            with self.fake_node_tls.wrap_socket(fake_b.accept()[0], server_side=True) as conn:
-                _, target, *_ = conn.recv(64 * KIB).split()
-                conn.sendall(EMPTY_OK)
-                client.response()
-
-        self.assertEqual(dict(parse_qsl(urlsplit(target.decode()).query)),
+        target = next(target for target in targets if target.startswith("/kv/range?"))
+        self.assertEqual(dict(parse_qsl(urlsplit(target).query)),
                          {"end64": url64(b"m"), "reverse": "true", "group": "b"})
 
     @not_under_tsan("only its size differs")
@@ -557,35 +570,19 @@ class Failures(Store):
         until(lambda: self.expect(503, self.a, "DELETE", "/kv?prefix=none").json().get("committed")
               == ["a", "b", "c"], "all groups are asked")
 
-    @contextlib.contextmanager
-    def fake_b_without_quorum(self):
-        """It refuses each GET with the detail "no leader". Yields the list of the values of `wait`
-        that it receives."""
-        class Refuser(http.server.BaseHTTPRequestHandler):
-            def do_GET(self):
-                waits.extend(re.findall(r"\?raw&wait=(\d+)&", self.path))
-                body = b'{"code":"no_quorum","detail":"no leader"}'
-                self.wfile.write(b"HTTP/1.0 503 No\r\nContent-Length: %d\r\n\r\n%s" % (
-                    len(body), body))
-
-        waits = []
-        with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuser) as server:
-            server.socket = self.fake_node_tls.wrap_socket(server.socket, server_side=True)
-            threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
-            try:
-                self.tell_a_that_b_is_at("https://127.0.0.1:%d" % server.server_port)
-                yield waits
-            finally:
-                server.shutdown()
-
     def test_a_refusal_that_lasts_names_its_group(self):
         """The node repeats a refused read until its timeout of 3 s. Each attempt gets only the rest
         of the client's wait of 1 s, so the last one gets none."""
         target = "/kv/%s?raw&wait=1&consistency=stale" % key_in_group("b")
+        body = b'{"code":"no_quorum","detail":"no leader"}'
+        refusal = b"HTTP/1.0 503 No\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
 
-        with self.fake_b_without_quorum() as forwarded_waits:
+        def last_forwarded_wait():
+            return re.findall(r"\?raw&wait=(\d+)&", " ".join(targets))[-1]
+
+        with self.fake_b(refusal) as targets:
             until(lambda: self.expect(503, self.a, "GET", target).json()["detail"] ==
-                  "group b: no leader" and forwarded_waits[-1] == "0",
+                  "group b: no leader" and last_forwarded_wait() == "0",
                   "the group is named, and the wait has run out")
 
     @not_under_tsan("one event loop does all of it, on 40 MiB")
