@@ -57,6 +57,7 @@ KINDS = {
     "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
 }
 OUTVOTED = "differs from a majority"  # a node logs this if it finds its etcd damaged
+STORE_DIFFERS = re.compile(r"(this store|the store of \S+) differs from")  # no fault may cause that
 # What a wiped machine logs before each step of joining.
 JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining etcd as",
               "do not reach this one's etcd yet|receives the log|: fetching", ": fetching")
@@ -547,12 +548,12 @@ class ClusterFaults:
         self._wait_for_copies()
 
     def check_logs(self):
-        """Fails if a node has replaced a healthy etcd, or has logged that its data differs."""
+        """Fails if a node has replaced a healthy etcd, or has logged that a store differs."""
         for machine in self.machines:
             if (machine.member.old_data() or
                     machine.node.log().count(OUTVOTED) != self.outvoted[machine]):
                 raise AssertionError("%s has given up a healthy member" % machine.name)
         for node in self.group.nodes:
             for line in node.log().splitlines():
-                if "differs from" in line or SANITIZER_REPORT.search(line):
+                if STORE_DIFFERS.search(line) or SANITIZER_REPORT.search(line):
                     raise AssertionError("%s: %s" % (node.log_path, line))
