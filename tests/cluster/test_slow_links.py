@@ -28,9 +28,9 @@ class ReturningMachine(MembersCase):
         machines = self.make_group(nodes=3, isolates=True, **settings).start().machines
         return sorted(machines, key=lambda machine: machine.member.is_leader())
 
-    def write_backlog(self, node):
-        """Writes 50 MB that cannot be compressed, and returns that size."""
-        count, value_bytes = 250, MEGABYTE // 5
+    def write_backlog(self, node, megabytes=50):
+        """Writes values that cannot be compressed, and returns their size in bytes."""
+        count, value_bytes = 5 * megabytes, MEGABYTE // 5
         for number in range(count):
             put(node, "missed/%d" % number, random.randbytes(value_bytes))
         return count * value_bytes
@@ -45,7 +45,7 @@ class ReturningMachine(MembersCase):
 
     def assert_received_only_one_copy(self, received_bytes, missed_bytes):
         """etcd's leader repeats the first megabyte up to 25 times, until that is confirmed. This
-        adds up to half of the backlog, and packets have headers. A second copy would double it."""
+        adds up to 25 MB, and packets have headers. A second copy would double the backlog."""
         self.assertLess(received_bytes, 1.7 * missed_bytes)
 
     def test_after_a_restart_a_machine_receives_what_it_has_missed_only_once(self):
@@ -60,12 +60,12 @@ class ReturningMachine(MembersCase):
         self.assert_received_only_one_copy(received_bytes, missed_bytes)
 
     def test_after_a_partition_a_machine_receives_what_it_has_missed_only_once(self):
-        """Both its etcd and its store lack the entries. The node must take them from its own etcd,
-        and not fetch them over the link again."""
+        """Here the node also reads from the others for some seconds, until it sees that its own
+        etcd makes progress. The backlog is larger, so that this cannot pass for a second copy."""
         away, *others = self.start_three(etcd_entry_bytes="256KiB")
         with contextlib.ExitStack() as partition:
             partition.enter_context(self.group.site.cut_links([(other, away) for other in others]))
-            missed_bytes = self.write_backlog(others[-1].node)
+            missed_bytes = self.write_backlog(others[-1].node, megabytes=100)
             away.node.until(lambda: away.node.state() == "cut_off")
 
             received_bytes = self.bytes_received_until_ready(away, come_back=partition.close)
