@@ -491,13 +491,13 @@ class Rollback(OffsiteCase):
         sender.until(lambda: "pruned" in sender.log())
         sender.stop()
 
-        self.assertNotIn("lacks", sender.log(), "it has begun yet another timeline")
+        self.assertNotRegex(sender.log(), r"\blacks\b", "it has begun yet another timeline")
         self.assertEqual(self.restored_keys("--history", old_timeline), self.KEYS_BEFORE_ROLLBACK)
 
         # Once the operator has deleted the old timeline, a restore needs no choice.
         shutil.rmtree(self.folder / old_timeline)
         self.assertEqual(self.restored_content(), export(self.daemon))
-        self.assertNotIn("gap", self.run_tool("drill"))
+        self.assertNotRegex(self.run_tool("drill"), r"\bgap\b")
 
     def test_a_server_that_has_lost_commits_in_a_crash_begins_a_new_timeline(self):
         """A snapshot of a running server starts as after a power outage. It skips the revisions

@@ -44,7 +44,7 @@ class Clocks(OffsiteCase):
 
         # While the clock is steady, there is no warning.
         good = self.overwrite_a_good_value_by_mistake(self.daemon)
-        self.assertNotIn("clock", self.assert_new_base_does_not_hide(good))
+        self.assertNotRegex(self.assert_new_base_does_not_hide(good), r"\bclocks?\b")
 
         # The clock jumps an hour ahead.
         good = self.overwrite_a_good_value_by_mistake(self.daemon)

@@ -152,7 +152,7 @@ class Joins(MembersCase):
         for disk, folder in ((joiner.member.disk, "/data-etcd: "), (node.disk, "/data: ")):
             node.until(lambda folder=folder: folder in etcd_problem(node) or member_id(node))
             self.assertIn("its disk is too full", health_reason(node))
-            self.assertNotRegex(node.log(), "learner|ports")
+            self.assertNotRegex(node.log(), r"learner|\bports\b")
             disk.free()
         node.wait_ready()
 

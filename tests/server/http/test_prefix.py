@@ -330,7 +330,10 @@ class Commands(PrefixCase):
         self.assert_store_is_unchanged()
 
     def test_info_reveals_no_figures_about_the_keys(self):
-        self.assertNotRegex(self.session("app").call("info"), rb"db0|keyspace_")
+        info = self.session("app").call("info")
+
+        # Only the names of fields count, because the random run_id may contain "db0".
+        self.assertNotRegex(info, rb"(?m)^\w*(db0|keyspace_)")
         self.assert_store_is_unchanged()
 
     def test_the_store_looks_empty_when_only_keys_outside_the_prefix_remain(self):
