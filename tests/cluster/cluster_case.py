@@ -45,7 +45,7 @@ class ClusterCase(unittest.TestCase):
         """Returns the reason. A node with a child keeps running, so that etcd keeps its vote."""
         if self.has_separate_etcd:
             self.assertEqual(node.wait_for_exit(), VarvedExit.DAMAGED)
-            return node.log().splitlines()[-1]
+            return node.wait_for_log_lines("Z error ")[-1]  # the level follows the time
         node.until(lambda: node.state() == "failed")
         self.assertEqual(node.request("GET", "/kv/k?consistency=stale").status, 503)
         return node.request("GET", "/cluster").json()["reason"]

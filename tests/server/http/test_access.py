@@ -323,7 +323,8 @@ class Authorization(DaemonPerClass, AccessCase):
 
 
 class Audit(DaemonPerClass, AccessCase):
-    args = ("--log-level", "error")
+    # A slow request would get a second line, at any log level.
+    args = ("--log-level", "error", "--slow-request", "1h")
 
     def test_each_admin_request_gets_one_audit_line_even_at_log_level_error(self):
         # A flush that is not waited for gets a 202. The log shows a missing token as "-".

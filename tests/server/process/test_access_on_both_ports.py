@@ -365,7 +365,8 @@ class LastToken(BothPortsCase):
 
 
 class AuditOfCommands(BothPortsCase):
-    settings = {"log_level": "error"}
+    # A slow request would get a second line, at any log level.
+    settings = {"log_level": "error", "slow_request": "1h"}
 
     def test_each_refused_or_administrative_command_gets_one_audit_line_without_secrets(self):
         """The line has the outcome and the status that such a request would get over HTTP."""
@@ -401,7 +402,8 @@ class AuditOfCommands(BothPortsCase):
 
 
 class AuditOfDeletions(BothPortsCase):
-    settings = {"log_level": "error", "log_format": "json"}
+    # A slow request would get a second line, at any log level.
+    settings = {"log_level": "error", "log_format": "json", "slow_request": "1h"}
 
     def stop_and_read_log(self):
         self.daemon.stop()

@@ -96,7 +96,8 @@ class Journal(ProcessCase):
 
 
 class Refusals(AccessCase):
-    args = ("--http-threads", "1", "--log-level", "error")
+    # A slow request would get a second line, at any log level.
+    args = ("--http-threads", "1", "--log-level", "error", "--slow-request", "1h")
 
     def test_refusals_beyond_the_rate_limit_of_the_log_are_counted_in_a_warning(self):
         refusals = 100  # the log takes 20 in 10 s

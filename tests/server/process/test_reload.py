@@ -103,7 +103,8 @@ class Settings(ReloadCase):
     max_connections = 8
     # With a low limit of open files, the tables would take all that 8 connections leave over.
     settings = {"max_body_bytes": "1MiB", "max_connections": max_connections,
-                "header_timeout": "60m", "max_open_tables": "100"}
+                "header_timeout": "60m", "max_open_tables": "100",
+                "slow_request": "1h"}  # a slow request is logged at any log level
 
     def connect(self):
         return self.enterContext(self.daemon.connect())
