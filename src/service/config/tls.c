@@ -191,17 +191,27 @@ void tls_free(struct tls *tls)
 
 /* Setting the low-water mark, even to its default, makes the kernel report unread data to epoll
  * again. If setsockopt fails, the connection waits for more data or for its timeout. */
-void tls_signal_unread(gnutls_session_t session)
+void tls_signal_unread(int fd)
 {
-    const int fd = gnutls_transport_get_int(session), bytes = 1;
+    const int bytes = 1;
     (void)setsockopt(fd, SOL_SOCKET, SO_RCVLOWAT, &bytes, sizeof bytes);
 }
 
 static int on_key_update(gnutls_session_t session, unsigned type, unsigned when,
                          unsigned is_incoming, const gnutls_datum_t *message)
 {
-    tls_signal_unread(session);
+    const struct tls_input *input = gnutls_transport_get_ptr(session);
+    tls_signal_unread(input->fd);
     return 0;
+}
+
+/* Reads from the socket for GnuTLS, and counts the bytes. Returns what recv returns. */
+static ssize_t receive_and_count(gnutls_transport_ptr_t context, void *data, size_t size)
+{
+    struct tls_input *input = context;
+    const ssize_t result = recv(input->fd, data, size, 0);
+    input->read_bytes += result > 0 ? (uint64_t)result : 0;
+    return result;
 }
 
 /* Lets the client resume `session` with a session ticket. Returns a GnuTLS result code.
@@ -227,8 +237,12 @@ static int enable_tickets(struct tls *tls, gnutls_session_t session)
     return result;
 }
 
-enum varve_status tls_use(struct tls *tls, gnutls_session_t session)
+enum varve_status tls_use(struct tls *tls, gnutls_session_t session, struct tls_input *input)
 {
+    input->fd = gnutls_transport_get_int(session);
+    gnutls_transport_set_ptr2(session, input, /* for sending */ gnutls_transport_get_ptr(session));
+    gnutls_transport_set_pull_function(session, receive_and_count);
+
     gnutls_handshake_set_hook_function(session, GNUTLS_HANDSHAKE_KEY_UPDATE, GNUTLS_HOOK_POST,
                                        on_key_update);
     if (gnutls_credentials_set(session, GNUTLS_CRD_CERTIFICATE, tls->credentials) != 0 ||

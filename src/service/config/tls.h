@@ -39,14 +39,22 @@ bool tls_lacks_host(const char *certificate_path, const char *host);
 #define TLS_HOST_BYTES 256u
 bool tls_find_host(const char *certificate_path, char ret_host[TLS_HOST_BYTES]);
 
-/* Sets the certificate of a GnuTLS session before its handshake, and lets the client resume with
- * a session ticket of this `tls`. That must outlive the session. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status tls_use(struct tls *tls, gnutls_session_t session);
+/* The socket from which a GnuTLS session reads, and how much it has read. */
+struct tls_input {
+    int fd;
+    uint64_t read_bytes;
+};
 
-/* Makes edge-triggered epoll report the session's socket again if it has unread data. GnuTLS may
+/* Sets the certificate of a GnuTLS session before its handshake, and lets the client resume with
+ * a session ticket of this `tls`. The session must have a non-blocking socket, and counts in
+ * `input` what it reads from that. `tls` and `input` must outlive its use. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status tls_use(struct tls *tls, gnutls_session_t session,
+                                     struct tls_input *input);
+
+/* Makes edge-triggered epoll report a session's socket again if it has unread data. GnuTLS may
  * return GNUTLS_E_AGAIN before the socket is empty: amid a handshake message of many records, and
  * after a key update. tls_use installs a hook that calls this function after a key update. */
-void tls_signal_unread(gnutls_session_t session);
+void tls_signal_unread(int fd);
 
 time_t tls_expires_at(const struct tls *tls); /* the earliest in the chain */
 

@@ -290,6 +290,7 @@ static void on_completed(void *context, struct MHD_Connection *connection,
         return;
     if (exchange_streams_scan(exchange)) /* other responses were recorded when they were queued */
         response_record(exchange);
+    daemon_flush(exchange->peer);
 
     /* Detach the connection. Data that arrives after its idle phase begins counts as the next
      * request. */

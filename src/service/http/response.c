@@ -315,6 +315,7 @@ static struct MHD_Response *make_head_response(size_t length)
 static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_t size)
 {
     struct exchange *exchange = context;
+    daemon_flush(exchange->peer);
     const ssize_t bytes = stream_read(exchange, buffer, size);
     if (bytes == STREAM_END)
         return MHD_CONTENT_READER_END_OF_STREAM;
@@ -326,6 +327,17 @@ static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_
      * a timeout of their own are always checked, so give it one. */
     (void)MHD_set_connection_option(exchange->wait.connection, MHD_CONNECTION_OPTION_TIMEOUT, 1u);
     return MHD_CONTENT_READER_END_WITH_ERROR;
+}
+
+/* Gives libmicrohttpd the next bytes of a finished body, and counts them as sent. */
+static ssize_t read_body(void *context, uint64_t position, char *buffer, size_t size)
+{
+    struct exchange *exchange = context;
+    const struct varve_slice body = response_bytes(&exchange->response);
+    size = min_u64(size, body.size - position);
+    memcpy(buffer, (const char *)body.data + position, size);
+    exchange->peer->sent_bytes += size;
+    return (ssize_t)size;
 }
 
 /* Creates libmicrohttpd's response with its body, but no header fields yet. Returns NULL if there
@@ -344,7 +356,13 @@ static struct MHD_Response *make_body(struct exchange *exchange)
                                                  STREAM_BLOCK_BYTES, read_stream, exchange, NULL);
     if (response->is_length_only)
         return make_head_response(response->length);
+
+    /* libmicrohttpd does not tell how much of a buffer it has sent. If the kernel does not either,
+     * pass a large body in blocks, so that a slow download is not taken for a stuck one. */
     struct varve_slice body = response_bytes(response);
+    if (body.size > LIMIT_UNCHARGED_BYTES && !exchange->peer->has_tcp_counters)
+        return MHD_create_response_from_callback(body.size, STREAM_BLOCK_BYTES, read_body, exchange,
+                                                 NULL);
     return MHD_create_response_from_buffer(body.size, (void *)(uintptr_t)body.data,
                                            MHD_RESPMEM_PERSISTENT);
 }

@@ -139,6 +139,7 @@ static ssize_t copy_from_chunk(struct exchange *exchange, char *buffer, size_t s
     memcpy(buffer, chunk->data + stream->sent, size);
     stream->sent += size;
     exchange->peer->response_bytes += size;
+    exchange->peer->sent_bytes += size;
     return (ssize_t)size;
 }
 

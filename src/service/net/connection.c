@@ -99,28 +99,49 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
  * more than a slow client sends between two checks. */
 #define BACKLOG_BYTES (32u << 10)
 
-struct tcp_state {
-    bool is_tcp;
-    bool peer_ended;
-    uint64_t quiet_ms; /* time since data was last received */
-    uint64_t received_bytes;
-    uint64_t acked_bytes; /* bytes that the peer has acknowledged since the connection began */
-};
+/* The send buffer of a socket without TCP counters. The kernel doubles this size. */
+#define SMALL_SEND_BUFFER_BYTES (128 << 10)
 
-/* Reads the socket's TCP_INFO. Non-TCP sockets have none, so they are reported as having received
- * nothing for `age_ms`. */
-static struct tcp_state read_tcp_state(const struct connection *connection, uint64_t age_ms)
+/* Returns the socket's TCP_INFO. What the kernel does not report is 0: for a Unix socket, all. */
+static struct tcp_info read_tcp_info(int fd)
 {
     struct tcp_info info = {0};
     socklen_t size = sizeof info;
-    if (getsockopt(connection->fd, IPPROTO_TCP, TCP_INFO, &info, &size) != 0)
-        return (struct tcp_state){.quiet_ms = age_ms};
+    return getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 ? info : (struct tcp_info){0};
+}
+
+void connection_set_socket(struct connection *connection, int fd)
+{
+    connection->fd = fd;
+
+    /* A kernel that keeps counters has already counted the client's SYN. */
+    connection->has_tcp_counters = read_tcp_info(fd).tcpi_segs_in > 0;
+
+    /* Without them, a client's progress shows only when the socket takes more data. With a buffer
+     * of megabytes, a slow client would seem stuck for minutes. If the call fails, such a client
+     * is disconnected sooner than it need be. */
+    const int bytes = SMALL_SEND_BUFFER_BYTES;
+    if (!connection->has_tcp_counters)
+        (void)setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &bytes, sizeof bytes);
+}
+
+struct tcp_state {
+    bool peer_ended;
+    uint64_t quiet_ms;    /* time since data was last received */
+    uint64_t acked_bytes; /* bytes that the peer has acknowledged since the connection began */
+};
+
+/* Returns what is known of the client's progress. A socket without TCP counters is reported as
+ * having received nothing for `assumed_quiet_ms`, and all that it has taken as acknowledged. */
+static struct tcp_state read_tcp_state(const struct connection *connection,
+                                       uint64_t assumed_quiet_ms)
+{
+    const struct tcp_info info = read_tcp_info(connection->fd);
+    const bool has_counters = connection->has_tcp_counters;
     return (struct tcp_state){
-        .is_tcp = true,
         .peer_ended = info.tcpi_state == TCP_STATE_CLOSE_WAIT,
-        .quiet_ms = info.tcpi_last_data_recv,
-        .received_bytes = info.tcpi_bytes_received,
-        .acked_bytes = info.tcpi_bytes_acked,
+        .quiet_ms = has_counters ? info.tcpi_last_data_recv : assumed_quiet_ms,
+        .acked_bytes = has_counters ? info.tcpi_bytes_acked : connection->sent_bytes,
     };
 }
 
@@ -131,6 +152,14 @@ static uint64_t unsent_bytes(const struct connection *connection)
     return ioctl(connection->fd, TIOCOUTQ, &unsent) == 0 && unsent > 0 ? (uint64_t)unsent : 0;
 }
 
+/* Returns whether the client has received all that was sent. Without TCP counters the length of the
+ * send queue may be unknown too, so it is enough that the socket has room. */
+static bool has_caught_up(const struct connection *connection)
+{
+    struct pollfd polled = {.fd = connection->fd, .events = POLLOUT};
+    return connection->has_tcp_counters ? unsent_bytes(connection) == 0 : poll(&polled, 1, 0) > 0;
+}
+
 /*
  * Records where this response begins in the TCP stream, so that bytes of earlier responses that are
  * still in the kernel's send queue do not count as its progress.
@@ -139,7 +168,7 @@ void connection_enter_charged_response(struct connection *connection, uint64_t n
 {
     connection_enter(connection, CONNECTION_RESPONSE, now_ms);
     connection->is_charged = true;
-    const uint64_t unsent = unsent_bytes(connection);
+    const uint64_t unsent = connection->has_tcp_counters ? unsent_bytes(connection) : 0;
     connection->acked_before = read_tcp_state(connection, 0).acked_bytes + unsent;
 }
 
@@ -168,7 +197,9 @@ bool connection_has_unread(const struct connection *connection)
 
 uint64_t connection_bytes_read(const struct connection *connection)
 {
-    const uint64_t received = read_tcp_state(connection, 0).received_bytes;
+    if (!connection->has_tcp_counters)
+        return connection->tls_input.read_bytes;
+    const uint64_t received = read_tcp_info(connection->fd).tcpi_bytes_received;
     return left_of(received, unread_bytes(connection));
 }
 
@@ -244,7 +275,8 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
 
 /* Returns whether a body may take longer than request_timeout, as a large one does on a slow link.
  * It may while it keeps arriving at response_min_rate, and no request waits for its memory. A body
- * that holds no memory is small, or is being discarded. */
+ * that holds no memory is small, or is being discarded. Without TCP counters a pause does not show,
+ * so only the average rate decides. */
 static bool body_may_take_longer(const struct connection *connection,
                                  const struct service_config *config, uint64_t age_ms,
                                  bool is_awaited)
@@ -254,7 +286,7 @@ static bool body_may_take_longer(const struct connection *connection,
         held != NULL && held[RESOURCE_BODIES].amount + held[RESOURCE_FORWARDED].amount > 0;
     return holds_memory && !is_awaited && config->response_min_rate > 0 &&
            !is_too_slow(age_ms, 0, connection->body_bytes, config->response_min_rate) &&
-           read_tcp_state(connection, age_ms).quiet_ms < config->request_timeout_ms;
+           read_tcp_state(connection, 0).quiet_ms < config->request_timeout_ms;
 }
 
 /* Checks a connection that receives a body, against request_timeout and the minimum rate. A higher
@@ -303,7 +335,7 @@ static bool response_is_overdue(struct connection *connection, const struct serv
     uint64_t bytes = connection->response_bytes;
     if (response_idle_ms(connection, &tcp, now_ms) > config->idle_timeout_ms)
         return true;
-    if (connection->is_charged && tcp.is_tcp) {
+    if (connection->is_charged) {
         bytes = left_of(tcp.acked_bytes, connection->acked_before);
         if (is_awaited && is_too_slow(age_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate))
             return true;
@@ -388,8 +420,6 @@ static enum cancel_reason check_stream(struct connection *connection,
                                        uint64_t age_ms, bool is_awaited)
 {
     struct tcp_state tcp = read_tcp_state(connection, age_ms);
-    if (!tcp.is_tcp) /* a Unix socket has no acknowledgements, so count what was produced */
-        tcp.acked_bytes = connection->response_bytes;
     if (connection->acked_ms != 0) { /* this is not the first check */
         /* Time in which the server had nothing to send does not count against the client. */
         uint64_t passed_ms = connection->starved ? 0 : now_ms - connection->last_seen_ms;
@@ -415,7 +445,7 @@ static enum cancel_reason check_subscriber(struct connection *connection,
                                            bool is_awaited)
 {
     /* The client has received all that was sent. The first test spares idle ones a system call. */
-    if (connection->taken_bytes == connection->response_bytes || unsent_bytes(connection) == 0) {
+    if (connection->taken_bytes == connection->response_bytes || has_caught_up(connection)) {
         connection->taken_bytes = connection->response_bytes;
         connection->acked_ms = 0;
         connection->lag_ms = connection->shortage_lag_ms = 0;

@@ -13,6 +13,7 @@
 #include <stdint.h>
 
 #include "service/config/config.h"
+#include "service/config/tls.h"
 #include "service/config/tokens.h"
 #include "service/core/meter.h"
 #include "service/core/quota.h"
@@ -40,6 +41,12 @@ struct connection {
         struct sockaddr_in v4;
         struct sockaddr_in6 v6;
     } address; /* of the client; zeroed unless it is one of IP */
+
+    /* The kernel counts the bytes that are received and acknowledged. That is so for Linux's TCP,
+     * but not for Unix sockets or under gVisor. There, the next two fields take its place. */
+    bool has_tcp_counters;
+    uint64_t sent_bytes; /* the protocol adds what it passes to the socket of any long response */
+    struct tls_input tls_input;
 
     /* It needs a token, and has shown none, or one that has been revoked since. */
     bool is_unauthenticated;
@@ -92,6 +99,9 @@ struct connection_list {
 void connection_list_add(struct connection_list *list, struct connection *connection);
 void connection_list_remove(struct connection_list *list, struct connection *connection);
 
+/* Gives a new connection its socket, and finds out whether that has TCP counters. */
+void connection_set_socket(struct connection *connection, int fd);
+
 /* Begins a phase, and resets all that the time limits of the previous one have counted. */
 void connection_enter(struct connection *connection, enum connection_phase phase, uint64_t now_ms);
 /* Enters CONNECTION_RESPONSE with a response that is charged to the service's memory budget, so
@@ -141,11 +151,11 @@ enum cancel_reason connection_check_work(struct connection *connection,
 void connection_describe(const union connection_address *address,
                          char ret_text[CONNECTION_ADDRESS_BYTES]);
 
-/* Returns how many bytes have been read from the socket, or a few less. Returns 0 unless it is a
- * TCP socket. */
+/* Returns how many bytes have been read from the socket, or a few less. Returns 0 if it has
+ * neither TCP counters nor TLS. */
 uint64_t connection_bytes_read(const struct connection *connection);
 /* Shuts a connection that has sent more than a TLS handshake and authentication need. Call it only
- * until those are done. It asks the kernel, because GnuTLS silently buffers up to 16 MiB of a
+ * until those are done. It counts at the socket, because GnuTLS silently buffers up to 16 MiB of a
  * message. */
 void connection_limit_input(struct connection *connection);
 

@@ -201,7 +201,7 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
     const size_t others = atomic_fetch_add_explicit(&service->connections, 1, memory_order_relaxed);
     const size_t limit = event_loop_connections_max(loop);
     const size_t allowance = file_budget_refused(service->connection_files, limit);
-    connection->fd = fd;
+    connection_set_socket(connection, fd);
     if (address->sa_family == AF_INET || address->sa_family == AF_INET6)
         memcpy(&connection->address, address,
                address->sa_family == AF_INET ? sizeof connection->address.v4

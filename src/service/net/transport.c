@@ -12,7 +12,8 @@
 #include <string.h>
 #include <sys/socket.h>
 
-enum varve_status transport_init(struct transport *transport, int fd, struct settings *settings)
+enum varve_status transport_init(struct transport *transport, int fd, struct settings *settings,
+                                 struct tls_input *input)
 {
     *transport = (struct transport){.fd = fd};
     if (settings->tls == NULL)
@@ -25,7 +26,7 @@ enum varve_status transport_init(struct transport *transport, int fd, struct set
     if (gnutls_priority_set_direct(transport->tls, TLS_PRIORITIES, NULL) < 0)
         return status_raise(VARVE_NO_MEMORY);
     gnutls_transport_set_int(transport->tls, fd);
-    return tls_use(settings->tls, transport->tls);
+    return tls_use(settings->tls, transport->tls, input);
 }
 
 void transport_deinit(struct transport *transport)
@@ -128,7 +129,7 @@ static ssize_t handshake_continue(struct transport *transport)
     /* GnuTLS wants to read, but may have left data in the socket, for which no new event would
      * come. */
     if (result == GNUTLS_E_AGAIN && gnutls_record_get_direction(transport->tls) == 0)
-        tls_signal_unread(transport->tls);
+        tls_signal_unread(transport->fd);
     return result_of_tls(result);
 }
 

@@ -34,9 +34,9 @@ enum {
 
 /* Prepares the transport of the socket `fd`, with TLS if `settings` has a certificate. May fail
  * with VARVE_NO_MEMORY. Call transport_deinit even after a failure. Do not move the struct
- * afterwards. */
+ * afterwards. `input` is as for tls_use. */
 MUST_CHECK enum varve_status transport_init(struct transport *transport, int fd,
-                                            struct settings *settings);
+                                            struct settings *settings, struct tls_input *input);
 void transport_deinit(struct transport *transport); /* leaves the descriptor open */
 
 /* Receives up to `size` bytes, after any TLS handshake. Returns their number, 0 at the end of the

@@ -18,9 +18,9 @@ import pytest
 from class_daemon import DaemonPerClass
 from constants import KIB, VALUE_BYTES_MAX
 from exit_status import VarvedExit
-from harness import (RAW, STOP_TIMEOUT_S, Connection, Daemon, TlsCase, clean_env, client_context,
-                     free_port, make_certificate, make_request, require_ipv6, run_varved,
-                     socket_path, varved_path)
+from harness import (ACCEPT_NDJSON, RAW, STOP_TIMEOUT_S, Connection, Daemon, TlsCase, clean_env,
+                     client_context, free_port, make_certificate, make_request, require_ipv6,
+                     run_varved, socket_path, varved_path)
 from nemesis import Switches
 from probes import metric
 from tokens import TOKENS, bearer, token_lines, write_private
@@ -114,6 +114,17 @@ class Sessions(DaemonPerClass, TlsCase):
 
                 self.assertEqual(answer.status, 200, answer)
                 self.assertTrue(conn.request("GET", "/kv/a?raw").body == value, size)
+
+    def test_each_change_reaches_a_subscriber_although_it_fills_no_packet(self):
+        """libmicrohttpd corks a socket with TLS, and not every kernel sends corked data."""
+        with self.daemon.connect() as subscriber:
+            subscriber.send(make_request("GET", "/changes?prefix=feed/", None, ACCEPT_NDJSON))
+            subscriber.read_until(b"\r\n\r\n")
+
+            for key in ("feed/1", "feed/2", "feed/3"):
+                self.put(key, b"")
+
+                subscriber.read_until(key.encode())  # raises if it does not arrive
 
     def test_a_request_in_plain_text_gets_no_response_and_does_no_harm(self):
         with Connection(self.daemon.port, tls=None) as plain:

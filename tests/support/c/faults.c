@@ -14,6 +14,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
+#include <netinet/tcp.h>
 #include <sched.h>
 #include <stdarg.h>
 #include <stdatomic.h>
@@ -52,6 +53,8 @@ enum kind {
     CORES,        /* sched_getaffinity shows `per_million` cores */
     MEMORY_MIB,   /* sysinfo shows `per_million` MiB of memory */
     LIST_HANGS,   /* fdopendir blocks until the switch is cleared */
+
+    NO_TCP_COUNTERS, /* TCP_INFO shows only the state of a connection */
     KINDS,
 };
 
@@ -291,6 +294,15 @@ int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *set)
     for (uint32_t i = 0; i < cores; i++)
         CPU_SET_S(i, size, set);
     return 0;
+}
+
+int getsockopt(int fd, int level, int name, void *value, socklen_t *size)
+{
+    NEXT(getsockopt);
+    const int result = next(fd, level, name, value, size);
+    if (result == 0 && level == IPPROTO_TCP && name == TCP_INFO && injects(NO_TCP_COUNTERS, fd))
+        memset((char *)value + 1, 0, *size - 1); /* the state is the first byte */
+    return result;
 }
 
 int sysinfo(struct sysinfo *info)

@@ -1,6 +1,6 @@
 /*
  * Tests when a stream is cancelled, with times that the test chooses. The connection has no socket,
- * so its client counts as having received all of `response_bytes`.
+ * so its client counts as having received all of `sent_bytes`.
  */
 #include "service/net/connection.h"
 
@@ -24,7 +24,7 @@ static uint64_t now_ms;
 static enum cancel_reason check_after_ms_and_bytes(uint64_t passed_ms, uint64_t bytes)
 {
     now_ms += passed_ms;
-    connection.response_bytes += bytes;
+    connection.sent_bytes += bytes;
     return connection_check_work(&connection, &config, now_ms, &(struct shortage){0});
 }
 
