@@ -26,13 +26,20 @@ static inline ssize_t preadv2(int fd, const struct iovec *parts, int count, off_
 }
 #endif
 
+#ifndef STATX_ATTR_MOUNT_ROOT
+#define STATX_ATTR_MOUNT_ROOT 0x2000u
+#endif
+
 #ifndef STATX_BTIME
 #define STATX_BTIME 0x800u
 
 /* Only the members that varve reads have their names. */
 struct statx {
     uint32_t stx_mask;
-    uint8_t before_btime[76];
+    uint64_t stx_attributes;
+    uint8_t before_attributes_mask[40];
+    uint64_t stx_attributes_mask;
+    uint8_t before_btime[16];
     struct {
         int64_t tv_sec;
         uint32_t tv_nsec;

@@ -3,10 +3,13 @@
 
 #include <arpa/inet.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <libgen.h>
 #include <limits.h>
+#include <mntent.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 #include <sys/auxv.h>
@@ -14,6 +17,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
+#include "os/libc_compat.h"
 
 static bool ipv4_is_loopback(const uint8_t address[4])
 {
@@ -84,6 +88,26 @@ const char *system_find_cas(void)
     while (*path != NULL && access(*path, R_OK) != 0)
         path++;
     return *path;
+}
+
+bool system_is_mount_point(const char *path)
+{
+    struct statx info;
+    if (statx(AT_FDCWD, path, 0, 0, &info) == 0 &&
+        (info.stx_attributes_mask & STATX_ATTR_MOUNT_ROOT) != 0)
+        return (info.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0;
+
+    /* Before Linux 5.8 and under gVisor, statx does not know that attribute. */
+    char real_path[PATH_MAX], line[2 * PATH_MAX];
+    FILE *mounts = realpath(path, real_path) != NULL ? setmntent("/proc/self/mounts", "re") : NULL;
+    if (mounts == NULL)
+        return false;
+    struct mntent mount;
+    bool is_listed = false;
+    while (!is_listed && getmntent_r(mounts, &mount, line, sizeof line) != NULL)
+        is_listed = strcmp(mount.mnt_dir, real_path) == 0;
+    endmntent(mounts);
+    return is_listed;
 }
 
 /*

@@ -25,6 +25,10 @@ bool system_find_sibling(const char *relative_path, char ret_path[PATH_MAX]);
  * portable archive. */
 const char *system_find_cas(void);
 
+/* True if a file system is mounted on the directory `path`, also by a bind mount. False if `path`
+ * does not exist, or if the kernel is older than Linux 5.8 and has no /proc. */
+bool system_is_mount_point(const char *path);
+
 /* Containers and systemd limit a process through its control groups (cgroups). The kernel kills a
  * process that exceeds its memory limit. Each of these functions asks the kernel anew. */
 

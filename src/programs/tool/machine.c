@@ -16,6 +16,7 @@
 #include "base/slice.h"
 #include "os/env.h"
 #include "os/secret_file.h"
+#include "os/system.h"
 #include "programs/common/print_line.h"
 #include "programs/common/unit.h"
 #include "service/config/managed_list.h"
@@ -505,16 +506,16 @@ static enum varve_status find_store(const char *data_dir, char ret_path[PATH_MAX
 enum varve_status machine_make_store(const char *data_dir, const char *advice,
                                      char ret_path[PATH_MAX], struct varve_error *ret_error)
 {
-    struct statx store;
+    struct stat store;
     RETURN_UNLESS_OK(find_store(data_dir, ret_path, ret_error));
-    if (statx(AT_FDCWD, ret_path, 0, STATX_UID | STATX_GID, &store) != 0)
+    if (stat(ret_path, &store) != 0)
         return fail_errno(ret_path, "read it", ret_error);
-    if ((store.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0)
+    if (system_is_mount_point(ret_path))
         return error_set_path(ret_error, VARVE_INVALID, ret_path,
                               "the store is a mount point, so it cannot be put aside; %s", advice);
 
     snprintf(ret_path + strlen(ret_path), SUFFIX_BYTES, ".new-%ld", (long)getpid());
-    if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.stx_uid, store.stx_gid) != 0)
+    if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.st_uid, store.st_gid) != 0)
         return fail_errno(ret_path, "create it", ret_error);
     return VARVE_OK;
 }

@@ -11,6 +11,7 @@
 #include "base/crc32c.h"
 #include "base/minmax.h"
 #include "os/env.h"
+#include "os/system.h"
 #include "service/config/limits.h"
 
 #define TITLE "# varve tokens, checksum "
@@ -151,18 +152,7 @@ enum varve_status managed_file_check(const struct managed_file *file, struct var
  * container, a new folder beside a volume would vanish with the container. */
 static bool lacks_durable_folder(const struct managed_file *file)
 {
-    struct statx store, parent;
-    if (access(file->dir, F_OK) == 0 || statx(AT_FDCWD, file->data_dir, 0, 0, &store) != 0)
-        return false;
-    if ((store.stx_attributes_mask & STATX_ATTR_MOUNT_ROOT) != 0)
-        return (store.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0;
-
-    /* Before Linux 5.8, only another device than the parent's shows a mount point. */
-    char path[sizeof file->path];
-    snprintf(path, sizeof path, "%s/..", file->data_dir);
-    return statx(AT_FDCWD, path, 0, 0, &parent) == 0 &&
-           (parent.stx_dev_major != store.stx_dev_major ||
-            parent.stx_dev_minor != store.stx_dev_minor);
+    return access(file->dir, F_OK) != 0 && system_is_mount_point(file->data_dir);
 }
 
 static enum varve_status make_folder(const struct managed_file *file)
