@@ -124,7 +124,10 @@ static _Noreturn void exec_command(const struct supervisor *supervisor, const st
         (void)pass_terminal(supervisor, launch->job, getpid());
 
     /* If the watchdog and the supervisor are both killed, the kernel still kills the command. */
-    (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
+    if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) {
+        print_line(stderr, "varve: cannot make the command exit with varve: %s", strerror(errno));
+        _exit(EXIT_CANNOT_RUN);
+    }
 
     /* Give the command the signal handling that varve was started with. */
     for (size_t i = 0; i < ARRAY_COUNT(forwarded_signals); i++)
