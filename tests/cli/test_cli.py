@@ -498,6 +498,7 @@ class OnlyOnADirectory(FolderCase):
 
         message = self.varve_stderr("get", "k", url=daemon.data_dir, code=VarveExit.UNREACHABLE)
 
+        harness.require(os.path.exists("/proc/locks"), "there is no /proc/locks")
         self.assertIn("127.0.0.1:%d" % daemon.port, message)
 
 

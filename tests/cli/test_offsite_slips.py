@@ -385,6 +385,7 @@ class Replace(SlipCase):
         self.back_up_until(self.revision).stop()
         self.daemon.stop()
         bucket, owner = self.folder, 1234
+        harness.require_setfsuid(owner)
         os.chown(self.store, owner, owner)
 
         for source in (self.backup, bucket):

@@ -14,6 +14,7 @@
 #include "engine/core/options.h"
 #include "engine/write/batch.h"
 #include "fixture.h"
+#include "kernel.h"
 #include "must.h"
 #include "os/env_posix.h"
 #include "os/heap.h"
@@ -858,6 +859,9 @@ static bool is_resident(uint8_t *address)
  * glibc changes to such settings by itself, once a program has freed a large block. */
 TEST(large_batch_returns_its_pages_although_the_heap_keeps_freed_memory)
 {
+    if (!kernel_require_mincore())
+        return;
+
 #ifdef __GLIBC__
     (void)mallopt(M_MMAP_THRESHOLD, 4 * HEAP_LARGE_BYTES);
     (void)mallopt(M_TRIM_THRESHOLD, 8 * HEAP_LARGE_BYTES);

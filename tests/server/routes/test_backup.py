@@ -16,7 +16,7 @@ from buckets import forge_changes
 from constants import KIB, MIB
 from disks import SmallDisk
 from exit_status import ToolExit, VarvedExit, VarveExit
-from harness import (ACCEPT_NDJSON, JSON, RAW, Case, Daemon, b64, clean_env, require_built,
+from harness import (ACCEPT_NDJSON, JSON, RAW, Case, Daemon, b64, clean_env, require, require_built,
                      run_varved)
 from programs import run_varve, run_varve_tool, varve_path
 from probes import metric
@@ -246,7 +246,9 @@ class NoFolder(unittest.TestCase):
         self.assertFalse(os.path.exists(missing))
 
     def test_an_unwritable_backup_dir_is_reported_at_the_start(self):
-        daemon = start_own_daemon(self, "--backup-dir", "/proc/sys")  # not even root may write
+        require(not os.access("/proc/sys", os.W_OK), "/proc/sys is not read-only for root")
+
+        daemon = start_own_daemon(self, "--backup-dir", "/proc/sys")
 
         daemon.wait_for_log_lines("backup_dir = /proc/sys cannot be used")
 

@@ -2,8 +2,8 @@ check_dep = declare_dependency(dependencies: dependency('check'),
   link_with: static_library('mark-point', 'mark_point.c'), link_args: '-Wl,--wrap=_mark_point')
 
 testlib_lib = static_library('varve-testlib',
-  files('crash_cut.c', 'crash_env.c', 'crash_fs.c', 'fake_clock.c', 'fault_env.c', 'model.c',
-    'must.c', 'suite.c', 'suite_main.c', 'tmpdir.c'),
+  files('crash_cut.c', 'crash_env.c', 'crash_fs.c', 'fake_clock.c', 'fault_env.c', 'kernel.c',
+    'model.c', 'must.c', 'suite.c', 'suite_main.c', 'tmpdir.c'),
   include_directories: lib_inc, dependencies: [os_dep, check_dep])
 testlib_dep = declare_dependency(link_with: testlib_lib, dependencies: [os_dep, check_dep],
   include_directories: include_directories('.'), compile_args: get_option('test_args'),

@@ -8,6 +8,7 @@ The client is strict: a response that violates RFC 9112 fails the test.
 import atexit
 import base64
 import contextlib
+import ctypes
 import json
 import os
 import pathlib
@@ -127,6 +128,12 @@ def succeeds(action):
 def require_ipv6():
     require(succeeds(lambda: socket.create_server(("::1", 0), family=socket.AF_INET6).close()),
             "there is no IPv6 on loopback")
+
+
+def require_setfsuid(uid):
+    """Skips the test unless this process can take the file system identity of the user `uid`."""
+    setfsuid = ctypes.CDLL(None).setfsuid  # each call returns the previous identity
+    require(setfsuid(setfsuid(uid)) == uid, "needs setfsuid")
 
 
 def varved_path():

@@ -5,6 +5,8 @@ import re
 import socket
 import struct
 
+from harness import require
+
 
 def server_stats(daemon, headers=()):
     """The member `server` of GET /stats. The connection that asks counts in it."""
@@ -24,7 +26,9 @@ def metric(daemon, series, headers=()):
 
 def memory_mib(daemon, field):
     """A field of /proc/PID/status. VmHWM is the peak of resident memory, and RssAnon is what is
-    resident now without mapped files."""
+    resident now without mapped files. Skips the test if the kernel lacks that field."""
+    require(field + ":" in pathlib.Path("/proc/self/status").read_text(),
+            "/proc/PID/status has no " + field)
     status = pathlib.Path("/proc/%d/status" % daemon.process.pid).read_text()
     return int(re.search(field + r":\s*(\d+) kB", status)[1]) // 1024
 

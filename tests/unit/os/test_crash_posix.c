@@ -5,6 +5,7 @@
 
 #include "base/buf.h"
 #include "crash_env.h"
+#include "kernel.h"
 #include "must.h"
 #include "prng.h"
 #include "suite.h"
@@ -168,6 +169,9 @@ static void compare_all_files(void)
  * differ. Crash tests prove nothing if the simulated disk is unlike a real one. */
 TEST(random_calls_behave_like_posix)
 {
+    if (!kernel_require_link_counts())
+        return;
+
     for (unsigned step = 0; step < STEPS; step++) {
         if (prng_chance(&prng, 50))
             compare_random_directory_call();

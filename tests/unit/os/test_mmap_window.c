@@ -6,6 +6,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "kernel.h"
 #include "must.h"
 #include "os/env.h"
 #include "os/mmap_window.h"
@@ -149,6 +150,9 @@ TEST(unmappable_files_are_unsupported)
 /* Truncating the file removes pages from the mapping, as a failing disk does. */
 TEST(lost_page_is_an_error_not_a_crash)
 {
+    if (!kernel_require_populate_write())
+        return;
+
     struct mmap_window window = {0};
     int fd = open_raw(O_RDWR);
     ck_assert_int_eq(mmap_window_write(&window, fd, 0, varve_slice_of("abc", 3)), VARVE_OK);
@@ -204,6 +208,9 @@ static int wait_status_after_unrelated_sigbus(const char *disposition)
 /* The library's SIGBUS handler must not swallow the faults of the program that embeds it. */
 TEST(unrelated_sigbus_reaches_the_previous_handler)
 {
+    if (!kernel_require_populate_write())
+        return;
+
     int status = wait_status_after_unrelated_sigbus("handled");
 
     ck_assert(WIFEXITED(status) && WEXITSTATUS(status) == EXIT_BY_EARLIER_HANDLER);
@@ -211,6 +218,9 @@ TEST(unrelated_sigbus_reaches_the_previous_handler)
 
 TEST(unrelated_sigbus_kills_a_process_that_had_no_handler)
 {
+    if (!kernel_require_populate_write())
+        return;
+
     int status = wait_status_after_unrelated_sigbus("default");
 
     ck_assert(WIFSIGNALED(status) && WTERMSIG(status) == SIGBUS);
