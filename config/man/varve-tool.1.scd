@@ -202,6 +202,9 @@ as that user, so you need no *chown* afterwards. For safety, it follows no symbo
 directory. If the path to the directory contains a link that another user owns, that link must lead
 to a directory that the same user owns. *varved* and *varve* do the same.
 
+In some sandboxes root cannot act as another user: under gVisor, or in a container without
+*CAP_SETUID* and *CAP_SETGID*. The programs then refuse, and name the user as whom to run them.
+
 # EXAMPLES
 
 Test a backup:

@@ -12,6 +12,9 @@
  * because cleaning up after a failure may fail with another status. */
 static _Thread_local int io_errno, no_space_errno, no_files_errno;
 
+#define ERRNO_NEEDS_USER 4096 /* the kernel's own numbers end at 4095 */
+static _Thread_local char needs_user_reason[96];
+
 __attribute__((noinline)) enum varve_status status_raise(enum varve_status status)
 {
     __asm__ volatile(""); /* keeps calls from being optimized away, so breakpoints work */
@@ -49,6 +52,13 @@ enum varve_status status_of_errno(int error)
     }
 }
 
+int status_errno_needs_user(unsigned uid)
+{
+    snprintf(needs_user_reason, sizeof needs_user_reason,
+             "root cannot act as the directory's owner on this system; run this as user %u", uid);
+    return ERRNO_NEEDS_USER;
+}
+
 const char *status_reason(enum varve_status status)
 {
     /* One status stands for several limits, and each is raised in a different place. */
@@ -71,6 +81,8 @@ const char *status_reason(enum varve_status status)
 
     /* For mistakes in a setup, the system's text alone would mislead or not help. */
     switch (io_errno) {
+    case ERRNO_NEEDS_USER:
+        return needs_user_reason;
     case ELOOP:
         return "unexpected symbolic link in the path";
     case ENXIO:

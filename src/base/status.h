@@ -32,6 +32,10 @@ enum varve_status status_raise_errno(enum varve_status status, int error);
  * VARVE_NO_MEMORY for a limit, and VARVE_IO for everything else. */
 enum varve_status status_of_errno(int error);
 
+/* Returns the errno for a call that root has refused to make, because it cannot act as the user
+ * `uid`, who owns the directory. For that errno, status_reason says as whom to run the command. */
+int status_errno_needs_user(unsigned uid);
+
 /* Returns the reason for a failure, for use in a message. If `status` is VARVE_IO and this thread's
  * last VARVE_IO came from a system call, the text describes the errno ("Permission denied"), with
  * advice for common setup mistakes. For VARVE_NO_SPACE, VARVE_NO_FILES and VARVE_NO_THREADS it

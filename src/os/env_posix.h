@@ -26,7 +26,8 @@ int posix_open_file(const struct posix_name *at, int flags);
 typedef int (*posix_call_fn)(const struct posix_name *at, int flags);
 /* Runs `call` for `at`, and returns its result. If this process is root, the call has only the
  * rights of the directory's owner, and follows no symbolic link of another user. So that user
- * cannot trick root into opening one of root's files. */
+ * cannot trick root into opening one of root's files. If root cannot take those rights, the call
+ * does not run, and errno comes from status_errno_needs_user. */
 int posix_call_as_owner(const struct posix_name *at, posix_call_fn call, int flags);
 /* Returns an O_PATH descriptor, or -1 with errno. No other user's link misleads root. */
 int posix_open_dir(const struct posix_name *at, bool no_links);

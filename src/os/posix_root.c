@@ -9,7 +9,9 @@
  * 2. On the way to the directory, root follows a link of another user only into a directory of the
  *    same user. Each step is relative to a descriptor, so nothing can be exchanged after its check.
  *
- * Without the capability to change the identity, links are still refused, and new files are root's.
+ * Root cannot always change its identity: it may lack the capability, the user may be unknown in
+ * its namespace, and gVisor has no setfsuid. It then opens nothing there, and the error names the
+ * user.
  */
 #include "os/env_posix.h"
 
@@ -100,8 +102,13 @@ static int call_as_dir_owner(const struct posix_name *at, posix_call_fn call, in
     (void)prctl(PR_GET_PDEATHSIG, &death_signal); /* a change of identity clears it */
     const gid_t group = (gid_t)setfsgid(dir.st_gid);
     const uid_t user = (uid_t)setfsuid(dir.st_uid);
-    const int result = call(at, flags | O_NOFOLLOW);
-    const int error = errno;
+
+    /* These calls report no error. They return the previous identity, so a repetition shows whether
+     * they have worked. */
+    const bool is_owner =
+        (gid_t)setfsgid(dir.st_gid) == dir.st_gid && (uid_t)setfsuid(dir.st_uid) == dir.st_uid;
+    const int result = is_owner ? call(at, flags | O_NOFOLLOW) : -1;
+    const int error = is_owner ? errno : status_errno_needs_user(dir.st_uid);
     (void)setfsuid(user);
     (void)setfsgid(group);
     (void)prctl(PR_SET_PDEATHSIG, death_signal);

@@ -1,16 +1,19 @@
 /* The real environment on a real directory, and the helpers for whole files. */
 #include <errno.h>
+#include <linux/capability.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include "base/buf.h"
 #include "crash_env.h"
 #include "fault_env.h"
+#include "kernel.h"
 #include "must.h"
 #include "os/env_posix.h"
 #include "sizes.h"
@@ -210,6 +213,9 @@ TEST(directory_is_removed_only_when_it_is_empty)
 
 TEST(link_count_follows_the_names_of_a_file)
 {
+    if (!kernel_require_link_counts())
+        return;
+
     struct env_file_info info = {0};
     create_file("a", "");
 
@@ -549,12 +555,51 @@ TEST(files_that_root_creates_belong_to_the_owner_of_their_directory)
     struct env *held = hold_new_store_dir();
     ck_assert_int_eq(chmod(in_dir("store"), 0770), 0);
 
-    if (give_to_other_user(in_dir("store"))) {
+    if (give_to_other_user(in_dir("store")) && kernel_require_setfsuid(OTHER_UID)) {
         create_file_and_subdir(held, "root", &file, &subdir);
 
         ck_assert_uint_eq(file.st_uid, OTHER_UID);
         ck_assert_uint_eq(file.st_gid, OTHER_GID);
         ck_assert_uint_eq(subdir.st_uid, OTHER_UID);
+    }
+    env_release_dir(held);
+}
+
+/* Switches one of this thread's permitted capabilities on or off. */
+static void set_capability(unsigned capability, bool is_effective)
+{
+    struct __user_cap_header_struct header = {.version = _LINUX_CAPABILITY_VERSION_3};
+    struct __user_cap_data_struct sets[_LINUX_CAPABILITY_U32S_3];
+    must(syscall(SYS_capget, &header, sets) == 0);
+    sets[0].effective &= ~(1u << capability);
+    if (is_effective)
+        sets[0].effective |= sets[0].permitted & (1u << capability);
+    must(syscall(SYS_capset, &header, sets) == 0);
+}
+
+/* Without this capability setfsuid or setfsgid does nothing, and reports no error. */
+static void expect_refusal_without_capability(struct env *held, unsigned capability)
+{
+    struct env_file *file = NULL;
+    set_capability(capability, false);
+    const enum varve_status opened =
+        env_open(held, in_dir("store/new"), ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file);
+    const enum varve_status made = env_make_dir(held, in_dir("store/new"));
+    set_capability(capability, true);
+
+    ck_status(opened, VARVE_IO);
+    ck_status(made, VARVE_IO);
+    ck_assert_ptr_nonnull(strstr(status_reason(made), "run this as user 4711")); /* OTHER_UID */
+    ck_assert_int_eq(access(in_dir("store/new"), F_OK), -1);
+}
+
+TEST(root_creates_nothing_in_a_directory_if_it_cannot_act_as_its_owner)
+{
+    struct env *held = hold_new_store_dir();
+
+    if (give_to_other_user(in_dir("store"))) {
+        expect_refusal_without_capability(held, CAP_SETUID);
+        expect_refusal_without_capability(held, CAP_SETGID);
     }
     env_release_dir(held);
 }
