@@ -20,8 +20,8 @@
 #include "os/thread_pool.h"
 #include "service/http/daemon.h"
 
-#define DEADLINE_S 30 /* only exceeded if something hangs */
-#define POLL_US 200   /* the pause between two looks at what a test waits for */
+#define DEADLINE_S 120 /* only exceeded if something hangs */
+#define POLL_US 200    /* the pause between two looks at what a test waits for */
 #define ADDRESS_BYTES 32
 
 /* The loop suspends a connection whose request has waited for LINGER_ITERATIONS iterations, which

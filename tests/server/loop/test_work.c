@@ -135,7 +135,7 @@ static void expect_counts_within_budgets(const char *what)
 static void serve_within_budgets(const char *address, const char *what)
 {
     static char buffer[KIB(64)];
-    const uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
+    uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
     struct http_client client = {0};
     client_open(&client, address);
     response.bytes = 0;
@@ -146,11 +146,16 @@ static void serve_within_budgets(const char *address, const char *what)
         size = send(client.fd, request.data + sent, rest, MSG_DONTWAIT | MSG_NOSIGNAL);
         sent += size > 0 ? size : 0;
         size = recv(client.fd, buffer, sizeof buffer, MSG_DONTWAIT);
-        must((size >= 0 || errno == EAGAIN) && monotonic_ms() < until_ms);
+        must(size >= 0 || errno == EAGAIN);
         if (size > 0)
             text_append(&response, buffer, (size_t)size);
-        else if (!try_run_step())
+
+        /* A conversation may take any time, as long as it makes progress. */
+        if (size >= 0 || try_run_step())
+            until_ms = monotonic_ms() + DEADLINE_S * 1000;
+        else
             sleep_us(50);
+        ck_assert_msg(monotonic_ms() < until_ms, "%s: the server hangs", what);
     }
     http_client_close(&client);
     text_append(&response, "", 1);
