@@ -188,9 +188,10 @@ static enum varve_status fill_spare(struct env *env, const struct managed_file *
     return status != VARVE_OK ? status : closed;
 }
 
-/* Makes the spare file the list. The old list becomes the spare, and so keeps its space for the
- * next revocation. A file system that cannot exchange two names frees that space instead. */
-static enum varve_status swap_in_spare(struct env *env, const struct managed_file *file)
+/* Makes the spare file, which holds `text`, the list. The old list becomes the spare, and so keeps
+ * its space for the next revocation. */
+static enum varve_status swap_in_spare(struct env *env, const struct managed_file *file,
+                                       struct varve_slice text)
 {
     const int dir = env_posix_open_dir(file->dir);
     const bool has_swapped =
@@ -198,8 +199,13 @@ static enum varve_status swap_in_spare(struct env *env, const struct managed_fil
                               RENAME_EXCHANGE) == 0;
     if (dir >= 0)
         close(dir);
-    if (!has_swapped)
+
+    /* NFS and gVisor cannot exchange two names. A rename frees the old list's space, so reserve it
+     * again at once. This revocation has worked even if that fails. */
+    if (!has_swapped) {
         RETURN_UNLESS_OK(env_rename(env, file->spare, file->path));
+        (void)!fill_spare(env, file, text);
+    }
     return env_sync_dir(env, file->dir);
 }
 
@@ -219,7 +225,7 @@ static enum varve_status save_text(struct env *env, const struct managed_file *f
     }
 
     if (fill_spare(env, file, text) == VARVE_OK)
-        return swap_in_spare(env, file);
+        return swap_in_spare(env, file, text);
 
     /* A copy-on-write file system needs space even to overwrite. So free the space of the spare,
      * and write a new file. */

@@ -141,6 +141,17 @@ class Commands(Secured):
         self.daemon.stop()
 
     @pytest.mark.quick
+    def test_a_revocation_leaves_disk_space_reserved_for_the_next_one(self):
+        """That must also hold on a file system that cannot exchange two names."""
+        self.create_token("first")
+        self.create_token("second")
+
+        self.varve("token", "revoke", "first")
+
+        spare = self.token_list.with_name("spare")
+        self.assertGreaterEqual(spare.stat().st_size, self.token_list.stat().st_size)
+
+    @pytest.mark.quick
     def test_the_scope_metrics_opens_only_metrics_and_stats_and_takes_no_prefix(self):
         token = self.create_token("prometheus", "metrics")
 
