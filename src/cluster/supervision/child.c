@@ -360,10 +360,11 @@ uint64_t child_read_bytes(const struct child *child)
     if (file == NULL)
         return 0;
 
-    /* rchar counts calls of read. etcd maps its database, which shows only in read_bytes. */
+    /* The first field, rchar, counts calls of read; gVisor calls it char. etcd maps its database,
+     * which shows only in read_bytes. */
     uint64_t by_calls = 0, from_disk = 0;
     const int count =
-        fscanf(file, "rchar: %" SCNu64 " wchar: %*u syscr: %*u syscw: %*u read_bytes: %" SCNu64,
+        fscanf(file, "%*s %" SCNu64 " wchar: %*u syscr: %*u syscw: %*u read_bytes: %" SCNu64,
                &by_calls, &from_disk);
     fclose(file);
     return count == 2 ? by_calls + from_disk : 0;
