@@ -120,7 +120,7 @@ struct copy {
 /* Names the golden directory `name` as the source, and creates an empty target. */
 static void copy_init(struct copy *copy, const char *name)
 {
-    join(copy->from, getenv("VARVE_GOLDEN"), name);
+    join(copy->from, getenv("OWN_GOLDEN"), name);
     tmpdir_make(&copy->to);
 }
 
@@ -296,5 +296,15 @@ int main(int count, char **arguments)
         format_write(arguments[1]);
         return EXIT_SUCCESS;
     }
-    return suite_run(NULL, NULL);
+
+    /* The sources may belong to another user, whose files varve cannot open as root in every
+     * sandbox. So the tests read a copy. */
+    struct tmpdir golden;
+    tmpdir_make(&golden);
+    must(setenv("OWN_GOLDEN", golden.path, 1) == 0);
+    must(system("cp -R \"$VARVE_GOLDEN\"/format-* \"$OWN_GOLDEN\" && "
+                "chmod -R u+w \"$OWN_GOLDEN\"") == 0);
+    const int result = suite_run(NULL, NULL);
+    tmpdir_remove(&golden);
+    return result;
 }

@@ -30,6 +30,9 @@ must sandboxed true
 must sh config/quickstart.sh --version
 must sh tests/run.sh
 
+# A sandbox often runs as root, with a user's sources mounted into it.
+chown -R 1234:1234 api config include src tests
+
 must sandboxed python3 tests/slow/system/quickstart.py sh config/quickstart.sh
 
 # The README's blocks under "Try it": the first starts the server, and the others use curl.
