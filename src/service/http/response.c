@@ -315,7 +315,6 @@ static struct MHD_Response *make_head_response(size_t length)
 static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_t size)
 {
     struct exchange *exchange = context;
-    daemon_flush(exchange->peer);
     const ssize_t bytes = stream_read(exchange, buffer, size);
     if (bytes == STREAM_END)
         return MHD_CONTENT_READER_END_OF_STREAM;

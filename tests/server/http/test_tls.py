@@ -116,8 +116,10 @@ class Sessions(DaemonPerClass, TlsCase):
                 self.assertTrue(conn.request("GET", "/kv/a?raw").body == value, size)
 
     def test_each_change_reaches_a_subscriber_although_it_fills_no_packet(self):
-        """libmicrohttpd corks a socket with TLS, and not every kernel sends corked data."""
+        """libmicrohttpd corks a socket with TLS for its first small response, and leaves it so.
+        Not every kernel sends corked data."""
         with self.daemon.connect() as subscriber:
+            self.assertEqual(subscriber.request("GET", "/health").status, 200)
             subscriber.send(make_request("GET", "/changes?prefix=feed/", None, ACCEPT_NDJSON))
             subscriber.read_until(b"\r\n\r\n")
 
