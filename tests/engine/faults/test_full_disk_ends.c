@@ -185,6 +185,8 @@ TEST(store_refuses_compactions_after_a_sync_of_the_wal_has_failed)
     open_store_with_threads(&store);
     ck_ok(put_async(&store));
     ck_ok(varve_flush(store.db, /* wait */ true));
+    /* Otherwise a job may still create the next segment, and its sync would get the fault. */
+    wal_maintain(&store.db->wal);
 
     fault_env_set_rule(store.fault, &one_failed_sync);
     ck_status(varve_put(store.db, varve_slice_str("k"), varve_slice_str("v"), VARVE_SYNC_ON, NULL),

@@ -57,6 +57,10 @@ static void store_open(void)
     store_put("cool", "water");
     ck_assert_int_eq(varve_flush(db, /* wait */ true), VARVE_OK);
     store_put("hot", "steam");
+
+    /* Otherwise a job may still create the next segment, and run into a hook that awaits a commit.
+     */
+    wal_maintain(&db->wal);
 }
 
 void service_start(void)
