@@ -15,9 +15,12 @@ sandboxed() {
         "do" --force-overlay=false --cwd "$PWD" "$@"
 }
 
-# must COMMAND...: runs it with its output in $work/log. Ends the script if it fails.
+# must COMMAND...: runs it with its output in $work/log. Ends the script if it fails. The output
+# goes through a pipe, because in a file gVisor lets the two streams overwrite each other.
 must() {
-    "$@" >"$work/log" 2>&1 </dev/null || fail "$*: $(tail -n 70 "$work/log")"
+    rm -f "$work/succeeded"
+    { "$@" 2>&1 </dev/null && touch "$work/succeeded"; } | cat >"$work/log"
+    [ -e "$work/succeeded" ] || fail "$*: $(tail -n 70 "$work/log")"
 }
 
 runsc=$(command -v "${RUNSC:-runsc}") || fail "install runsc, or set RUNSC to its path"
