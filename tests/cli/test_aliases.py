@@ -292,7 +292,9 @@ class DumpAndCheck(FolderCase):
 
     def test_dump_prints_range_deletions_and_expiries_in_milliseconds(self):
         """The store never changes. `ranges_write` in compat/test_golden.c has its content."""
-        store = harness.TOP / "tests/compat/data/format-3/killed"
+        # The sources may belong to another user, whose files root cannot dump in every sandbox.
+        store = shutil.copytree(harness.TOP / "tests/compat/data/format-3/killed",
+                                pathlib.Path(self.dir, "killed"))
 
         wal = self.dump("wal", store / "000004.wal", code=ToolExit.OK)
         manifest = self.dump("manifest", store / "manifest-000001", code=ToolExit.OK)
