@@ -152,8 +152,7 @@ static void figures_update(struct version_set *versions, const struct read_state
     atomic_store(&figures->level0_runs, compaction_level0_runs(read_state->version));
     atomic_store(&figures->tables_bytes, version_bytes(read_state->version));
     atomic_store(&figures->flushed_ranges, range_list_count(read_state->version->ranges));
-    versions->published(versions, compaction_debt_of(read_state->version, &policy,
-                                                     versions->core->options.level0_stop));
+    versions->published(versions, compaction_debt_of(read_state->version, &policy));
 }
 
 static void log_figures_update(struct version_set *versions)

@@ -9,18 +9,6 @@
 
 #include "engine/plan/units.h"
 
-/* The target size of a level. */
-static uint64_t compaction_level_target(const struct compaction_policy *policy, size_t level)
-{
-    uint64_t target = policy->memtable_bytes * policy->level0_trigger;
-    for (size_t l = 1; l < level; l++) {
-        if (target > UINT64_MAX / policy->level_multiplier)
-            return UINT64_MAX;
-        target *= policy->level_multiplier;
-    }
-    return target;
-}
-
 /* Extends the range by the wanted tables of `level` that lie over the same tables of the next
  * level. They cost nothing more there, and small ones would otherwise each have the same
  * large table rewritten. LevelDB expands its inputs in the same way. */
@@ -75,13 +63,7 @@ static enum varve_status plan_down(const struct version *version,
 static double overlap_ratio(const struct version *version, const struct table *table,
                             const struct key_range *range)
 {
-    const struct level *next = &version->levels[table->meta.level + 1];
-    uint64_t bytes = 0;
-    for (size_t r = 0; r < next->run_count; r++) {
-        const struct table_list under = key_range_tables(range, &next->runs[r]);
-        for (size_t t = 0; t < under.count; t++)
-            bytes += under.tables[t]->meta.file_bytes;
-    }
+    const uint64_t bytes = key_range_bytes(range, version, table->meta.level + 1);
     return (double)bytes / (double)table->meta.file_bytes;
 }
 
@@ -127,8 +109,7 @@ static double level_score(const struct version *version, const struct compaction
 {
     if (level == 0) {
         double score = (double)version->levels[0].run_count / (double)policy->level0_trigger;
-        bool writes_wait =
-            policy->level0_stop != 0 && compaction_level0_runs(version) >= policy->level0_stop;
+        bool writes_wait = compaction_level0_runs(version) >= policy->level0_stop;
         return writes_wait ? LEVEL0_STOP_WEIGHT * score : score;
     }
     return (double)version_level_bytes(version, level) /

@@ -152,14 +152,36 @@ bool compaction_older_readable_may_hold(const struct version *version,
     return older_may_hold(version, plan, user_key, /* quarantined_too */ false);
 }
 
-size_t compaction_level0_runs(const struct version *version)
+/* The number of runs that a compaction can remove: those with a table that is not quarantined. */
+static size_t removable_runs(const struct level *level)
 {
-    const struct level *level = &version->levels[0];
     size_t count = 0;
     for (size_t r = 0; r < level->run_count; r++)
         if (level->runs[r].totals.quarantined < level->runs[r].table_count)
             count++;
     return count;
+}
+
+size_t compaction_level0_runs(const struct version *version)
+{
+    return removable_runs(&version->levels[0]);
+}
+
+size_t compaction_level0_soft_limit(const struct compaction_policy *policy)
+{
+    /* Twice the trigger, unless that would leave the slowdown too little room before the stop. */
+    return min_u64(2 * policy->level0_trigger, (policy->level0_trigger + policy->level0_stop) / 2);
+}
+
+uint64_t compaction_level_target(const struct compaction_policy *policy, size_t level)
+{
+    uint64_t target = policy->memtable_bytes * policy->level0_trigger;
+    for (size_t l = 1; l < level; l++) {
+        if (target > UINT64_MAX / policy->level_multiplier)
+            return UINT64_MAX;
+        target *= policy->level_multiplier;
+    }
+    return target;
 }
 
 /* The position of `value` between `from` and `to`, in percent. */
@@ -170,32 +192,56 @@ static unsigned percent_between(uint64_t value, uint64_t from, uint64_t to)
     return value <= from ? 0 : (unsigned)((value - from) * 100 / (to - from));
 }
 
-struct compaction_debt compaction_debt_of(const struct version *version,
-                                          const struct compaction_policy *policy,
-                                          size_t level0_stop)
+/* The debt of the tiers, which are the levels between 0 and the last in the tiered style. */
+static unsigned tiered_debt(const struct version *version, const struct compaction_policy *policy)
 {
-    /* The debt of level 0 reaches 100 % at level0_stop. It begins at twice the trigger, or halfway
-     * between the trigger and level0_stop if that is less. */
-    const size_t slowdown_runs =
-        min_u64(2 * policy->level0_trigger, (policy->level0_trigger + level0_stop) / 2);
-    struct compaction_debt debt = {
-        .level0_percent =
-            percent_between(compaction_level0_runs(version), slowdown_runs, level0_stop),
-    };
-    if (policy->style == VARVE_COMPACTION_LEVELED) /* that style has no tiers */
-        return debt;
+    const size_t last = policy->max_levels - 1;
+    uint64_t bytes = 0, most_runs = 0;
+    for (size_t l = 1; l < last; l++) {
+        bytes += version_level_bytes(version, l);
+        most_runs = max_u64(most_runs, removable_runs(&version->levels[l]));
+    }
 
-    /* The tiers are the levels between 0 and the last. They are allowed a share of the last level's
-     * size, plus slack for the output of level-0 compactions. Their debt reaches 100 % at twice
-     * that size. */
-    size_t last = policy->max_levels - 1;
-    uint64_t tiers_bytes = 0;
-    uint64_t allowed = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +
-                       2 * policy->level0_trigger * policy->memtable_bytes;
-    for (size_t l = 1; l < last; l++)
-        tiers_bytes += version_level_bytes(version, l);
-    debt.tiers_percent = percent_between(tiers_bytes, allowed, 2 * allowed);
-    return debt;
+    /* The tiers are allowed a share of the last level's size, plus slack for the output of level-0
+     * compactions. */
+    const uint64_t allowed =
+        version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +
+        2 * policy->level0_trigger * policy->memtable_bytes;
+    const unsigned for_bytes = percent_between(bytes, allowed, 2 * allowed);
+    const unsigned for_runs = percent_between(most_runs, compaction_tier_soft_limit(policy),
+                                              compaction_tier_hard_limit(policy));
+    return (unsigned)max_u64(for_bytes, for_runs);
+}
+
+/* The debt of the levels between 0 and the last in the leveled style. A level that has n times its
+ * target size is compacted before level 0, until that has n times its trigger. So it counts like
+ * such a level 0, and writers slow down before they have filled that. */
+static unsigned leveled_debt(const struct version *version, const struct compaction_policy *policy)
+{
+    uint64_t most_runs = 0;
+    for (size_t l = 1; l + 1 < policy->max_levels; l++) {
+        uint64_t runs = version_level_bytes(version, l) * policy->level0_trigger /
+                        compaction_level_target(policy, l);
+        if (l == 1) /* each compaction of level 0 doubles it for a while, which is normal */
+            runs /= 2;
+        most_runs = max_u64(most_runs, runs);
+    }
+
+    /* Reach 100 % halfway to the stop, because level 0 goes on growing during its compaction. */
+    const size_t soft_limit = compaction_level0_soft_limit(policy);
+    return percent_between(most_runs, soft_limit, (soft_limit + policy->level0_stop + 1) / 2);
+}
+
+struct compaction_debt compaction_debt_of(const struct version *version,
+                                          const struct compaction_policy *policy)
+{
+    const bool is_leveled = policy->style == VARVE_COMPACTION_LEVELED;
+    return (struct compaction_debt){
+        .level0_percent =
+            percent_between(compaction_level0_runs(version), compaction_level0_soft_limit(policy),
+                            policy->level0_stop),
+        .tiers_percent = is_leveled ? leveled_debt(version, policy) : tiered_debt(version, policy),
+    };
 }
 
 void compaction_policy_fill(const struct varve_options *options, enum compaction_mode mode,

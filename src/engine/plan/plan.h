@@ -52,7 +52,7 @@ struct compaction_quarantine;
 struct compaction_policy {
     enum varve_compaction style;
     size_t level0_trigger;
-    size_t level0_stop; /* writes wait at this number of runs; 0: never */
+    size_t level0_stop; /* writes wait at this number of runs */
     size_t max_levels;
     size_t level_multiplier;
     uint64_t memtable_bytes;
@@ -135,6 +135,13 @@ static inline bool plan_is_empty(const struct compaction_plan *plan)
 bool policy_wants(const struct compaction_policy *policy, const struct table *table);
 bool policy_wants_all(const struct compaction_policy *policy);
 
+/* Records that a plan has to wait for a running compaction. */
+static inline void policy_set_blocked(const struct compaction_policy *policy)
+{
+    if (policy->blocked != NULL)
+        *policy->blocked = true;
+}
+
 /* True if two compactions may run at the same time and end in any order. */
 bool compaction_plans_agree(const struct compaction_plan *a, const struct compaction_plan *b);
 
@@ -163,16 +170,33 @@ bool compaction_lifts(const struct compaction_plan *plan, const struct compactio
  * writers can safely wait for it to fall. */
 size_t compaction_level0_runs(const struct version *version);
 
-/* How far compactions are behind: from 0 (they keep up) to 100 (writes have to wait). */
+/* The number of runs in level 0 beyond which writes are slowed down. */
+size_t compaction_level0_soft_limit(const struct compaction_policy *policy);
+
+/* The limits on the runs of a tier. From the soft limit on, they are merged even while other work
+ * is due, and beyond it writes are slowed down. At the hard limit, the tier takes no further run.
+ */
+static inline size_t compaction_tier_soft_limit(const struct compaction_policy *policy)
+{
+    return 2 * policy->level0_trigger;
+}
+static inline size_t compaction_tier_hard_limit(const struct compaction_policy *policy)
+{
+    return 3 * policy->level0_trigger;
+}
+
+/* The size in bytes at which a level of the leveled style is compacted. `level` is at least 1. */
+uint64_t compaction_level_target(const struct compaction_policy *policy, size_t level);
+
+/* How far compactions are behind: from 0 (they keep up) to 100 (a limit is reached). */
 struct compaction_debt {
     unsigned level0_percent; /* based on the number of runs in level 0 */
-    unsigned tiers_percent;  /* based on the size of the tiers relative to the last level */
+    unsigned tiers_percent;  /* based on the runs and sizes of the levels between 0 and the last */
 };
 
 /* Computes how far compactions are behind in this version, which decides how much writes are slowed
- * down. `level0_stop` is the number of runs in level 0 at which writes wait. */
+ * down. */
 struct compaction_debt compaction_debt_of(const struct version *version,
-                                          const struct compaction_policy *policy,
-                                          size_t level0_stop);
+                                          const struct compaction_policy *policy);
 
 #endif

@@ -30,6 +30,9 @@
  */
 #define OVERLAPPED_TABLES_MAX 8u
 
+/* A unit of a tier is large from this many tables' worth of bytes on. */
+#define LARGE_UNIT_TABLES 16u
+
 /* The search for the best unit of `tier` to compact into the level `output`. */
 struct unit_choice {
     const struct version *version;
@@ -74,8 +77,7 @@ static bool unit_is_free(const struct unit_choice *choice, const struct unit *un
             choice->output <= running->sources[0].level && choice->output < running->output_level;
         if (above || below || key_ranges_are_apart(&running->range, &unit->range))
             continue;
-        if (choice->policy->blocked != NULL)
-            *choice->policy->blocked = true;
+        policy_set_blocked(choice->policy);
         return false;
     }
     return true;
@@ -216,19 +218,25 @@ static enum varve_status plan_unit_into_last(const struct version *version,
 }
 
 /* Plans to compact the best unit (a group of overlapping tables) of `tier` into the last level. The
- * unit must have at least `depth_min` runs of the tier. The plan stays empty if there is no such
- * unit that can be compacted now. */
+ * unit must have at least `depth_min` runs of the tier, and overlap `range` unless that is NULL.
+ * The plan stays empty if there is no such unit that can be compacted now. */
 static enum varve_status plan_into_last(const struct version *version,
                                         const struct compaction_policy *policy, size_t tier,
-                                        size_t last, size_t depth_min, struct compaction_plan *plan)
+                                        const struct key_range *range, size_t depth_min,
+                                        struct compaction_plan *plan)
 {
-    struct unit_choice choice = {
-        .version = version, .policy = policy, .tier = tier, .output = last, .depth_min = depth_min};
+    const size_t last = policy->max_levels - 1;
+    struct unit_choice choice = {.version = version,
+                                 .policy = policy,
+                                 .tier = tier,
+                                 .output = last,
+                                 .under = range,
+                                 .depth_min = depth_min};
     struct key_range under = {0};
 
-    /* In a manual compaction of a range, a deeper tier may still have older entries of the chosen
-     * unit's keys. Newer entries must never move below older ones. So search again in that tier,
-     * among the units that overlap the chosen one, until no deeper tier has keys of the choice. */
+    /* A deeper tier may still have older entries of the chosen unit's keys. Newer entries must
+     * never move below older ones. So search again in that tier, among the units that overlap the
+     * chosen one, until no deeper tier has keys of the choice. */
     for (;;) {
         RETURN_UNLESS_OK(units_walk(version, choice.tier, last, unit_consider, &choice));
         if (!choice.found)
@@ -295,21 +303,48 @@ static enum varve_status plan_share(const struct version *version,
     return plan_down(version, policy, above, deepest, /* depth_min */ 1, plan);
 }
 
-/* Plans to merge runs in the first tier (a level between 0 and `last`) where too many overlap, so
- * that reads search fewer. The output goes one level down. The plan stays empty if there is no such
- * tier. */
+/* True if the plan's inputs are a large unit, with more bytes than lie under it in the last level.
+ */
+static bool outweighs_last_level(const struct version *version,
+                                 const struct compaction_policy *policy,
+                                 const struct compaction_plan *plan)
+{
+    const uint64_t bytes = plan_bytes(plan);
+    return bytes >= LARGE_UNIT_TABLES * policy->table_bytes &&
+           bytes >= key_range_bytes(&plan->range, version, policy->max_levels - 1);
+}
+
+/* Plans to merge a unit of `tier` that has at least `depth_min` runs. The output usually goes one
+ * level down. The plan stays empty if there is no such unit that can be compacted now. */
+static enum varve_status plan_runs_of_tier(const struct version *version,
+                                           const struct compaction_policy *policy, size_t tier,
+                                           size_t depth_min, struct compaction_plan *plan)
+{
+    if (tier + 1 == policy->max_levels - 1)
+        return plan_into_last(version, policy, tier, /* range */ NULL, depth_min, plan);
+
+    RETURN_UNLESS_OK(plan_down(version, policy, tier, tier + 1, depth_min, plan));
+    if (!outweighs_last_level(version, policy, plan))
+        return VARVE_OK;
+
+    /* Much is written where the last level has little, as in the import of a new prefix. Only the
+     * tables of that level divide units. So this one would grow with each tier, until its merge
+     * kept level 0 waiting for minutes. Take it to the last level now, which costs little more. */
+    const struct key_range range = plan->range;
+    compaction_plan_deinit(plan);
+    return plan_into_last(version, policy, tier, &range, /* depth_min */ 1, plan);
+}
+
+/* Plans to merge runs in the first tier (a level between 0 and the last) where `depth_min` of them
+ * overlap, so that reads search fewer. The plan stays empty if there is no such tier. */
 static enum varve_status plan_runs(const struct version *version,
-                                   const struct compaction_policy *policy, size_t last,
+                                   const struct compaction_policy *policy, size_t depth_min,
                                    struct compaction_plan *plan)
 {
-    const size_t trigger = runs_trigger(policy);
-    for (size_t tier = 1; tier < last && plan_is_empty(plan); tier++) {
-        if (version->levels[tier].run_count < trigger)
+    for (size_t tier = 1; tier + 1 < policy->max_levels && plan_is_empty(plan); tier++) {
+        if (version->levels[tier].run_count < depth_min)
             continue;
-        if (tier + 1 == last)
-            RETURN_UNLESS_OK(plan_into_last(version, policy, tier, last, trigger, plan));
-        else
-            RETURN_UNLESS_OK(plan_down(version, policy, tier, tier + 1, trigger, plan));
+        RETURN_UNLESS_OK(plan_runs_of_tier(version, policy, tier, depth_min, plan));
         plan->reason = COMPACTION_RUNS;
     }
     return VARVE_OK;
@@ -325,7 +360,7 @@ static enum varve_status plan_manual(const struct version *version,
         RETURN_UNLESS_OK(plan_level0(version, policy, last, plan));
     const size_t tier = deepest_wanted(version, policy, 1, last - 1);
     if (plan_is_empty(plan) && tier != 0)
-        return plan_into_last(version, policy, tier, last, /* depth_min */ 1, plan);
+        return plan_into_last(version, policy, tier, /* range */ NULL, /* depth_min */ 1, plan);
     return VARVE_OK;
 }
 
@@ -336,17 +371,14 @@ enum varve_status compaction_push_tiered(const struct version *version,
     size_t last = policy->max_levels - 1;
     if (level == 0)
         return plan_level0(version, policy, last, plan);
-    return plan_into_last(version, policy, level, last, /* depth_min */ 1, plan);
+    return plan_into_last(version, policy, level, /* range */ NULL, /* depth_min */ 1, plan);
 }
 
-enum varve_status compaction_plan_tiered(const struct version *version,
-                                         const struct compaction_policy *policy,
-                                         struct compaction_plan *plan)
+/* Plans the most urgent of the compactions that are due, or that an idle store can afford. */
+static enum varve_status plan_automatic(const struct version *version,
+                                        const struct compaction_policy *policy, size_t last,
+                                        struct compaction_plan *plan)
 {
-    const size_t last = policy->max_levels - 1;
-    if (policy->mode == COMPACTION_ON_REQUEST)
-        return plan_manual(version, policy, last, plan);
-
     /* The tiers together may have a share of the last level's size, a smaller one when idle. */
     uint64_t tiers_bytes = 0;
     for (size_t l = 1; l < last; l++)
@@ -358,15 +390,17 @@ enum varve_status compaction_plan_tiered(const struct version *version,
     const bool tiers_are_due = deepest > 0 && tiers_bytes >= share;
 
     /* Level 0 goes first, because it can stall writes. The tiers go first only if they have reached
-     * 1.5 times their share and level 0 is below twice its trigger. */
+     * 1.5 times their share and level 0 does not slow writes down yet. */
     const size_t runs = version->levels[0].run_count, trigger = runs_trigger(policy);
     const bool level0_is_due = runs >= trigger;
-    const bool tiers_first =
-        tiers_are_due && tiers_bytes >= share + share / 2 && runs < 2 * trigger;
+    const bool tiers_first = tiers_are_due && tiers_bytes >= share + share / 2 &&
+                             runs < compaction_level0_soft_limit(policy);
 
     /* A plan stays empty if a running compaction is in its way. The next one is then tried. */
     if (level0_is_due && !tiers_first)
         RETURN_UNLESS_OK(plan_level0(version, policy, last, plan));
+    if (plan_is_empty(plan)) /* under a lasting load the tiers stay due, so this cannot wait */
+        RETURN_UNLESS_OK(plan_runs(version, policy, compaction_tier_soft_limit(policy), plan));
     if (plan_is_empty(plan) && tiers_are_due) {
         RETURN_UNLESS_OK(plan_share(version, policy, deepest, last, plan));
         plan->reason = COMPACTION_SHARE;
@@ -374,9 +408,74 @@ enum varve_status compaction_plan_tiered(const struct version *version,
     if (plan_is_empty(plan) && level0_is_due && tiers_first)
         RETURN_UNLESS_OK(plan_level0(version, policy, last, plan));
 
-    /* Merging runs within the tiers only helps reads, and is wasted on tiers that are about to move
-     * to the last level. */
+    /* Merging fewer runs helps reads little, and is wasted on tiers that are about to move to the
+     * last level. */
     if (plan_is_empty(plan) && !tiers_are_due)
-        return plan_runs(version, policy, last, plan);
+        return plan_runs(version, policy, trigger, plan);
+    return VARVE_OK;
+}
+
+/* True if the plan could take a tier beyond its hard limit on runs. */
+static bool overfills_tier(const struct version *version, const struct compaction_policy *policy,
+                           const struct compaction_plan *plan)
+{
+    const size_t level = plan->output_level, limit = compaction_tier_hard_limit(policy);
+    const bool adds_run = !plan_is_empty(plan) && plan->output_run_id == 0;
+    if (!adds_run || level + 1 == policy->max_levels)
+        return false;
+
+    /* The store was opened like this, after other options or an earlier release. All writes would
+     * wait until the whole tier is merged. Its debt slows them down enough for that to end. */
+    size_t runs = version->levels[level].run_count;
+    if (runs > limit)
+        return false;
+
+    for (size_t i = 0; i < policy->running_count; i++) /* each may add a run when it ends */
+        if (policy->running[i]->output_level == level)
+            runs++;
+    return runs >= limit;
+}
+
+/* Plans a step towards room for another run in a tier that is at its hard limit. The plan stays
+ * empty only if a running compaction or a quarantined table is in the way. */
+static enum varve_status plan_room_in_tier(const struct version *version,
+                                           const struct compaction_policy *policy, size_t tier,
+                                           struct compaction_plan *plan)
+{
+    /* The runs may overlap anywhere, also outside the range of a manual compaction. */
+    struct compaction_policy anywhere = *policy;
+    anywhere.mode = COMPACTION_DUE;
+    anywhere.start = anywhere.end = (struct varve_slice){0};
+    anywhere.manual_sequence = 0;
+    RETURN_UNLESS_OK(
+        plan_runs_of_tier(version, &anywhere, tier, compaction_tier_soft_limit(policy), plan));
+
+    /* Few of the runs overlap if their trivial moves have not happened, as around quarantined
+     * tables. Writers may be waiting, so take any unit then. */
+    if (plan_is_empty(plan) && policy->running_count == 0)
+        RETURN_UNLESS_OK(plan_runs_of_tier(version, &anywhere, tier, /* depth_min */ 1, plan));
+    else if (plan_is_empty(plan))
+        policy_set_blocked(policy);
+    plan->reason = COMPACTION_RUNS;
+    return VARVE_OK;
+}
+
+enum varve_status compaction_plan_tiered(const struct version *version,
+                                         const struct compaction_policy *policy,
+                                         struct compaction_plan *plan)
+{
+    const size_t last = policy->max_levels - 1;
+    if (policy->mode == COMPACTION_ON_REQUEST)
+        RETURN_UNLESS_OK(plan_manual(version, policy, last, plan));
+    else
+        RETURN_UNLESS_OK(plan_automatic(version, policy, last, plan));
+
+    /* A full tier has to make room first, and so may the one below it. Meanwhile the levels above
+     * fill up, until level 0 stops the writers. */
+    while (overfills_tier(version, policy, plan)) {
+        const size_t tier = plan->output_level;
+        compaction_plan_deinit(plan);
+        RETURN_UNLESS_OK(plan_room_in_tier(version, policy, tier, plan));
+    }
     return VARVE_OK;
 }

@@ -49,6 +49,17 @@ bool key_range_meets_level(const struct key_range *range, const struct version *
     return false;
 }
 
+uint64_t key_range_bytes(const struct key_range *range, const struct version *version, size_t level)
+{
+    uint64_t bytes = 0;
+    for (size_t r = 0; r < version->levels[level].run_count; r++) {
+        const struct table_list inside = key_range_tables(range, &version->levels[level].runs[r]);
+        for (size_t t = 0; t < inside.count; t++)
+            bytes += inside.tables[t]->meta.file_bytes;
+    }
+    return bytes;
+}
+
 bool level_has_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t level)
 {
@@ -393,8 +404,7 @@ void plan_finish_or_clear(const struct compaction_policy *policy, struct compact
     for (size_t i = 0; i < policy->running_count; i++) {
         if (compaction_plans_agree(policy->running[i], plan))
             continue;
-        if (policy->blocked != NULL)
-            *policy->blocked = true;
+        policy_set_blocked(policy);
         compaction_plan_deinit(plan);
         return;
     }

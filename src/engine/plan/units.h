@@ -11,6 +11,9 @@
 struct table_list key_range_tables(const struct key_range *range, const struct run *run);
 bool key_range_meets_level(const struct key_range *range, const struct version *version,
                            size_t level);
+/* The size of the tables of a level that overlap the range. */
+uint64_t key_range_bytes(const struct key_range *range, const struct version *version,
+                         size_t level);
 
 /* Extends the range until no table of `level` is only partly inside. */
 void key_range_widen(struct key_range *range, const struct version *version, size_t level);

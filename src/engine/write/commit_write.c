@@ -148,13 +148,12 @@ static enum varve_status ranges_prepare(struct commit_write *write,
     return status;
 }
 
-/* Writes a commit group to the WAL, and syncs it if a member has asked for that. Sleeps first if
- * compactions are behind. Readers do not see the group until group_publish. */
+/* Writes a commit group to the WAL, and syncs it if a member has asked for that. Readers do not see
+ * the group until group_publish. */
 static enum varve_status group_write(struct commit_env *env, const struct commit_group *group)
 {
     struct commit_write *write = write_of(env);
     const struct write_size *size = &group->size;
-    write_room_slow_down_locked(write->room, size);
 
     /* Allocate first. Once the frame is in the WAL, publishing the group must not fail. */
     enum varve_status status =

@@ -129,7 +129,7 @@ static const char *cause_text(enum varve_stall_cause cause)
     case VARVE_STALL_BY_MEMTABLES:
         return "memtables are waiting to be flushed";
     case VARVE_STALL_BY_TIERS:
-        return "the tiers above the last level are too large";
+        return "the levels between 0 and the last are too large, or have too many runs";
     case VARVE_STALL_BY_MEMORY:
         return "memory is low";
     case VARVE_STALL_BY_NOTHING:

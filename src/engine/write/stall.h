@@ -46,7 +46,7 @@ void stall_deinit(struct stall *stall);
 
 /* Sets how far compactions are behind (the debt), by which writes are slowed down, and logs the
  * beginning of a slowdown. The debt is the larger of two percentages: that of level 0, and that of
- * the tiers above the last level. Call it for each new version. This function and the following may
+ * the deeper levels. Call it for each new version. This function and the following may
  * be called on any thread, with any locks held except leaf locks. */
 void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 

@@ -111,6 +111,7 @@ static struct compaction_policy policy_make(enum varve_compaction style, enum co
         .style = style,
         .mode = mode,
         .level0_trigger = 3,
+        .level0_stop = 10,
         .max_levels = 4,
         .level_multiplier = 4,
         .memtable_bytes = 4 * ENTRY_BYTES,
@@ -193,8 +194,6 @@ TEST_EACH(planner_chooses_the_tables_that_the_named_rule_demands, script, script
     version_unref(version);
 }
 
-#define LEVEL0_STOP 10u
-
 /* Sizes are in entries here. The policy of policy_make allows 6 runs in level 0. It allows the
  * tiers 24 entries, which is 6 memtables, plus 25 % of the last level. */
 static const struct debt_case {
@@ -226,18 +225,33 @@ static const struct debt_case {
      "1/3/3:a-k*50 2/2/2:a-k*14 3/1/1:a-k*100",
      {.tiers_percent = 30}},
     {"the debt ends at 100 %", TIERED, "1/3/3:a-k*900 3/1/1:a-k*100", {.tiers_percent = 100}},
-    {"the leveled style has no tiers", LEVELED, "1/3/3:a-k*900 3/1/1:a-k*100", {0}},
+    {"6 runs in a tier are allowed",
+     TIERED,
+     "2/7/7:a-k 2/6/6:a-k 2/5/5:a-k 2/4/4:a-k 2/3/3:a-k 2/2/2:a-k 3/1/1:a-k*100",
+     {0}},
+    {"7 runs in a tier are a third of the way from 6 to 9",
+     TIERED,
+     "2/8/8:a-k 2/7/7:a-k 2/6/6:a-k 2/5/5:a-k 2/4/4:a-k 2/3/3:a-k 2/2/2:a-k 3/1/1:a-k*100",
+     {.tiers_percent = 33}},
+    {"leveled: level 2 may have twice its target of 48", LEVELED, "2/3/3:a-k*96", {0}},
+    {"leveled: 7/3 of the target count like 7 runs, which is halfway from 6 to 8",
+     LEVELED,
+     "2/3/3:a-k*112",
+     {.tiers_percent = 50}},
+    {"leveled: level 1 may have four times its target of 12", LEVELED, "1/3/3:a-k*48", {0}},
+    {"leveled: the last level has no target", LEVELED, "3/1/1:a-k*9000", {0}},
 };
 
 /* The debt decides how much writes are slowed down. That of level 0 rises from 0 at twice the
  * trigger to 100 % at level0_stop. That of the tiers rises from 0 at their allowed size to 100 % at
- * twice that size. The name of each row has its arithmetic. */
+ * twice that size, and from twice the trigger to three times that in runs. The name of each row has
+ * its arithmetic. */
 TEST_EACH(compaction_debt_rises_linearly_above_what_is_allowed, expected, debt_cases)
 {
     const struct compaction_policy policy = policy_make(expected->style, COMPACTION_DUE);
     struct version *version = version_parse(expected->version);
 
-    const struct compaction_debt debt = compaction_debt_of(version, &policy, LEVEL0_STOP);
+    const struct compaction_debt debt = compaction_debt_of(version, &policy);
 
     ck_assert_uint_eq(debt.level0_percent, expected->debt.level0_percent);
     ck_assert_uint_eq(debt.tiers_percent, expected->debt.tiers_percent);

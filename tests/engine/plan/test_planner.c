@@ -68,6 +68,7 @@ static void sim_pick_policy(struct sim *sim)
     policy->style =
         prng_chance(&sim->prng, 50) ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
     policy->level0_trigger = prng_between(&sim->prng, 2, 5);
+    policy->level0_stop = 6 * policy->level0_trigger; /* as by default */
     policy->max_levels = prng_between(&sim->prng, 2, VARVE_LEVELS_MAX);
     policy->level_multiplier = prng_between(&sim->prng, 2, 4);
     policy->memtable_bytes = SIM_ENTRY_BYTES * prng_between(&sim->prng, 1, 8);

@@ -67,6 +67,7 @@ struct compaction_policy plan_text_policy(char *words)
     struct compaction_policy policy = {
         .style = VARVE_COMPACTION_TIERED,
         .level0_trigger = 4,
+        .level0_stop = 24,
         .max_levels = 7,
         .level_multiplier = 10,
         .memtable_bytes = 64,
