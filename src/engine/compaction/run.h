@@ -8,10 +8,11 @@
 
 #include "engine/compaction/running.h"
 
-/* What to plan. All fields except the mode are only for COMPACTION_ON_REQUEST (plan/plan.h);
- * the keys are borrowed. */
+/* What to plan; see struct compaction_policy in plan/plan.h. */
 struct compaction_task {
     enum compaction_mode mode;
+    bool has_manual_request;
+    /* The rest is only for COMPACTION_ON_REQUEST. The keys are borrowed. */
     struct varve_slice start, end;
     uint64_t manual_sequence, manual_time_ms;
     bool for_reads;     /* iterators found much garbage in the range */

@@ -116,27 +116,11 @@ static double level_score(const struct version *version, const struct compaction
            (double)compaction_level_target(policy, level);
 }
 
-/* For manual compactions: returns the topmost level that has wanted tables and is not marked in
- * `tried`, or max_levels if there is none. The deepest level with wanted tables is the destination
- * and is skipped, unless it is level 0. */
-static size_t level_choose_manual(const struct version *version,
-                                  const struct compaction_policy *policy, const bool *tried)
-{
-    size_t deepest = deepest_wanted(version, policy, 1, policy->max_levels - 1);
-    for (size_t l = 0; l < deepest || l == 0; l++)
-        if (!tried[l] && level_has_wanted(version, policy, l))
-            return l;
-    return policy->max_levels;
-}
-
 /* Returns the level to compact into the next one, or max_levels if there is none. That is the one
  * with the highest score, among those that are due and not marked in `tried`. */
 static size_t level_choose(const struct version *version, const struct compaction_policy *policy,
                            const bool *tried)
 {
-    if (policy->mode == COMPACTION_ON_REQUEST)
-        return level_choose_manual(version, policy, tried);
-
     size_t chosen = policy->max_levels;
     double best = 0;
     for (size_t l = 0; l + 1 < policy->max_levels; l++) {
@@ -161,11 +145,32 @@ enum varve_status compaction_push_leveled(const struct version *version,
     return plan_cheapest_table(version, policy, level, plan);
 }
 
+/* Plans the next step of a manual compaction, which takes the wanted tables down to the deepest
+ * level that has some. No level begins before the one above it is done, because the level below it
+ * would then be rewritten twice. */
+static enum varve_status plan_manual(const struct version *version,
+                                     const struct compaction_policy *policy,
+                                     struct compaction_plan *plan)
+{
+    const size_t level = topmost_wanted(version, policy);
+    if (level == 0)
+        return compaction_push_leveled(version, policy, 0, plan);
+    if (level >= deepest_wanted(version, policy, 1, policy->max_levels - 1))
+        return VARVE_OK;
+
+    struct table *wide = table_beyond_request(version, policy, level, level + 1);
+    if (wide != NULL)
+        return plan_split_at_request(version, policy, wide, level + 1, plan);
+    return plan_cheapest_table(version, policy, level, plan);
+}
+
 enum varve_status compaction_plan_leveled(const struct version *version,
                                           const struct compaction_policy *policy,
                                           struct compaction_plan *plan)
 {
     bool tried[VARVE_LEVELS_MAX] = {false};
+    if (policy->mode == COMPACTION_ON_REQUEST)
+        return plan_manual(version, policy, plan);
 
     /* If the most urgent level cannot be compacted now, try the next one. */
     while (plan_is_empty(plan)) {

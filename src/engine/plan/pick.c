@@ -296,9 +296,11 @@ static enum varve_status planners_try(const struct version *version,
      * request, or to keep the list of tombstones from filling up. */
     if (plan_is_empty(plan) && !is_manual)
         RETURN_UNLESS_OK(plan_garbage(version, policy, plan));
-    if (plan_is_empty(plan) && !is_manual)
+    /* This could rejoin the tables that a manual compaction has split, again and again. */
+    if (plan_is_empty(plan) && !is_manual && !policy->has_manual_request)
         RETURN_UNLESS_OK(plan_merge_tiny_tables(version, policy, plan));
-    if (plan_is_empty(plan) && (is_manual || range_list_is_long(version->ranges)))
+    const bool is_last_manual_step = is_manual && !policy_is_blocked(policy);
+    if (plan_is_empty(plan) && (is_last_manual_step || range_list_is_long(version->ranges)))
         return plan_range_rewrite(version, policy, plan);
     return VARVE_OK;
 }

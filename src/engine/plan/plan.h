@@ -71,6 +71,7 @@ struct compaction_policy {
      * that have an entry at or below `manual_sequence`, and counts entries as expired only if they
      * had expired by `manual_time_ms`. 0 means no limit. */
     uint64_t manual_sequence, manual_time_ms;
+    bool has_manual_request;                  /* a manual compaction is queued or under way */
     const struct table *only;                 /* if not NULL, the only table that a recheck wants */
     struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
     bool *blocked; /* set if a plan has to wait for a running compaction; may be NULL */
@@ -140,6 +141,11 @@ static inline void policy_set_blocked(const struct compaction_policy *policy)
 {
     if (policy->blocked != NULL)
         *policy->blocked = true;
+}
+
+static inline bool policy_is_blocked(const struct compaction_policy *policy)
+{
+    return policy->blocked != NULL && *policy->blocked;
 }
 
 /* True if two compactions may run at the same time and end in any order. */

@@ -10,7 +10,8 @@ enum varve_status compaction_plan_styled(const struct version *version,
     else
         RETURN_UNLESS_OK(compaction_plan_tiered(version, policy, plan));
 
-    if (plan_is_empty(plan) && policy->mode == COMPACTION_ON_REQUEST)
+    /* A step that only waits for a running compaction may rewrite the same tables again. */
+    if (plan_is_empty(plan) && policy->mode == COMPACTION_ON_REQUEST && !policy_is_blocked(policy))
         return plan_manual_rewrite(version, policy, plan);
     return VARVE_OK;
 }

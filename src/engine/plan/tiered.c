@@ -350,18 +350,29 @@ static enum varve_status plan_runs(const struct version *version,
     return VARVE_OK;
 }
 
-/* Plans the next step of a manual compaction, which moves all wanted tables to the last level:
- * first those of level 0, and then those of the tiers, beginning with the deepest. */
+/* Plans the next step of a manual compaction. It gathers the wanted tables from the top down, so
+ * that they reach the last level together, and that is rewritten only once. For the same reason, no
+ * level begins while the one above it waits for a running compaction. */
 static enum varve_status plan_manual(const struct version *version,
                                      const struct compaction_policy *policy, size_t last,
                                      struct compaction_plan *plan)
 {
-    if (level_has_wanted(version, policy, 0))
-        RETURN_UNLESS_OK(plan_level0(version, policy, last, plan));
-    const size_t tier = deepest_wanted(version, policy, 1, last - 1);
-    if (plan_is_empty(plan) && tier != 0)
+    const size_t tier = topmost_wanted(version, policy);
+    if (tier == 0)
+        return plan_level0(version, policy, last, plan);
+    if (tier >= last)
+        return VARVE_OK;
+
+    struct table *wide = table_beyond_request(version, policy, tier, last);
+    if (wide != NULL)
+        return plan_split_at_request(version, policy, wide, last, plan);
+    if (tier == deepest_wanted(version, policy, tier, last - 1))
         return plan_into_last(version, policy, tier, /* range */ NULL, /* depth_min */ 1, plan);
-    return VARVE_OK;
+
+    size_t output = tier + 1;
+    while (version->levels[output].run_count == 0) /* an empty tier would only add a rewrite */
+        output++;
+    return plan_down(version, policy, tier, output, /* depth_min */ 1, plan);
 }
 
 enum varve_status compaction_push_tiered(const struct version *version,

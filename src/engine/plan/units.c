@@ -70,6 +70,14 @@ bool level_has_wanted(const struct version *version, const struct compaction_pol
     return false;
 }
 
+size_t topmost_wanted(const struct version *version, const struct compaction_policy *policy)
+{
+    size_t level = 0;
+    while (level < VARVE_LEVELS_MAX && !level_has_wanted(version, policy, level))
+        level++;
+    return level;
+}
+
 size_t deepest_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t from, size_t to)
 {
@@ -423,6 +431,61 @@ enum varve_status plan_in_place(const struct compaction_policy *policy, struct t
     };
     RETURN_UNLESS_OK(plan_add_tables(plan, tables));
     plan_finish_or_clear(policy, plan);
+    return VARVE_OK;
+}
+
+#define REQUEST_BOUNDARIES_MAX 2u
+
+/* Finds the boundaries that separate the tables of `level` which the range of a manual compaction
+ * needs from those before and after them. Each is the last key of a table. Returns their number. */
+static size_t request_boundaries(const struct compaction_policy *policy, const struct level *level,
+                                 struct varve_slice ret_boundaries[REQUEST_BOUNDARIES_MAX])
+{
+    if (level->run_count == 0)
+        return 0;
+    const struct run *run = &level->runs[0];
+    const size_t first = policy->start.size > 0 ? run_first(run, policy->start) : 0;
+    const size_t last = policy->end.size > 0 ? run_first(run, policy->end) : run->table_count;
+
+    size_t count = 0;
+    if (first > 0)
+        ret_boundaries[count++] = table_last_key(run->tables[first - 1]);
+    if (last + 1 < run->table_count)
+        ret_boundaries[count++] = table_last_key(run->tables[last]);
+    return count;
+}
+
+struct table *table_beyond_request(const struct version *version,
+                                   const struct compaction_policy *policy, size_t upper,
+                                   size_t lower)
+{
+    struct varve_slice boundaries[REQUEST_BOUNDARIES_MAX];
+    const size_t count = request_boundaries(policy, &version->levels[lower], boundaries);
+    for (size_t b = 0; b < count; b++)
+        for (size_t l = upper; l < lower; l++)
+            for (size_t r = 0; r < version->levels[l].run_count; r++) {
+                struct table *table = run_find(&version->levels[l].runs[r], boundaries[b]);
+                if (table == NULL || varve_slice_compare(table_last_key(table), boundaries[b]) == 0)
+                    continue; /* no table of this run crosses the boundary */
+
+                /* The tiered style compacts whole units, which also have unwanted tables. */
+                if (policy->style == VARVE_COMPACTION_TIERED || policy_wants(policy, table))
+                    return table;
+            }
+    return NULL;
+}
+
+enum varve_status plan_split_at_request(const struct version *version,
+                                        const struct compaction_policy *policy, struct table *table,
+                                        size_t lower, struct compaction_plan *plan)
+{
+    RETURN_UNLESS_OK(plan_in_place(policy, (struct table_list){&table, 1}, plan));
+    if (plan_is_empty(plan))
+        return VARVE_OK;
+    plan->boundaries = calloc(REQUEST_BOUNDARIES_MAX, sizeof *plan->boundaries);
+    if (plan->boundaries == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    plan->boundary_count = request_boundaries(policy, &version->levels[lower], plan->boundaries);
     return VARVE_OK;
 }
 

@@ -20,6 +20,8 @@ void key_range_widen(struct key_range *range, const struct version *version, siz
 
 bool level_has_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t level);
+/* The topmost level that has a wanted table; VARVE_LEVELS_MAX if there is none. */
+size_t topmost_wanted(const struct version *version, const struct compaction_policy *policy);
 /* The deepest level between `from` and `to` that has a wanted table; 0 if there is none. */
 size_t deepest_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t from, size_t to);
@@ -88,6 +90,18 @@ void plan_finish_or_clear(const struct compaction_policy *policy, struct compact
  * `plan` must be empty, and stays so if a running compaction is in the way. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status plan_in_place(const struct compaction_policy *policy,
                                            struct table_list tables, struct compaction_plan *plan);
+
+/* Returns a table that would draw a manual compaction into more of the level `lower` than the
+ * requested range needs, or NULL. It searches the levels from `upper` to the one above `lower`. */
+struct table *table_beyond_request(const struct version *version,
+                                   const struct compaction_policy *policy, size_t upper,
+                                   size_t lower);
+/* Plans to rewrite such a table in place, so that the parts beyond the request become tables of
+ * their own. The plan stays empty if it may not run now. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status plan_split_at_request(const struct version *version,
+                                                   const struct compaction_policy *policy,
+                                                   struct table *table, size_t lower,
+                                                   struct compaction_plan *plan);
 
 /* The newest run of a level, including one that a running compaction is about to create; 0 if there
  * is none. */

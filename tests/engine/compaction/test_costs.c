@@ -272,6 +272,72 @@ TEST(tiny_table_that_spans_all_keys_causes_no_compaction_of_the_whole_store)
 }
 
 /*
+ * Manual compactions.
+ */
+
+#define LARGE_STORE_KEYS (10 * KEYS) /* a hundred tables */
+
+/* Opens a large store in which `overwrites` random keys have newer entries above the deepest level.
+ */
+static void open_large_store(struct fixture *f, enum varve_compaction style, unsigned overwrites)
+{
+    open_store(f, style);
+    for (unsigned i = 0; i < LARGE_STORE_KEYS; i++)
+        put_key(f, i);
+    rig_compact_fully(f->db);
+    for (unsigned i = 0; i < overwrites; i++) {
+        put_key(f, (unsigned)prng_below(&f->prng, LARGE_STORE_KEYS));
+        rig_run_jobs(f->db);
+    }
+}
+
+/* A seventh of the keys fills several tiers, but not their share of a quarter. If each tier went to
+ * the last level by itself, that would be rewritten at least twice. */
+TEST_EACH(full_compaction_rewrites_the_store_about_once, style, compaction_styles)
+{
+    struct fixture f;
+    open_large_store(&f, style->compaction, /* overwrites */ LARGE_STORE_KEYS / 7);
+    const struct varve_stats before = rig_stats(f.db);
+
+    rig_compact_fully(f.db);
+
+    const uint64_t written =
+        rig_stats(f.db).compaction_bytes_written - before.compaction_bytes_written;
+    ck_assert_uint_lt(written, before.table_bytes * 3 / 2);
+    ck_assert_uint_eq(run_count(&f), 1);
+    fixture_close_and_deinit(&f);
+}
+
+static const struct scattering {
+    const char *name;
+    enum varve_compaction style;
+    unsigned overwrites;
+} scatterings[] = {
+    {"tiered, one table spans the store", VARVE_COMPACTION_TIERED, .overwrites = 100},
+    {"leveled, one table spans the store", VARVE_COMPACTION_LEVELED, .overwrites = 100},
+    {"tiered, several levels", VARVE_COMPACTION_TIERED, .overwrites = LARGE_STORE_KEYS / 7},
+    {"leveled, several levels", VARVE_COMPACTION_LEVELED, .overwrites = LARGE_STORE_KEYS / 7},
+};
+
+/* The tables with these keys also have others, all over the store. They must not draw in the tables
+ * under those. What remains is level 0, and a table or two of each run. */
+TEST_EACH(compaction_of_ten_keys_rewrites_few_tables, scattering, scatterings)
+{
+    const unsigned first = LARGE_STORE_KEYS / 2, end = first + 10;
+    struct fixture f;
+    open_large_store(&f, scattering->style, scattering->overwrites);
+    delete_keys(&f, first, end);
+    const uint64_t before = rig_stats(f.db).compaction_bytes_written;
+
+    ck_ok(varve_compact_range(f.db, rig_key_slice(first), rig_key_slice(end), /* wait */ true));
+
+    ck_assert_uint_lt(rig_stats(f.db).compaction_bytes_written - before,
+                      12 * f.options.table_bytes);
+    rig_expect_absent(f.db, rig_key(first));
+    fixture_close_and_deinit(&f);
+}
+
+/*
  * Failures.
  */
 
