@@ -11,6 +11,7 @@
 /* What to plan; see struct compaction_policy in plan/plan.h. */
 struct compaction_task {
     enum compaction_mode mode;
+    uint64_t load_bytes;
     bool has_manual_request;
     /* The rest is only for COMPACTION_ON_REQUEST. The keys are borrowed. */
     struct varve_slice start, end;

@@ -136,10 +136,11 @@ void background_schedule_compaction(struct background *background)
     background_submit_slot(background, slot);
 }
 
-void background_request_idle_compactions(struct background *background)
+void background_request_idle_compactions(struct background *background, uint64_t load_bytes)
 {
     mutex_lock(&background->mu.lock);
     background->mu.idle_compactions = true;
+    background->mu.load_bytes = load_bytes;
     struct compaction_slot *slot = background_request_compaction_locked(background);
     mutex_unlock(&background->mu.lock);
     background_submit_slot(background, slot);

@@ -78,6 +78,7 @@ struct background {
          * found no work. */
         bool has_caught_up;
         bool idle_compactions; /* automatic compactions include the idle ones */
+        uint64_t load_bytes;   /* what the load before those has flushed */
     } mu;
     atomic_bool has_compacted; /* a compaction has begun since the open */
     struct thread_job flush_job, log_job, sweep_job, sample_job;
@@ -92,8 +93,8 @@ void background_schedule_sweep(struct background *background);
 void background_schedule_sample(struct background *background);
 void background_schedule_compaction(struct background *background);
 /* Like background_schedule_compaction, but also enables idle compactions until none are left or the
- * store is busy again. */
-void background_request_idle_compactions(struct background *background);
+ * store is busy again. `load_bytes` is what the ended load has flushed, and limits their work. */
+void background_request_idle_compactions(struct background *background, uint64_t load_bytes);
 
 /* Schedules the flush and a compaction again if the delay after a failed job has passed. Returns
  * true if a retry is still waiting for its time. wal.lock may be held. */

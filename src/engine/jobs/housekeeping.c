@@ -72,8 +72,10 @@ static void idle_compactions_request(struct housekeeping *self)
 {
     if (!self->was_busy || !core_is_quiet(self->core))
         return;
+    const uint64_t flush_bytes = atomic_load(&self->core->counters.flush_bytes);
+    background_request_idle_compactions(self->background, flush_bytes - self->idle_flush_bytes);
+    self->idle_flush_bytes = flush_bytes;
     self->was_busy = false;
-    background_request_idle_compactions(self->background);
 }
 
 /* Flushes the memtable of a store at rest if its WAL is long. Otherwise the WAL would occupy its

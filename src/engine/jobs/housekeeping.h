@@ -41,7 +41,8 @@ struct housekeeping {
     const struct manual *manual;
     struct write_room *room;              /* tests whether the log can grow */
     uint64_t measured_us, measured_bytes; /* time and total written bytes at the last measurement */
-    bool was_busy; /* there has been load since idle compactions were last requested */
+    bool was_busy;             /* there has been load since idle compactions were last requested */
+    uint64_t idle_flush_bytes; /* the total of flushed bytes at that request */
     /* Read-triggered compactions. */
     struct {
         uint64_t began_us;     /* of the running one; 0: none */

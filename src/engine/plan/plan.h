@@ -28,13 +28,14 @@
 
 enum compaction_mode {
     COMPACTION_DUE, /* a level exceeds its trigger */
-    /* After a period of load. Compacts more than is due, so that reads search fewer runs. */
+    /* After a period of load. Compacts more than is due, so that reads search fewer runs, but only
+     * in proportion to that load. */
     COMPACTION_WHEN_IDLE,
     /* A manual compaction: moves everything in the policy's range to the deepest level. */
     COMPACTION_ON_REQUEST,
 };
 
-/* With COMPACTION_WHEN_IDLE these replace COMPACTION_TIER_SHARE_PERCENT and level0_trigger. */
+/* After a large load, these replace COMPACTION_TIER_SHARE_PERCENT and level0_trigger. */
 #define COMPACTION_IDLE_SHARE_PERCENT COMPACTION_NEWER_PERCENT_MIN
 #define COMPACTION_IDLE_TRIGGER 2u
 
@@ -59,6 +60,7 @@ struct compaction_policy {
     uint64_t table_bytes;
     struct snapshots_keep keep; /* the GC horizon */
     enum compaction_mode mode;
+    uint64_t load_bytes; /* with COMPACTION_WHEN_IDLE: what the ended load has flushed */
     enum compression compression_bottom; /* of the last level */
     /* The running compactions. A new plan must be able to run at the same time as each of them; see
      * compaction_plans_agree. */

@@ -33,6 +33,9 @@
 /* A unit of a tier is large from this many tables' worth of bytes on. */
 #define LARGE_UNIT_TABLES 16u
 
+/* Each byte that a period of load has flushed pays for merging this many when it ends. */
+#define IDLE_BYTES_PER_LOAD_BYTE 2u
+
 /* The search for the best unit of `tier` to compact into the level `output`. */
 struct unit_choice {
     const struct version *version;
@@ -105,12 +108,6 @@ static void unit_consider(void *context, const struct unit *unit)
     choice->found = true;
     choice->unit = *unit;
     choice->score = score;
-}
-
-/* The number of runs at which a level is compacted. */
-static size_t runs_trigger(const struct compaction_policy *policy)
-{
-    return policy->mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE_TRIGGER : policy->level0_trigger;
 }
 
 /* The deepest tier below `tier` with keys in the range; 0 if there is none. */
@@ -252,7 +249,8 @@ static enum varve_status plan_into_last(const struct version *version,
 
 /* Plans to compact the best unit (a group of overlapping tables) of `tier` into a run of the deeper
  * tier `output`, whose tables are not rewritten. The unit must have at least `depth_min` runs, and
- * the tiers in between must be empty. The plan stays empty if no unit can be compacted now. */
+ * the tiers in between must be empty. `output` may also be `tier` itself, if no table is in
+ * quarantine. The plan stays empty if no unit can be compacted now. */
 static enum varve_status plan_down(const struct version *version,
                                    const struct compaction_policy *policy, size_t tier,
                                    size_t output, size_t depth_min, struct compaction_plan *plan)
@@ -269,7 +267,10 @@ static enum varve_status plan_down(const struct version *version,
 
     RETURN_UNLESS_OK(plan_add_level(plan, version, tier, &choice.unit.range));
     plan->output_level = (uint32_t)output;
-    plan->output_run_id = level_run_to_join(version, policy, output, &choice.unit.range);
+    if (output == tier) /* the output takes the place of the unit's newest run */
+        plan->output_run_id = plan->sources[0].run.id;
+    else
+        plan->output_run_id = level_run_to_join(version, policy, output, &choice.unit.range);
     plan->output_bytes = policy->table_bytes * TIER_TABLE_MAX_FACTOR;
     plan->move = plan_can_move(policy, plan);
 
@@ -350,6 +351,26 @@ static enum varve_status plan_runs(const struct version *version,
     return VARVE_OK;
 }
 
+/* Plans to merge overlapping runs of an idle store, in those upper levels that the ended load has
+ * paid for. The output stays in its level. If each pause took small runs down, those of the last
+ * tier would be small too, and it would be rewritten far more often. */
+static enum varve_status plan_idle_merge(const struct version *version,
+                                         const struct compaction_policy *policy,
+                                         struct compaction_plan *plan)
+{
+    if (policy->quarantine != NULL) /* a quarantined table may lie between the runs */
+        return VARVE_OK;
+
+    uint64_t bytes = 0;
+    for (size_t l = 0; l + 1 < policy->max_levels && plan_is_empty(plan); l++) {
+        bytes += version_level_bytes(version, l);
+        if (bytes / IDLE_BYTES_PER_LOAD_BYTE > policy->load_bytes)
+            break;
+        RETURN_UNLESS_OK(plan_down(version, policy, l, l, COMPACTION_IDLE_TRIGGER, plan));
+    }
+    return VARVE_OK;
+}
+
 /* Plans the next step of a manual compaction. It gathers the wanted tables from the top down, so
  * that they reach the last level together, and that is rewritten only once. For the same reason, no
  * level begins while the one above it waits for a running compaction. */
@@ -390,20 +411,28 @@ static enum varve_status plan_automatic(const struct version *version,
                                         const struct compaction_policy *policy, size_t last,
                                         struct compaction_plan *plan)
 {
-    /* The tiers together may have a share of the last level's size, a smaller one when idle. */
+    /* The lower limits of an idle store may have the whole last level rewritten. So they apply only
+     * after a load that is large enough to have that done anyway. */
+    const uint64_t one_percent = version_level_bytes(version, last) / 100;
+    const bool is_idle = policy->mode == COMPACTION_WHEN_IDLE;
+    uint64_t share = one_percent * COMPACTION_TIER_SHARE_PERCENT;
+    size_t level0_trigger = policy->level0_trigger;
+    if (is_idle && policy->load_bytes >= share) {
+        share = one_percent * COMPACTION_IDLE_SHARE_PERCENT;
+        level0_trigger = COMPACTION_IDLE_TRIGGER;
+    }
+
+    /* The tiers together may have that share of the last level's size. */
     uint64_t tiers_bytes = 0;
     for (size_t l = 1; l < last; l++)
         tiers_bytes += version_level_bytes(version, l);
-    const uint64_t percent = policy->mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE_SHARE_PERCENT
-                                                                  : COMPACTION_TIER_SHARE_PERCENT;
-    const uint64_t share = version_level_bytes(version, last) / 100 * percent;
     const size_t deepest = deepest_wanted(version, policy, 1, last - 1); /* 0: all are empty */
     const bool tiers_are_due = deepest > 0 && tiers_bytes >= share;
 
     /* Level 0 goes first, because it can stall writes. The tiers go first only if they have reached
      * 1.5 times their share and level 0 does not slow writes down yet. */
-    const size_t runs = version->levels[0].run_count, trigger = runs_trigger(policy);
-    const bool level0_is_due = runs >= trigger;
+    const size_t runs = version->levels[0].run_count;
+    const bool level0_is_due = runs >= level0_trigger;
     const bool tiers_first = tiers_are_due && tiers_bytes >= share + share / 2 &&
                              runs < compaction_level0_soft_limit(policy);
 
@@ -422,7 +451,9 @@ static enum varve_status plan_automatic(const struct version *version,
     /* Merging fewer runs helps reads little, and is wasted on tiers that are about to move to the
      * last level. */
     if (plan_is_empty(plan) && !tiers_are_due)
-        return plan_runs(version, policy, trigger, plan);
+        RETURN_UNLESS_OK(plan_runs(version, policy, policy->level0_trigger, plan));
+    if (plan_is_empty(plan) && !tiers_are_due && is_idle)
+        return plan_idle_merge(version, policy, plan);
     return VARVE_OK;
 }
 

@@ -110,6 +110,7 @@ static struct compaction_policy policy_make(enum varve_compaction style, enum co
     return (struct compaction_policy){
         .style = style,
         .mode = mode,
+        .load_bytes = UINT64_MAX, /* pays for all idle compactions */
         .level0_trigger = 3,
         .level0_stop = 10,
         .max_levels = 4,

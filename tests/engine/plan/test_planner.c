@@ -76,6 +76,7 @@ static void sim_pick_policy(struct sim *sim)
     if (prng_chance(&sim->prng, 25)) /* then neighbors with up to seven entries in all are tiny */
         policy->memtable_bytes = policy->table_bytes = SIM_ENTRY_BYTES * 8 * 16;
     policy->mode = (enum compaction_mode)prng_below(&sim->prng, COMPACTION_ON_REQUEST + 1);
+    policy->load_bytes = SIM_ENTRY_BYTES * prng_below(&sim->prng, SIM_KEYS);
     policy->keep.sequence =
         prng_chance(&sim->prng, 70) ? UINT64_MAX : prng_below(&sim->prng, sim->sequence + 1);
     policy->compression_bottom = prng_chance(&sim->prng, 50) ? COMPRESSION_LZ4 : COMPRESSION_NONE;
@@ -402,8 +403,17 @@ static const struct script scripts[] = {
      "L1 r8 a-b:10 | r7 b-d:10 | r6 d-f:10 | L6 r1 a-f:640", "", "nothing"},
     {"a table does not join the run of a damaged one that it overlaps",
      "L1 r8 a-b:10 | r7 b-d:10(q) | L6 r1 a-f:640", "", "nothing"},
-    {"idle: two runs are enough", "L1 r8 a-c:10 | r7 a-b:10 | L6 r1 a-c:640 d-f:640", "idle",
-     "idle: L1 r8 a-c | L1 r7 a-b -> L2 new 256 boundaries c 8"},
+    {"idle: two runs are enough, and stay in their tier",
+     "L1 r8 a-c:10 | r7 a-b:10 | L6 r1 a-c:640 d-f:640", "idle",
+     "idle: L1 r8 a-c | L1 r7 a-b -> L1 r8 256 boundaries c 8"},
+    {"idle: a load pays for merging twice its size", "L0 r8 a-c:10 | r7 a-b:10 | L6 r1 a-f:640",
+     "idle load=10", "idle: L0 r8 a-c | L0 r7 a-b -> L0 r8 256 boundaries f 8"},
+    {"idle: the levels above count against that",
+     "L1 r9 a-f:2 | L5 r8 a-c:10 | r7 a-b:10 | L6 r1 a-f:640", "idle load=10", "nothing"},
+    {"idle: a load below a quarter of the last level does not have that rewritten",
+     "L1 r7 a-b:60 | L6 r1 a-f:600", "idle load=149", "nothing"},
+    {"idle: runs are not merged past a damaged table",
+     "L1 r8 a-c:10 | r7 a-c:10(q) | r6 a-c:10 | L6 r1 a-f:640", "idle", "nothing"},
     {"idle: two runs of level 0", "L0 r8 a-c:10 | r7 a-b:10 | L6 r1 a-f:640", "idle",
      "idle: L0 r8 a-c | L0 r7 a-b -> L1 new 256 boundaries f 8"},
     {"idle: a single run stays", "L0 r8 a-c:10 | L1 r7 a-b:10 | L6 r1 a-f:640(n110)", "idle",

@@ -29,6 +29,7 @@ static const struct policy_word {
     {"multiplier=", offsetof(struct compaction_policy, level_multiplier)},
     {"memtable=", offsetof(struct compaction_policy, memtable_bytes)},
     {"table=", offsetof(struct compaction_policy, table_bytes)},
+    {"load=", offsetof(struct compaction_policy, load_bytes)},
     {"keep=", offsetof(struct compaction_policy, keep.sequence)},
     {"now_ms=", offsetof(struct compaction_policy, keep.time_ms)},
 };
@@ -72,6 +73,7 @@ struct compaction_policy plan_text_policy(char *words)
         .level_multiplier = 10,
         .memtable_bytes = 64,
         .table_bytes = 64,
+        .load_bytes = UINT64_MAX,
         .keep = {.sequence = 100, .time_ms = 1000},
     };
     for (char *word = strtok_r(words, " ", &rest); word != NULL; word = strtok_r(NULL, " ", &rest))

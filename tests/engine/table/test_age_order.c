@@ -111,7 +111,7 @@ TEST(edit_that_moves_a_newer_table_below_an_older_one_makes_the_store_read_only)
     ck_assert_int_eq(rig_stats(db).state, VARVE_STATE_READ_ONLY);
     ck_assert_ptr_nonnull(strstr(rig_stats(db).state_reason, "must lie above older ones"));
     ck_status(varve_compact(db, true), VARVE_READ_ONLY);
-    background_request_idle_compactions(&db->background);
+    background_request_idle_compactions(&db->background, /* load_bytes */ UINT64_MAX);
     rig_run_jobs(db);
     ck_assert_uint_eq(crash_env_operations(crash), writes_before);
     rig_expect_value(db, "key", "new");
