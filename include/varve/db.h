@@ -54,8 +54,9 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_open(const char *path,
  *
  * Running compactions are usually cancelled. But if there have been writes, and compactions have
  * not caught up even once since the open, the call waits for them. That keeps the store small for
- * a program that only writes a little each time. After varve_interrupt it waits at most 2 seconds
- * for this. */
+ * a program that only writes a little each time. The wait ends once they have read 16 times
+ * `table_bytes`, plus 32 times what was flushed since the open. After varve_interrupt it lasts at
+ * most 2 seconds. */
 VARVE_API enum varve_status varve_close(struct varve_db *db);
 
 /* Deletes the files of a closed store, and its directory if that is empty then. VARVE_LOCKED: it is

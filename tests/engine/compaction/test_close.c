@@ -2,6 +2,7 @@
  * A close waits for compactions only if the store has not caught up with them since it was opened.
  * Most stores here have no threads, so a job runs only while time passes or a call waits for it.
  */
+#include "base/minmax.h"
 #include "fixture.h"
 #include "must.h"
 #include "sizes.h"
@@ -227,5 +228,37 @@ TEST(short_lived_programs_free_the_space_of_deleted_keys)
     }
 
     ck_assert_uint_lt(left.table_bytes, all_bytes / 4); /* a tenth is live */
+    fixture_close_and_deinit(&f);
+}
+
+/* Each of a hundred tables is two thirds garbage, which is far beyond the bound on space. A close
+ * waits for 16 tables' worth of rewrites, and for the one that passes that amount. */
+TEST(each_close_does_a_limited_part_of_the_overdue_work_until_none_is_left)
+{
+    enum { COUNT = 1500 };
+    static const uint8_t value[4000];
+    struct fixture f;
+    open_new_store(&f);
+    for (unsigned i = 0; i < COUNT; i++)
+        must_ok(varve_put(f.db, rig_key_slice(i), varve_slice_of(value, sizeof value),
+                          VARVE_SYNC_OFF, NULL));
+    rig_compact_fully(f.db);
+    for (unsigned i = 0; i < COUNT; i++)
+        if (i % 3 != 0)
+            must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+    fixture_kill(&f);
+    fixture_open(&f);
+    uint64_t bytes = rig_stats(f.db).table_bytes, most_freed = 0;
+
+    for (unsigned program = 0; program < 30; program++) {
+        rig_put(f.db, "new", "value", VARVE_SYNC_OFF);
+        const uint64_t left = close_and_reopen(&f).table_bytes;
+        most_freed = max_u64(most_freed, left_of(bytes, left));
+        bytes = left;
+    }
+
+    ck_assert_uint_le(most_freed, 17 * f.options.table_bytes);
+    ck_assert_uint_le(bytes,
+                      2 * (COUNT / 3) * sizeof value); /* twice the live data, from 3 times */
     fixture_close_and_deinit(&f);
 }
