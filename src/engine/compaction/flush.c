@@ -29,52 +29,70 @@ static struct merge_job job_make(struct version_set *versions, const struct flus
     };
 }
 
-/* Divides the range tombstones of a flush. Small ones become point tombstones, which are merged
- * into input->entries. The rest are added to `edit`, and returned as a list that the caller
- * releases. */
-static enum varve_status ranges_split(struct version_set *versions, struct flush_input *input,
-                                      struct manifest_edit *edit, struct range_list **ret_rest)
-{
-    struct small_ranges job = {.tables = versions->tables,
-                               .version = input->version,
-                               .points_max = versions->core->options.memtable_entries};
-    struct buf rest = {0};
-
-    /* Leave out the range tombstones that a newer one covers. */
-    RETURN_UNLESS_OK(range_list_add_pruned(input->ranges, /* added */ varve_slice_of(NULL, 0),
-                                           /* since */ 0, &input->keep, &job.ranges));
-
-    /* Without a version, the older keys in a range cannot be listed, so all ranges remain. */
-    enum varve_status status = VARVE_OK;
-    if (job.ranges != NULL && input->version != NULL)
-        status = small_ranges_convert(&job, &input->entries, &rest);
-    else
-        status = range_list_encode(job.ranges, &rest);
-    range_list_unref(job.ranges);
-    if (status == VARVE_OK)
-        status = buf_append_slice(&edit->ranges_added, buf_slice(&rest));
-    if (status == VARVE_OK)
-        status = range_list_apply(NULL, buf_slice(&rest), varve_slice_of(NULL, 0), ret_rest);
-    buf_deinit(&rest);
-    return status;
-}
-
-enum varve_status flush_write_table(struct version_set *versions, struct flush_input *input,
-                                    struct manifest_edit *edit)
+/* Runs the merge of a flush, or of one of its parts. `rest` has the encoded range tombstones that
+ * remain ranges. */
+static enum varve_status tables_write(struct merge_job job, const struct buf *rest,
+                                      struct manifest_edit *edit)
 {
     struct range_list *ranges = NULL;
-    RETURN_UNLESS_OK(ranges_split(versions, input, edit, &ranges));
-
-    struct merge_job job = job_make(versions, input);
-    job.run_id = manifest_new_run_id(&versions->manifest);
+    RETURN_UNLESS_OK(range_list_apply(NULL, buf_slice(rest), varve_slice_of(NULL, 0), &ranges));
 
     /* The merge drops the entries that job.ranges hide, so give it only the range tombstones that
      * remain ranges. A converted one is not kept, and only point tombstones will hide its keys. So
      * it must not make the merge drop any of those. */
     if (job.ranges.count == 0) /* there is no input->all_ranges */
-        job.ranges = range_view_of(&ranges, input->keep.sequence);
+        job.ranges = range_view_of(&ranges, job.keep.sequence);
     const enum varve_status status = merge_run(&job, edit);
     range_list_unref(ranges);
+    return status;
+}
+
+/* Writes `input` as a new run, with point tombstones for those of `ranges` that are small. Encodes
+ * the others into `rest`. On failure the tables of finished parts remain, and are in `edit`. */
+static enum varve_status run_write(struct version_set *versions, struct flush_input *input,
+                                   struct range_list *ranges, struct buf *rest,
+                                   struct manifest_edit *edit)
+{
+    struct merge_job job = job_make(versions, input);
+    job.run_id = manifest_new_run_id(&versions->manifest);
+
+    /* Without a version, the older keys in a range cannot be listed, so all ranges remain. */
+    if (ranges == NULL || input->version == NULL) {
+        RETURN_UNLESS_OK(range_list_encode(ranges, rest));
+        return tables_write(job, rest, edit);
+    }
+
+    struct small_ranges small = {.options = &versions->core->options,
+                                 .tables = versions->tables,
+                                 .version = input->version,
+                                 .ranges = ranges};
+    RETURN_UNLESS_OK(small_ranges_attach(&small, &input->entries));
+    job.input = input->entries;
+    do {
+        job.start = job.end;
+        RETURN_UNLESS_OK(small_ranges_convert_part(&small, job.start, rest, &job.end));
+        RETURN_UNLESS_OK(tables_write(job, rest, edit));
+    } while (job.end.size > 0);
+    return VARVE_OK;
+}
+
+enum varve_status flush_write_table(struct version_set *versions, struct flush_input *input,
+                                    struct manifest_edit *edit)
+{
+    const size_t added_before = edit->added_count;
+    struct range_list *ranges = NULL;
+    struct buf rest = {0};
+
+    /* Leave out the range tombstones that a newer one covers. */
+    RETURN_UNLESS_OK(range_list_add_pruned(input->ranges, /* added */ varve_slice_of(NULL, 0),
+                                           /* since */ 0, &input->keep, &ranges));
+    enum varve_status status = run_write(versions, input, ranges, &rest, edit);
+    if (status == VARVE_OK)
+        status = buf_append_slice(&edit->ranges_added, buf_slice(&rest));
+    if (status != VARVE_OK)
+        version_set_remove_outputs(versions, edit, added_before);
+    range_list_unref(ranges);
+    buf_deinit(&rest);
     return status;
 }
 

@@ -38,8 +38,8 @@ struct flush_input {
 };
 
 /* Writes the entries of `input`, except obsolete ones, to a new run of level 0, and adds its
- * tables to `edit`: one, unless the disk is small. Adds the range tombstones too. Files and names
- * are durable on return. On failure the files are removed. */
+ * tables to `edit`: one, unless the disk is small or ranges become many point tombstones. Adds the
+ * range tombstones too. Files and names are durable on return. On failure the files are removed. */
 MUST_CHECK enum varve_status flush_write_table(struct version_set *versions,
                                                struct flush_input *input,
                                                struct manifest_edit *edit);

@@ -299,7 +299,16 @@ static bool poll_cancellation(const struct merge_job *job, const struct put *put
     return job->cancelled != NULL && job->cancelled(job->context);
 }
 
-/* Merges the whole input into output tables. On failure removes the unfinished table, and leaves
+static void input_seek_start(const struct merge_job *job)
+{
+    uint8_t target[ENTRY_KEY_BYTES_MAX];
+    if (job->start.size == 0)
+        job->input->ops->seek_first(job->input);
+    else
+        job->input->ops->seek(job->input, entry_seek_key(target, job->start));
+}
+
+/* Merges the input into output tables. On failure removes the unfinished table, and leaves
  * the finished ones to the caller. */
 static enum varve_status merge_all(struct merge_output *output)
 {
@@ -309,8 +318,9 @@ static enum varve_status merge_all(struct merge_output *output)
     size_t passed = 0, passed_bytes = 0;
 
     output->table_bytes = min_u64(job->table_bytes, core_space(job->core).max_table_bytes);
-    job->input->ops->seek_first(job->input);
-    while (status == VARVE_OK && job->input->valid) {
+    input_seek_start(job);
+    while (status == VARVE_OK && job->input->valid &&
+           range_ends_after(job->end, entry_user_key(job->input->key))) {
         status = merge_step(output, &state);
         if (status != VARVE_OK)
             break;

@@ -18,9 +18,10 @@ struct version_set;
 
 struct merge_job {
     struct core *core;
-    struct version_set *versions; /* assigns the ids of the tables */
-    struct entry_iterator *input; /* borrowed */
-    struct snapshots_keep keep;   /* what snapshots needed when the job began */
+    struct version_set *versions;  /* assigns the ids of the tables */
+    struct entry_iterator *input;  /* borrowed */
+    struct varve_slice start, end; /* only user keys in [start, end) are merged; empty: no bound */
+    struct snapshots_keep keep;    /* what snapshots needed when the job began */
     /* Entries that these range tombstones hide are dropped. Its sequence is at most keep.sequence,
      * and it has every tombstone up to its newest one that can hide an entry of the input. */
     struct range_view ranges;

@@ -1,7 +1,7 @@
 /*
  * The keys under each tombstone are collected from the input and from every run, one source after
- * the other, and sorted once at the end. A key gets a point tombstone whatever its entry is: a
- * sweep may drop an older point tombstone meanwhile, because the range hides it.
+ * the other, and sorted once for each part of the flush. A key gets a point tombstone whatever its
+ * entry is: a sweep may drop an older point tombstone meanwhile, because the range hides it.
  */
 #include "engine/compaction/small_ranges.h"
 
@@ -11,7 +11,7 @@
 #include "engine/table/merge_iterator.h"
 
 /* A range is small if it covers at most this many entries, and reading it takes at most this many
- * bytes. One range gets at most a tenth of the point tombstones of a flush. */
+ * bytes. Nor may it cover more than a tenth of `memtable_entries`. */
 #define SMALL_ENTRIES_MAX 10000u
 #define SMALL_FRACTION 10u
 #define SMALL_BYTES_MAX ((size_t)16 << 20)
@@ -20,6 +20,8 @@
 #define SMALL_OVERLAPS_MAX 8u
 /* A flush reads at most this much for all its ranges. */
 #define FLUSH_BYTES_MAX ((size_t)256 << 20)
+/* A part of a flush ends when its point tombstones take this fraction of `memtable_bytes`. */
+#define PART_FRACTION 4u
 
 struct point {
     union {
@@ -123,17 +125,18 @@ static bool overlaps_many(const struct range_list *list, const struct range_tomb
 /* Tries to convert a range tombstone into point tombstones, one for each key that it deletes, and
  * adds them to `points`. Returns false, and adds none, if it must remain a range: the work would
  * exceed a limit, or a table cannot be read. */
-static bool range_collect(const struct small_ranges *job, const struct range_tombstone *tombstone,
-                          struct entry_iterator *input, struct points *points)
+static bool range_collect(const struct small_ranges *job, const struct range_tombstone *tombstone)
 {
+    struct points *points = job->points;
     const size_t count = points->count, key_bytes = points->keys.size;
-    struct allowance left = {min_u64(SMALL_ENTRIES_MAX, job->points_max / SMALL_FRACTION),
-                             SMALL_BYTES_MAX};
+    struct allowance left = {
+        min_u64(SMALL_ENTRIES_MAX, job->options->memtable_entries / SMALL_FRACTION),
+        SMALL_BYTES_MAX};
     if (points->bytes_read > FLUSH_BYTES_MAX || overlaps_many(job->ranges, tombstone))
         return false;
 
     /* Collect from the flushed entries, and then from the overlapping tables of each run. */
-    enum varve_status status = source_collect(job, tombstone, input, &left, points);
+    enum varve_status status = source_collect(job, tombstone, job->input, &left, points);
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; status == VARVE_OK && r < job->version->levels[l].run_count; r++) {
             const struct table_list under = run_under(&job->version->levels[l].runs[r], tombstone);
@@ -146,7 +149,7 @@ static bool range_collect(const struct small_ranges *job, const struct range_tom
                 status = source_collect(job, tombstone, source, &left, points);
             entry_iterator_free(source);
         }
-    if (status == VARVE_OK && points->count <= job->points_max)
+    if (status == VARVE_OK)
         return true;
 
     /* The range is too large, or a read has failed. Take its points out again. */
@@ -187,6 +190,26 @@ static void points_sort_unique(struct points *points)
     points->count = kept;
 }
 
+/* Removes the sorted points below `user_key`, and makes `points` ready to take more. What stays
+ * comes from the few ranges that contain that key. */
+static enum varve_status points_drop_below(struct points *points, struct varve_slice user_key)
+{
+    struct points old = *points;
+    enum varve_status status = VARVE_OK;
+    points->keys = points->array = (struct buf){0};
+    points->count = 0;
+
+    for (size_t i = 0; status == VARVE_OK && i < old.count; i++) {
+        const struct varve_slice key = point_key(point_at(&old, i));
+        if (varve_slice_compare(entry_user_key(key), user_key) >= 0)
+            status = point_add(points, entry_user_key(key), entry_tag_sequence(entry_key_tag(key)),
+                               /* is_written */ false);
+    }
+    buf_deinit(&old.keys);
+    buf_deinit(&old.array);
+    return status;
+}
+
 static void points_move_to(struct points *points, size_t at)
 {
     points->at = at;
@@ -198,6 +221,12 @@ static void points_move_to(struct points *points, size_t at)
 static void points_seek_first(struct entry_iterator *base)
 {
     points_move_to(container_of(base, struct points, base), 0);
+}
+
+/* A flush seeks only the start of its current part, below which there is no point. */
+static void points_seek(struct entry_iterator *base, struct varve_slice internal_key)
+{
+    points_seek_first(base);
 }
 
 static void points_next(struct entry_iterator *base)
@@ -215,30 +244,41 @@ static void points_free(struct entry_iterator *base)
 }
 
 static const struct entry_iterator_ops points_ops = {
-    .seek_first = points_seek_first, .next = points_next, .free = points_free};
+    .seek_first = points_seek_first, .seek = points_seek, .next = points_next, .free = points_free};
 
-enum varve_status small_ranges_convert(const struct small_ranges *job,
-                                       struct entry_iterator **input, struct buf *rest)
+enum varve_status small_ranges_attach(struct small_ranges *job, struct entry_iterator **input)
 {
-    enum varve_status status = VARVE_OK;
-    struct points *points = calloc(1, sizeof *points);
-    if (points == NULL)
+    job->points = calloc(1, sizeof *job->points);
+    if (job->points == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    points->base.ops = &points_ops;
+    job->points->base.ops = &points_ops;
+    job->input = *input;
 
-    for (size_t i = 0; status == VARVE_OK && i < range_list_count(job->ranges); i++) {
-        const struct range_tombstone *tombstone = &job->ranges->items[i].tombstone;
-        const bool is_converted = range_collect(job, tombstone, *input, points);
-        if (!is_converted)
-            status = range_tombstone_encode(tombstone, rest);
-    }
-    if (status != VARVE_OK) {
-        points_free(&points->base);
-        return status;
-    }
-
-    points_sort_unique(points);
-    struct entry_iterator *children[] = {*input, &points->base};
+    struct entry_iterator *children[] = {*input, &job->points->base};
     *input = NULL;
     return merge_iterator_new(children, ARRAY_COUNT(children), input);
+}
+
+enum varve_status small_ranges_convert_part(struct small_ranges *job, struct varve_slice start,
+                                            struct buf *rest, struct varve_slice *ret_end)
+{
+    struct points *points = job->points;
+    RETURN_UNLESS_OK(points_drop_below(points, start));
+
+    /* The list is sorted by start, so the ranges that are left have no key in this part. */
+    *ret_end = (struct varve_slice){0};
+    for (; job->next < range_list_count(job->ranges); job->next++) {
+        const struct range_tombstone *tombstone = &job->ranges->items[job->next].tombstone;
+        const bool is_full =
+            points->keys.size + points->array.size >= job->options->memtable_bytes / PART_FRACTION;
+        if (is_full && varve_slice_compare(tombstone->start, start) > 0) { /* no part is empty */
+            *ret_end = tombstone->start;
+            break;
+        }
+        const bool is_converted = range_collect(job, tombstone);
+        if (!is_converted)
+            RETURN_UNLESS_OK(range_tombstone_encode(tombstone, rest));
+    }
+    points_sort_unique(points);
+    return VARVE_OK;
 }

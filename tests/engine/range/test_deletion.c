@@ -376,6 +376,59 @@ TEST_EACH(small_overlapping_ranges_become_one_point_tombstone_for_each_key, conv
     fixture_deinit(&f);
 }
 
+/* Deletes 60 ranges of 300 keys, each of which shares 50 with the next, and puts one key in each
+ * again. Their point tombstones exceed the quarter of a memtable that a part of a flush may
+ * hold, and are far more than memtable_entries. */
+static void delete_a_chain_of_small_ranges(struct fixture *f)
+{
+    for (unsigned first = 0; first < 60 * 250; first += 250) {
+        must_ok(delete_range(f, first, first + 300));
+        put_keys(f, first, first + 1);
+    }
+}
+
+/* Ranges that stayed would fill the list, and then have all tables under them rewritten. */
+TEST_EACH(flush_converts_all_its_small_ranges_in_several_parts, conversion, conversions)
+{
+    struct fixture f;
+    open_store_with_keys_in_tables(&f);
+    delete_a_chain_of_small_ranges(&f);
+
+    if (conversion->is_killed) {
+        fixture_kill(&f);
+        fixture_open(&f);
+    }
+    rig_flush(f.db);
+
+    const struct varve_stats stats = rig_stats(f.db);
+    ck_assert_uint_eq(stats.range_tombstones, 0);
+    ck_assert_uint_eq(stats.levels[0].runs, 1);
+    ck_assert_uint_gt(stats.levels[0].tables, 1); /* one for each part */
+    expect_model_before_and_after_a_kill(&f);
+    fixture_deinit(&f);
+}
+
+/* The flush is then repeated without point tombstones, because those take space. */
+TEST(flush_that_runs_out_of_space_in_its_second_part_leaves_no_table_of_the_first)
+{
+    const struct fault_rule second_table_fails = {
+        .operations = FAULT_SYNC, .pattern = "*.sst", .nth_call = 2, .status = VARVE_NO_SPACE};
+    struct fixture f;
+    open_store_with_keys_in_tables(&f);
+    fixture_kill(&f);
+    fixture_add_faults(&f);
+    fixture_open(&f);
+    delete_a_chain_of_small_ranges(&f);
+
+    fault_env_set_rule(f.fault, &second_table_fails);
+    rig_flush(f.db);
+
+    ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 60);
+    ck_assert_uint_eq(rig_count_files(f.env, RIG_STORE, ".sst"), rig_stats(f.db).tables);
+    expect_model_before_and_after_a_kill(&f);
+    fixture_deinit(&f);
+}
+
 /* A flush reads the keys of a small range to turn it into point tombstones. It must not do that for
  * ranges that overlap many others, or it would read each key hundreds of times. */
 TEST(flush_does_not_read_the_same_keys_again_for_each_overlapping_range)
