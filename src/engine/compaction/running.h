@@ -19,6 +19,9 @@ struct compactions {
     size_t running_count;
     const struct compaction_plan
         *running[VARVE_COMPACTION_WORKERS_MAX + 1]; /* one per worker, one for sweep.c */
+    /* What deeper levels may still compact before it is the turn of level 0 again. Set under the
+     * lock, and cleared without it. */
+    _Atomic uint64_t tiers_turn_bytes;
 };
 void compactions_init(struct compactions *compactions, struct core *core,
                       struct version_set *versions);

@@ -73,8 +73,9 @@ struct compaction_policy {
      * that have an entry at or below `manual_sequence`, and counts entries as expired only if they
      * had expired by `manual_time_ms`. 0 means no limit. */
     uint64_t manual_sequence, manual_time_ms;
-    bool has_manual_request;                  /* a manual compaction is queued or under way */
-    const struct table *only;                 /* if not NULL, the only table that a recheck wants */
+    bool is_turn_of_tiers;    /* they have had little work since level 0 was last compacted */
+    bool has_manual_request;  /* a manual compaction is queued or under way */
+    const struct table *only; /* if not NULL, the only table that a recheck wants */
     struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
     bool *blocked; /* set if a plan has to wait for a running compaction; may be NULL */
 };

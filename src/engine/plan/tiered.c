@@ -429,12 +429,15 @@ static enum varve_status plan_automatic(const struct version *version,
     const size_t deepest = deepest_wanted(version, policy, 1, last - 1); /* 0: all are empty */
     const bool tiers_are_due = deepest > 0 && tiers_bytes >= share;
 
-    /* Level 0 goes first, because it can stall writes. The tiers go first only if they have reached
-     * 1.5 times their share and level 0 does not slow writes down yet. */
+    /* Level 0 goes first, because it can stall writes. But tiers that are far above their share go
+     * first while that delays no write, and tiers that are at a limit take turns with it. */
     const size_t runs = version->levels[0].run_count;
     const bool level0_is_due = runs >= level0_trigger;
-    const bool tiers_first = tiers_are_due && tiers_bytes >= share + share / 2 &&
-                             runs < compaction_level0_soft_limit(policy);
+    const bool level0_can_wait = runs < compaction_level0_soft_limit(policy);
+    const bool tiers_are_large = tiers_are_due && tiers_bytes >= share + share / 2;
+    const bool tiers_are_at_limit = compaction_debt_of(version, policy).tiers_percent == 100;
+    const bool tiers_first =
+        (tiers_are_large && level0_can_wait) || (tiers_are_at_limit && policy->is_turn_of_tiers);
 
     /* A plan stays empty if a running compaction is in its way. The next one is then tried. */
     if (level0_is_due && !tiers_first)
@@ -466,8 +469,8 @@ static bool overfills_tier(const struct version *version, const struct compactio
     if (!adds_run || level + 1 == policy->max_levels)
         return false;
 
-    /* The store was opened like this, after other options or an earlier release. All writes would
-     * wait until the whole tier is merged. Its debt slows them down enough for that to end. */
+    /* The store was opened like this, after other options or an earlier release. Writes must not
+     * wait until the whole tier is merged. It shrinks anyway, by taking turns with level 0. */
     size_t runs = version->levels[level].run_count;
     if (runs > limit)
         return false;
