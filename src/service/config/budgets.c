@@ -11,7 +11,14 @@
 #define RESERVED_FILES_MIN 40u
 #define RESERVED_FILES_MAX 256u
 #define FILES_PER_LOOP 5u
-#define TABLES_MIN 16u /* smallest valid max_open_tables */
+#define TABLES_MIN 16u     /* smallest valid max_open_tables */
+#define TABLES_MAX 100000u /* the greatest */
+#define AUTO_TABLES_NEEDED 4000u
+
+size_t file_budget_tables_needed(size_t tables)
+{
+    return tables != 0 ? tables : AUTO_TABLES_NEEDED;
+}
 
 struct file_budget file_budget_divide(size_t files, size_t loops, size_t connections, size_t tables)
 {
@@ -22,7 +29,16 @@ struct file_budget file_budget_divide(size_t files, size_t loops, size_t connect
 
     /* Tables get what connections do not need, and at least half, up to their configured limit. */
     const size_t spare = left_of(shared, connections + FILE_BUDGET_REFUSED);
-    const size_t table_files = max_u64(min_u64(tables, max_u64(spare, shared / 2)), TABLES_MIN);
+    const size_t needed = file_budget_tables_needed(tables);
+    size_t table_files = max_u64(min_u64(needed, max_u64(spare, shared / 2)), TABLES_MIN);
+
+    /* With "auto" they also get what is left over. A third of the connections may need a second
+     * descriptor, to forward a request. A quarter of all stays for a reload that adds connections.
+     */
+    if (tables == 0) {
+        const size_t left_over = min_u64(left_of(spare, connections / 3), files / 4 * 3);
+        table_files = max_u64(table_files, min_u64(left_over, TABLES_MAX));
+    }
     return (struct file_budget){
         .tables = table_files,
         .connections = max_u64(left_of(shared, table_files), 2), /* one served, one refused */

@@ -46,6 +46,7 @@ static void store_open(void)
     fault_env_set_disk_bytes(disk, MIB(100 * 1024));
     cache = fault_env_new(fault_env_env(disk));
     config.engine.compaction_workers = 1;
+    config.engine.max_open_tables = file_budget_tables_needed(config.engine.max_open_tables);
     (void)memory_budget_fit(UINT64_MAX, &config.engine);
     must_ok(db_open(tmpdir_path(&dir, "store"), &config.engine, fault_env_env(cache), false, &db,
                     NULL));

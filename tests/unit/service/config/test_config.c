@@ -108,7 +108,7 @@ TEST(settings_have_their_documented_defaults)
     ck_assert_uint_eq(config.drain_timeout_ms, 7000);
 
     /* The library and the service have the same default for each other option. */
-    engine.block_cache_bytes = engine.compaction_workers = 0; /* auto */
+    engine.block_cache_bytes = engine.compaction_workers = engine.max_open_tables = 0; /* auto */
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
 }
 

@@ -1,6 +1,7 @@
 /* The table of settings: each kind of value, with its units and bounds. */
 #include <stdio.h>
 
+#include "service/config/budgets.h"
 #include "service/config/config.h"
 #include "sizes.h"
 #include "support.h"
@@ -51,6 +52,7 @@ static void set_number_and_fit_other_options(const struct config_field *field,
 
     if (config->engine.compaction_workers == 0) /* auto */
         config->engine.compaction_workers = 1;
+    config->engine.max_open_tables = file_budget_tables_needed(config->engine.max_open_tables);
     if (config->engine.block_cache_bytes == 0) /* auto */
         config->engine.block_cache_bytes = MIB(1);
 

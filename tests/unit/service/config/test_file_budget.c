@@ -27,6 +27,29 @@ TEST(tables_get_the_descriptors_that_connections_do_not_need)
     ck_assert_uint_eq(file_budget_served(budget.connections, connections), connections);
 }
 
+/* Each row has 4,096 connections. 256 descriptors are reserved, and 64 are for refusals. */
+static const struct automatic {
+    const char *name;
+    size_t files, tables, served;
+} automatics[] = {
+    {"few descriptors are halved", 4096, (4096 - 256) / 2, (4096 - 256) / 2 - 64},
+    {"4,000 tables do not give way to forwarded requests", 9000, 4000, 4096},
+    {"more tables do", 16384, 16384 - 256 - 64 - 4096 - 4096 / 3, 4096},
+    {"the unit's limit: three quarters", 65536, 49152, 4096},
+    {"never more than the setting's maximum", 1 << 20, 100000, 4096},
+};
+
+TEST_EACH(automatic_number_of_open_tables_follows_the_descriptor_limit, expected, automatics)
+{
+    const size_t connections = 4096;
+
+    struct file_budget budget =
+        file_budget_divide(expected->files, LOOPS, connections, /* auto */ 0);
+
+    ck_assert_uint_eq(budget.tables, expected->tables);
+    ck_assert_uint_eq(file_budget_served(budget.connections, connections), expected->served);
+}
+
 /* Whatever the descriptor limit is, connections and tables each get some, and the sum stays
  * below the limit. */
 TEST(tables_and_connections_both_get_some_descriptors_under_any_limit)
