@@ -11,6 +11,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
+#include "base/hash.h"
 #include "must.h"
 
 #define CAPACITY_MIN 8
@@ -26,10 +27,11 @@ static void *array_grow(void *array, size_t count, size_t *capacity, size_t elem
 
 static size_t entries_index(const struct crash_entries *entries, const char *name)
 {
-    size_t i = 0;
-    while (i < entries->count && strcmp(entries->at[i].name, name) != 0)
-        i++;
-    return i;
+    const uint64_t hash = hash_slice(varve_slice_str(name));
+    for (size_t i = 0; i < entries->count; i++)
+        if (entries->at[i].name_hash == hash && strcmp(entries->at[i].name, name) == 0)
+            return i;
+    return entries->count;
 }
 
 struct crash_inode *crash_entries_find(const struct crash_entries *entries, const char *name)
@@ -58,7 +60,9 @@ void crash_entries_set(struct crash_entries *entries, const char *name, struct c
     entries->at =
         array_grow(entries->at, entries->count, &entries->capacity, sizeof entries->at[0]);
     entries->at[entries->count++] =
-        (struct crash_entry){.name = must_strdup(name), .target = target};
+        (struct crash_entry){.name = must_strdup(name),
+                             .name_hash = hash_slice(varve_slice_str(name)),
+                             .target = target};
 }
 
 void crash_entries_deinit(struct crash_entries *entries)

@@ -20,6 +20,7 @@ struct crash_inode;
 /* A directory entry. It holds a reference to its target inode. */
 struct crash_entry {
     char *name;
+    uint64_t name_hash; /* makes the search among thousands of tables fast */
     struct crash_inode *target;
 };
 struct crash_entries {
