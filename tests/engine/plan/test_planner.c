@@ -219,6 +219,9 @@ static void walk_and_check_plans(uint64_t seed, const struct table_health *healt
         else
             walk_end_compaction(&walk);
         sim->policy.keep.time_ms += 100 * prng_below(&sim->prng, 8);
+        for (size_t l = 1; l < VARVE_LEVELS_MAX && !health->has_damage; l++) /* the hard limit */
+            SIM_EXPECT(sim, NULL,
+                       sim->version->levels[l].run_count <= 3 * sim->policy.level0_trigger);
     }
     while (sim->policy.running_count > 0)
         walk_end_compaction(&walk);
@@ -270,6 +273,12 @@ static const struct script scripts_with_two_plans[] = {
      "share: L2 r5 a-b | L6 r1 a-c -> L6 r1 51; nothing"},
     {"the second compaction joins the run that the first creates", "L1 r5 a-b:30 e-f:30", "",
      "share move: L1 r5 a-b -> L6 new 31; share move: L1 r5 e-f -> L6 r100 31"},
+    {"manual: no tier goes to the last level while level 0 is on its way",
+     "L0 r9 a-f:9 | L2 r6 a-f:9 | L6 r1 a-f:100", "manual",
+     "manual: L0 r9 a-f -> L1 new 256 boundaries f 8; nothing"},
+    {"leveled manual: no level begins before the one above it is done",
+     "L0 r9 a-f:9 | L2 r6 a-f:9 | L3 r1 a-f:100", "leveled manual",
+     "manual move: L0 r9 a-f -> L1 new 64; nothing"},
     {"leveled: two separate tables are compacted together",
      "L1 r5 a-b:64 c-d:64 | L2 r4 a-b:64 c-d:64", "leveled trigger=2",
      "size: L1 r5 a-b | L2 r4 a-b -> L2 r4 64; size: L1 r5 c-d | L2 r4 c-d -> L2 r4 64"},
@@ -331,6 +340,11 @@ TEST(merge_in_place_waits_for_a_compaction_from_the_gap_between_its_tables)
     version_unref(version);
 }
 
+#define SIX_RUNS "r7 a-f:9 | r6 a-f:9 | r5 a-f:9 | r4 a-f:9 | r3 a-f:9 | r2 a-f:9"
+#define SIX_RUNS_DOWN                                                                              \
+    ": L1 r7 a-f | L1 r6 a-f | L1 r5 a-f | L1 r4 a-f | L1 r3 a-f | L1 r2 a-f "                     \
+    "-> L2 new 256 boundaries f 8"
+
 static const struct script scripts[] = {
     {"an empty store", "", "", "nothing"},
     {"below the trigger", "L0 r3 a-f:64 | r2 a-f:64 | r1 a-f:64", "", "nothing"},
@@ -391,6 +405,21 @@ static const struct script scripts[] = {
     {"a tier with many runs is compacted into the next one",
      "L1 r8 a-c:10 | r7 a-b:10 e-f:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
      "runs: L1 r8 a-c | L1 r7 a-b -> L2 new 256 boundaries c 8"},
+    /* With a trigger of 2, the soft limit of a tier is 4 runs, and its hard limit 6. */
+    {"runs at the soft limit are merged although the tiers exceed their share",
+     "L1 r5 a-f:9 | r4 a-f:9 | r3 a-f:9 | r2 a-f:9 | L6 r1 a-f:100", "trigger=2",
+     "runs: L1 r5 a-f | L1 r4 a-f | L1 r3 a-f | L1 r2 a-f -> L2 new 256 boundaries f 8"},
+    {"a tier at the hard limit goes before level 0",
+     "L0 r9 a-f:9 | r8 a-f:9 | L1 " SIX_RUNS " | L6 r1 a-f:640", "trigger=2", "runs" SIX_RUNS_DOWN},
+    {"so it does in a manual compaction of other keys",
+     "L0 r9 a-z:9 | L1 " SIX_RUNS " | L6 r1 a-f:640", "trigger=2 manual from=y",
+     "manual" SIX_RUNS_DOWN},
+    {"a tier that is already above the hard limit does not hold level 0 back",
+     "L0 r10 a-f:9 | r9 a-f:9 | L1 r8 a-f:9 | " SIX_RUNS " | L6 r1 a-f:640", "trigger=2",
+     "level0: L0 r10 a-f | L0 r9 a-f -> L1 new 256 boundaries f 8"},
+    {"a unit of 16 tables' size with less under it skips the other tiers",
+     "L1 r3 x-z:512 | r2 x-z:512 | L6 r1 a-f:9000 x-z:64", "trigger=2",
+     "runs: L1 r3 x-z | L1 r2 x-z | L6 r1 x-z -> L6 r1 65"},
     {"runs that do not overlap become one without a rewrite",
      "L1 r8 a-b:10 | r7 c-d:10 | L6 r1 a-c:640 d-f:640", "trigger=2",
      "runs move: L1 r8 a-b -> L1 r7 0"},
@@ -438,6 +467,14 @@ static const struct script scripts[] = {
      "manual: L0 r8 a-c -> L1 new 256 boundaries f 8"},
     {"manual: a tier", "L1 r8 a-c:10 | L6 r1 a-f:640", "manual",
      "manual: L1 r8 a-c | L6 r1 a-f -> L6 r1 60"},
+    {"manual: the tiers are gathered from the top, past empty ones",
+     "L1 r9 a-c:10 | r8 a-c:10 | L4 r7 a-c:10 | L6 r1 a-f:640", "manual",
+     "manual: L1 r9 a-c | L1 r8 a-c -> L4 new 256 boundaries f 8"},
+    {"range: a wider table is split where the needed tables of the last level end",
+     "L1 r8 a-h:10 | L6 r1 a-b:64 c-e:64 f-h:64", "manual from=d to=e",
+     "manual: L1 r8 a-h -> L1 r8 boundaries be 0"},
+    {"leveled range: a wider table is split too", "L1 r8 a-h:10 | L2 r1 a-b:64 c-e:64 f-h:64",
+     "leveled manual from=d to=e", "manual: L1 r8 a-h -> L1 r8 boundaries be 0"},
     {"manual: nothing to do", "L6 r1 a-f:640", "manual", "nothing"},
     {"manual: a single tombstone", "L6 r1 a-c:64 d-f:64(t1)", "manual",
      "manual: L6 r1 d-f -> L6 r1 128"},
