@@ -1,6 +1,6 @@
 /*
  * All threads are started first and wait at a barrier; the clock starts when it opens. The last of
- * the measured threads to finish stops the clock and then stops the background writer if there is
+ * the measured threads to finish stops the clock and then stops the background thread if there is
  * one.
  */
 #include "runner.h"
@@ -134,7 +134,7 @@ static enum varve_status member_init(struct member *member, struct runner *runne
         task->pace = pace_of(config, task, ops);
     }
     task->numbers = numbers_of(config, index);
-    task->readers_done = &runner->done;
+    task->measured_done = &runner->done;
     struct random values = random_make(options->seed, config->step * STREAMS_PER_STEP +
                                                           index * STREAMS_PER_THREAD + 1);
     if (options->families != 0)

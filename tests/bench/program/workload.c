@@ -9,6 +9,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "os/sync.h"
 #include "process.h"
 
 #define FILLSYNC_SHARE 1000 /* a synced write takes about as long as this many unsynced ones */
@@ -218,8 +219,27 @@ static enum varve_status run_writer(struct task *task)
     enum varve_status status = VARVE_OK;
     do {
         status = task_put(task, key_set_draw(task->keys, &task->numbers));
-    } while (status == VARVE_OK && !atomic_load_explicit(task->readers_done, memory_order_relaxed));
+    } while (status == VARVE_OK &&
+             !atomic_load_explicit(task->measured_done, memory_order_relaxed));
     return status;
+}
+
+/* The background reader: gets a random key each millisecond until the writers finish. The key may
+ * not have been written yet. */
+static enum varve_status run_reader(struct task *task)
+{
+    while (!atomic_load_explicit(task->measured_done, memory_order_relaxed)) {
+        const uint64_t number = random_below(&task->numbers, task->keys->num);
+        struct engine_value value = {0};
+        const enum varve_status status = task->engine->get(
+            task->store, generator_key(&task->generator, number), &value, &task->error);
+        if (status == VARVE_OK)
+            task->engine->value_release(&value);
+        else if (status != VARVE_NOT_FOUND)
+            return status;
+        sleep_us(1000);
+    }
+    return VARVE_OK;
 }
 
 static enum varve_status run_compact(struct task *task)
@@ -272,6 +292,12 @@ static const struct workload workloads[] = {
      .text = "write every key once, in random order, to an empty store",
      .fresh = true,
      .run = run_fill,
+     .choose = choose_once_each},
+    {.name = "fillwhilereading",
+     .text = "filluniquerandom while one extra thread gets a key each millisecond",
+     .fresh = true,
+     .run = run_fill,
+     .run_beside = run_reader,
      .choose = choose_once_each},
     {.name = "overwrite",
      .extent = WORKLOAD_WRITES,

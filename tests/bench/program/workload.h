@@ -28,13 +28,13 @@ struct task {
     const struct zipfian *zipfian; /* draws key ranks; only for YCSB workloads */
     const char *path;              /* the store's directory */
     bool sync;
-    uint64_t first;                  /* run-wide index of this thread's first operation */
-    uint64_t index, threads;         /* index of this thread, number of measured threads */
-    struct pace pace;                /* when operations start and how many there are */
-    struct flow *flow;               /* shared by all threads */
-    struct random numbers;           /* selects the keys */
-    struct generator generator;      /* private to the thread */
-    const atomic_bool *readers_done; /* stops the background writer */
+    uint64_t first;                   /* run-wide index of this thread's first operation */
+    uint64_t index, threads;          /* index of this thread, number of measured threads */
+    struct pace pace;                 /* when operations start and how many there are */
+    struct flow *flow;                /* shared by all threads */
+    struct random numbers;            /* selects the keys */
+    struct generator generator;       /* private to the thread */
+    const atomic_bool *measured_done; /* stops the background thread */
 
     /* results */
     struct histogram times_ns;

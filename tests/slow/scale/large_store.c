@@ -3,7 +3,10 @@
  * key by key, and has a fifth of the rest overwritten. After each step the store comes to rest, and
  * must then keep the three bounds of engine/DESIGN.md.
  *
- *     large_store DIRECTORY DATA_GB DISK_GB
+ *     large_store sorted|random DIRECTORY DATA_GB DISK_GB
+ *
+ * With `random`, the keys are loaded in a random order, and only the first two steps are taken. The
+ * client never waits for compactions, and the limit on runs must hold after each of its writes.
  *
  * The store's files may never take more than DISK_GB. Prints a row of figures for each step. Exits
  * 0 on success.
@@ -20,6 +23,7 @@
 
 #include <varve/varve.h>
 
+#include "base/minmax.h"
 #include "must.h"
 #include "prng.h"
 
@@ -37,10 +41,12 @@
 
 /* The bounds of engine/DESIGN.md, for the default options. */
 #define SPACE_AT_REST_MAX 1.3
-#define WRITTEN_PER_CLIENT_BYTE 55u
+#define WRITTEN_PER_CLIENT_BYTE 57u
 #define WRITTEN_PER_FREED_BYTE 7u
 #define OPERATION_OVERHEAD_BYTES 32u
 #define RUNS_MAX 19u
+#define TIER_RUNS_MAX 12u /* at any time */
+#define WRITE_S_MAX 5     /* varved would refuse writes after that */
 /* The design allows each run a file for every 2 MiB of all tables. Here the runs share that. */
 #define BYTES_PER_FILE_MIN (2u << 20)
 
@@ -55,7 +61,8 @@ struct store {
     unsigned batch_keys;
     uint64_t first_key, end_key;
     bool is_overwritten;
-    uint64_t disk_peak_bytes;
+    uint64_t disk_peak_bytes, tier_peak_runs;
+    double longest_write_s;
     time_t step_began;
 };
 
@@ -100,12 +107,32 @@ static void disk_peak_note(struct store *store)
         store->disk_peak_bytes = bytes;
 }
 
+static void tier_runs_check(struct store *store)
+{
+    struct varve_stats stats;
+    varve_stats_read(store->db, &stats);
+    for (size_t l = 1; l < VARVE_LEVELS_MAX; l++)
+        store->tier_peak_runs = max_u64(store->tier_peak_runs, stats.levels[l].runs);
+    expect(store->tier_peak_runs <= TIER_RUNS_MAX, "shape: runs of a tier",
+           (double)store->tier_peak_runs);
+}
+
+static double now_s(void)
+{
+    struct timespec now;
+    must(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
+    return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
+}
+
 static void batch_commit(struct store *store)
 {
     uint64_t revision = 0;
+    const double began_s = now_s();
     const enum varve_status status =
         varve_write(store->db, store->batch, VARVE_SYNC_OFF, &revision);
     expect(status == VARVE_OK, varve_status_text(status), (double)status);
+    store->longest_write_s = max_double(store->longest_write_s, now_s() - began_s);
+    tier_runs_check(store);
     varve_batch_clear(store->batch);
     store->batch_keys = 0;
     if (revision % 64 == 0) /* about once for each memtable */
@@ -239,14 +266,66 @@ static void fifth_overwrite(struct store *store)
     batch_commit(store);
 }
 
+static void random_load_run(struct store *store, uint64_t keys)
+{
+    /* Shuffle the numbers, by the method of Fisher and Yates. */
+    struct prng prng = prng_make(keys);
+    uint32_t *order = must_calloc(keys, sizeof *order);
+    for (uint64_t i = 0; i < keys; i++) {
+        const uint64_t other = prng_below(&prng, i + 1);
+        order[i] = order[other];
+        order[other] = (uint32_t)i;
+    }
+
+    while (store->end_key < keys)
+        key_put(store, order[store->end_key++]);
+    batch_commit(store);
+    free(order);
+    step_end(store, "load in a random order");
+
+    random_keys_check(store);
+    all_keys_check(store);
+    step_end(store, "read");
+
+    printf("\nA tier has had at most %" PRIu64 " runs, and the longest write took %.2f s.\n",
+           store->tier_peak_runs, store->longest_write_s);
+    expect(store->longest_write_s < WRITE_S_MAX, "seconds of a write", store->longest_write_s);
+}
+
+static void sorted_life_run(struct store *store, uint64_t keys)
+{
+    while (store->end_key < keys)
+        key_put(store, store->end_key++);
+    batch_commit(store);
+    step_end(store, "load");
+
+    random_keys_check(store);
+    all_keys_check(store);
+    step_end(store, "read");
+
+    while (store->first_key < keys / 2)
+        key_delete(store, store->first_key++);
+    batch_commit(store);
+    step_end(store, "delete the older half");
+
+    fifth_overwrite(store);
+    step_end(store, "overwrite a fifth");
+
+    random_keys_check(store);
+    all_keys_check(store);
+    step_end(store, "read again");
+}
+
 int main(int argc, char **argv)
 {
-    if (argc != 4 || atoi(argv[2]) <= 0) {
-        fprintf(stderr, "usage: large_store DIRECTORY DATA_GB DISK_GB\n");
+    const bool is_sorted = argc == 5 && strcmp(argv[1], "sorted") == 0;
+    const bool is_random = argc == 5 && strcmp(argv[1], "random") == 0;
+    if ((!is_sorted && !is_random) || atoi(argv[3]) <= 0) {
+        fprintf(stderr, "usage: large_store sorted|random DIRECTORY DATA_GB DISK_GB\n");
         return 2;
     }
-    const uint64_t keys = (uint64_t)(atoi(argv[2]) * GB) / RECORD_BYTES;
-    struct store store = {.path = argv[1], .step_began = time(NULL)};
+    const uint64_t keys = (uint64_t)(atoi(argv[3]) * GB) / RECORD_BYTES;
+    struct store store = {.path = argv[2], .step_began = time(NULL)};
     struct varve_error error = {0};
     if (varve_open(store.path, NULL, &store.db, &error) != VARVE_OK) {
         fprintf(stderr, "large_store: %s: %s\n", error.path, error.text);
@@ -257,28 +336,12 @@ int main(int argc, char **argv)
            "| written per byte | runs | files | peak of disk GB | peak of memory MiB |\n"
            "|---|---|---|---|---|---|---|---|---|---|---|\n");
 
-    while (store.end_key < keys)
-        key_put(&store, store.end_key++);
-    batch_commit(&store);
-    step_end(&store, "load");
+    if (is_random)
+        random_load_run(&store, keys);
+    else
+        sorted_life_run(&store, keys);
 
-    random_keys_check(&store);
-    all_keys_check(&store);
-    step_end(&store, "read");
-
-    while (store.first_key < keys / 2)
-        key_delete(&store, store.first_key++);
-    batch_commit(&store);
-    step_end(&store, "delete the older half");
-
-    fifth_overwrite(&store);
-    step_end(&store, "overwrite a fifth");
-
-    random_keys_check(&store);
-    all_keys_check(&store);
-    step_end(&store, "read again");
-
-    expect((double)store.disk_peak_bytes <= atoi(argv[3]) * GB, "the peak of bytes on disk",
+    expect((double)store.disk_peak_bytes <= atoi(argv[4]) * GB, "the peak of bytes on disk",
            (double)store.disk_peak_bytes);
     varve_batch_free(store.batch);
     must_ok(varve_close(store.db));

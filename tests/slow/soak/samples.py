@@ -14,7 +14,7 @@ from usage import disk_bytes, measure_process
 MIB = 1 << 20
 MEMTABLE_BYTES = 64 * MIB
 # The bounds of src/engine/DESIGN.md. For writes this check is stricter: the design allows a factor
-# of 55, and more for freed bytes.
+# of 57, and more for freed bytes.
 SPACE_BUSY, SPACE_AT_REST, WRITE_FACTOR = 2.5, 1.3, 42
 
 # What must level off, with the noise that is allowed for: a factor, and an amount on top of it.
