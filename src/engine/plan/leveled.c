@@ -153,15 +153,15 @@ static enum varve_status plan_manual(const struct version *version,
                                      struct compaction_plan *plan)
 {
     const size_t level = topmost_wanted(version, policy);
-    if (level == 0)
+    if (level == 0 && policy->max_levels > 2) /* level 1 is small, so a split would save nothing */
         return compaction_push_leveled(version, policy, 0, plan);
-    if (level >= deepest_wanted(version, policy, 1, policy->max_levels - 1))
+    if (level > 0 && level >= deepest_wanted(version, policy, 1, policy->max_levels - 1))
         return VARVE_OK;
 
     struct table *wide = table_beyond_request(version, policy, level, level + 1);
     if (wide != NULL)
         return plan_split_at_request(version, policy, wide, level + 1, plan);
-    return plan_cheapest_table(version, policy, level, plan);
+    return compaction_push_leveled(version, policy, level, plan);
 }
 
 enum varve_status compaction_plan_leveled(const struct version *version,

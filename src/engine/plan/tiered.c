@@ -379,7 +379,7 @@ static enum varve_status plan_manual(const struct version *version,
                                      struct compaction_plan *plan)
 {
     const size_t tier = topmost_wanted(version, policy);
-    if (tier == 0)
+    if (tier == 0 && last > 1) /* this rewrites no other level, so it needs no split */
         return plan_level0(version, policy, last, plan);
     if (tier >= last)
         return VARVE_OK;
@@ -387,8 +387,8 @@ static enum varve_status plan_manual(const struct version *version,
     struct table *wide = table_beyond_request(version, policy, tier, last);
     if (wide != NULL)
         return plan_split_at_request(version, policy, wide, last, plan);
-    if (tier == deepest_wanted(version, policy, tier, last - 1))
-        return plan_into_last(version, policy, tier, /* range */ NULL, /* depth_min */ 1, plan);
+    if (deepest_wanted(version, policy, tier + 1, last - 1) == 0) /* all is gathered */
+        return compaction_push_tiered(version, policy, tier, plan);
 
     size_t output = tier + 1;
     while (version->levels[output].run_count == 0) /* an empty tier would only add a rewrite */

@@ -468,8 +468,9 @@ struct table *table_beyond_request(const struct version *version,
                 if (table == NULL || varve_slice_compare(table_last_key(table), boundaries[b]) == 0)
                     continue; /* no table of this run crosses the boundary */
 
-                /* The tiered style compacts whole units, which also have unwanted tables. */
-                if (policy->style == VARVE_COMPACTION_TIERED || policy_wants(policy, table))
+                /* Tiers and level 0 are compacted by units, which also have unwanted tables. */
+                if (policy->style == VARVE_COMPACTION_TIERED || l == 0 ||
+                    policy_wants(policy, table))
                     return table;
             }
     return NULL;
