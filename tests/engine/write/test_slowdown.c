@@ -13,7 +13,7 @@
 static const struct slowdown {
     const char *name;
     unsigned debt_percent, mib, expected_ms;
-    bool is_compacting;
+    bool is_compacting, is_refusing;
 } slowdowns[] = {
     {"no debt", .debt_percent = 0, .mib = 1, .expected_ms = 0, .is_compacting = true},
     {"a tenth of 20 ms", .debt_percent = 10, .mib = 1, .expected_ms = 2, .is_compacting = true},
@@ -22,7 +22,10 @@ static const struct slowdown {
      .is_compacting = true},
     {"but at most 3 s, to avoid `busy`", .debt_percent = 100, .mib = 15, .expected_ms = 3000,
      .is_compacting = true},
-    {"no compaction can run, as on a full disk", .debt_percent = 100, .mib = 1, .expected_ms = 20},
+    {"no compaction can run, as on a crowded disk", .debt_percent = 100, .mib = 1,
+     .expected_ms = 20},
+    {"the disk has been too full for puts", .debt_percent = 100, .mib = 1, .expected_ms = 0,
+     .is_refusing = true},
 };
 
 TEST_EACH(write_is_delayed_by_its_size_and_by_the_compaction_debt, slowdown, slowdowns)
@@ -37,6 +40,8 @@ TEST_EACH(write_is_delayed_by_its_size_and_by_the_compaction_debt, slowdown, slo
     stall_set_debt(&f.db->stall, (struct compaction_debt){.tiers_percent = slowdown->debt_percent});
     if (slowdown->is_compacting)
         background_schedule_compaction(&f.db->background);
+    if (slowdown->is_refusing)
+        core_no_space(&f.db->core, CORE_NO_SPACE_LOG, "testing");
 
     ck_ok(varve_put(f.db, rig_key_slice(0), varve_slice_of(value, MIB(slowdown->mib)),
                     VARVE_SYNC_OFF, NULL));
