@@ -22,9 +22,8 @@ struct file_budget {
     size_t connections; /* open connections, including those that only get a 503 */
 };
 
-/* Returns for how many tables the store competes with connections, if `tables` are configured. For
- * 0
- * ("auto") that is 4,000; any more get only descriptors that are left over. */
+/* Returns for how many tables the store competes with connections, if `tables` are configured.
+ * For 0 ("auto") that is 4,000; any more get only descriptors that are left over. */
 size_t file_budget_tables_needed(size_t tables);
 
 /* Divides `files` descriptors for a server with `loops` event loops. `connections` and `tables` are
