@@ -158,9 +158,9 @@ static enum varve_status plan_manual(const struct version *version,
     if (level > 0 && level >= deepest_wanted(version, policy, 1, policy->max_levels - 1))
         return VARVE_OK;
 
-    struct table *wide = table_beyond_request(version, policy, level, level + 1);
-    if (wide != NULL)
-        return plan_split_at_request(version, policy, wide, level + 1, plan);
+    struct table *beyond = table_beyond_request(version, policy, level, level + 1);
+    if (beyond != NULL)
+        return plan_split_at_request(version, policy, beyond, level + 1, plan);
     return compaction_push_leveled(version, policy, level, plan);
 }
 

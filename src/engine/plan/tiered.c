@@ -384,9 +384,9 @@ static enum varve_status plan_manual(const struct version *version,
     if (tier >= last)
         return VARVE_OK;
 
-    struct table *wide = table_beyond_request(version, policy, tier, last);
-    if (wide != NULL)
-        return plan_split_at_request(version, policy, wide, last, plan);
+    struct table *beyond = table_beyond_request(version, policy, tier, last);
+    if (beyond != NULL)
+        return plan_split_at_request(version, policy, beyond, last, plan);
     if (deepest_wanted(version, policy, tier + 1, last - 1) == 0) /* all is gathered */
         return compaction_push_tiered(version, policy, tier, plan);
 
