@@ -202,12 +202,11 @@ static unsigned tiered_debt(const struct version *version, const struct compacti
         most_runs = max_u64(most_runs, removable_runs(&version->levels[l]));
     }
 
-    /* The tiers are allowed a share of the last level's size, plus slack for the output of level-0
-     * compactions. */
-    const uint64_t allowed =
-        version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT +
-        2 * policy->level0_trigger * policy->memtable_bytes;
-    const unsigned for_bytes = percent_between(bytes, allowed, 2 * allowed);
+    /* The tiers are allowed a share of the last level's size, plus the output of one compaction of
+     * level 0. Such an output is a large step for a small store, so the debt rises over three. */
+    const uint64_t share = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT;
+    const uint64_t output = policy->level0_trigger * policy->memtable_bytes;
+    const unsigned for_bytes = percent_between(bytes, share + output, 2 * share + 4 * output);
     const unsigned for_runs = percent_between(most_runs, compaction_tier_soft_limit(policy),
                                               compaction_tier_hard_limit(policy));
     return (unsigned)max_u64(for_bytes, for_runs);

@@ -196,7 +196,8 @@ TEST_EACH(planner_chooses_the_tables_that_the_named_rule_demands, script, script
 }
 
 /* Sizes are in entries here. The policy of policy_make allows 6 runs in level 0. It allows the
- * tiers 24 entries, which is 6 memtables, plus 25 % of the last level. */
+ * tiers 12 entries, which is 3 memtables, plus 25 % of the last level. Their debt is full at 48
+ * entries plus 50 % of the last level. */
 static const struct debt_case {
     const char *name;
     enum varve_compaction style;
@@ -212,19 +213,19 @@ static const struct debt_case {
      TIERED,
      "0/7/7:a-k 0/6/6:a-k 0/5/5:a-k 0/4/4:a-k 0/3/3:a-k 0/2/2:a-k 0/1/1:a-k",
      {.level0_percent = 25}},
-    {"tiers of 24 are allowed", TIERED, "1/3/3:a-k*24", {0}},
-    {"tiers of 36 are halfway from 24 to 48",
+    {"tiers of 12 are allowed", TIERED, "1/3/3:a-k*12", {0}},
+    {"tiers of 30 are halfway from 12 to 48",
      TIERED,
-     "1/3/3:a-k*18 2/2/2:a-k*18",
+     "1/3/3:a-k*15 2/2/2:a-k*15",
      {.tiers_percent = 50}},
-    {"tiers of 24 + 25 are allowed above a last level of 100",
+    {"tiers of 12 + 25 are allowed above a last level of 100",
      TIERED,
-     "1/3/3:a-k*49 3/1/1:a-k*100",
+     "1/3/3:a-k*37 3/1/1:a-k*100",
      {0}},
-    {"tiers of 64 are 30 % of the way from 49 to 98",
+    {"tiers of 64 are 44 % of the way from 37 to 98",
      TIERED,
      "1/3/3:a-k*50 2/2/2:a-k*14 3/1/1:a-k*100",
-     {.tiers_percent = 30}},
+     {.tiers_percent = 44}},
     {"the debt ends at 100 %", TIERED, "1/3/3:a-k*900 3/1/1:a-k*100", {.tiers_percent = 100}},
     {"6 runs in a tier are allowed",
      TIERED,
@@ -244,9 +245,8 @@ static const struct debt_case {
 };
 
 /* The debt decides how much writes are slowed down. That of level 0 rises from 0 at twice the
- * trigger to 100 % at level0_stop. That of the tiers rises from 0 at their allowed size to 100 % at
- * twice that size, and from twice the trigger to three times that in runs. The name of each row has
- * its arithmetic. */
+ * trigger to 100 % at level0_stop. That of the tiers rises with their size, and from twice the
+ * trigger to three times that in runs. The name of each row has its arithmetic. */
 TEST_EACH(compaction_debt_rises_linearly_above_what_is_allowed, expected, debt_cases)
 {
     const struct compaction_policy policy = policy_make(expected->style, COMPACTION_DUE);
