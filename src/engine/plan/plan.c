@@ -203,7 +203,8 @@ static unsigned tiered_debt(const struct version *version, const struct compacti
     }
 
     /* The tiers are allowed a share of the last level's size, plus the output of one compaction of
-     * level 0. Such an output is a large step for a small store, so the debt rises over three. */
+     * level 0. The debt is full at twice the share plus four such outputs, so that a single output
+     * cannot take a small store from no debt to the full one. */
     const uint64_t share = version_level_bytes(version, last) / 100 * COMPACTION_TIER_SHARE_PERCENT;
     const uint64_t output = policy->level0_trigger * policy->memtable_bytes;
     const unsigned for_bytes = percent_between(bytes, share + output, 2 * share + 4 * output);
