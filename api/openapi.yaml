@@ -3334,8 +3334,8 @@ components:
         config:
           type: object
           description: |
-            The current settings, by name. A duration is also listed in milliseconds, with `_ms`
-            appended to its name.
+            The settings in use, by name. One that is `auto` shows the value that the server has
+            chosen.
           additionalProperties: {type: string}
         ops:
           type: object

@@ -135,10 +135,12 @@ int main(int count, char **arguments)
         break;
     }
 
-    const struct machine_defaults defaults = machine_defaults_of(&config);
+    const struct machine_limits machine = machine_claim_limits(&config);
+    const struct machine_defaults defaults =
+        machine_defaults_choose(&machine, config.engine.memory_budget_bytes);
     heap_set_up(defaults.workers, defaults.keep_large_buffers);
 
-    struct reload_sources sources = {count, arguments, environ};
+    struct reload_sources sources = {count, arguments, environ, machine};
     const int result = serve(&config, &sources);
     if (result == SERVER_EXIT_RESTART) /* a node has to start over, to fetch a new store */
         return restart(count, arguments);

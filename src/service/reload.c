@@ -81,7 +81,7 @@ void reload_report_overridden(const struct logger *logger, const struct service_
  * in which only the reloadable values are replaced, and with the token and TLS files read again. */
 static enum varve_status load_new_settings(const struct settings *running,
                                            const struct reload_sources *sources,
-                                           struct service_config *ret_fresh,
+                                           struct logger *logger, struct service_config *ret_fresh,
                                            struct settings **ret_settings,
                                            struct varve_error *ret_error)
 {
@@ -92,6 +92,7 @@ static enum varve_status load_new_settings(const struct settings *running,
     RETURN_UNLESS_OK(config_load(ret_fresh, sources->count, sources->arguments,
                                  sources->environment, &action, ret_error));
     config_apply_reloadable(&merged, ret_fresh, NULL, NULL);
+    budgets_resolve_reloadable(&merged, &sources->machine, &(struct log){logger_log, logger});
     return settings_load(&merged, running->credentials, ret_settings, ret_error);
 }
 
@@ -123,14 +124,14 @@ static void warn_if_secret_changed(const struct logger *logger, const struct set
     credentials_free(fresh);
 }
 
-void reload_run(struct service *service, const struct reload_sources *sources,
-                struct logger *logger)
+void reload_run(struct service *service, struct service_config *written,
+                const struct reload_sources *sources, struct logger *logger)
 {
-    struct service_config before = service->loaded->config, fresh;
+    struct service_config fresh;
     struct settings *settings = NULL;
     struct varve_error error = {0};
     enum varve_status status =
-        load_new_settings(service->loaded, sources, &fresh, &settings, &error);
+        load_new_settings(service->loaded, sources, logger, &fresh, &settings, &error);
     if (status == VARVE_OK)
         status = managed_tokens_set_settings(service, settings, &error); /* publishes them */
     if (status != VARVE_OK) {
@@ -144,8 +145,7 @@ void reload_run(struct service *service, const struct reload_sources *sources,
         cluster_set_settings(service->cluster, settings_to_compare(settings));
     atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
 
-    /* Log each setting that differs. `before` is a copy, so this changes nothing. */
-    config_apply_reloadable(&before, &fresh, report_change, (void *)(uintptr_t)logger);
+    config_apply_reloadable(written, &fresh, report_change, logger);
     reload_report_overridden(logger, &fresh);
     reload_report_files(logger, settings);
     warn_if_secret_changed(logger, settings);

@@ -6,22 +6,25 @@
 #ifndef SERVICE_RELOAD_H
 #define SERVICE_RELOAD_H
 
+#include "service/config/budgets.h"
 #include "service/core/service.h"
 #include "service/log/logger.h"
 
-/* The parameters of config_load. Borrowed while varved runs. */
+/* The parameters of config_load and budgets_resolve. Borrowed while varved runs. */
 struct reload_sources {
     int count;
     char *const *arguments;
     char *const *environment;
+    struct machine_limits machine; /* as it was at the start */
 };
 
 /* Reads the configuration again from its original sources, together with the token file and the
  * certificate. If anything is wrong, that is logged and nothing changes. Otherwise the event loops
  * use the new settings from their next iteration on, and settings that need a restart are logged.
+ * `written` has the running settings before "auto" was resolved, and is updated.
  * Only the thread that sets the service's settings may call it. */
-void reload_run(struct service *service, const struct reload_sources *sources,
-                struct logger *logger);
+void reload_run(struct service *service, struct service_config *written,
+                const struct reload_sources *sources, struct logger *logger);
 
 /* Logs the settings of the configuration file that a flag or an environment variable overrides. */
 void reload_report_overridden(const struct logger *logger, const struct service_config *config);

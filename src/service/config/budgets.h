@@ -1,66 +1,49 @@
 /*
- * service/config/budgets.h: divides the process's file descriptors and memory between the store and
- * the connections. The store has priority: without descriptors it cannot write, while a client over
- * the limit can retry.
+ * service/config/budgets.h: replaces each setting that is "auto" by a number that fits the machine.
+ * A number that the operator has set stays, unless the process lacks the file descriptors for it.
+ * This file asks the kernel nothing (machine.h does), and enforces nothing. Thread safe.
  */
 #ifndef SERVICE_CONFIG_BUDGETS_H
 #define SERVICE_CONFIG_BUDGETS_H
-
-#include <varve/options.h>
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
-#include "os/system.h"
+#include "os/log.h"
+#include "service/config/config.h"
 
-/* Connections over the limit that are accepted only to send them a 503. */
-#define FILE_BUDGET_REFUSED 64u
-
-struct file_budget {
-    size_t tables;      /* table files that the store may keep open */
-    size_t connections; /* open connections, including those that only get a 503 */
+/* What the process may use of its machine. */
+struct machine_limits {
+    size_t cores;
+    uint64_t memory_bytes; /* without the share of a node's etcd; UINT64_MAX: not known */
+    size_t files;          /* descriptors */
 };
 
-/* Returns for how many tables the store competes with connections, if `tables` are configured.
- * For 0 ("auto") that is 4,000; any more get only descriptors that are left over. */
-size_t file_budget_tables_needed(size_t tables);
+/* A machine on which nothing is short. */
+#define MACHINE_AMPLE ((struct machine_limits){1, UINT64_MAX, 65536})
 
-/* Divides `files` descriptors for a server with `loops` event loops. `connections` and `tables` are
- * the configured limits; `tables` may be 0 ("auto"). */
-struct file_budget file_budget_divide(size_t files, size_t loops, size_t connections,
-                                      size_t tables);
+/* Gives all settings but etcd_entry_bytes the values that a starting server uses. Warns in `log` if
+ * too few descriptors lower a limit, or if what the operator has set exceeds the memory. */
+void budgets_resolve(struct service_config *config, const struct machine_limits *machine,
+                     const struct log *log);
+/* The same for the settings that a reload can change. The others must be resolved already. */
+void budgets_resolve_reloadable(struct service_config *config, const struct machine_limits *machine,
+                                const struct log *log);
 
-/* Returns how many connections can be served if `asked` are configured and `files` descriptors are
- * available. If `files` is 0, descriptors are unlimited. */
-size_t file_budget_served(size_t files, size_t asked);
-/* Returns how many connections are accepted in addition to `served`, only to send them a 503. */
-size_t file_budget_refused(size_t files, size_t served);
+/* Returns how many connections are accepted beyond max_connections of a resolved `config`, only to
+ * send them a 503. A reload does not change that. */
+size_t budgets_extra_connections(const struct service_config *config,
+                                 const struct machine_limits *machine);
 
-/* The next functions divide the memory that the process may use, which os/system.h finds. This file
- * does not enforce the budgets. */
-
-/* Chooses the size of the block cache if that is 0 ("auto"). Then fits the store into the memory
- * `limit` with options_shrink_defaults, and returns its result. varve_open would do that too, but
- * it does not know that a node shares its memory with etcd. */
-bool memory_budget_fit(uint64_t limit, struct varve_options *options);
-
-/* Returns the budget for request bodies in flight, or for responses. It is `asked`, reduced to fit
- * the memory `limit`, but not below `least`. If `asked` exceeds the default, it is not reduced. */
-size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least);
-
-/* Returns how many connections fit the memory `limit` if `asked` are configured. Only the default
- * is reduced, and only below 1.5 GiB. If `limit` is 0, it is unknown. */
-size_t memory_budget_connections(uint64_t limit, size_t asked);
-
-/* The defaults that follow the machine. */
+/* The numbers of threads that follow the machine, and how their memory is managed. */
 struct machine_defaults {
     size_t workers; /* also the number of malloc arenas */
     size_t compaction_workers;
     bool keep_large_buffers;
 };
-/* Chooses the defaults for a machine with `cores` cores. `limit` is the process's memory, and
- * `store_budget` the setting memory_budget or 0, in bytes. */
-struct machine_defaults machine_defaults_choose(size_t cores, uint64_t limit, size_t store_budget);
+/* Chooses them. `store_budget` is the setting memory_budget in bytes, or 0 for "auto". */
+struct machine_defaults machine_defaults_choose(const struct machine_limits *machine,
+                                                size_t store_budget);
 
 #endif

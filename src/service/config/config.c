@@ -63,7 +63,7 @@ static struct flag flag_of(const struct config_field *field)
     static const enum flag_kind kinds[] = {
         [CONFIG_BOOL] = FLAG_SWITCH,           [CONFIG_COUNT] = FLAG_COUNT,
         [CONFIG_AUTO_COUNT] = FLAG_COUNT,      [CONFIG_SIZE] = FLAG_SIZE,
-        [CONFIG_BUDGET] = FLAG_SIZE,           [CONFIG_CHOICE] = FLAG_CHOICE,
+        [CONFIG_AUTO_SIZE] = FLAG_SIZE,        [CONFIG_CHOICE] = FLAG_CHOICE,
         [CONFIG_MILLISECONDS] = FLAG_DURATION,
     };
     return (struct flag){.name = field->name,
@@ -76,7 +76,7 @@ static struct flag flag_of(const struct config_field *field)
 /* Returns whether the type accepts "auto", which is stored as 0. */
 static bool may_be_auto(enum config_kind kind)
 {
-    return kind == CONFIG_AUTO_COUNT || kind == CONFIG_BUDGET;
+    return kind == CONFIG_AUTO_COUNT || kind == CONFIG_AUTO_SIZE;
 }
 
 /* Parses `text` for a setting that is a number, a choice or a boolean, and stores it in `member`.

@@ -2,6 +2,7 @@
 #include "service/config/machine.h"
 
 #include <sched.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include "base/minmax.h"
@@ -21,11 +22,15 @@ static size_t core_count(void)
     return max_u64(min_u64(cores > 0 ? (uint64_t)cores : 1, cgroup_cores), 1);
 }
 
-size_t machine_loop_count(const struct service_config *config)
+/* Raises the limit on open files to the maximum, and returns the limit that then applies. */
+static size_t raise_file_limit(void)
 {
-    if (config->http_threads > 0)
-        return config->http_threads;
-    return min_u64((core_count() + 1) / 2, CONFIG_LOOPS_MAX);
+    struct rlimit limit = {0};
+    (void)getrlimit(RLIMIT_NOFILE, &limit); /* cannot fail with these arguments */
+    const struct rlimit raised = {limit.rlim_max, limit.rlim_max};
+    if (setrlimit(RLIMIT_NOFILE, &raised) != 0)
+        return limit.rlim_cur;
+    return raised.rlim_cur;
 }
 
 size_t machine_entry_bytes(const struct service_config *config)
@@ -37,7 +42,8 @@ size_t machine_entry_bytes(const struct service_config *config)
     return config_runs_etcd(config) && fits ? CLUSTER_ENTRY_BYTES_MAX : CLUSTER_ENTRY_BYTES_MIN;
 }
 
-uint64_t machine_memory_limit(const struct service_config *config)
+/* Returns the bytes of memory that the process may use beside its etcd; UINT64_MAX: not known. */
+static uint64_t memory_beside_etcd(const struct service_config *config)
 {
     const uint64_t limit = memory_limit_of_process();
     if (!config_runs_etcd(config) || limit == UINT64_MAX)
@@ -47,8 +53,7 @@ uint64_t machine_memory_limit(const struct service_config *config)
     return limit - min_u64(ETCD_ENTRIES_IN_MEMORY * machine_entry_bytes(config), limit / 2);
 }
 
-struct machine_defaults machine_defaults_of(const struct service_config *config)
+struct machine_limits machine_claim_limits(const struct service_config *config)
 {
-    return machine_defaults_choose(core_count(), machine_memory_limit(config),
-                                   config->engine.memory_budget_bytes);
+    return (struct machine_limits){core_count(), memory_beside_etcd(config), raise_file_limit()};
 }

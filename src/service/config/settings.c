@@ -190,7 +190,7 @@ struct cluster_options settings_of_cluster(const struct service_config *config,
                                       .peer_token_file = config->peer_token_file,
                                       .timeout_ms = config->cluster_timeout_ms,
                                       .keep_bytes = config->etcd_keep_bytes,
-                                      .adapts_entries = config->etcd_entry_bytes == 0,
+                                      .entry_bytes = config->etcd_entry_bytes,
                                       .shares_disk = config->etcd_shares_disk};
     if (credentials == NULL)
         return options;

@@ -5,7 +5,6 @@
 #include <varve/stats.h>
 
 #include "base/minmax.h"
-#include "service/config/budgets.h"
 #include "service/config/settings.h"
 #include "service/core/transaction.h"
 
@@ -143,12 +142,6 @@ enum varve_status service_wait_for_barrier(struct service *service)
     return cluster_submit_and_wait(service->cluster, &barrier);
 }
 
-size_t service_connections_max(const struct service *service, const struct service_config *config)
-{
-    const size_t asked = memory_budget_connections(service->memory_limit, config->max_connections);
-    return file_budget_served(service->connection_files, asked);
-}
-
 /* Derives the limit of each shared resource from the settings, and gives each token its accounts.
  * With several tokens, each may hold only a share of a limit. */
 static void set_quota_limits(struct service *service, const struct settings *settings)
@@ -162,7 +155,7 @@ static void set_quota_limits(struct service *service, const struct settings *set
 
     /* Subscribers leave a quarter of the connections to others, such as the writers whose changes
      * they wait for. */
-    const size_t connections = service_connections_max(service, config);
+    const size_t connections = config->max_connections;
     quotas_set_limit(quotas, RESOURCE_CONNECTIONS, connections);
     quotas_set_limit(quotas, RESOURCE_SUBSCRIBERS, connections * 3 / 4);
 
@@ -179,15 +172,12 @@ static void set_quota_limits(struct service *service, const struct settings *set
      * of this limit, so a group that hangs can tie up only a third of all connections. */
     quotas_set_limit(quotas, RESOURCE_FORWARDS, connections / 3);
 
-    const uint64_t memory = service->memory_limit != 0 ? service->memory_limit : UINT64_MAX;
-    const size_t bodies =
-        memory_budget_in_flight(memory, config->bodies_in_flight_bytes, config->max_body_bytes);
-    quotas_set_limit(quotas, RESOURCE_FORWARDED, bodies);
-    quotas_set_limit(quotas, RESOURCE_BODIES, bodies);
+    quotas_set_limit(quotas, RESOURCE_FORWARDED, config->bodies_in_flight_bytes);
+    quotas_set_limit(quotas, RESOURCE_BODIES, config->bodies_in_flight_bytes);
 
     /* A stream holds its chunks while it waits for the memory of a value. If both had one limit,
      * stalled streams could keep a large value out. */
-    const size_t responses = memory_budget_in_flight(memory, config->responses_in_flight_bytes, 0);
+    const size_t responses = config->responses_in_flight_bytes;
     quotas_set_limit(quotas, RESOURCE_CHUNKS, responses);
     quotas_set_limit(quotas, RESOURCE_RESPONSES, responses);
 }

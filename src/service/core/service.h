@@ -37,19 +37,18 @@ enum service_state {
 };
 
 struct service {
-    const struct service_config *config; /* borrowed: the configuration at the start */
+    const struct service_config *config; /* borrowed: the values in use at the start */
     const struct logger *logger;         /* borrowed */
     const struct router *router;         /* static */
     const struct proxy_hooks *proxy;     /* static */
     size_t loop_count;                   /* event loops of each port */
     const struct meter **meters;         /* of all event loops: first HTTP's, then resp_listen's */
     size_t meter_count;
-    struct scan_cursors *scan_cursors; /* shared, because SCAN may continue on any connection */
-    struct thread_pool *workers;       /* for requests that would block an event loop */
-    struct thread_pool *scanners;      /* runs scans, one step per job */
-    struct thread_pool *writers;       /* for short jobs that wait for a write of their own */
-    /* File descriptor budget for connections (config/budgets.h); 0: unlimited. */
-    size_t connection_files;
+    struct scan_cursors *scan_cursors;    /* shared, because SCAN may continue on any connection */
+    struct thread_pool *workers;          /* for requests that would block an event loop */
+    struct thread_pool *scanners;         /* runs scans, one step per job */
+    struct thread_pool *writers;          /* for short jobs that wait for a write of their own */
+    size_t extra_connections;             /* accepted beyond max_connections, to get a 503 */
     uint64_t random;                      /* identifies this process */
     bool on_local_socket;                 /* the server listens on a Unix socket */
     time_t started_at;                    /* wall clock */
@@ -100,10 +99,6 @@ struct service {
     _Atomic uint64_t offsite_ms;
     _Atomic bool is_offsite_failing; /* by its last report, bases or pruning keep failing */
 
-    /* The process's memory limit; 0: unknown. Set it and `connection_files` before calling
-     * service_set_settings. */
-    uint64_t memory_limit;
-
     _Atomic size_t connections; /* open sockets of all event loops, also those that are refused */
     _Atomic size_t uncrowded_connections; /* with more of those, the server is crowded */
     _Atomic size_t shared_connections;    /* of the loops that share systemd's listener */
@@ -124,9 +119,6 @@ void service_tick(struct service *service, uint64_t now_ms);
 
 /* Replaces the current settings. Takes ownership of the reference. One thread at a time. */
 void service_set_settings(struct service *service, struct settings *settings);
-/* Returns how many connections are served: max_connections of `config`, or fewer if the process has
- * too few file descriptors or too little memory. */
-size_t service_connections_max(const struct service *service, const struct service_config *config);
 /* Returns a reference to the current settings. Caller releases it with settings_unref. */
 struct settings *service_get_settings(struct service *service);
 /* If `*settings` is outdated, replaces it with a reference to the current settings. */

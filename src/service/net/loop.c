@@ -27,7 +27,6 @@
 
 #include "base/minmax.h"
 #include "os/sync.h"
-#include "service/config/budgets.h"
 #include "service/net/listener.h"
 
 #define EVENTS_MAX 256
@@ -159,11 +158,6 @@ static void half_closed_check(struct event_loop *loop)
  * Half-closed connections count towards this allowance.
  */
 
-size_t event_loop_connections_max(const struct event_loop *loop)
-{
-    return service_connections_max(loop->service, &loop->settings->config);
-}
-
 static bool has_place(const struct connection *connection)
 {
     return connection->place.amount > 0;
@@ -199,8 +193,8 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
 {
     struct service *service = loop->service;
     const size_t others = atomic_fetch_add_explicit(&service->connections, 1, memory_order_relaxed);
-    const size_t limit = event_loop_connections_max(loop);
-    const size_t allowance = file_budget_refused(service->connection_files, limit);
+    const size_t limit = loop->settings->config.max_connections;
+    const size_t allowance = service->extra_connections;
     connection_set_socket(connection, fd);
     if (address->sa_family == AF_INET || address->sa_family == AF_INET6)
         memcpy(&connection->address, address,
@@ -643,7 +637,7 @@ static void check_connection(struct event_loop *loop, struct connection *connect
     /* The memory of a forwarded request holds both its body and its response. */
     const bool lacks_forwarded = is_awaited(loop, connection, RESOURCE_FORWARDED);
     const struct shortage shortage = {
-        .of_connections = connection_count(loop) >= event_loop_connections_max(loop),
+        .of_connections = connection_count(loop) >= config->max_connections,
         .of_bodies = lacks_forwarded || is_awaited(loop, connection, RESOURCE_BODIES),
         .of_responses = lacks_forwarded || is_awaited(loop, connection, RESOURCE_RESPONSES),
         .of_streams = *may_cancel_stream && is_awaited(loop, connection, RESOURCE_STREAMS),

@@ -131,9 +131,6 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
  * the loop keeps the connection half-closed for a while, so that the last response is not lost. */
 void event_loop_remove(struct event_loop *loop, struct connection *connection, bool may_send);
 
-/* Returns how many connections all loops together serve at most. */
-size_t event_loop_connections_max(const struct event_loop *loop);
-
 /* Records that the client has shown `token`, which is NULL if the server needs none, and counts the
  * connection towards that token's share of max_connections. Returns false if the share is used up;
  * the connection is then unauthenticated. With `is_exempt`, it is let in uncounted instead. If new

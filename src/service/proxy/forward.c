@@ -477,8 +477,9 @@ static enum varve_status open_peer_calls(struct event_loop *loop)
     const struct peer_calls_options options = {
         .ca_file = settings_of_cluster(service->config, loop->settings->credentials).peer_ca_file,
         .insecure = service->config->insecure,
-        .idle_max =
-            event_loop_connections_max(loop) / IDLE_CONNECTIONS_FRACTION / service->loop_count + 1,
+        .idle_max = loop->settings->config.max_connections / IDLE_CONNECTIONS_FRACTION /
+                        service->loop_count +
+                    1,
         .idle_ms = loop->settings->config.idle_timeout_ms / 2,
     };
     RETURN_UNLESS_OK(peer_calls_new(&options, &http->peer_calls));

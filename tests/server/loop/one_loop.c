@@ -45,9 +45,6 @@ static void store_open(void)
     /* On a small disk the store flushes early, and tests count on what is in the memtable. */
     fault_env_set_disk_bytes(disk, MIB(100 * 1024));
     cache = fault_env_new(fault_env_env(disk));
-    config.engine.compaction_workers = 1;
-    config.engine.max_open_tables = file_budget_tables_needed(config.engine.max_open_tables);
-    (void)memory_budget_fit(UINT64_MAX, &config.engine);
     must_ok(db_open(tmpdir_path(&dir, "store"), &config.engine, fault_env_env(cache), false, &db,
                     NULL));
     atomic_store(&db->garbage.is_off, true); /* only requests may run into the hooks on reads */
@@ -70,6 +67,7 @@ void service_start(void)
     json_object_seed(0);
     tmpdir_make(&dir);
     config_init(&config);
+    budgets_resolve(&config, &MACHINE_AMPLE, &(struct log){0});
     if (block_bytes != 0)
         config.engine.block_bytes = block_bytes;
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
@@ -77,6 +75,7 @@ void service_start(void)
     service.loop_count = 1;
     service.router = &all_routes;
     service.proxy = &proxy_hooks;
+    service.extra_connections = budgets_extra_connections(&config, &MACHINE_AMPLE);
     service_init(&service);
     must_ok(settings_load(&config, NULL, &settings, NULL));
     service_set_settings(&service, settings);

@@ -197,7 +197,7 @@ class Settings(ReloadCase):
     def test_a_reload_warns_of_settings_that_need_a_restart_and_applies_the_others(self):
         threads = self.stats()["server"]["http_threads"]
         need_restart = (("http_threads", "7", "auto"),  # the name, the new value and the default
-                        ("memtable_bytes", "1MiB", "64MiB"), ("max_value_bytes", "1KiB", "16MiB"),
+                        ("memtable_bytes", "1MiB", "auto"), ("max_value_bytes", "1KiB", "16MiB"),
                         ("token_file", "/nowhere", "none"), ("log_format", "json", "text"))
 
         self.configure(**{name: new for name, new, _ in need_restart}, drain_delay="10ms",

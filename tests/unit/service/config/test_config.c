@@ -95,10 +95,10 @@ TEST(settings_have_their_documented_defaults)
     ck_assert_uint_eq(config.http_threads, 0); /* auto */
     ck_assert_int_eq(config.log_level, VARVE_LOG_INFO);
     ck_assert_int_eq(config.log_format, CONFIG_LOG_TEXT);
-    ck_assert_uint_eq(config.max_connections, 4096);
+    ck_assert_uint_eq(config.max_connections, 0); /* auto */
     ck_assert_uint_eq(config.max_body_bytes, MIB(32));
-    ck_assert_uint_eq(config.bodies_in_flight_bytes, MIB(256));
-    ck_assert_uint_eq(config.responses_in_flight_bytes, MIB(256));
+    ck_assert_uint_eq(config.bodies_in_flight_bytes, 0);    /* auto */
+    ck_assert_uint_eq(config.responses_in_flight_bytes, 0); /* auto */
     ck_assert_uint_eq(config.header_timeout_ms, 10000);
     ck_assert_uint_eq(config.body_min_rate, 1024);
     ck_assert_uint_eq(config.response_min_rate, KIB(64));
@@ -108,8 +108,15 @@ TEST(settings_have_their_documented_defaults)
     ck_assert_uint_eq(config.drain_timeout_ms, 7000);
 
     /* The library and the service have the same default for each other option. */
-    engine.block_cache_bytes = engine.compaction_workers = engine.max_open_tables = 0; /* auto */
+    engine.memtable_bytes = engine.block_cache_bytes = 0;   /* auto */
+    engine.compaction_workers = engine.max_open_tables = 0; /* auto */
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
+}
+
+TEST(memory_budget_must_hold_two_memtables_of_the_size_that_is_set)
+{
+    ck_load_refused(ARGS("--memory-budget=100M", "--memtable-bytes=64M"), NO_ENV,
+                    "memory_budget_bytes");
 }
 
 /* The struct's members end in _ms, but the settings do not. */
@@ -172,8 +179,6 @@ TEST(invalid_value_of_a_flag_is_refused_with_a_helpful_error)
         {"--http-threads=0", "auto"},
         {"--memory-budget=0", "auto"},
         {"--memory-budget=400", "size"}, /* the unit is forgotten */
-        {"--memory-budget=100M",
-         "memory_budget_bytes"}, /* too small for the default memtables and cache */
         {"--http-threads=-1", "--http-threads"},
         {"--http-threads=2x", "--http-threads"},
         {"--http-threads=99999999999999999999", "--http-threads"},

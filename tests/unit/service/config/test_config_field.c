@@ -1,7 +1,6 @@
 /* The table of settings: each kind of value, with its units and bounds. */
 #include <stdio.h>
 
-#include "service/config/budgets.h"
 #include "service/config/config.h"
 #include "sizes.h"
 #include "support.h"
@@ -52,15 +51,12 @@ static void set_number_and_fit_other_options(const struct config_field *field,
 
     if (config->engine.compaction_workers == 0) /* auto */
         config->engine.compaction_workers = 1;
-    config->engine.max_open_tables = file_budget_tables_needed(config->engine.max_open_tables);
+    if (config->engine.max_open_tables == 0) /* auto */
+        config->engine.max_open_tables = 16;
+    if (config->engine.memtable_bytes == 0) /* auto */
+        config->engine.memtable_bytes = KIB(64);
     if (config->engine.block_cache_bytes == 0) /* auto */
         config->engine.block_cache_bytes = MIB(1);
-
-    /* Shrink the memtable and the block cache, so that they fit into the budget. */
-    if (strcmp(field->name, "memory_budget") == 0) {
-        config->engine.memtable_bytes = KIB(64);
-        config->engine.block_cache_bytes = MIB(1);
-    }
 }
 
 static void ck_printed_number_is_read_back(const struct config_field *field,

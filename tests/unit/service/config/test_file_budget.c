@@ -3,51 +3,71 @@
 
 #include "support.h"
 
-#define LOOPS 2u
+#define AUTO 0u
 
-TEST(ample_descriptors_give_tables_and_connections_all_that_they_ask_for)
-{
-    const size_t files = 1 << 20, connections = 4096, tables = 4000;
-
-    struct file_budget budget = file_budget_divide(files, LOOPS, connections, tables);
-
-    ck_assert_uint_eq(budget.tables, tables);
-    ck_assert_uint_eq(file_budget_served(budget.connections, connections), connections);
-    ck_assert_uint_eq(file_budget_served(/* no budget */ 0, connections), connections);
-}
-
-TEST(tables_get_the_descriptors_that_connections_do_not_need)
-{
-    const size_t files = 1024, connections = 8, tables = 4000;
-    const size_t reserved = files / 4; /* for the WAL, compactions, backups and event loops */
-
-    struct file_budget budget = file_budget_divide(files, LOOPS, connections, tables);
-
-    ck_assert_uint_eq(budget.tables, files - reserved - connections - FILE_BUDGET_REFUSED);
-    ck_assert_uint_eq(file_budget_served(budget.connections, connections), connections);
-}
-
-/* Each row has 4,096 connections. 256 descriptors are reserved, and 64 are for refusals. */
-static const struct automatic {
-    const char *name;
-    size_t files, tables, served;
-} automatics[] = {
-    {"few descriptors are halved", 4096, (4096 - 256) / 2, (4096 - 256) / 2 - 64},
-    {"4,000 tables do not give way to forwarded requests", 9000, 4000, 4096},
-    {"more tables do", 16384, 16384 - 256 - 64 - 4096 - 4096 / 3, 4096},
-    {"the unit's limit: three quarters", 65536, 49152, 4096},
-    {"never more than the setting's maximum", 1 << 20, 100000, 4096},
+struct open_files {
+    size_t tables, connections;
 };
 
-TEST_EACH(automatic_number_of_open_tables_follows_the_descriptor_limit, expected, automatics)
+static struct service_config config;
+static struct machine_limits machine = {.cores = 4, .memory_bytes = UINT64_MAX};
+static int warnings;
+
+static void count_warning(void *context, enum varve_log_level level, const char *text)
 {
-    const size_t connections = 4096;
+    warnings++;
+}
 
-    struct file_budget budget =
-        file_budget_divide(expected->files, LOOPS, connections, /* auto */ 0);
+/* Resolves `config` for a server that starts with this many descriptors and these settings. */
+static void start_with(size_t files, struct open_files set)
+{
+    config_init(&config);
+    config.engine.max_open_tables = set.tables;
+    config.max_connections = set.connections;
+    machine.files = files;
+    warnings = 0;
+    budgets_resolve(&config, &machine, &(struct log){count_warning});
+}
 
-    ck_assert_uint_eq(budget.tables, expected->tables);
-    ck_assert_uint_eq(file_budget_served(budget.connections, connections), expected->served);
+/* 256 descriptors are reserved, and 64 are for refusals. Each lowered limit gets a warning. */
+static const struct division {
+    const char *name;
+    size_t files;
+    struct open_files set, used;
+    int warnings;
+} divisions[] = {
+    {"ample descriptors", 1 << 20, {4000, 4096}, {4000, 4096}},
+    {"tables get what connections do not need", 1024, {4000, 8}, {1024 - 256 - 64 - 8, 8}, 1},
+    {"set tables get three quarters at most", 65536, {60000, 8}, {49152, 8}, 1},
+    {"few descriptors are halved",
+     4096,
+     {AUTO, AUTO},
+     {(4096 - 256) / 2, (4096 - 256) / 2 - 64},
+     2},
+    {"4,000 tables do not give way to forwarded requests", 9000, {AUTO, AUTO}, {4000, 4096}},
+    {"more tables do", 16384, {AUTO, AUTO}, {16384 - 256 - 64 - 4096 - 4096 / 3, 4096}},
+    {"the unit's limit: three quarters", 65536, {AUTO, AUTO}, {49152, 4096}},
+    {"never more than the setting's maximum", 1 << 20, {AUTO, AUTO}, {100000, 4096}},
+};
+
+TEST_EACH(open_tables_and_connections_share_the_descriptors, expected, divisions)
+{
+    start_with(expected->files, expected->set);
+
+    ck_assert_uint_eq(config.engine.max_open_tables, expected->used.tables);
+    ck_assert_uint_eq(config.max_connections, expected->used.connections);
+    ck_assert_int_eq(warnings, expected->warnings);
+}
+
+TEST(reload_warns_that_it_cannot_take_descriptors_from_the_open_store)
+{
+    start_with(65536, (struct open_files){AUTO, AUTO}); /* the tables get three quarters */
+
+    config.max_connections = 30000;
+    budgets_resolve_reloadable(&config, &machine, &(struct log){count_warning});
+
+    ck_assert_uint_eq(config.max_connections, 65536 / 4 - 256 - 64);
+    ck_assert_int_eq(warnings, 1);
 }
 
 /* Whatever the descriptor limit is, connections and tables each get some, and the sum stays
@@ -60,14 +80,16 @@ TEST(tables_and_connections_both_get_some_descriptors_under_any_limit)
     for (size_t files = 96; files < 6000; files += 7) {
         for (size_t c = 0; c < COUNT_OF(asked); c++) {
             for (size_t t = 1; t < COUNT_OF(asked); t++) {
-                struct file_budget budget = file_budget_divide(files, LOOPS, asked[c], asked[t]);
-                size_t served = file_budget_served(budget.connections, asked[c]);
+                start_with(files, (struct open_files){asked[t], asked[c]});
 
+                const size_t served = config.max_connections,
+                             tables = config.engine.max_open_tables;
                 ck_assert_uint_ge(served, 1);
                 ck_assert_uint_le(served, asked[c]);
-                ck_assert_uint_ge(budget.tables, TABLES_MIN);
-                ck_assert_uint_le(budget.tables, asked[t]);
-                ck_assert_uint_lt(budget.connections + budget.tables, files);
+                ck_assert_uint_ge(tables, TABLES_MIN);
+                ck_assert_uint_le(tables, asked[t]);
+                ck_assert_uint_lt(served + budgets_extra_connections(&config, &machine) + tables,
+                                  files);
             }
         }
     }

@@ -1,10 +1,10 @@
-/* The service finds cgroup memory limits and shrinks the store's default sizes to fit them. */
+/* The service finds cgroup memory limits and fits the settings that are "auto" to them. */
 #include "service/config/budgets.h"
 
 #include <stdio.h>
 #include <sys/stat.h>
 
-#include "service/config/config.h"
+#include "os/system.h"
 #include "sizes.h"
 #include "support.h"
 #include "tmpdir.h"
@@ -108,100 +108,92 @@ TEST(v1_cpu_quota_divided_by_its_period_gives_the_cores)
     tmpdir_remove(&dir);
 }
 
-static size_t automatic_cache(uint64_t limit, size_t budget)
+static void count_warning(void *count, enum varve_log_level level, const char *text)
 {
-    struct varve_options options;
-    varve_options_init(&options);
-    options.block_cache_bytes = 0;
-    options.memory_budget_bytes = budget;
-    (void)memory_budget_fit(limit, &options);
-    ck_assert_int_eq(varve_options_check(&options, NULL), VARVE_OK);
-    return options.block_cache_bytes;
+    ++*(int *)count;
 }
 
-TEST(automatic_block_cache_follows_the_memory_of_the_process)
+/* Resolves the settings for a process with this much memory. Returns the number of warnings. */
+static int resolve_for(uint64_t memory, struct service_config *config)
 {
-    const size_t no_budget = 0, default_bytes = MIB(256), most_bytes = GIB(1024);
-
-    /* With little memory it gets an eighth. */
-    ck_assert_uint_eq(automatic_cache(MIB(800), no_budget), MIB(800) / 8);
-    ck_assert_uint_eq(automatic_cache(GIB(2), no_budget), default_bytes);
-
-    /* With much memory it gets a quarter of what exceeds 2 GiB, if the amount is known. */
-    ck_assert_uint_eq(automatic_cache(GIB(18), no_budget), GIB(18 - 2) / 4);
-    ck_assert_uint_eq(automatic_cache(NO_LIMIT - 1, no_budget), most_bytes);
-    ck_assert_uint_eq(automatic_cache(NO_LIMIT, no_budget), default_bytes);
+    struct machine_limits machine = MACHINE_AMPLE;
+    machine.memory_bytes = memory;
+    int warnings = 0;
+    budgets_resolve(config, &machine, &(struct log){count_warning, &warnings});
+    ck_assert_int_eq(varve_options_check(&config->engine, NULL), VARVE_OK);
+    return warnings;
 }
 
-TEST(automatic_block_cache_takes_half_of_a_budget_but_leaves_two_memtables)
-{
-    const size_t memory = GIB(18), memtable_bytes = MIB(64); /* the default */
+/* The rules are in config/guides/tuning.md. Sizes are in MiB, and 0 is "auto". */
+static const struct sizing {
+    const char *name;
+    uint64_t memory;
+    struct sizes {
+        size_t memtable, cache, budget, bodies, responses, connections;
+    } set, used;
+    int warnings;
+} sizings[] = {
+    {"a small machine", MIB(256), {0}, {16, 32, 128, 32, 32, 682}},
+    {"bodies keep room for the largest one", MIB(128), {0}, {8, 16, 64, 32, 16, 341}},
+    {"a large machine", GIB(8), {0}, {64, 1536, 2112, 256, 256, 4096}},
+    {"unknown memory", NO_LIMIT, {0}, {64, 256, 832, 256, 256, 4096}},
+    {"the sizes of a large machine on a small one",
+     MIB(256),
+     {64, 256, 0, 256, 256, 4096},
+     {64, 256, 4 * 64 + 256 + 32, 256, 256, 4096},
+     .warnings = 1},
+    {"a set cache leaves the memtables automatic",
+     MIB(512),
+     {.cache = 300},
+     {32, 300, 4 * 32 + 300 + 64, 64, 64, 1365},
+     .warnings = 1},
+    {"fewer connections pay for more responses",
+     MIB(256),
+     {.responses = 64, .connections = 100},
+     {16, 32, 128, 32, 64, 100}},
+    {"a set budget is divided", GIB(8), {.budget = 200}, {200 / 8, 200 / 2, 200, 256, 256, 4096}},
+    {"the cache leaves room for two set memtables",
+     GIB(8),
+     {.memtable = 64, .budget = 200},
+     {64, 200 - 2 * 64, 200, 256, 256, 4096}},
+    {"two memtables fit beside a set cache",
+     GIB(8),
+     {.cache = 180, .budget = 200},
+     {(200 - 180) / 2, 180, 200, 256, 256, 4096}},
+};
 
-    ck_assert_uint_eq(automatic_cache(memory, /* budget */ MIB(1000)), MIB(1000) / 2);
-    ck_assert_uint_eq(automatic_cache(memory, /* budget */ MIB(200)),
-                      MIB(200) - 2 * memtable_bytes);
-}
-
-TEST(default_sizes_shrink_if_they_need_more_than_half_of_the_memory)
-{
-    const uint64_t needed = 3 * MIB(256); /* the memtables, the block cache and the write queue */
-    const uint64_t budget_min = MIB(8);   /* they never shrink below this */
-
-    for (uint64_t limit = MIB(1); limit < MIB(4096); limit += MIB(7)) {
-        struct varve_options options;
-        varve_options_init(&options);
-        const struct varve_options before = options;
-
-        bool shrunk = memory_budget_fit(limit, &options);
-
-        ck_assert_int_eq(varve_options_check(&options, NULL), VARVE_OK);
-        ck_assert_int_eq(shrunk, limit < 2 * needed);
-        ck_assert_uint_le(options.memory_budget_bytes,
-                          limit / 2 < budget_min ? budget_min : limit / 2);
-        ck_assert(shrunk || options.block_cache_bytes == before.block_cache_bytes);
-    }
-}
-
-TEST(sizes_do_not_shrink_if_the_operator_has_set_a_larger_cache_or_a_budget)
-{
-    const uint64_t memory = MIB(600); /* too little for the defaults */
-    struct varve_options options;
-
-    varve_options_init(&options);
-    options.block_cache_bytes = MIB(512);
-    ck_assert(!memory_budget_fit(memory, &options));
-
-    varve_options_init(&options);
-    options.memory_budget_bytes = MIB(500);
-    ck_assert(!memory_budget_fit(memory, &options));
-    ck_assert_uint_eq(options.block_cache_bytes, MIB(256)); /* the default */
-}
-
-TEST(default_memory_for_requests_shrinks_to_an_eighth_but_fits_one_body)
-{
-    const size_t standard = MIB(256), one_body = MIB(32), chosen = MIB(300);
-
-    ck_assert_uint_eq(memory_budget_in_flight(NO_LIMIT, standard, one_body), standard);
-    ck_assert_uint_eq(memory_budget_in_flight(MIB(800), standard, one_body), MIB(800) / 8);
-    ck_assert_uint_eq(memory_budget_in_flight(MIB(80), standard, one_body), one_body);
-
-    /* A value above the default is the operator's choice, and is kept. */
-    ck_assert_uint_eq(memory_budget_in_flight(MIB(800), chosen, one_body), chosen);
-}
-
-TEST(default_connections_shrink_in_proportion_below_one_and_a_half_gib)
+TEST_EACH(set_sizes_stay_and_automatic_ones_follow_the_memory, sizing, sizings)
 {
     struct service_config config;
     config_init(&config);
-    const size_t standard = config.max_connections, chosen = 4000;
+    config.engine.memtable_bytes = MIB(sizing->set.memtable);
+    config.engine.block_cache_bytes = MIB(sizing->set.cache);
+    config.engine.memory_budget_bytes = MIB(sizing->set.budget);
+    config.bodies_in_flight_bytes = MIB(sizing->set.bodies);
+    config.responses_in_flight_bytes = MIB(sizing->set.responses);
+    config.max_connections = sizing->set.connections;
 
-    ck_assert_uint_eq(memory_budget_connections(UINT64_MAX, standard), standard);
-    ck_assert_uint_eq(memory_budget_connections(/* unknown */ 0, standard), standard);
-    ck_assert_uint_eq(memory_budget_connections(MIB(1536), standard), standard);
-    ck_assert_uint_eq(memory_budget_connections(MIB(1536) / 6, standard), standard / 6);
+    const int warnings = resolve_for(sizing->memory, &config);
 
-    /* A number that the operator has chosen is kept. */
-    ck_assert_uint_eq(memory_budget_connections(MIB(256), chosen), chosen);
+    ck_assert_int_eq(warnings, sizing->warnings);
+    ck_assert_uint_eq(config.engine.memtable_bytes, MIB(sizing->used.memtable));
+    ck_assert_uint_eq(config.engine.block_cache_bytes, MIB(sizing->used.cache));
+    ck_assert_uint_eq(config.engine.memory_budget_bytes, MIB(sizing->used.budget));
+    ck_assert_uint_eq(config.bodies_in_flight_bytes, MIB(sizing->used.bodies));
+    ck_assert_uint_eq(config.responses_in_flight_bytes, MIB(sizing->used.responses));
+    ck_assert_uint_eq(config.max_connections, sizing->used.connections);
+}
+
+TEST(defaults_give_the_store_at_most_half_of_any_memory_without_a_warning)
+{
+    for (uint64_t memory = MIB(32); memory < GIB(100000); memory += memory / 16) {
+        struct service_config config;
+        config_init(&config);
+
+        ck_assert_int_eq(resolve_for(memory, &config), 0);
+
+        ck_assert_uint_le(config.engine.memory_budget_bytes, memory / 2);
+    }
 }
 
 static const struct machine {
@@ -222,8 +214,8 @@ static const struct machine {
  * with a minimum of four and one. Large buffers are kept from 3 GiB on. */
 TEST_EACH(default_threads_follow_the_cores_that_have_memory, machine, machines)
 {
-    const struct machine_defaults found =
-        machine_defaults_choose(machine->cores, machine->memory, machine->store_budget);
+    const struct machine_defaults found = machine_defaults_choose(
+        &(struct machine_limits){machine->cores, machine->memory}, machine->store_budget);
 
     ck_assert_uint_eq(found.workers, machine->expected.workers);
     ck_assert_uint_eq(found.compaction_workers, machine->expected.compaction_workers);
