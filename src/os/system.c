@@ -142,8 +142,10 @@ static uint64_t read_number(const char *folder, const char *name, int index)
 
 static uint64_t memory_of_group(const char *folder)
 {
-    return min_u64(read_number(folder, "memory.max", 0),
-                   read_number(folder, "memory.limit_in_bytes", 0));
+    /* A process above memory.high is not killed, but it is throttled until it hardly runs. */
+    const uint64_t v2 =
+        min_u64(read_number(folder, "memory.high", 0), read_number(folder, "memory.max", 0));
+    return min_u64(v2, read_number(folder, "memory.limit_in_bytes", 0));
 }
 
 static uint64_t cores_of_group(const char *folder)

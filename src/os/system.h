@@ -29,8 +29,8 @@ const char *system_find_cas(void);
  * does not exist, or if the kernel is older than Linux 5.8 and has no /proc. */
 bool system_is_mount_point(const char *path);
 
-/* Containers and systemd limit a process through its control groups (cgroups). The kernel kills a
- * process that exceeds its memory limit. Each of these functions asks the kernel anew. */
+/* Containers and systemd limit a process through its control groups (cgroups). The kernel kills or
+ * throttles a process that exceeds a memory limit. Each function asks the kernel anew. */
 
 #define CGROUP_LIST "/proc/self/cgroup" /* the file that names the cgroups of the process */
 #define CGROUP_ROOT "/sys/fs/cgroup"    /* their mount point */

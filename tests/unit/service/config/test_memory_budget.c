@@ -57,6 +57,19 @@ TEST(lowest_memory_limit_of_a_v2_cgroup_and_its_ancestors_applies)
     tmpdir_remove(&dir);
 }
 
+TEST(memory_high_is_a_limit_like_memory_max)
+{
+    tmpdir_make(&dir);
+    write_text("memory.max", "300000000\n");
+
+    write_text("memory.high", "200000000\n");
+    ck_assert_uint_eq(memory_limit_in_cgroups("0::/\n"), 200000000);
+
+    write_text("memory.high", "max\n");
+    ck_assert_uint_eq(memory_limit_in_cgroups("0::/\n"), 300000000);
+    tmpdir_remove(&dir);
+}
+
 /* In a container, the own group is mounted as the root, so its listed path does not exist. */
 TEST(v1_memory_limit_is_found_at_the_root_in_a_container)
 {
