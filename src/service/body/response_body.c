@@ -296,6 +296,8 @@ size_t response_body_bytes_to_reserve(size_t value_bytes, enum value_encoding en
 {
     if (value_bytes <= LIMIT_UNCHARGED_BYTES)
         return 0;
+    if (value_bytes <= LIMIT_SMALL_RESPONSE_BYTES) /* an upper bound would count as large */
+        return value_bytes;
     return response_body_item_bytes_max((struct varve_slice){0}, value_bytes, encoding);
 }
 

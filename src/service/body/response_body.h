@@ -79,7 +79,7 @@ size_t response_body_item_bytes_max(struct varve_slice key, size_t value_bytes,
 
 /* Returns how much of the memory for responses a request reserves before it encodes a value. For a
  * large one that is an upper bound, since escapes can make text six times as long. For a small one
- * it is 0, and the response is charged once it is built. */
+ * it is too little, and the response is charged in full once it is built. */
 size_t response_body_bytes_to_reserve(size_t value_bytes, enum value_encoding encoding);
 
 /* The state of an item that is written in parts, as its value is too large to encode at once. */

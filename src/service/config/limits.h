@@ -21,6 +21,7 @@
 #define LIMIT_INLINE_BATCH_BYTES (8u << 10)    /* the same for a batch, whose bytes cost far more */
 #define LIMIT_CONFLICTS 20u                    /* of a request, before it may be given up */
 #define LIMIT_UNCHARGED_BYTES (64u << 10)      /* larger bodies and responses may wait in a queue */
+#define LIMIT_SMALL_RESPONSE_BYTES (1u << 20)  /* these never wait behind larger responses */
 #define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */
 #define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u

@@ -384,6 +384,12 @@ bool quota_is_awaited(struct quotas *quotas, enum resource resource,
     return is_awaited;
 }
 
+bool quota_response_is_awaited(struct quotas *quotas, const struct reservation *held)
+{
+    return quota_is_awaited(quotas, RESOURCE_SMALL_RESPONSES, &held[RESOURCE_SMALL_RESPONSES]) ||
+           quota_is_awaited(quotas, RESOURCE_RESPONSES, &held[RESOURCE_RESPONSES]);
+}
+
 bool quota_is_above_share(struct quotas *quotas, enum resource resource,
                           const struct reservation *reservation)
 {

@@ -36,6 +36,8 @@
     X(CHUNKS, "stream_bytes",                                                                      \
       "the memory limit for the buffers of streams (responses_in_flight_bytes)")                   \
     X(FEED, "feed_bytes", "the memory limit for large commits that subscribers read")              \
+    X(SMALL_RESPONSES, "small_response_bytes",                                                     \
+      "the memory limit for small responses (responses_in_flight_bytes)")                          \
     X(RESPONSES, "response_bytes", "the memory limit for responses (responses_in_flight_bytes)")   \
     X(COMMITS, "commit_bytes", "the limit of large writes that wait for their commit")             \
     X(RANGE_TOMBSTONES, "range_tombstones",                                                        \
@@ -126,6 +128,13 @@ void quotas_set_limit(struct quotas *quotas, enum resource resource, size_t limi
 void quotas_set_shared(struct quotas *quotas, bool has_several_tokens);
 size_t quotas_limit(struct quotas *quotas, enum resource resource);
 
+/* Returns the memory for responses of all sizes, which is responses_in_flight_bytes. */
+static inline size_t quotas_response_limit(struct quotas *quotas)
+{
+    return quotas_limit(quotas, RESOURCE_SMALL_RESPONSES) +
+           quotas_limit(quotas, RESOURCE_RESPONSES);
+}
+
 /* Opens the token's accounts, so that the report has it before its first request. */
 void quotas_add_token(struct quotas *quotas, const char *name);
 
@@ -171,6 +180,8 @@ void quota_expire(struct quotas *quotas, enum resource resource, uint64_t now_ms
  * one for which the whole resource has no room. */
 bool quota_is_awaited(struct quotas *quotas, enum resource resource,
                       const struct reservation *reservation);
+/* The same for the memory of a response. `held` has its request's reservations, by resource. */
+bool quota_response_is_awaited(struct quotas *quotas, const struct reservation *held);
 /* Returns whether any request waits for the resource. It takes no lock. */
 static inline bool quota_has_waiters(const struct quotas *quotas, enum resource resource)
 {

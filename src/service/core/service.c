@@ -179,7 +179,10 @@ static void set_quota_limits(struct service *service, const struct settings *set
      * stalled streams could keep a large value out. */
     const size_t responses = config->responses_in_flight_bytes;
     quotas_set_limit(quotas, RESOURCE_CHUNKS, responses);
-    quotas_set_limit(quotas, RESOURCE_RESPONSES, responses);
+
+    /* An eighth is kept for small responses, or a few slow downloads could hold them all up. */
+    quotas_set_limit(quotas, RESOURCE_SMALL_RESPONSES, responses / 8);
+    quotas_set_limit(quotas, RESOURCE_RESPONSES, responses - responses / 8);
 }
 
 void service_set_settings(struct service *service, struct settings *settings)

@@ -959,7 +959,7 @@ enum varve_status transaction_fill(const struct transaction *transaction,
  * and are weighted so that a write stall leaves readers half of the memory for responses. */
 static size_t charge_for_results(const struct work *work)
 {
-    const size_t bytes = work->held[RESOURCE_RESPONSES].amount;
+    const size_t bytes = work_response_bytes(work);
     if (bytes == 0)
         return 0;
     const size_t half = max_u64(quotas_limit(work->quotas, RESOURCE_RESPONSES) / 2, 1);

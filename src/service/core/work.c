@@ -30,6 +30,49 @@ enum varve_status work_reserve(struct work *work, enum resource resource, size_t
     return work_pause(work, RETRY_QUOTA);
 }
 
+/* Returns whether a response may use the memory that is kept for small ones. A value of
+ * LIMIT_SMALL_RESPONSE_BYTES counts in base64 too. The margin is for what surrounds a value, and
+ * for callers that reserve a little ahead. */
+static bool is_small_response(size_t bytes)
+{
+    return bytes <= LIMIT_SMALL_RESPONSE_BYTES / 3 * 4 + 2 * LIMIT_UNCHARGED_BYTES;
+}
+
+enum varve_status work_reserve_response(struct work *work, size_t bytes)
+{
+    if (work->quotas == NULL || bytes <= work_response_bytes(work))
+        return VARVE_OK;
+
+    /* The request may be pausing for something else. So a denial that the second resource makes up
+     * for must not change `work->waiter`. */
+    struct quota_waiter denied;
+    enum resource resource = RESOURCE_RESPONSES;
+    if (is_small_response(bytes)) {
+        if (!quota_take(work->quotas, resource, work->access->name, &work->held[resource], bytes,
+                        &denied))
+            resource = RESOURCE_SMALL_RESPONSES;
+    }
+    RETURN_UNLESS_OK(work_reserve(work, resource, bytes));
+
+    /* A response that has grown may have begun in the other one. */
+    work_release(work,
+                 resource == RESOURCE_RESPONSES ? RESOURCE_SMALL_RESPONSES : RESOURCE_RESPONSES);
+    return VARVE_OK;
+}
+
+void work_set_response_bytes(struct work *work, size_t bytes)
+{
+    if (bytes == work_response_bytes(work))
+        return;
+
+    /* A response that has outgrown the memory for small ones leaves that to others. */
+    struct reservation *small = &work->held[RESOURCE_SMALL_RESPONSES];
+    const size_t small_bytes = small->amount > 0 && is_small_response(bytes) ? bytes : 0;
+    quota_set(work->quotas, RESOURCE_SMALL_RESPONSES, work->access->name, small, small_bytes);
+    quota_set(work->quotas, RESOURCE_RESPONSES, work->access->name, &work->held[RESOURCE_RESPONSES],
+              bytes - small_bytes);
+}
+
 void work_release_from(struct work *work, enum resource first)
 {
     for (int resource = (int)first; resource < RESOURCE_COUNT; resource++)

@@ -180,6 +180,20 @@ static inline void work_release(struct work *work, enum resource resource)
     quota_reduce(work->quotas, resource, &work->held[resource], 0);
 }
 
+/* Makes the request hold `bytes` of the memory for responses, and fails like work_reserve. A small
+ * response that finds RESOURCE_RESPONSES used up takes RESOURCE_SMALL_RESPONSES, or waits for that.
+ */
+MUST_CHECK enum varve_status work_reserve_response(struct work *work, size_t bytes);
+
+/* Charges the request for a response of exactly `bytes` that exists already, even if that exceeds
+ * the limit. With 0, it gives all memory for responses back. */
+void work_set_response_bytes(struct work *work, size_t bytes);
+
+static inline size_t work_response_bytes(const struct work *work)
+{
+    return work->held[RESOURCE_SMALL_RESPONSES].amount + work->held[RESOURCE_RESPONSES].amount;
+}
+
 /* Gives back `first` and all resources that follow it in the order of RESOURCE_MAP. */
 void work_release_from(struct work *work, enum resource first);
 

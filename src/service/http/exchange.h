@@ -242,8 +242,9 @@ MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uin
 MUST_CHECK static inline enum varve_status exchange_reserve_response(struct exchange *exchange,
                                                                      size_t size)
 {
-    return exchange->is_exempt ? VARVE_OK
-                               : work_reserve_bytes(&exchange->work, RESOURCE_RESPONSES, size);
+    if (exchange->is_exempt || size <= LIMIT_UNCHARGED_BYTES)
+        return VARVE_OK;
+    return work_reserve_response(&exchange->work, size);
 }
 /* Sets the problem that corresponds to `status`, and returns `status`. VARVE_MOVED is not for the
  * client, and sets no problem. */

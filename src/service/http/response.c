@@ -538,7 +538,7 @@ static void enter_response(struct exchange *exchange)
     }
 
     peer->cancel = NULL; /* no more work runs for the request */
-    if (exchange->work.held[RESOURCE_RESPONSES].amount > 0)
+    if (work_response_bytes(&exchange->work) > 0)
         connection_enter_charged_response(peer, now_ms);
     else
         connection_enter(peer, CONNECTION_RESPONSE, now_ms);
@@ -555,8 +555,7 @@ static void keep_only_response(struct exchange *exchange)
 
     struct work *work = &exchange->work;
     const size_t size = response_bytes(&exchange->response).size;
-    quota_set(work->quotas, RESOURCE_RESPONSES, exchange->access.name,
-              &work->held[RESOURCE_RESPONSES], size > LIMIT_UNCHARGED_BYTES ? size : 0);
+    work_set_response_bytes(work, size > LIMIT_UNCHARGED_BYTES ? size : 0);
     work_release(work, RESOURCE_STREAMS);
     work_release(work, RESOURCE_SCANS);
     work_release(work, RESOURCE_CHUNKS);

@@ -216,7 +216,7 @@ void stream_yield_memory(struct exchange *exchange)
     if (exchange->wait.life.offloaded) /* another thread may be using the scan */
         return;
     if (exchange->response.streams && exchange->scan != NULL &&
-        quota_is_awaited(work->quotas, RESOURCE_RESPONSES, &work->held[RESOURCE_RESPONSES]))
+        quota_response_is_awaited(work->quotas, work->held))
         scan_release_value(exchange->scan);
 }
 

@@ -639,7 +639,9 @@ static void check_connection(struct event_loop *loop, struct connection *connect
     const struct shortage shortage = {
         .of_connections = connection_count(loop) >= config->max_connections,
         .of_bodies = lacks_forwarded || is_awaited(loop, connection, RESOURCE_BODIES),
-        .of_responses = lacks_forwarded || is_awaited(loop, connection, RESOURCE_RESPONSES),
+        .of_responses = lacks_forwarded ||
+                        (connection->held != NULL &&
+                         quota_response_is_awaited(&loop->service->quotas, connection->held)),
         .of_streams = *may_cancel_stream && is_awaited(loop, connection, RESOURCE_STREAMS),
         .of_feed = is_awaited(loop, connection, RESOURCE_FEED),
         .of_tombstones = quota_has_waiters(&loop->service->quotas, RESOURCE_RANGE_TOMBSTONES),

@@ -77,7 +77,7 @@ static enum varve_status close_with(struct scan *scan, enum varve_status status)
  * from disk for each chunk. */
 static enum varve_status copy_value(struct scan *scan, size_t bytes)
 {
-    const enum varve_status status = work_reserve(scan->work, RESOURCE_RESPONSES, bytes);
+    const enum varve_status status = work_reserve_response(scan->work, bytes);
     scan->lacks_memory = status == VARVE_PAUSED;
     RETURN_UNLESS_OK(status);
 
@@ -107,7 +107,7 @@ void scan_release_value(struct scan *scan)
 {
     buffer_free(scan->value);
     scan->value = NULL;
-    work_release(scan->work, RESOURCE_RESPONSES);
+    work_set_response_bytes(scan->work, 0);
 }
 
 /* Moving the iterator */
@@ -404,8 +404,8 @@ static enum varve_status add_to_page(struct scan *scan, struct varve_slice key,
     if (scan->page.count > 0 && value_bytes > LIMIT_RANGE_PAGE_BYTES)
         return VARVE_END;
     const size_t bytes = response_body_bytes_to_reserve(value_bytes, range->encoding);
-    scan->lacks_memory = bytes > 0 && work_reserve(scan->work, RESOURCE_RESPONSES,
-                                                   scan->page.out->size + bytes) != VARVE_OK;
+    scan->lacks_memory =
+        bytes > 0 && work_reserve_response(scan->work, scan->page.out->size + bytes) != VARVE_OK;
     if (scan->lacks_memory)
         return VARVE_PAUSED;
 

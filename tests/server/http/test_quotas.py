@@ -145,7 +145,7 @@ class EachResource:
         """Whatever the clients have held comes back when they leave."""
         self.doCleanups()
         for resource in ("connections", "followers", "body_bytes", "streams", "scans", "feed_bytes",
-                         "stream_bytes", "response_bytes", "commit_bytes"):
+                         "stream_bytes", "small_response_bytes", "response_bytes", "commit_bytes"):
             self.daemon.until(lambda: self.used(resource) + self.waiting_for(resource) == 0,
                               resource)
 
@@ -221,7 +221,7 @@ class EachResource:
         self.assertEqual(results, [412] * len(puts) + [None] * len(sets))
 
     def test_responses_beyond_a_tokens_share_wait_while_others_are_served(self):
-        """The token's share of 12 MiB has room for at most two of its seven reads of 5 MiB."""
+        """The token's share of 10.5 MiB has room for at most two of its seven reads of 5 MiB."""
         batch = {"ops": [{"op": "get", "key": "g/big"}]}
 
         http = [self.begin_request("greedy", *request) for request in (
@@ -243,6 +243,26 @@ class EachResource:
             self.assertGreaterEqual(len(answer.body), BIG)
         self.assertTrue((of_get, of_mget, of_two_gets)
                         == (bytes(BIG), [bytes(BIG), None], bytes(2 * BIG)))
+
+    def test_small_responses_pass_the_large_ones_of_their_own_token(self):
+        text, item = b"t" * (MIB - KIB), "i" * 600  # 100 items in base64 are over 64 KiB
+        self.assert_served("greedy", "PUT", "/raw/g/text", text)
+        self.assert_served("greedy", "POST", "/kv/batch", {"ops": [
+            {"op": "put", "key": "g/page/%d" % n, "value": item, "encoding": "utf8"}
+            for n in range(100)]})
+
+        for _ in range(3):  # the token's share has room for two
+            self.begin_request("greedy", "GET", "/raw/g/big")
+        self.until_waiting_for("response_bytes", at_least=1)
+
+        for target in ("/raw/g/text", "/kv/g/text?encoding=utf8", "/kv/range?prefix=g/page/",
+                       "/kv/g/text", "/kv/range?prefix=g/text&encoding=utf8"):
+            self.assert_served("greedy", "GET", target)
+        self.assert_served("greedy", "GET", "/kv/range?prefix=g/text", None, ACCEPT_NDJSON)
+        self.assert_served("greedy", "POST", "/kv/batch", {"ops": [
+            {"op": "get", "key": "g/page/%d" % n} for n in range(100)]})
+        self.assertTrue(self.resp("greedy").call("get", "g/text") == text)
+        self.assertEqual(self.waiting_for("response_bytes"), 1)
 
     def test_streams_beyond_a_tokens_share_wait_while_others_are_served(self):
         beyond_share = MAX_STREAMS // 2

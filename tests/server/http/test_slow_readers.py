@@ -18,7 +18,7 @@ from probes import limit_receive_buffer, metrics_text
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 VALUE = random.Random(1).randbytes(6 * MIB)  # more than the kernel buffers for a stalled client
-LIMIT = 16 * MIB  # room for two such values
+LIMIT = 16 * MIB  # large responses get 14 MiB of it, which is room for two such values
 RANGES = ["/kv/range?prefix=big/", "/kv/range?prefix=big/&reverse=true",
           "/kv/range?prefix=big/&skip_damaged=true"]
 INITIAL_KEYS = "/changes?prefix=big/&initial=true"
@@ -55,7 +55,7 @@ class SlowReaders(unittest.TestCase):
                           "not %d requests wait for memory" % count)
 
     def stall_two_downloads(self):
-        """They leave 4 MiB of LIMIT, and keep their memory until they are read or closed."""
+        """They leave 2 MiB to large responses, and keep their memory until they end."""
         downloads = [self.stall("/raw/big/0") for _ in range(2)]
         self.daemon.until(lambda: self.response_memory() == 2 * len(VALUE))
         return downloads
@@ -164,9 +164,9 @@ class SlowReaders(unittest.TestCase):
 
     def test_text_is_encoded_only_with_memory_for_its_escapes(self):
         """As JSON text, a byte can become an escape of six bytes. Two stalled downloads leave
-        4 MiB, so 1 MiB of text has to wait although it would fit as it is."""
+        2 MiB, so 1.5 MiB of text has to wait although it would fit as it is."""
         self.start()
-        text = "t" * MIB
+        text = "t" * (3 * MIB // 2)
         self.assertEqual(self.daemon.request("PUT", "/raw/text", text.encode()).status, 200)
         batch = {"ops": [{"op": "get", "key": "text", "encoding": "utf8"}]}
 

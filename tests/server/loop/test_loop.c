@@ -320,7 +320,7 @@ static const struct page_shortage {
     const char *name;
     enum resource resource;
 } page_shortages[] = {
-    {"memory for responses", RESOURCE_RESPONSES},
+    {"memory for responses", RESOURCE_SMALL_RESPONSES},
     {"permits for long scans", RESOURCE_SCANS},
 };
 
@@ -331,7 +331,9 @@ TEST_EACH(page_that_waits_for_a_resource_holds_no_iterator, shortage, page_short
     const enum resource resource = shortage->resource;
     put_zeros("d", LIMIT_UNCHARGED_BYTES); /* the first item: too large to go uncharged */
     write_tombstones_for_scan_steps(3);    /* between it and the second item, "hot" */
-    struct reservation held_by_others = {0};
+    struct reservation held_by_others = {0}, held_by_downloads = {0};
+    quota_set(&service.quotas, RESOURCE_RESPONSES, /* token */ "", &held_by_downloads,
+              quotas_limit(&service.quotas, RESOURCE_RESPONSES));
     quota_set(&service.quotas, resource, /* token */ "", &held_by_others,
               quotas_limit(&service.quotas, resource));
 
@@ -351,6 +353,7 @@ TEST_EACH(page_that_waits_for_a_resource_holds_no_iterator, shortage, page_short
     while (try_run_scanner_job()) {
     }
     expect_response(200, "\"count\":2");
+    quota_reduce(&service.quotas, RESOURCE_RESPONSES, &held_by_downloads, 0);
 }
 
 /* Appends what `asker` receives to the string `stream`, and runs jobs, until it contains `part`. */

@@ -140,9 +140,10 @@ class NoRoomForReplies(CommandCase):
         pipelines = [[call] for call in return_old_value]
         pipelines += [[("multi",), ("set", "other", 1), call, ("exec",)]
                       for call in return_old_value]
-        # These replies are large in other ways. Up to 64 KiB, a reply would need no such memory.
-        pipelines += [[("mget", *["small"] * 100)], [("ping", bytes(100000))]]
-        pipelines += [[("multi",), *[(name,)] * 500, ("exec",)] for name in ("command", "info")]
+        # These replies are large in other ways. Up to 1 MiB, a reply would pass the download.
+        pipelines += [[("mget", *["small"] * 2000)], [("ping", bytes(2000000))]]
+        pipelines += [[("multi",), ("getrange", "k", 0, 1000000), *[(name,)] * 500, ("exec",)]
+                      for name in ("command", "info")]
 
         conns = [self.resp() for _ in pipelines]
         for conn, calls in zip(conns, pipelines):
