@@ -12,6 +12,14 @@ groups:
           summary: '{{ $labels.instance }} cannot be scraped'
           description: Run systemctl status varved on that machine.
           runbook: monitoring.md#varvedown
+      - alert: VarveCrashLoop
+        # systemd restarts varved within seconds, so VarveDown misses this.
+        expr: changes(process_start_time_seconds{job="varve"}[30m]) > 3
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes'
+          description: Run journalctl -u varved on that machine, which says why it exits.
+          runbook: monitoring.md#varvecrashloop
       - alert: VarveNotReady
         expr: varve_state{state="ok"} == 0 unless on (instance) varve_state{state="damaged"} == 1
         for: 5m

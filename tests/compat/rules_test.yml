@@ -29,6 +29,8 @@ tests:
       - {series: 'process_open_fds{job="varve", instance="a"}', values: '100x30'}
       - {series: 'process_max_fds{job="varve", instance="a"}', values: '1024x30'}
       - {series: 'varve_http_auth_failures_total{instance="a", reason="invalid_token"}', values: '0+1x30'}
+      # Three restarts, as when an operator tries out a setting.
+      - {series: 'process_start_time_seconds{job="varve", instance="a"}', values: '0x20 1 2 3x7'}
       # A short burst of refusals.
       - series: 'varve_token_requests_refused_total{instance="a", token="app", resource="streams"}'
         values: '1x25 9x4'
@@ -46,6 +48,7 @@ tests:
       - {series: 'varve_history_info{instance="b", history="1f"}', values: '1x30'}
     alert_rule_test:
       - {eval_time: 30m, alertname: VarveDown}
+      - {eval_time: 30m, alertname: VarveCrashLoop}
       - {eval_time: 30m, alertname: VarveNotReady}
       - {eval_time: 30m, alertname: VarveReadOnly}
       - {eval_time: 30m, alertname: VarveNoSpace}
@@ -74,6 +77,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="varve", instance="a"}', values: '0x30'}
+      - {series: 'process_start_time_seconds{job="varve", instance="a"}', values: '0x20 1 2 3 4x6'}
       - {series: 'varve_state{instance="a", state="ok"}', values: '0x30'}
       - {series: 'varve_state{instance="a", state="read_only"}', values: '1x30'}
       - {series: 'varve_state{instance="a", state="no_space"}', values: '1x30'}
@@ -120,6 +124,7 @@ tests:
           - {labels: '{alertname="VarveDamagedTables"}', value: 1}
           - {labels: '{alertname="VarveDiskFillsUp"}', value: 1}
           - {labels: '{alertname="VarveDown"}', value: 1}
+          - {labels: '{alertname="VarveCrashLoop"}', value: 1}
           - {labels: '{alertname="VarveFilesNearLimit"}', value: 1}
           - {labels: '{alertname="VarveFollowersLost"}', value: 1}
           - {labels: '{alertname="VarveFollowersNearLimit"}', value: 1}

@@ -240,6 +240,12 @@ class Config(unittest.TestCase):
                 self.assertTrue(panel["targets"], panel["title"])
                 self.assertTrue(panel["fieldConfig"]["defaults"]["unit"], panel["title"])
 
+    def test_the_dashboard_takes_quantiles_only_of_durations(self):
+        """Prometheus interpolates within a bucket, which would show half of something counted."""
+        histograms = re.findall(r"histogram_quantile\(.*?(\w+)_bucket", read_text(DASHBOARD))
+
+        self.assertEqual({name.rpartition("_")[2] for name in histograms}, {"seconds"})
+
     def test_dashboard_hides_the_panels_for_clusters_in_a_collapsed_row(self):
         """They are empty for a single server. Grafana hides only the panels inside the row."""
         visible = read_json(DASHBOARD)["panels"]
