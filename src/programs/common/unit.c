@@ -61,11 +61,12 @@ enum varve_status unit_run(char *const *arguments, struct buf *out, struct varve
     return VARVE_OK;
 }
 
-enum varve_status unit_show(const char *property, struct buf *out, struct varve_error *ret_error)
+enum varve_status unit_show(const char *unit, const char *property, struct buf *out,
+                            struct varve_error *ret_error)
 {
     char flag[64];
     snprintf(flag, sizeof flag, "--property=%s", property);
-    return unit_run((char *const[]){"systemctl", "show", flag, "--value", UNIT, NULL}, out,
+    return unit_run((char *const[]){"systemctl", "show", flag, "--value", (char *)unit, NULL}, out,
                     ret_error);
 }
 
@@ -106,9 +107,9 @@ enum varve_status unit_load_config(struct service_config *ret_config,
                                    char ret_dir[CONFIG_TEXT_BYTES], struct varve_error *ret_error)
 {
     struct buf command = {0}, environment = {0};
-    enum varve_status status = unit_show("ExecStart", &command, ret_error);
+    enum varve_status status = unit_show(UNIT, "ExecStart", &command, ret_error);
     if (status == VARVE_OK)
-        status = unit_show("Environment", &environment, ret_error);
+        status = unit_show(UNIT, "Environment", &environment, ret_error);
     if (status == VARVE_OK)
         status = load_config_from((char *)command.data, (char *)environment.data, ret_config,
                                   ret_dir, ret_error);

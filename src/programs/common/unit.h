@@ -8,6 +8,7 @@
 #include "service/config/config.h"
 
 #define UNIT "varved.service"
+#define SOCKET_UNIT "varved.socket"
 #define DROP_IN_DIR "/etc/systemd/system/" UNIT ".d"
 #define DROP_IN DROP_IN_DIR "/10-cluster.conf" /* early, so that the operator's own ones win */
 #define UNIT_CREDENTIAL "cluster-secret"       /* systemd's copy of the secret */
@@ -21,8 +22,8 @@
 MUST_CHECK enum varve_status unit_run(char *const *arguments, struct buf *out,
                                       struct varve_error *ret_error);
 
-/* Reads a property of the unit into `out`, in the same form. */
-MUST_CHECK enum varve_status unit_show(const char *property, struct buf *out,
+/* Reads a property of a unit into `out`, in the same form. */
+MUST_CHECK enum varve_status unit_show(const char *unit, const char *property, struct buf *out,
                                        struct varve_error *ret_error);
 
 /* Loads the settings with which the unit would start now, and names the folder of their file.

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "cluster/etcd/grpc.h"
+#include "programs/common/unit.h"
 #include "service/config/tls.h"
 
 enum varve_status address_check_name(const struct host *own, struct varve_error *ret_error)
@@ -42,9 +43,43 @@ static enum varve_status check_certificate(const char *path, const char *name,
                      name);
 }
 
+/* Checks that the socket unit, whose address replaces `listen`, is unused or serves other machines
+ * on `port`. Reads each of its properties into `text`. */
+static enum varve_status check_socket_unit(unsigned port, struct buf *text,
+                                           struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(unit_show(SOCKET_UNIT, "ActiveState", text, ret_error));
+    const bool is_active = strcmp((const char *)text->data, "active") == 0;
+    RETURN_UNLESS_OK(unit_show(SOCKET_UNIT, "UnitFileState", text, ret_error));
+    if (!is_active && strcmp((const char *)text->data, "enabled") != 0)
+        return VARVE_OK;
+
+    /* systemctl prints an address like that of `listen`, followed by " (Stream)". */
+    RETURN_UNLESS_OK(unit_show(SOCKET_UNIT, "Listen", text, ret_error));
+    char *address = (char *)text->data, reason[CONFIG_REASON_BYTES];
+    address[strcspn(address, " ")] = '\0';
+    struct service_config parsed;
+    const bool is_tcp =
+        config_field_set(&config_fields[CONFIG_AT_listen], &parsed, address, reason);
+    if (is_tcp && parsed.listen_port == port && !config_host_is_loopback(parsed.listen_host))
+        return VARVE_OK;
+    return error_set(ret_error, VARVE_INVALID,
+                     SOCKET_UNIT " listens on %s, so other machines could not connect to port %u; "
+                                 "first run `systemctl disable --now " SOCKET_UNIT
+                                 "`, and see access.md",
+                     address, port);
+}
+
 enum varve_status address_check_served(const struct machine *machine, const struct host *own,
                                        bool is_node, struct varve_error *ret_error)
 {
+    if (machine->has_unit) {
+        struct buf text = {0};
+        const enum varve_status status = check_socket_unit(own->port, &text, ret_error);
+        buf_deinit(&text);
+        RETURN_UNLESS_OK(status);
+    }
+
     /* If the operator's `listen` stays in force, its port must be the one that others are told. */
     const struct service_config *config = &machine->config;
     if (machine->has_unit && machine_keeps_listen(machine, is_node) &&

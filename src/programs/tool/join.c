@@ -20,6 +20,7 @@
 #include "os/env.h"
 #include "os/sync.h"
 #include "programs/common/print_line.h"
+#include "programs/common/unit.h"
 #include "programs/tool/address.h"
 #include "programs/tool/etcd_release.h"
 #include "programs/tool/machine.h"
@@ -991,7 +992,18 @@ static enum varve_status secure_server(struct job *job)
     RETURN_UNLESS_OK(prepare_job(job, /* is_joining */ false));
     RETURN_UNLESS_OK(check_address_is_served(job));
     RETURN_UNLESS_OK(start_varved(job, /* creates_cluster */ false));
-    print_client_settings(job);
+
+    /* The operator's own `listen`, in the file or in a drop-in, may win over that of this tool. */
+    struct service_config *config = &job->machine.config;
+    char dir[CONFIG_TEXT_BYTES];
+    RETURN_UNLESS_OK(unit_load_config(config, dir, &job->error));
+    if (config_host_is_loopback(config->listen_host))
+        print_line(stdout,
+                   "varved has TLS and tokens, but only this machine can connect, because you have "
+                   "set listen to %s.",
+                   config->listen);
+    else
+        print_client_settings(job);
     return VARVE_OK;
 }
 

@@ -87,7 +87,7 @@ static enum varve_status read_without_unit(struct machine *machine, const char *
 static enum varve_status read_is_running(bool *ret_is_running, struct varve_error *ret_error)
 {
     struct buf state = {0};
-    const enum varve_status status = unit_show("ActiveState", &state, ret_error);
+    const enum varve_status status = unit_show(UNIT, "ActiveState", &state, ret_error);
     *ret_is_running = status == VARVE_OK && strncmp((const char *)state.data, "activ", 5) == 0;
     buf_deinit(&state);
     return status;
@@ -239,7 +239,7 @@ bool machine_keeps_listen(const struct machine *machine, bool is_node)
 
     /* A loopback address is replaced, so that others can connect. The exception is a single server
      * that this tool has opened before: the operator has then closed it again on purpose. */
-    if (strncmp(host, "127.", 4) == 0 || strcmp(host, "::1") == 0)
+    if (config_host_is_loopback(host))
         return !is_node && machine->old_drop_in.size > 0 && config->file_sets_listen;
 
     /* A wildcard address may come from this tool's drop-in. It is the operator's choice only if the
@@ -274,7 +274,7 @@ static enum varve_status format_drop_in(const struct machine *machine,
     const char *secured_mark = !is_node || machine->is_secured ? SECURED_LINE : "";
 
     /* The secret's path is spelled out, because systemd's specifier for that folder, %d, needs
-     * version 251. */
+     * version 251. IPAddressAllow is for a downgrade: the unit of 0.4.0 filters addresses. */
     RETURN_UNLESS_OK(buf_append_format(
         out,
         DROP_IN_TITLE "%s"
@@ -417,13 +417,13 @@ enum varve_status machine_unconfigure(const struct machine *machine, struct varv
 static enum varve_status check_unit(struct buf *text, struct varve_error *ret_error)
 {
     /* After most failures systemd restarts varved for ever, so the unit never counts as failed. */
-    RETURN_UNLESS_OK(unit_show("NRestarts", text, ret_error));
+    RETURN_UNLESS_OK(unit_show(UNIT, "NRestarts", text, ret_error));
     const bool keeps_failing = strtoul((const char *)text->data, NULL, 10) > RESTARTS_MAX;
-    RETURN_UNLESS_OK(unit_show("ActiveState", text, ret_error));
+    RETURN_UNLESS_OK(unit_show(UNIT, "ActiveState", text, ret_error));
     if (!keeps_failing && strcmp((const char *)text->data, "failed") != 0)
         return VARVE_OK;
 
-    RETURN_UNLESS_OK(unit_show("StatusText", text, ret_error));
+    RETURN_UNLESS_OK(unit_show(UNIT, "StatusText", text, ret_error));
     const bool has_reason = text->size > sizeof "\n"; /* more than an empty line */
     return error_set(ret_error, VARVE_INVALID, "%s",
                      has_reason ? (const char *)text->data : "varved does not start");

@@ -20,7 +20,7 @@ refused a 'neither init nor join' leave
 
 # The operator closes the server to the network, and another `secure` respects that.
 on a 'echo "listen = 127.0.0.1:7070" >>/etc/varve/varved.conf; systemctl restart varved'
-on a varve-tool secure
+on a varve-tool secure | grep -q 'only this machine can connect'
 shop --timeout 1s 2>&1 | grep -q connect
 on a "sed -i 's/^listen = .*/listen = 0.0.0.0:7071/' /etc/varve/varved.conf"
 refused a 'give --address a.example:7071' init

@@ -100,6 +100,9 @@ def reset_failed(name):
 
 def show(name):
     """Prints the value of the one property that the arguments ask for."""
+    if name.endswith('.socket'):  # it starts no sockets
+        print('inactive' if '--property=ActiveState' in sys.argv else 'disabled')
+        return
     unit, log = read_unit(name), pathlib.Path(f'/var/lib/{name}.log')
     stopped = 'failed' if os.path.exists(f'/run/{name}.pid') else 'inactive'
     errors = [line for line in log.read_text(encoding='utf-8').splitlines() if ' error' in line]
