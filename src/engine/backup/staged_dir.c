@@ -116,9 +116,13 @@ static enum varve_status not_empty_refuse(void *context, const char *name)
     return may_stay ? VARVE_OK : status_raise(VARVE_EXISTS);
 }
 
-/* Returns VARVE_EXISTS unless `name` is LOCK or STAGED_DIR_MARKER. */
+/* Returns VARVE_EXISTS unless `name` is LOCK or STAGED_DIR_MARKER. VARVE_LOCKED: it is a removed
+ * file that is still open, which NFS and FUSE keep under a hidden name. */
 static enum varve_status foreign_file_refuse(void *context, const char *name)
 {
+    if (strncmp(name, ".nfs", 4) == 0 || strncmp(name, ".fuse_hidden", 12) == 0)
+        return status_raise(VARVE_LOCKED);
+
     enum file_kind kind = FILE_CURRENT;
     uint64_t id = 0;
     (void)context;
@@ -206,7 +210,8 @@ static void partial_release(struct staged_dir *dir)
 }
 
 /* Removes the unfinished directory `dir->partial` with the store files in it. VARVE_LOCKED: it is
- * still being created. VARVE_EXISTS: it is not ours, or it also has foreign files, which stay. */
+ * still being created or read. VARVE_EXISTS: it is not ours, or it also has foreign files, which
+ * stay. */
 static enum varve_status leftover_remove(struct staged_dir *dir)
 {
     enum varve_status status = partial_lock(dir);
@@ -220,10 +225,9 @@ static enum varve_status leftover_remove(struct staged_dir *dir)
         status = marker_file_remove(dir->env, dir->partial);
     if (status == VARVE_OK)
         status = file_remove(dir->env, dir->partial, FILE_LOCK);
-    if (status == VARVE_OK)
-        status = env_remove_dir(dir->outer, dir->partial);
-    partial_release(dir);
-    return status;
+    partial_release(dir); /* on NFS, the directory is not empty while LOCK is open */
+    RETURN_UNLESS_OK(status);
+    return env_remove_dir(dir->outer, dir->partial);
 }
 
 /* Creates and locks NAME.partial, and puts the marker file into it. If a crash left such a
@@ -344,14 +348,21 @@ enum varve_status staged_dir_remove(struct env *env, const char *path)
     /* Make it look like an unfinished directory, which has the marker file and is named
      * NAME.partial. */
     RETURN_UNLESS_OK(env_hold_dir(env, dir.path, ENV_HOLD_NO_LINKS, &held));
-    const enum varve_status status = marker_file_create(held, dir.path);
+    enum varve_status status = marker_file_create(held, dir.path);
     env_release_dir(held);
     RETURN_UNLESS_OK(status);
     RETURN_UNLESS_OK(env_rename(env, dir.path, dir.partial));
 
     /* The rename must be durable first, or a crash could leave a part under the final name. */
     RETURN_UNLESS_OK(parent_sync(env, dir.path));
-    return leftover_remove(&dir);
+    status = leftover_remove(&dir);
+    if (status != VARVE_LOCKED)
+        return status;
+
+    /* A download still has a file open. Free the name now, and leave the rest to a later sweep. */
+    char aside[FILENAME_BYTES_MAX + 32];
+    snprintf(aside, sizeof aside, "%s-%" PRIu64 PARTIAL_SUFFIX, dir.path, env_mono_us(env));
+    return env_rename(env, dir.partial, aside);
 }
 
 enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *ret_error)
@@ -388,7 +399,7 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
 
 /* Removes a directory that was begun but not committed. staged_dir_begin may have failed before it
  * had opened (`env`) or locked it. One that was filled in place is only emptied. */
-static enum varve_status uncommitted_remove(const struct staged_dir *dir)
+static enum varve_status uncommitted_remove(struct staged_dir *dir)
 {
     if (dir->env != NULL) {
         RETURN_UNLESS_OK(files_remove(dir->env, dir->partial));
@@ -398,6 +409,7 @@ static enum varve_status uncommitted_remove(const struct staged_dir *dir)
         RETURN_UNLESS_OK(file_remove(dir->env, dir->partial, FILE_LOCK));
     if (dir->in_place)
         return VARVE_OK;
+    partial_release(dir); /* on NFS, the directory is not empty while LOCK is open */
     return env_remove_dir(dir->outer, dir->partial);
 }
 

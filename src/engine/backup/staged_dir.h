@@ -67,7 +67,8 @@ MUST_CHECK enum varve_status staged_dir_sweep(struct env *env, const char *paren
 uint64_t staged_dir_sweep_beside(struct env *env, const char *path);
 
 /* Removes a complete directory. It is renamed to NAME.partial first, so that staged_dir_sweep can
- * finish the removal after a crash. VARVE_EXISTS: it contains foreign files, which are kept. */
+ * finish the removal after a crash, or on NFS once its files are closed. VARVE_EXISTS: it contains
+ * foreign files, which are kept. */
 MUST_CHECK enum varve_status staged_dir_remove(struct env *env, const char *path);
 
 /* Unlocks the directory. Unless it was committed, first removes the store files in it, and also the

@@ -168,13 +168,25 @@ static enum varve_status file_size(struct env_file *file, uint64_t *ret_bytes)
     return crash_end(self->crash, VARVE_OK);
 }
 
+/* Gives up a handle of the file: an open file or a lock. */
+static void inode_close_locked(struct crash_env *crash, struct crash_inode *inode)
+{
+    crash->mu.handles--;
+    inode->handles--;
+    if (inode->handles == 0 && inode->removed_from != NULL) {
+        inode->removed_from->hidden_files--;
+        crash_inode_unref(inode->removed_from);
+        inode->removed_from = NULL;
+    }
+    crash_inode_unref(inode);
+}
+
 static enum varve_status file_close(struct env_file *file)
 {
     struct crash_file *self = file_of(file);
     struct crash_env *crash = self->crash;
     mutex_lock(&crash->mu.lock);
-    crash_inode_unref(self->inode);
-    crash->mu.handles--;
+    inode_close_locked(crash, self->inode);
     enum varve_status status = crash->mu.is_cut ? VARVE_IO : VARVE_OK;
     free(self);
     return crash_end(crash, status);
@@ -197,6 +209,7 @@ static struct env_file *file_new_locked(struct crash_env *crash, struct crash_in
     file->crash = crash;
     file->inode = crash_inode_ref(inode);
     file->may_write = (flags & ENV_OPEN_WRITE) != 0;
+    inode->handles++;
     crash->mu.handles++;
     return &file->base;
 }
@@ -301,8 +314,14 @@ static enum varve_status remove_name(struct env *env, const char *path, bool is_
         return crash_end(crash, VARVE_NOT_FOUND);
     if (inode->is_directory != is_directory)
         return crash_end(crash, VARVE_IO);
-    if (inode->names_now.count > 0)
+    if (inode->names_now.count > 0 || inode->hidden_files > 0)
         return crash_end(crash, VARVE_EXISTS);
+
+    /* As on NFS, a file that is open keeps its directory from being removed. */
+    if (inode->handles > 0 && inode->link_count == 1) {
+        inode->removed_from = crash_inode_ref(dir);
+        dir->hidden_files++;
+    }
     crash_fs_set_name(&crash->mu.fs, dir, name, NULL);
     return crash_end(crash, crash_count_locked(crash));
 }
@@ -430,6 +449,7 @@ static enum varve_status crash_lock(struct env *env, const char *path, struct en
     struct env_lock *lock = must_calloc(1, sizeof *lock);
     lock->inode = crash_inode_ref(inode);
     inode->is_locked = true;
+    inode->handles++;
     crash->mu.handles++;
     *ret_lock = lock;
     return crash_end(crash, VARVE_OK);
@@ -442,8 +462,7 @@ static void crash_unlock(struct env *env, struct env_lock *lock)
         return;
     mutex_lock(&crash->mu.lock);
     lock->inode->is_locked = false;
-    crash_inode_unref(lock->inode);
-    crash->mu.handles--;
+    inode_close_locked(crash, lock->inode);
     mutex_unlock(&crash->mu.lock);
     free(lock);
 }

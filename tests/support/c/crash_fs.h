@@ -52,6 +52,10 @@ struct crash_inode {
     uint64_t link_count; /* hard links in the current state */
     uint64_t born_ns;    /* creation time; images and clones preserve it */
 
+    size_t handles;                   /* how often a file is open or locked */
+    struct crash_inode *removed_from; /* the directory of a removed file, while it has handles */
+    size_t hidden_files;              /* how many such files a directory has */
+
     struct buf now, synced;
     bool synced_apart;
     struct crash_data_op *pending;
