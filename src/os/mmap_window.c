@@ -123,6 +123,13 @@ static void *map_writable(int fd, uint64_t offset, size_t size)
     return NULL;
 }
 
+/* Returns the size of the file, or 0 if that cannot be read. */
+static uint64_t file_bytes(int fd)
+{
+    struct stat file;
+    return fstat(fd, &file) == 0 ? (uint64_t)file.st_size : 0;
+}
+
 /* Maps a new part of the file that covers `size` bytes at `offset`, in place of the old one. It
  * begins at a multiple of PAGE_BYTES_MAX, and has WINDOW_BYTES or as many as needed, but never
  * reaches past the end of the file. VARVE_UNSUPPORTED: the caller has to use a normal write. */
@@ -134,14 +141,13 @@ static enum varve_status window_move(struct mmap_window *window, int fd, uint64_
 
     /* A mapping needs the handler for SIGBUS, and cannot extend the file. */
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    struct stat file;
     pthread_once(&once, install_handler);
-    if (!is_handler_installed || size > WINDOW_BYTES || fstat(fd, &file) != 0 ||
-        offset + size > (uint64_t)file.st_size)
+    const uint64_t end = file_bytes(fd);
+    if (!is_handler_installed || size > WINDOW_BYTES || offset + size > end)
         return VARVE_UNSUPPORTED;
 
     const uint64_t wanted_end = max_u64(begin + WINDOW_BYTES, offset + size);
-    const size_t bytes = min_u64(wanted_end, (uint64_t)file.st_size) - begin;
+    const size_t bytes = min_u64(wanted_end, end) - begin;
     window->memory = map_writable(fd, begin, bytes);
     if (window->memory == NULL) {
         window->unsupported = true; /* do not try again for this file */
@@ -162,7 +168,16 @@ enum varve_status mmap_window_write(struct mmap_window *window, int fd, uint64_t
         RETURN_UNLESS_OK(window_move(window, fd, offset, data.size));
         assert(window_holds(window, offset, data.size));
     }
-    return copy_guarded(window->memory + (offset - window->offset), data);
+    if (copy_guarded(window->memory + (offset - window->offset), data) == VARVE_OK)
+        return VARVE_OK;
+    if (offset + data.size > file_bytes(fd)) /* a normal write would hide the truncation */
+        return VARVE_IO;
+
+    /* SIGBUS gives no reason. The disk may have failed, or a copy-on-write file system may be full.
+     * A normal write tells which. */
+    mmap_window_close(window);
+    window->unsupported = true;
+    return VARVE_UNSUPPORTED;
 }
 
 void mmap_window_close(struct mmap_window *window)

@@ -3,11 +3,11 @@
  * by a copy in memory. As with write(), the data survives the process, and is durable after a sync
  * of the file.
  *
- * A mapping cannot return an error. If the kernel cannot provide a page (the disk fails, the file
- * was truncated) it sends SIGBUS. Therefore a window's pages are populated before use, which does
- * report errors. If a copy still faults, a SIGBUS handler makes the write return VARVE_IO. The
- * handler is installed when the process maps its first window. Signals that do not come from a copy
- * into a window are passed to the previous handler.
+ * A mapping cannot return an error. If the kernel cannot provide a page (the disk fails or is full,
+ * the file was truncated) it sends SIGBUS. Therefore a window's pages are populated before use,
+ * which does report errors. If a copy still faults, a SIGBUS handler ends the copy. The handler is
+ * installed when the process maps its first window. Signals that do not come from a copy into a
+ * window are passed to the previous handler.
  *
  * Not thread safe: the caller serializes writes to a file anyway. A zeroed struct is a closed
  * window.
@@ -31,8 +31,9 @@ struct mmap_window {
 };
 
 /* Writes `data` to [offset, offset + data.size), which must be within the file and already
- * allocated. Moves the window if needed. VARVE_UNSUPPORTED: nothing was written, the caller falls
- * back to a normal write. VARVE_IO: any part may have been written. */
+ * allocated. Moves the window if needed. VARVE_UNSUPPORTED: the caller falls
+ * back to a normal write. VARVE_IO: the file was truncated. In both cases a part may have been
+ * written. */
 MUST_CHECK enum varve_status mmap_window_write(struct mmap_window *window, int fd, uint64_t offset,
                                                struct varve_slice data);
 void mmap_window_close(struct mmap_window *window);

@@ -169,6 +169,25 @@ TEST(lost_page_is_an_error_not_a_crash)
     close(fd);
 }
 
+/* A full btrfs raises SIGBUS for a page within the file. Here, an empty file's page does that. */
+TEST(fault_within_the_file_asks_for_a_normal_write)
+{
+    if (!kernel_require_populate_write())
+        return;
+
+    struct mmap_window window = {0};
+    const int fd = open_raw(O_RDWR), empty = memfd_create("empty", 0);
+    ck_assert_int_eq(mmap_window_write(&window, fd, 0, varve_slice_str("abc")), VARVE_OK);
+    ck_assert_ptr_eq(mmap(window.memory, window.size, PROT_WRITE, MAP_SHARED | MAP_FIXED, empty, 0),
+                     window.memory);
+
+    ck_assert_int_eq(mmap_window_write(&window, fd, 3, varve_slice_str("def")), VARVE_UNSUPPORTED);
+
+    ck_assert_ptr_null(window.memory);
+    close(empty);
+    close(fd);
+}
+
 static void earlier_handler(int number)
 {
     (void)number;
