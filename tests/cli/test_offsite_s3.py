@@ -54,6 +54,21 @@ class Reports(OffsiteCase):
                      self.reported_backup_time() > latest_true_report)
 
 
+class Signatures(OffsiteCase):
+    """Without botocore, the other tests pass with any signature. This one says so."""
+
+    def test_s3_accepts_a_backup_only_with_the_right_secret_key(self):
+        harness.require_module("botocore")
+        self.serve_as_s3(FolderAsS3(self.dir))
+        self.back_up_until(self.put_and_flush("a")).stop()
+
+        done = run_varve(None, "backup", "ls", self.bucket,
+                         env=self.env | {"AWS_SECRET_ACCESS_KEY": "wrong"})
+
+        self.assertNotEqual(done.returncode, VarveExit.OK)
+        self.assertIn(b"403", done.stderr)
+
+
 @pytest.mark.quick
 class UnreliableServer(SharedBackupCase):
     def make_backup(self):

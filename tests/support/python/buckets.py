@@ -7,6 +7,7 @@ import hashlib
 import html
 import http.client
 import http.server
+import importlib.util
 import json
 import os
 import pathlib
@@ -33,6 +34,7 @@ from tokens import write_private
 AWS_KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
 BUCKET_KEY = hashlib.sha256(b"of the test").hexdigest()
 SECRETS = [*AWS_KEYS.values(), BUCKET_KEY]  # no output may have them
+HAS_BOTOCORE = importlib.util.find_spec("botocore") is not None
 
 
 def format_utc(time_ms):
@@ -356,7 +358,8 @@ class ServerCase(BucketCase):
 
 class FolderAsS3(http.server.ThreadingHTTPServer):
     """Serves `root` as the bucket "bucket", in pages of `page_size` objects. It checks the digest
-    of a body, but no signature. `hook(method, key)` may return a status to respond with."""
+    of a body and, if botocore is installed, the signature. `hook(method, key)` may return a status
+    to respond with."""
 
     request_queue_size = 64  # a restore opens many connections at once
 
@@ -412,6 +415,24 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
             return 204, b""
         return (200, path.read_bytes()) if path.exists() else (404, NO_SUCH_KEY)
 
+    def has_right_signature(self):
+        """Whether AWS's own library signs the request in the same way, with AWS_KEYS."""
+        auth, awsrequest, credentials = (importlib.import_module("botocore." + name)
+                                         for name in ("auth", "awsrequest", "credentials"))
+        given = dict(re.findall(r"(\w+)=([^, ]+)", self.headers["Authorization"]))
+        region = given["Credential"].split("/")[2]
+
+        # S3 also refuses a request that has left any of its own fields unsigned.
+        names = {"host", *given["SignedHeaders"].split(";"),
+                 *(name.lower() for name in self.headers if name.lower().startswith("x-amz-"))}
+        request = awsrequest.AWSRequest(self.command, "http://" + self.headers["Host"] + self.path,
+                                        {name: self.headers[name] for name in names})
+        request.context["timestamp"] = self.headers["X-Amz-Date"]
+        signer = auth.S3SigV4Auth(credentials.Credentials(*AWS_KEYS.values()), "s3", region)
+        text = signer.string_to_sign(request, signer.canonical_request(request))
+        return (given["Credential"] == signer.scope(request)
+                and given["Signature"] == signer.signature(text, request))
+
     def do_GET(self):
         target = urllib.parse.urlsplit(self.path)
         key = target.path.removeprefix("/bucket").lstrip("/")
@@ -419,6 +440,8 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         status = self.server.hook(self.command, key)
         if self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest():
             status = 400
+        if HAS_BOTOCORE and not self.has_right_signature():
+            status = 403
         if status is None:
             status, body = self.act(key, dict(urllib.parse.parse_qsl(target.query)), body)
         else:  # like S3, it repeats parts of the request
