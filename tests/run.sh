@@ -9,7 +9,7 @@
 #   gate   What each commit must pass after quick: the lint, both compilers, the crash tests, the
 #          tests in Python that are marked gate, the installation and the guides. The sanitizers
 #          run the tests of quick. What the machine lacks is a failure, so this needs root.
-#   all    Every test, in several builds.
+#   all    All tests but the scripts of tests/slow, in several builds.
 #   long   The same, but tests with random cases run for hours, and from a new seed, which is
 #          printed. The other suites have fixed seeds.
 #
@@ -73,6 +73,7 @@ packages_of() {
     echo ccache # for share_objects, and as a client of /raw/
     echo python3-pytest python3-pytest-xdist python3-jsonschema
     echo python3-urllib3 python3-aiohttp # the client for Python
+    echo python3-botocore # checks the signatures of requests to S3
 }
 
 # Puts a server's programs into build-tools, unless it is in the path. Its package, which has the
@@ -228,6 +229,7 @@ part_lint() {
     step count-itself pytest "$top/tests/tools/test_count.py"
     step conftest-itself pytest "$top/tests/tools/test_conftest.py"
     step seeded-bugs-itself pytest "$top/tests/tools/test_seeded_bugs.py"
+    step workflows pytest "$top/tests/tools/test_workflows.py"
 }
 
 part_gcc() {

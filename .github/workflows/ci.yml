@@ -1,4 +1,4 @@
-# Runs the default suite and the gate for each commit. nightly.yml runs every test.
+# Runs the default suite and the gate for each commit. nightly.yml and weekly.yml run more.
 name: CI
 
 on:

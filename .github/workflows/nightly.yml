@@ -1,4 +1,5 @@
-# Runs every test once a night, and on request. Each commit passes only the gate, in ci.yml.
+# Runs all tests but the scripts of tests/slow (see weekly.yml), once a night and on request. Each
+# commit passes only the gate, in ci.yml.
 name: Nightly
 
 on:
@@ -29,6 +30,9 @@ jobs:
           persist-credentials: false
       # It installs what it needs.
       - run: sh tests/run.sh all
+        env:
+          # Each night tries other random cases. The suite prints its seed.
+          VARVE_SEED: ${{ github.run_number }}000
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

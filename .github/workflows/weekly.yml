@@ -1,0 +1,58 @@
+# Runs those scripts of tests/slow that fit a hosted runner, once a week and on request.
+# tests/slow/README.md lists the others.
+name: Weekly
+
+on:
+  schedule:
+    - cron: "43 3 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    name: ${{ matrix.scripts }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        scripts:
+          - long/balancer long/cluster long/locks long/moves long/offsite
+          - long/fuzz long/hostile_traffic long/kills_and_power_cuts
+          - long/linearizable long/lockstep long/stress
+          - scale/cli_bytes scale/expiry scale/far_bucket scale/garbage scale/memory_budget
+          - scale/overwriting scale/partitions scale/slow_link scale/stream scale/two_million_keys
+          - clients/event_source clients/java clients/raw_clients clients/typescript
+          - clients/redis_clients clients/redis_cluster clients/refusals
+          - system/arm64 system/container system/musl system/upgrade system/without_apt
+          - system/debian system/gvisor system/readme
+          - system/virtual_machine
+          - soak
+    container:
+      image: debian:13
+      # As in nightly.yml. An overlay cannot be mounted on the container's own, so /tmp is a volume.
+      options: --privileged --init --volume /tmp
+    steps:
+      # Some scripts clone the sources, or build an earlier release, so they need the history.
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Install what the scripts expect to find
+        run: |
+          git config --global --add safe.directory '*'
+          . config/packaging/dependencies.sh
+          # shellcheck disable=SC2086,SC2154 # a list of names, from that file
+          install_packages $build_packages check curl openssl iproute2 e2fsprogs procps \
+            python3-pytest python3-urllib3 python3-aiohttp python3-redis python3-matplotlib \
+            etcd-server etcd-client haproxy nginx-light nodejs npm ccache rclone wget wrk \
+            clang libclang-rt-dev libleveldb-dev librocksdb-dev liblmdb-dev debootstrap runsc
+      - run: sh tests/slow/run.sh ${{ matrix.scripts }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: build-log
