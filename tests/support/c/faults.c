@@ -55,6 +55,7 @@ enum kind {
     LIST_HANGS,   /* fdopendir blocks until the switch is cleared */
 
     NO_TCP_COUNTERS, /* TCP_INFO shows only the state of a connection */
+    FILE_SYNC_FAILS, /* like SYNC_FAILS, but syncs of directories succeed */
     KINDS,
 };
 
@@ -217,7 +218,8 @@ static int after_sync(int fd, int result)
 int fdatasync(int fd)
 {
     NEXT(fdatasync);
-    return after_sync(fd, next(fd));
+    const int result = after_sync(fd, next(fd));
+    return result == 0 && injects(FILE_SYNC_FAILS, fd) ? fail(EIO) : result;
 }
 
 int fsync(int fd)

@@ -25,7 +25,7 @@ STALL_S = budget_choose(25, 20, 10)
 SWITCHES = ("read_fails", "read_damaged", "read_slow", "read_hangs", "write_fails",
             "sync_fails", "sync_slow", "sync_hangs", "disk_full", "space_hangs", "open_fails",
             "clock_jumps", "clock_set", "uptime_lost", "name_fails", "free_mib", "exec_hangs",
-            "cores", "memory_mib", "list_hangs", "no_tcp_counters")
+            "cores", "memory_mib", "list_hangs", "no_tcp_counters", "file_sync_fails")
 ALWAYS = 1000000  # a rate, in faults per million calls
 SPARE_FILES = 4  # free descriptors during a shortage
 # About how long a recovery takes if all its syncs are slow. A kill then falls between any two.
