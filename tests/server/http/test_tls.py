@@ -154,6 +154,18 @@ class BothPortsCase(TlsCase):
         super().setUp()
 
 
+@pytest.mark.quick
+class RedisSessions(BothPortsCase):
+    def test_the_redis_port_refuses_old_versions_and_weak_suites_too(self):
+        for version in ssl.TLSVersion.TLSv1_1, ssl.TLSVersion.TLSv1_2:
+            context = client_context(self.daemon.certificate)
+            context.set_ciphers("ECDHE-ECDSA-AES256-SHA:@SECLEVEL=0")  # CBC; both versions have it
+            context.minimum_version = context.maximum_version = version
+
+            with self.assertRaises(HANDSHAKE_FAILURES, msg=version):
+                Connection(self.resp_port, context)
+
+
 class Resumption(BothPortsCase):
     def connect(self, port, context, session=None):
         """Returns the session, and whether it was resumed. A ticket may follow the handshake."""

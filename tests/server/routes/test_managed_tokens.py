@@ -237,6 +237,15 @@ class Commands(Secured):
                     self.varve("token", "import", token=caller, exits=status,
                                stdin="%s-imported %s %s\n" % (name, scope, digest(name)))
 
+    def test_not_even_a_token_with_the_scope_peer_grants_that_scope(self):
+        write_private(self.token_file, "from-file admin,peer %s\n" % digest(FILE_TOKEN))
+        self.daemon.signal(signal.SIGHUP)
+        self.daemon.wait_for_log_lines("reload: done")
+
+        error = self.create_token("node", "peer", token=FILE_TOKEN, exits=VarveExit.REFUSED)
+
+        self.assertIn("only token_file can have the scope peer", error)
+
     def test_an_export_restores_a_token_with_any_prefix_and_can_be_imported_twice(self):
         prefix = "a b\n#%41\"\u20ac"  # with each character that means something in a token file
         token = self.create_token("odd", "write", "--prefix", prefix)

@@ -73,6 +73,24 @@ TEST(only_the_exact_text_finds_a_token)
     token_list_free(list);
 }
 
+/* A random digit is the same in all 20 tokens with a probability of 16^-19. */
+TEST(each_digit_of_a_generated_token_is_random)
+{
+    char texts[20][TOKEN_TEXT_BYTES];
+    struct token token;
+
+    for (size_t i = 0; i < COUNT_OF(texts); i++)
+        ck_assert_ptr_null(
+            token_generate(L("a"), TOKEN_READ, (struct varve_slice){0}, &token, texts[i]));
+
+    for (size_t at = strlen("varve-"); at < strlen("varve-") + 2 * 32; at++) {
+        size_t differing = 0;
+        for (size_t i = 1; i < COUNT_OF(texts); i++)
+            differing += texts[i][at] != texts[0][at];
+        ck_assert_msg(differing > 0, "character %zu is always the same", at);
+    }
+}
+
 TEST(upper_case_digests_are_accepted)
 {
     char line[] = "a read " SHA_OF_ONE;
