@@ -133,7 +133,7 @@ BUGS = [
     ("replica-position-not-with-data", "engine/replica/replica.c",
      "    group->position = &entry->position;\n", "", "engine/test_model_replicas"),
     ("linked-segment-reused", "engine/wal/wal.c",
-     "status == VARVE_OK && info.link_count == 1 &&", "status == VARVE_OK &&",
+     "id <= atomic_load(&wal->last_linked_id) || ", "",
      "engine/test_backup_checkpoint"),
     ("clock-believed", "engine/core/store_clock.c",
      "    return latest_time_raise(clock, now_ms);",

@@ -728,7 +728,9 @@ enum varve_status wal_rotate_locked(struct wal_set *wal)
     return failure_for_writers(wal, status, "starting a new WAL segment");
 }
 
-void wal_retire(struct wal_set *wal, uint64_t id)
+/* Keeps the file of obsolete segment `id` as a spare for recycling, or else removes it. If a
+ * checkpoint has pinned the segment, the last wal_unpin does that. */
+static void wal_retire(struct wal_set *wal, uint64_t id)
 {
     char path[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
@@ -738,9 +740,11 @@ void wal_retire(struct wal_set *wal, uint64_t id)
     enum varve_status status = filename_path(path, wal->core->dir, FILE_WAL, id);
     if (status == VARVE_OK)
         status = env_info(wal->core->env, path, &info);
-    /* A file with a second hard link belongs to a checkpoint too, and must not be overwritten. */
-    if (status == VARVE_OK && info.link_count == 1 &&
-        wal_spares_keep(&wal->spares, id, info.size_bytes))
+
+    /* A file with a second hard link must not be overwritten. The link count shows the links of
+     * other programs too, but FUSE may report one that is stale, or always 1. */
+    const bool may_be_linked = id <= atomic_load(&wal->last_linked_id) || info.link_count != 1;
+    if (status == VARVE_OK && !may_be_linked && wal_spares_keep(&wal->spares, id, info.size_bytes))
         return;
     if (status == VARVE_OK)
         status = env_remove(wal->core->env, path);

@@ -116,7 +116,8 @@ struct wal_set {
         uint64_t id;              /* the segment that is needed next; 0: not known yet */
     } next;
     struct wal_spares spares;
-    struct wal_pins pins; /* segments that are being copied */
+    _Atomic uint64_t last_linked_id; /* checkpoints may have hard links to segments up to this */
+    struct wal_pins pins;            /* segments that are being copied */
     struct wal_segments segments;
     struct mutex drop_lock; /* held while kept segments are dropped, so that they retire in order */
 };
@@ -192,10 +193,6 @@ void wal_trim(struct wal_set *wal);
 /* True if trimming is worthwhile: the WAL holds more unused disk space than the next writes would
  * preallocate anyway. */
 bool wal_can_trim(const struct wal_set *wal);
-
-/* Keeps the file of obsolete segment `id` as a spare for recycling, or else removes it. If a
- * checkpoint has pinned the segment, the last wal_unpin does that. */
-void wal_retire(struct wal_set *wal, uint64_t id);
 
 /* Records in the edit of a flush that the segments up to `id` are kept for subscribers, if the
  * change feed is in use. */

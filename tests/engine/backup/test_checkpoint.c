@@ -160,9 +160,14 @@ TEST(replaced_tables_are_removed_only_after_the_checkpoint_has_linked_them)
     fixture_deinit(&f);
 }
 
+static const struct afterwards {
+    const char *name;
+    bool restarts;
+} afterwards[] = {{"in the same process", false}, {"after a restart", true}};
+
 /* The store overwrites flushed WAL segments to reuse their files. A checkpoint has hard links to
- * some of those files, and would lose their content. */
-TEST(store_does_not_recycle_wal_segments_that_a_checkpoint_has_linked)
+ * some of those files, and would lose their content. The file system does not show the links. */
+TEST_EACH(store_does_not_recycle_wal_segments_that_a_checkpoint_has_linked, when, afterwards)
 {
     enum { FLUSHES = 12 };
     struct fixture f;
@@ -173,6 +178,11 @@ TEST(store_does_not_recycle_wal_segments_that_a_checkpoint_has_linked)
     ck_ok(varve_checkpoint(f.db, CHECKPOINT_DIR, &revision));
     model_clone(&f.model, &model_at_checkpoint);
     const uint64_t segment_at_checkpoint = active_wal_segment(&f);
+    crash_env_hide_links(f.crash);
+    if (when->restarts) {
+        fixture_kill(&f);
+        fixture_open(&f);
+    }
 
     for (int i = 0; i < FLUSHES; i++) {
         fixture_write_random_keys(&f, 40);

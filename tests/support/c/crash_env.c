@@ -21,6 +21,7 @@
 struct crash_env {
     struct env base;
     _Atomic uint64_t wall_ms, uptime_ms;
+    atomic_bool hides_links;
     struct {
         struct mutex lock;
         struct crash_fs fs;
@@ -415,7 +416,7 @@ static enum varve_status crash_info(struct env *env, const char *path,
     *ret_info = (struct env_file_info){
         .size_bytes = inode->now.size,
         .allocated_bytes = round_up_to_blocks(inode->now.size),
-        .link_count = inode->link_count,
+        .link_count = crash->hides_links ? 1 : inode->link_count,
         .born_ns = inode->born_ns,
         .is_directory = inode->is_directory,
     };
@@ -589,6 +590,11 @@ struct crash_env *crash_env_clone(struct crash_env *crash)
     crash_fs_clone(&crash->mu.fs, &clone->mu.fs);
     mutex_unlock(&crash->mu.lock);
     return clone;
+}
+
+void crash_env_hide_links(struct crash_env *crash)
+{
+    crash->hides_links = true;
 }
 
 void crash_env_set_capacity(struct crash_env *crash, uint64_t bytes)

@@ -71,6 +71,9 @@ struct crash_env *crash_env_copy_after_power_cut(struct crash_env *crash, uint64
  * power cut (scheduled or past) are not copied. */
 struct crash_env *crash_env_clone(struct crash_env *crash);
 
+/* Makes all files report a link count of 1, as some FUSE file systems do. */
+void crash_env_hide_links(struct crash_env *crash);
+
 /* Limits the disk to `bytes`. Writes that would exceed the limit fail with VARVE_NO_SPACE and
  * change nothing. Directory entries need no space. 0: no limit (the default, also for images). */
 void crash_env_set_capacity(struct crash_env *crash, uint64_t bytes);
