@@ -120,8 +120,8 @@ static void warn_if_above_memory(const struct service_config *config, uint64_t m
 }
 
 /*
- * File descriptors. The store has priority: without descriptors it cannot write, while a client
- * over the limit can retry.
+ * File descriptors. The store always keeps some: without descriptors it cannot write, while a
+ * client over the limit can retry.
  */
 
 #define RESERVED_FILES_MIN 40u
@@ -147,7 +147,20 @@ static size_t connection_files(const struct service_config *config, size_t files
     return max_u64(left_of(shared_files(config, files), config->engine.max_open_tables), 2);
 }
 
-static void resolve_open_tables(struct service_config *config, size_t files, const struct log *log)
+/* Returns how many eighths of the descriptors go to tables, if there are too few for both them and
+ * the connections. A setting that is "auto" gives way to one that is set. */
+static size_t table_eighths(const struct service_config *unresolved)
+{
+    const bool sets_tables = unresolved->engine.max_open_tables != 0;
+    const bool sets_connections = unresolved->max_connections != 0;
+    if (sets_tables == sets_connections)
+        return 4;
+    return sets_tables ? 7 : 1;
+}
+
+/* Resolves max_open_tables, for a process with this many `files`. `eighths` is table_eighths. */
+static void resolve_open_tables(struct service_config *config, size_t files, size_t eighths,
+                                const struct log *log)
 {
     const size_t shared = shared_files(config, files), connections = config->max_connections;
     const size_t spare = left_of(shared, connections + EXTRA_CONNECTIONS_MAX);
@@ -159,8 +172,9 @@ static void resolve_open_tables(struct service_config *config, size_t files, con
     const size_t left_over = min_u64(left_of(spare, connections / 3), most);
     set_if_auto(tables, max_u64(min_u64(left_over, AUTO_TABLES_MAX), AUTO_TABLES_MIN));
 
-    /* Tables may have what connections do not need, and at least half. */
-    const size_t room = max_u64(min_u64(max_u64(spare, shared / 2), most), OPTIONS_OPEN_TABLES_MIN);
+    /* Tables may have what connections do not need, and at least their share. */
+    const size_t share = max_u64(spare, shared * eighths / 8);
+    const size_t room = max_u64(min_u64(share, most), OPTIONS_OPEN_TABLES_MIN);
     if (*tables <= room)
         return;
     log_write(log, VARVE_LOG_WARNING,
@@ -208,7 +222,8 @@ void budgets_resolve(struct service_config *config, const struct machine_limits 
         choose_store_budget(store, machine->memory_bytes);
 
     /* The tables' share of the descriptors depends on how many connections are wanted. */
+    const size_t eighths = table_eighths(config);
     resolve_client_memory(config, machine->memory_bytes);
-    resolve_open_tables(config, machine->files, log);
+    resolve_open_tables(config, machine->files, eighths, log);
     budgets_resolve_reloadable(config, machine, log);
 }
