@@ -43,17 +43,10 @@ static enum varve_status check_certificate(const char *path, const char *name,
                      name);
 }
 
-/* Checks that the socket unit, whose address replaces `listen`, is unused or serves other machines
- * on `port`. Reads each of its properties into `text`. */
+/* Checks that the socket unit serves other machines on `port`. Reads its address into `text`. */
 static enum varve_status check_socket_unit(unsigned port, struct buf *text,
                                            struct varve_error *ret_error)
 {
-    RETURN_UNLESS_OK(unit_show(SOCKET_UNIT, "ActiveState", text, ret_error));
-    const bool is_active = strcmp((const char *)text->data, "active") == 0;
-    RETURN_UNLESS_OK(unit_show(SOCKET_UNIT, "UnitFileState", text, ret_error));
-    if (!is_active && strcmp((const char *)text->data, "enabled") != 0)
-        return VARVE_OK;
-
     /* systemctl prints an address like that of `listen`, followed by " (Stream)". */
     RETURN_UNLESS_OK(unit_show(SOCKET_UNIT, "Listen", text, ret_error));
     char *address = (char *)text->data, reason[CONFIG_REASON_BYTES];
@@ -73,7 +66,7 @@ static enum varve_status check_socket_unit(unsigned port, struct buf *text,
 enum varve_status address_check_served(const struct machine *machine, const struct host *own,
                                        bool is_node, struct varve_error *ret_error)
 {
-    if (machine->has_unit) {
+    if (machine->uses_socket_unit) {
         struct buf text = {0};
         const enum varve_status status = check_socket_unit(own->port, &text, ret_error);
         buf_deinit(&text);

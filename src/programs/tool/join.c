@@ -20,7 +20,6 @@
 #include "os/env.h"
 #include "os/sync.h"
 #include "programs/common/print_line.h"
-#include "programs/common/unit.h"
 #include "programs/tool/address.h"
 #include "programs/tool/etcd_release.h"
 #include "programs/tool/machine.h"
@@ -51,6 +50,7 @@ struct job {
     /* For requests to nodes. */
     struct credentials *credentials;
     struct cluster_options options;
+    json_t *response; /* owned: the body of the last one, or NULL */
     struct varve_error error;
 };
 
@@ -297,6 +297,8 @@ static long send_request(struct job *job, const struct host *host, const char *m
         http_status = client->failure.http_status;
         (void)REFUSE(job, "%s", client->failure.text);
     }
+    json_decref(job->response);
+    job->response = request_parse_response(client, JSON_DECODE_INT_AS_REAL);
     varve_client_close(client);
     return http_status;
 }
@@ -461,6 +463,7 @@ static int finish_job(struct job *job, const char *what, enum varve_status statu
     } else if (status != VARVE_OK) {
         (void)tool_fail(what, status, &job->error);
     }
+    json_decref(job->response);
     credentials_free(job->credentials);
     machine_deinit(&job->machine);
     return tool_exit_of(status);
@@ -993,14 +996,20 @@ static enum varve_status secure_server(struct job *job)
     RETURN_UNLESS_OK(check_address_is_served(job));
     RETURN_UNLESS_OK(start_varved(job, /* creates_cluster */ false));
 
-    /* The operator's own `listen`, in the file or in a drop-in, may win over that of this tool. */
+    /* The operator's own `listen` may win over that of this tool, so ask varved which it uses. */
+    const struct host host = local_host(job);
+    if (send_request(job, &host, "GET", "/stats") != 200)
+        return VARVE_INVALID;
     struct service_config *config = &job->machine.config;
-    char dir[CONFIG_TEXT_BYTES];
-    RETURN_UNLESS_OK(unit_load_config(config, dir, &job->error));
-    if (config_host_is_loopback(config->listen_host))
+    const char *listen = tree_text_at(json_object_get(job->response, "config"), "listen");
+    char reason[CONFIG_REASON_BYTES];
+    if (!config_field_set(&config_fields[CONFIG_AT_listen], config, listen, reason))
+        return REFUSE(job, "varved does not report its address: %s", reason);
+
+    if (config_host_is_loopback(config->listen_host) && !job->machine.uses_socket_unit)
         print_line(stdout,
-                   "varved has TLS and tokens, but only this machine can connect, because you have "
-                   "set listen to %s.",
+                   "varved has TLS and tokens, but only this machine can connect by HTTP, because "
+                   "you have set listen to %s.",
                    config->listen);
     else
         print_client_settings(job);

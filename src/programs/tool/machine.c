@@ -83,14 +83,26 @@ static enum varve_status read_without_unit(struct machine *machine, const char *
                             &machine->old_secret, ret_error);
 }
 
-/* Asks systemd whether the unit is "active" or "activating". */
-static enum varve_status read_is_running(bool *ret_is_running, struct varve_error *ret_error)
+/* Asks systemd whether a property of `unit` begins with `prefix`. */
+static enum varve_status property_begins(const char *unit, const char *property, const char *prefix,
+                                         bool *ret_begins, struct varve_error *ret_error)
 {
-    struct buf state = {0};
-    const enum varve_status status = unit_show(UNIT, "ActiveState", &state, ret_error);
-    *ret_is_running = status == VARVE_OK && strncmp((const char *)state.data, "activ", 5) == 0;
-    buf_deinit(&state);
+    struct buf text = {0};
+    const enum varve_status status = unit_show(unit, property, &text, ret_error);
+    *ret_begins = slice_begins(buf_slice(&text), varve_slice_str(prefix));
+    buf_deinit(&text);
     return status;
+}
+
+/* Sets `was_running`, which also holds while varved is "activating", and `uses_socket_unit`. */
+static enum varve_status read_unit_states(struct machine *machine, struct varve_error *ret_error)
+{
+    bool is_active = false, is_enabled = false;
+    RETURN_UNLESS_OK(property_begins(SOCKET_UNIT, "ActiveState", "active", &is_active, ret_error));
+    RETURN_UNLESS_OK(
+        property_begins(SOCKET_UNIT, "UnitFileState", "enabled", &is_enabled, ret_error));
+    machine->uses_socket_unit = is_active || is_enabled;
+    return property_begins(UNIT, "ActiveState", "activ", &machine->was_running, ret_error);
 }
 
 enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
@@ -112,7 +124,7 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
     folder_locate(&ret_machine->folder, ret_machine->config.data_dir);
 
     /* Remember what machine_revert has to restore. */
-    RETURN_UNLESS_OK(read_is_running(&ret_machine->was_running, ret_error));
+    RETURN_UNLESS_OK(read_unit_states(ret_machine, ret_error));
     RETURN_UNLESS_OK(read_if_exists(DROP_IN, &ret_machine->old_drop_in, ret_error));
     RETURN_UNLESS_OK(read_if_exists(ret_machine->secret_path, &ret_machine->old_secret, ret_error));
 

@@ -21,8 +21,9 @@ struct machine {
     struct buf old_drop_in, old_secret; /* as they were found; empty: there was none */
     time_t started_at; /* when machine_configure has started varved; 0: it has not */
     bool was_running;
-    bool is_secured; /* by `secure`, even if it has become a node since */
-    bool has_unit;   /* false: varved does not run under systemd */
+    bool uses_socket_unit; /* now, or after a reboot; its address replaces `listen` */
+    bool is_secured;       /* by `secure`, even if it has become a node since */
+    bool has_unit;         /* false: varved does not run under systemd */
 };
 
 /* Reads how varved is set up on this machine. Its settings are those of the systemd unit. But with

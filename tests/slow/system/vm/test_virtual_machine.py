@@ -133,6 +133,7 @@ class Network(GuestCase):
         guest.run("block operate.md 'now varved.socket' | sh -e")
 
         self.assert_only_the_token_is_served(token)
+        guest.run("echo 'listen = 127.0.0.1:7070' >>/etc/varve/varved.conf")  # the socket wins
         self.assertIn("serves the network", guest.run("varve-tool secure"))
 
     def test_secure_changes_nothing_while_the_socket_unit_keeps_others_out(self):
