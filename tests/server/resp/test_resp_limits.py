@@ -140,9 +140,9 @@ class NoRoomForReplies(CommandCase):
         pipelines = [[call] for call in return_old_value]
         pipelines += [[("multi",), ("set", "other", 1), call, ("exec",)]
                       for call in return_old_value]
-        # These replies are large in other ways. Up to 1 MiB, a reply would pass the download.
+        # These replies are large in other ways. Up to 1.5 MB, a reply would pass the download.
         pipelines += [[("mget", *["small"] * 2000)], [("ping", bytes(2000000))]]
-        pipelines += [[("multi",), ("getrange", "k", 0, 1000000), *[(name,)] * 500, ("exec",)]
+        pipelines += [[("multi",), ("getrange", "k", 0, 1400000), *[(name,)] * 500, ("exec",)]
                       for name in ("command", "info")]
 
         conns = [self.resp() for _ in pipelines]

@@ -6,7 +6,7 @@
 #   tests/slow/system/virtual_machine.sh [CLASS]     default: all classes of that file
 #
 # Builds the packages from the last commit, unless PACKAGES names a folder that has them. Needs
-# root, but no KVM. Takes about 25 minutes.
+# root, but no KVM. Takes about half an hour.
 title="virtual machine"
 . "$(dirname "$0")/../../support/script.sh"
 . "$(dirname "$0")/systems.sh"
