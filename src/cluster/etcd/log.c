@@ -13,6 +13,7 @@
 #define LOG_KEY "varve/log"
 #define RESYNC_KEY "varve/healing"
 #define TOKENS_KEY "varve/tokens"
+#define ABSENT_KEY "varve/absent" /* is never put */
 #define NODES_PREFIX "varve/nodes/"
 #define NODES_END "varve/nodes0"
 #define KEYS_BEGIN "varve/"
@@ -472,21 +473,43 @@ static bool decode_fence(const Etcd__TxnResponse *response, struct log_fence *fe
     return true;
 }
 
-enum varve_status log_propose(struct grpc_channel *channel, const struct log_proposal *proposal,
-                              uint64_t until_ms, struct log_fence *ret_fence)
+/* Makes the writes if the record of the proposal's channel is at the revision `proposal->fence`.
+ * `ret_fence` says whether it has, or else who has written that record last. */
+static enum varve_status write_fenced(struct grpc_channel *channel,
+                                      const struct log_proposal *proposal, struct writes *writes,
+                                      uint64_t until_ms, struct log_fence *ret_fence)
 {
     char key[KEY_BYTES];
-    struct writes writes = {.tokens_revision = &proposal->tokens_revision};
     channel_key(key, proposal->node, proposal->channel_index);
-    add_proposal(&writes, proposal);
 
     Etcd__TxnResponse *response = NULL;
     *ret_fence = (struct log_fence){0};
-    RETURN_UNLESS_OK(write_if(channel, key, proposal->fence, &writes, until_ms, &response));
+    RETURN_UNLESS_OK(write_if(channel, key, proposal->fence, writes, until_ms, &response));
     const bool is_decoded = decode_fence(response, ret_fence);
     grpc_message_free(response);
     if (!is_decoded)
         return grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", key);
+    return VARVE_OK;
+}
+
+enum varve_status log_await_proposal(struct grpc_channel *channel,
+                                     const struct log_proposal *proposal, uint64_t until_ms,
+                                     struct log_fence *ret_fence)
+{
+    /* A read would overtake the proposal. This changes nothing either, but it goes through Raft's
+     * log, and so waits behind all that the leader has received. */
+    struct writes writes = {0};
+    add_delete(&writes, ABSENT_KEY);
+    RETURN_UNLESS_OK(write_fenced(channel, proposal, &writes, until_ms, ret_fence));
+    return ret_fence->is_new ? VARVE_NOT_FOUND : VARVE_OK;
+}
+
+enum varve_status log_propose(struct grpc_channel *channel, const struct log_proposal *proposal,
+                              uint64_t until_ms, struct log_fence *ret_fence)
+{
+    struct writes writes = {.tokens_revision = &proposal->tokens_revision};
+    add_proposal(&writes, proposal);
+    RETURN_UNLESS_OK(write_fenced(channel, proposal, &writes, until_ms, ret_fence));
 
     /* The transaction has two conditions. If nothing was written although the channel's record has
      * the expected revision, the one on the list of tokens has failed. */

@@ -81,6 +81,14 @@ MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
                                          const struct log_proposal *proposal, uint64_t until_ms,
                                          struct log_fence *ret_fence);
 
+/* Waits for the outcome of an earlier log_propose that has had no response, without sending the
+ * entry again. VARVE_OK: the channel's record has changed, and `ret_fence` says who has written it.
+ * VARVE_NOT_FOUND: the proposal is not in the log, so it was probably lost; the connection stays
+ * usable. */
+MUST_CHECK enum varve_status log_await_proposal(struct grpc_channel *channel,
+                                                const struct log_proposal *proposal,
+                                                uint64_t until_ms, struct log_fence *ret_fence);
+
 /* True if the channel's last call has failed because etcd has reached its quota. */
 bool log_is_over_quota(const struct grpc_channel *channel);
 

@@ -297,9 +297,10 @@ static void return_to_nearest_if_due(struct maintenance *maintenance)
     maintenance->returned_ms = now_ms;
 
     /* A linearizable read shows that the member is part of a quorum. */
-    enum varve_status status = link_connect_to(&maintenance->link, 0, QUEUE_WAIT_MS_MIN);
+    const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
+    enum varve_status status = link_connect_to(&maintenance->link, 0, wait_ms);
     if (status == VARVE_OK)
-        status = log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &maintenance->nodes);
+        status = log_read_nodes(channel, monotonic_ms() + wait_ms, &maintenance->nodes);
     if (status == VARVE_OK)
         node_move_to_nearest(cluster, member_index);
     grpc_close(channel);

@@ -307,6 +307,7 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
     struct node_member target = cluster->mu.members[index % cluster->member_count];
     mutex_unlock(&cluster->mu.lock);
     link->address = target.address;
+    link->is_reachable = false;
     memcpy(link->url, target.url, CLUSTER_URL_BYTES);
     /* Use only a member whose data is known to agree with that of the others. */
     RETURN_UNLESS_OK(link_check_verified(link));
@@ -320,6 +321,7 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
 
     RETURN_UNLESS_OK(
         grpc_connect(channel, &link->address, &target.sockets, &cluster->tls_files, wait_ms));
+    link->is_reachable = true;
     if (history == 0) /* the node does not know its log yet, so there is nothing to compare */
         return VARVE_OK;
 
@@ -346,12 +348,31 @@ enum varve_status link_connect(struct link *link, uint64_t wait_ms)
     return link_connect_to(link, member_index, wait_ms);
 }
 
-/* Makes the whole node use the member after the link's. If several threads fail at the same member,
- * the node moves only once. */
-static void move_to_next_member(const struct link *link)
+/* Makes the whole node use the member that comes `steps` after the link's. If several threads fail
+ * at the same member, the node moves only once. */
+static void advance_member(const struct link *link, unsigned steps)
 {
-    uint64_t member_index = link->member_index;
-    atomic_compare_exchange_strong(&link->cluster->member_index, &member_index, member_index + 1);
+    uint64_t index = link->member_index;
+    atomic_compare_exchange_strong(&link->cluster->member_index, &index, index + steps);
+}
+
+/* Returns whether the member after the link's is etcd's leader, is not the nearest one, and is not
+ * the only other one. */
+static bool may_skip_leader(const struct link *link)
+{
+    struct cluster *cluster = link->cluster;
+    struct members_view view;
+    struct grpc_address leader;
+    members_read(cluster->options.members, &view);
+    if (!grpc_address_parse(varve_slice_str(view.leader_url), &leader)) /* none was seen yet */
+        return false;
+
+    mutex_lock(&cluster->mu.lock);
+    const size_t count = cluster->member_count, next = (link->member_index + 1) % count;
+    const bool is_leader =
+        strcmp(cluster->mu.members[next].address.authority, leader.authority) == 0;
+    mutex_unlock(&cluster->mu.lock);
+    return is_leader && next != 0 && count > 2;
 }
 
 void node_move_to_nearest(struct cluster *cluster, uint64_t from_index)
@@ -381,7 +402,7 @@ enum varve_status link_end_if_confirmed(struct link *link, enum varve_status sta
 
     if (link_confirm_objection(link))
         return node_end(link->cluster, status, "%s", text);
-    move_to_next_member(link);
+    advance_member(link, 1);
     return grpc_fail(&link->channel, VARVE_IO, "%s", text);
 }
 
@@ -404,7 +425,11 @@ void link_fail_over(struct link *link, enum varve_status status)
     }
 
     node_warn(cluster, "etcd at %s: %s", link->address.authority, link->channel.error);
-    move_to_next_member(link);
+
+    /* If a reachable member times out, the leader's link may be the bottleneck. Through the leader,
+     * this node's watch would add a copy of each entry to that link. */
+    const bool may_be_congested = status == VARVE_BUSY && link->is_reachable;
+    advance_member(link, may_be_congested && may_skip_leader(link) ? 2 : 1);
 
     /* Back off, unless the call has waited for its timeout (VARVE_BUSY) already. */
     if (status != VARVE_BUSY)

@@ -35,6 +35,7 @@ struct proposer {
     uint64_t fence;           /* the revision of the channel's record; the next entry requires it */
     uint64_t number;          /* of the present entry */
     uint64_t sent_ms;         /* when that was first sent */
+    uint64_t proposed_ms;     /* when a member was last given that entry; 0: none has it yet */
     uint64_t used_ms;         /* when the channel last needed its connection */
     uint64_t tokens_revision; /* of the list that has admitted the entry's requests */
     /* A figure that grows as the node fetches and applies, and when it last grew. */
@@ -350,10 +351,11 @@ static void handle_failed_attempt(struct proposer *proposer, enum varve_status s
     link_fail_over(&proposer->link, status);
 }
 
-/* Adapts the number of open channels and the timeout to a response that has taken `took_ms`. */
-static void adapt_to_response(struct proposer *proposer, uint64_t took_ms, uint64_t wait_ms)
+/* Adapts the number of open channels and the timeout to how long the present entry has taken. */
+static void adapt_to_response(struct proposer *proposer, uint64_t wait_ms)
 {
     struct cluster *cluster = proposer->cluster;
+    const uint64_t took_ms = monotonic_ms() - proposer->proposed_ms;
     mutex_lock(&cluster->mu.lock);
     queue_responded(&cluster->mu.queue, proposer->channel, took_ms, wait_ms);
     atomic_store(&cluster->wait_ms, queue_wait_after_response(&cluster->mu.queue, proposer->channel,
@@ -362,15 +364,12 @@ static void adapt_to_response(struct proposer *proposer, uint64_t took_ms, uint6
 }
 
 /* Finds out whether a failed attempt has taken effect after all, which it has if this node has
- * applied the entry. If so, returns true with the entry's revision in `ret_fence`. Otherwise counts
- * a resend. */
+ * applied the entry. If so, returns true with the entry's revision in `ret_fence`. */
 static bool resolve_failed_attempt(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
     const uint64_t revision = cluster->mu.queue.channels[proposer->channel].applied_revision;
-    if (revision == 0)
-        cluster->mu.stats.resends++;
     mutex_unlock(&cluster->mu.lock);
     *ret_fence = (struct log_fence){revision, .is_new = true};
     return revision != 0;
@@ -410,18 +409,33 @@ static enum varve_status reject_for_new_tokens(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* Sends the present entry once, to the member in use. Fails like log_propose. */
+/* Makes one attempt to get the present entry into the log, through the member in use. Fails like
+ * log_propose. */
 static enum varve_status try_to_send(struct proposer *proposer, uint64_t wait_ms,
                                      struct log_fence *ret_fence)
 {
+    struct cluster *cluster = proposer->cluster;
+    struct grpc_channel *channel = &proposer->link.channel;
     RETURN_UNLESS_OK(link_connect(&proposer->link, wait_ms));
+
+    /* An earlier copy may only be slow. Each further one would cross the same slow link, so send
+     * one only if the earlier one is lost (VARVE_NOT_FOUND). */
+    if (proposer->proposed_ms != 0) {
+        const struct log_proposal earlier = proposal_of(proposer);
+        const enum varve_status status =
+            log_await_proposal(channel, &earlier, monotonic_ms() + wait_ms, ret_fence);
+        if (status != VARVE_NOT_FOUND)
+            return status;
+
+        mutex_lock(&cluster->mu.lock);
+        cluster->mu.stats.resends++;
+        mutex_unlock(&cluster->mu.lock);
+    }
+
     RETURN_UNLESS_OK(encode_proposal(proposer));
     const struct log_proposal proposal = proposal_of(proposer);
-    const uint64_t began_ms = monotonic_ms();
-    RETURN_UNLESS_OK(
-        log_propose(&proposer->link.channel, &proposal, began_ms + wait_ms, ret_fence));
-    adapt_to_response(proposer, monotonic_ms() - began_ms, wait_ms);
-    return VARVE_OK;
+    proposer->proposed_ms = monotonic_ms();
+    return log_propose(channel, &proposal, proposer->proposed_ms + wait_ms, ret_fence);
 }
 
 /* Sends the present entry to one member after the other, until it is known whether etcd has
@@ -430,11 +444,14 @@ static enum varve_status try_to_send(struct proposer *proposer, uint64_t wait_ms
 static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
+    proposer->proposed_ms = 0;
     while (!node_stop_requested(cluster)) {
         const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
         enum varve_status status = try_to_send(proposer, wait_ms, ret_fence);
-        if (status == VARVE_OK)
+        if (status == VARVE_OK) {
+            adapt_to_response(proposer, wait_ms);
             return true;
+        }
 
         /* VARVE_MOVED: the list of access tokens has changed, so the entry's requests are rejected,
          * and have to be authorized again. The entry is sent again without them, since it may also

@@ -287,6 +287,8 @@ static void probe_member(struct members *members, struct member_view *seen)
         status->cluster_id == view->cluster_id) {
         contact->failures = 0;
         seen->state = status->is_leader ? MEMBER_LEADER : MEMBER_FOLLOWER;
+        if (status->is_leader)
+            memcpy(view->leader_url, contact->url, CLUSTER_URL_BYTES);
         if (status->is_learner)
             seen->state = MEMBER_LEARNER;
         memcpy(seen->release, status->release, sizeof seen->release);

@@ -44,6 +44,7 @@ struct members_view {
         char release[CLUSTER_RELEASE_BYTES]; /* of etcd; "": not known */
     } at[CLUSTER_MEMBERS_MAX];
 
+    char leader_url[CLUSTER_URL_BYTES]; /* of the last member that was seen as the leader */
     size_t voters, healthy_voters;
     bool has_space_alarm, has_corrupt_alarm;
     size_t foreign_count;                /* hosts that are in another cluster of the same name */
