@@ -129,11 +129,10 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     cond_init(&cluster->mu.changed);
     cond_init(&cluster->mu.reader_wake);
 
-    /* A node that adapts its entries to the other nodes keeps them small until it knows those. */
-    cluster->mu.queue = (struct queue){
-        .node = options->node_name,
-        .timeout_ms = options->timeout_ms,
-        .entry_bytes = options->adapts_entries ? CLUSTER_ENTRY_BYTES_MIN : options->entry_bytes};
+    /* Entries stay small until the node knows the other nodes, and has measured its link. */
+    cluster->mu.queue = (struct queue){.node = options->node_name,
+                                       .timeout_ms = options->timeout_ms,
+                                       .entry_bytes = CLUSTER_ENTRY_BYTES_MIN};
     cluster->mu.hashes = hashes;
     checkpoints_init(&cluster->checkpoints, options->data_dir, &cluster->options.log);
     *ret_cluster = cluster;

@@ -1,5 +1,6 @@
-"""On a slow link, catching up costs what was missed, and no deadline throws progress away."""
+"""A slow link carries each byte once, and no deadline throws progress away."""
 
+import concurrent.futures
 import contextlib
 import os
 import random
@@ -22,12 +23,44 @@ def bits_per_s(size, seconds):
     return 8 * size // seconds
 
 
-class ReturningMachine(MembersCase):
+class ThreeMachines(MembersCase):
     def start_three(self, **settings):
         """Returns the machines. The last one has etcd's leader."""
         machines = self.make_group(nodes=3, isolates=True, **settings).start().machines
         return sorted(machines, key=lambda machine: machine.member.is_leader())
 
+
+class SlowLeader(ThreeMachines):
+    def test_each_value_crosses_the_link_of_the_leader_once_for_each_follower(self):
+        """At 2 Mbit/s, the two copies of a value take longer than a node first waits for etcd."""
+        *followers, leader = self.start_three(**LONG_TIMEOUTS)
+        values = [random.randbytes(60_000) for _ in range(12)]
+        before = leader.sent_bytes()
+
+        with leader.slow_link(bits_per_s=2_000_000, queue_ms=100):
+            with concurrent.futures.ThreadPoolExecutor(4) as clients:
+                list(clients.map(lambda n: put(followers[n % 2].node, "k", values[n]), range(12)))
+
+        # Headers and heartbeats come on top. A watch at the leader would be a third copy.
+        self.assertLess(leader.sent_bytes() - before, 2.8 * sum(map(len, values)))
+
+    def test_small_puts_succeed_beside_large_values(self):
+        """Two entries of 256 KiB would take four of the five seconds of cluster_timeout."""
+        *followers, leader = self.start_three(etcd_entry_bytes="256KiB")
+
+        with leader.slow_link(bits_per_s=2_000_000, queue_ms=100):
+            with concurrent.futures.ThreadPoolExecutor() as clients:
+                uploads = [clients.submit(put, machine.node, "large", random.randbytes(MEGABYTE))
+                           for machine in followers]
+                while not all(upload.done() for upload in uploads):
+                    put(followers[0].node, "small")
+
+        for upload in uploads:
+            upload.result()
+        self.assertEqual([one.node.cluster_stats()["timeouts"] for one in followers], [0, 0])
+
+
+class ReturningMachine(ThreeMachines):
     def write_backlog(self, node, megabytes=50):
         """Writes values that cannot be compressed, and returns their size in bytes."""
         count, value_bytes = 5 * megabytes, MEGABYTE // 5

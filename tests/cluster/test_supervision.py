@@ -208,17 +208,17 @@ class QuietDamage(DamageCase):
         pause(damaged.node.process)
         until(damaged.member.serves)
 
-        def resends():
-            return a.node.cluster_stats()["resends"]
+        def moves():
+            return a.node.cluster_stats()["member_changes"]
 
         for hanging in ([a], [b], [a, b]):
-            resends_before = resends()
+            moves_before = moves()
             for machine in hanging:
                 machine.member.signal(signal.SIGSTOP)
             if len(hanging) == 1:
                 writer.write(hanging[0].node)
             else:  # there is no quorum, so wait until a has had the time to try each member
-                a.node.until(lambda before=resends_before: resends() > before + len(machines))
+                a.node.until(lambda before=moves_before: moves() > before + len(machines))
             for machine in hanging:
                 machine.member.signal(signal.SIGCONT)
             writer.write(a.node)

@@ -220,10 +220,16 @@ void maintenance_measure_headroom(struct cluster *cluster)
     mutex_unlock(&cluster->mu.lock);
 }
 
-/* Returns the size of entries: the smallest that any node allows, because every member of etcd
- * keeps all entries in memory. */
-static size_t agreed_entry_bytes(const struct log_nodes *nodes)
+/* Returns the size of this node's next entries. */
+static size_t choose_entry_bytes_locked(const struct cluster *cluster)
 {
+    if (!cluster->mu.queue.is_link_fast) /* requests would time out behind large entries */
+        return CLUSTER_ENTRY_BYTES_MIN;
+    if (!cluster->options.adapts_entries)
+        return cluster->options.entry_bytes;
+
+    /* The smallest offer wins, because every member of etcd keeps all entries in memory. */
+    const struct log_nodes *nodes = &cluster->mu.nodes;
     size_t bytes = nodes->count > 0 ? CLUSTER_ENTRY_BYTES_MAX : 0;
     for (size_t i = 0; i < nodes->count; i++)
         bytes = min_u64(bytes, nodes->at[i].entry_bytes);
@@ -257,8 +263,7 @@ static void check_headroom(struct maintenance *maintenance)
     maintenance_measure_headroom(cluster);
 
     mutex_lock(&cluster->mu.lock);
-    if (cluster->options.adapts_entries)
-        cluster->mu.queue.entry_bytes = agreed_entry_bytes(&cluster->mu.nodes);
+    cluster->mu.queue.entry_bytes = choose_entry_bytes_locked(cluster);
     refuse_puts_locked(maintenance, now_ms, &finished);
     const uint64_t write_quota_bytes = headroom_own_write_quota(&cluster->mu.headroom);
     const uint64_t headroom_bytes = cluster->mu.space.headroom_bytes;

@@ -634,6 +634,8 @@ static void release_channel(struct proposer *proposer, uint64_t revision)
         cluster->mu.stats.entries_proposed++;
     cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
 
+    queue_measure_link(&cluster->mu.queue, proposer->payload.bytes.size,
+                       monotonic_ms() - proposer->sent_ms);
     queue_mark_resolved(&cluster->mu.queue, proposer->channel);
     node_wake_channel_locked(cluster);
     mutex_unlock(&cluster->mu.lock);

@@ -585,6 +585,17 @@ void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint
         queue->last_open_channel++;
 }
 
+void queue_measure_link(struct queue *queue, size_t bytes, uint64_t took_ms)
+{
+    /* Before its own entry, a request may have to wait for one of each node. */
+    const uint64_t entry_ms_max = queue->timeout_ms / 4;
+    if (took_ms > entry_ms_max)
+        queue->is_link_fast = false;
+    else if (took_ms * CLUSTER_ENTRY_BYTES_MAX < entry_ms_max * bytes &&
+             bytes > CLUSTER_ENTRY_BYTES_MIN / 2) /* a small entry is fast on any link */
+        queue->is_link_fast = true;
+}
+
 void queue_failed(struct queue *queue)
 {
     queue->last_open_channel = 0;

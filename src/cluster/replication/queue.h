@@ -94,6 +94,7 @@ struct queue {
     uint64_t taken_ms;    /* when an entry last took requests */
     size_t last_open_channel;
     uint64_t fastest_ms;   /* about the shortest time that etcd has needed lately; 0: not known */
+    bool is_link_fast;     /* enough for large entries; see queue_measure_link */
     uint64_t timed_out_ms; /* the sum of the waits that were in vain since the last response */
 
     struct {
@@ -144,6 +145,9 @@ MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t channel, uin
  * latency of etcd. It has responded to the entry of `channel` in `took_ms`, with a timeout of
  * `wait_ms`. */
 void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms);
+/* Decides whether the way to the log is fast enough for entries of CLUSTER_ENTRY_BYTES_MAX, after
+ * one of `bytes` has taken `took_ms`, in all its attempts. The caller adapts `entry_bytes`. */
+void queue_measure_link(struct queue *queue, size_t bytes, uint64_t took_ms);
 /* Closes all channels but the first, after an attempt to send has failed. */
 void queue_failed(struct queue *queue);
 

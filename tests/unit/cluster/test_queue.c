@@ -447,6 +447,30 @@ TEST(large_batches_still_commit_after_the_size_of_entries_is_halved)
     ck_ok(status_of(fits_old_entry));
 }
 
+/* An entry of 256 KiB may take a quarter of the timeout, and so one of 64 KiB a sixteenth. */
+static const struct link_sample {
+    const char *name;
+    bool was_fast;
+    size_t bytes;
+    uint64_t took_ms;
+    bool is_fast;
+} link_samples[] = {
+    {"a full entry is fast", false, ENTRY_BYTES, TIMEOUT_MS / 20, true},
+    {"four times its size would be slow", false, ENTRY_BYTES, TIMEOUT_MS / 10, false},
+    {"a small entry proves nothing", false, SMALL_BYTES, 0, false},
+    {"a short delay changes nothing", true, ENTRY_BYTES, TIMEOUT_MS / 10, true},
+    {"a heartbeat waits behind other nodes' entries", true, 0, TIMEOUT_MS / 3, false},
+};
+
+TEST_EACH(large_entries_need_a_link_that_has_proved_fast, sample, link_samples)
+{
+    queue.is_link_fast = sample->was_fast;
+
+    queue_measure_link(&queue, sample->bytes, sample->took_ms);
+
+    ck_assert_int_eq(queue.is_link_fast, sample->is_fast);
+}
+
 /* Several channels */
 
 TEST(each_channel_gets_the_results_of_its_own_entry)
