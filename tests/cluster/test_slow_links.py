@@ -105,6 +105,23 @@ class ReturningMachine(ThreeMachines):
 
         self.assert_received_only_one_copy(received_bytes, missed_bytes)
 
+    def test_after_a_partition_the_log_is_kept_beyond_its_limit_while_a_machine_catches_up(self):
+        away, *others = self.start_three(etcd_keep_bytes="8MiB")
+        writer, stats = others[-1].node, away.node.cluster_stats
+        with away.slow_link(bits_per_s=4_000_000):
+            with self.group.site.cut_links([(other, away) for other in others]):
+                self.write_backlog(writer, megabytes=6)
+                away.node.until(lambda: away.node.state() == "cut_off")
+
+            # The others learn from the machine's entries that it is back.
+            away.node.until(lambda: "receives the log" in health_reason(away.node))
+            proposed = stats()["entries_proposed"]
+            away.node.until(lambda: stats()["entries_proposed"] > proposed + 1)
+            self.write_backlog(writer, megabytes=6)
+            away.node.wait_ready()
+
+        self.assertNotIn("discards its store", away.node.log())
+
     def test_etcd_is_not_restarted_while_it_receives_the_log_after_a_partition(self):
         away, *others = self.start_three()
         links = [link for other in others for link in ((other, away), (away, other))]

@@ -78,27 +78,32 @@ static uint64_t log_bytes_limit(const struct cluster *cluster)
     return LOG_FULL_FACTOR * cluster->options.keep_bytes;
 }
 
-uint64_t maintenance_catch_up_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                       uint64_t log_bytes, uint64_t keep_bytes)
+struct catch_up maintenance_plan_catch_up(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                          uint64_t log_bytes, uint64_t keep_bytes)
 {
-    uint64_t revision = UINT64_MAX;
+    struct catch_up plan = {.revision = UINT64_MAX};
     /* Give such nodes up before the log grows so large that puts are refused. */
     if (log_bytes > LOG_CATCH_UP_FACTOR * keep_bytes)
-        return revision;
+        return plan;
 
-    /* Skip a node whose position has already been trimmed: keeping the log cannot help it. */
     for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
-        if (node->makes_progress && !node->is_silent && node->needed_revision >= trimmed_revision)
-            revision = min_u64(revision, node->needed_revision);
+        /* Skip a node whose position has already been trimmed: keeping the log cannot help it. */
+        if (!node->makes_progress || node->is_silent || node->needed_revision < trimmed_revision)
+            continue;
+        plan.revision = min_u64(plan.revision, node->needed_revision);
+
+        /* A node is also cut off if it applies too slowly, and one bad disk must not slow all. */
+        if (log_bytes > keep_bytes && node->listed.state != CLUSTER_CUT_OFF)
+            plan.slows_writes = true;
     }
-    return revision;
+    return plan;
 }
 
-static uint64_t catch_up_revision(const struct maintenance *maintenance)
+static struct catch_up plan_catch_up(const struct maintenance *maintenance)
 {
-    return maintenance_catch_up_revision(&maintenance->nodes, maintenance->trimmed_revision,
-                                         maintenance->log_bytes,
-                                         maintenance->cluster->options.keep_bytes);
+    return maintenance_plan_catch_up(&maintenance->nodes, maintenance->trimmed_revision,
+                                     maintenance->log_bytes,
+                                     maintenance->cluster->options.keep_bytes);
 }
 
 /* Shows the other threads the nodes' records and the size of etcd's log, as this round has read
@@ -125,10 +130,7 @@ static void publish_nodes(struct maintenance *maintenance)
     cluster->mu.stats.log_bytes = maintenance->log_bytes;
     cluster->mu.stats.log_bytes_limit = log_bytes_limit(cluster);
     headroom_set_nodes(&cluster->mu.headroom, &maintenance->nodes);
-
-    /* Slow the writes down while an oversized log is kept for a node that fetches or catches up. */
-    cluster->mu.queue.is_slowed = maintenance->log_bytes > cluster->options.keep_bytes &&
-                                  catch_up_revision(maintenance) != UINT64_MAX;
+    cluster->mu.queue.is_slowed = plan_catch_up(maintenance).slows_writes;
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -176,7 +178,7 @@ static enum varve_status trim_if_due(struct maintenance *maintenance)
 
     uint64_t revision = maintenance_trim_revision(
         &maintenance->nodes, maintenance->log_bytes > keep_bytes, &maintenance->synced_by_two);
-    revision = min_u64(revision, catch_up_revision(maintenance)); /* for nodes that catch up */
+    revision = min_u64(revision, plan_catch_up(maintenance).revision);
     if (revision <= maintenance->trimmed_revision)
         return VARVE_OK;
 

@@ -262,11 +262,14 @@ void maintenance_measure_headroom(struct cluster *cluster);
  * nodes had synced at the previous call, and is updated. */
 uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
                                    uint64_t *synced_by_two);
-/* Returns the oldest revision of etcd's log that must not be trimmed, because a node that downloads
- * a store or catches up needs it, and is making progress. UINT64_MAX: nothing is kept for such
- * nodes. */
-uint64_t maintenance_catch_up_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                       uint64_t log_bytes, uint64_t keep_bytes);
+
+/* What the cluster does for the nodes that download a store or catch up, and make progress. */
+struct catch_up {
+    uint64_t revision; /* the oldest of etcd's log that is kept for them; UINT64_MAX: none is */
+    bool slows_writes;
+};
+struct catch_up maintenance_plan_catch_up(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                          uint64_t log_bytes, uint64_t keep_bytes);
 
 /* True if two nodes other than `own_name` have synced the log up to `revision`. */
 bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision);

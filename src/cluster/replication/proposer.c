@@ -201,7 +201,7 @@ static void set_entry_time(struct cluster *cluster, const struct varve_position 
 
 /* Notes whether the node has applied or downloaded anything since the last call, or waits for its
  * own etcd to do so. Returns true while it fetches or catches up, unless it has been stuck for
- * PROGRESS_MS. */
+ * PROGRESS_MS. A node that returns from a partition stays cut off while it catches up. */
 static bool track_progress(struct proposer *proposer, uint64_t version)
 {
     const enum cluster_state state = cluster_state(proposer->cluster);
@@ -211,7 +211,7 @@ static bool track_progress(struct proposer *proposer, uint64_t version)
         proposer->progress = progress;
         proposer->progress_ms = monotonic_ms();
     }
-    return (state == CLUSTER_FETCHING || state == CLUSTER_CATCHING_UP) &&
+    return state != CLUSTER_JOINING && state != CLUSTER_READY &&
            monotonic_ms() < proposer->progress_ms + PROGRESS_MS;
 }
 

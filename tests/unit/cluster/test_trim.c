@@ -89,20 +89,34 @@ TEST(the_log_is_kept_for_a_node_that_catches_up_only_while_that_can_help)
     nodes.at[STUCK] = (struct log_node){.needed_revision = 5};
     nodes.at[CATCHING_UP] = (struct log_node){.needed_revision = needed, .makes_progress = true};
     const uint64_t trimmed = needed;
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, trimmed, bytes_max, keep_bytes),
+    ck_assert_uint_eq(maintenance_plan_catch_up(&nodes, trimmed, bytes_max, keep_bytes).revision,
                       needed);
 
     /* The log grows so large that puts would soon be refused. */
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, trimmed, bytes_max + 1, keep_bytes),
-                      nothing_kept);
+    ck_assert_uint_eq(
+        maintenance_plan_catch_up(&nodes, trimmed, bytes_max + 1, keep_bytes).revision,
+        nothing_kept);
 
     /* What the node needs has already been trimmed. */
     const uint64_t log_bytes = bytes_max - keep_bytes;
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, needed + 1, log_bytes, keep_bytes),
+    ck_assert_uint_eq(maintenance_plan_catch_up(&nodes, needed + 1, log_bytes, keep_bytes).revision,
                       nothing_kept);
 
     /* The node is down. */
     nodes.at[CATCHING_UP].is_silent = true;
-    ck_assert_uint_eq(maintenance_catch_up_revision(&nodes, trimmed, log_bytes, keep_bytes),
+    ck_assert_uint_eq(maintenance_plan_catch_up(&nodes, trimmed, log_bytes, keep_bytes).revision,
                       nothing_kept);
+}
+
+TEST(writes_are_slowed_for_a_node_that_fetches_but_not_for_one_that_is_cut_off)
+{
+    const uint64_t keep_bytes = 1000;
+    static struct log_nodes nodes = {.count = 1, .at = {{.makes_progress = true}}};
+
+    nodes.at[0].listed.state = CLUSTER_FETCHING;
+    ck_assert(!maintenance_plan_catch_up(&nodes, 0, keep_bytes, keep_bytes).slows_writes);
+    ck_assert(maintenance_plan_catch_up(&nodes, 0, keep_bytes + 1, keep_bytes).slows_writes);
+
+    nodes.at[0].listed.state = CLUSTER_CUT_OFF;
+    ck_assert(!maintenance_plan_catch_up(&nodes, 0, keep_bytes + 1, keep_bytes).slows_writes);
 }
