@@ -2,8 +2,8 @@ subdir('etcd')
 
 # Lowest first: a file uses only files that are listed before it.
 cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'etcd/admin.c',
-  'supervision/hosts.c', 'supervision/folder.c', 'supervision/child.c', 'supervision/probe.c',
-  'supervision/space.c', 'supervision/agreement.c',
+  'supervision/hosts.c', 'supervision/folder.c', 'supervision/etcd_program.c',
+  'supervision/child.c', 'supervision/probe.c', 'supervision/space.c', 'supervision/agreement.c',
   'supervision/join_state.c', 'supervision/join.c',
   'supervision/watchdog.c', 'supervision/etcd_maintenance.c', 'supervision/members.c',
   'replication/queue.c', 'replication/clock.c', 'replication/headroom.c',

@@ -66,13 +66,53 @@ class SmallDisk(MembersCase):
         self.assertIn("too little space for etcd: 128 MiB are needed", said)
 
 
+class Memory(MembersCase):
+    def shrink(self, node, memory_mib, version):
+        """Gives the node and its tool this much memory, and this version of etcd."""
+        node.switches.set("memory_mib", memory_mib)
+        node.launcher = [*node.launcher, "env", *map("=".join, node.switches.env().items())]
+        replace_etcd(node, version=version)
+        return node
+
+    def test_the_version_of_etcd_decides_what_a_node_offers_and_when_it_warns(self):
+        node = self.make_group(nodes=1, etcd_entry_bytes="auto").nodes[0]
+        for version, memory_mib, offer, warns in (
+                ("3.4.23", 1024, "64KiB", True), ("3.5.13", 2048, "64KiB", False),
+                ("3.5.14", 1950, "256KiB", False),  # what a machine of 2 GiB reports
+                ("3.5.16", 512, "64KiB", False), ("3.5.16", 256, "64KiB", True)):
+            with self.subTest(version=version, memory_mib=memory_mib):
+                self.shrink(node, memory_mib, version).start()
+
+                config = node.request("GET", "/stats").json()["config"]
+                node.stop()
+
+                self.assertEqual(config["etcd_entry_bytes"], offer)
+                self.assertEqual(" %d MiB of memory are too" % memory_mib in node.log(), warns)
+
+    def test_join_refuses_a_small_machine(self):
+        first = self.make_group(nodes=1, etcd_entry_bytes="auto").start().nodes[0]
+        joining = self.shrink(self.group.add_machine().node, 256, "3.6.0")
+
+        said = node_tool(joining, "join", host_and_port(first), code=ToolExit.OTHER_FAILURE)
+
+        self.assertIn("a node needs 512 MiB", said)
+
+    def test_a_small_machine_may_recover_its_cluster(self):
+        node = self.make_group(nodes=1, etcd_entry_bytes="auto").start().nodes[0]
+        node.stop()
+
+        said = node_tool(self.shrink(node, 512, "3.4.23"), "init", "--again")
+
+        self.assertRegex(said, "warning: .* a node needs 1280 MiB")
+
+
 class OldEtcd(MembersCase):
     def test_join_with_an_old_etcd_fails_and_names_both_versions(self):
         first = self.make_group(nodes=1).start().nodes[0]
         first.until(lambda: etcd_members(first)["n0"]["release"])
         series = etcd_members(first)["n0"]["release"].rpartition(".")[0]  # such as "3.5"
         joining = self.group.add_machine().node
-        replace_etcd(joining, "echo etcd Version: 3.3.25")
+        replace_etcd(joining, version="3.3.25")
 
         said = node_tool(joining, "join", host_and_port(first), code=ToolExit.OTHER_FAILURE)
 

@@ -760,7 +760,7 @@ class PeerToken(ClusterCase):
 class EntrySize(ClusterCase):
     def test_the_machine_with_the_least_memory_decides_the_size_of_log_entries(self):
         """Every member of etcd keeps the entries in memory. They have 256 KiB if all machines have
-        at least 8 GiB, and otherwise 64 KiB. A large value takes 7/8 of each."""
+        the memory for that, and otherwise 64 KiB. A large value takes 7/8 of each."""
         def entries_for_2_mib():
             before = large.cluster_stats()["entries_proposed"]
             self.put(large, "large", random.randbytes(2 * MIB))
@@ -768,7 +768,7 @@ class EntrySize(ClusterCase):
 
         large, small = (self.add_node(name, etcd_entry_bytes="auto") for name in ("large", "small"))
         large.switches.set("memory_mib", 16 * 1024)
-        small.switches.set("memory_mib", 4 * 1024)
+        small.switches.set("memory_mib", 1536)
 
         large.start()
         large.until(lambda: entries_for_2_mib() < 15)  # 10 of 224 KiB, and perhaps some heartbeats

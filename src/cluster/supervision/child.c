@@ -15,12 +15,9 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
-#include "base/slice.h"
+#include "cluster/supervision/etcd_program.h"
 #include "os/sync.h"
-#include "os/system.h"
 
-#define BUNDLED_PROGRAM "../libexec/varved/etcd" /* from the folder of varved */
-#define PATH_DEFAULT "/usr/local/bin:/usr/bin"
 #define VARIABLES_MAX 40u
 #define QUOTA_FACTOR 16u /* of keep_bytes; four times as much as at which puts are refused */
 #define QUOTA_BYTES_MIN ((uint64_t)1 << 30)
@@ -31,23 +28,6 @@
 #define LINE_BYTES 4096u
 #define LINES_PER_MINUTE 12u
 #define EXIT_CANNOT_EXECUTE 127
-
-enum varve_status child_find_program(char ret_path[PATH_MAX], struct varve_error *ret_error)
-{
-    if (system_find_sibling(BUNDLED_PROGRAM, ret_path))
-        return VARVE_OK;
-
-    const char *path = getenv("PATH");
-    struct varve_slice rest = varve_slice_str(path != NULL ? path : PATH_DEFAULT);
-    for (struct varve_slice dir = {0}; slice_take_part(&rest, ':', &dir);) {
-        snprintf(ret_path, PATH_MAX, "%.*s/etcd", (int)dir.size, (const char *)dir.data);
-        if (dir.size > 0 && access(ret_path, X_OK) == 0)
-            return VARVE_OK;
-    }
-    return error_set(ret_error, VARVE_INVALID,
-                     "a cluster needs the program etcd, 3.4.23 or later, and PATH has none; "
-                     "install varve's package or archive, which have it, or put it into PATH");
-}
 
 /* Settings */
 
@@ -88,6 +68,9 @@ static enum varve_status write_variables(const struct child_options *options, ui
             prefix, prefix, node->ca_file, prefix, node->cert_file, prefix, node->key_file));
     }
 
+    /* etcd 3.7 has dropped the prefix of two settings, and 3.6 refuses to get both spellings. */
+    const char *experimental = etcd_version() < ETCD_VERSION(3, 7, 0) ? "EXPERIMENTAL_" : "";
+
     /* An operator who raises the timeout for a slow link thereby slows elections too. */
     const uint64_t election_ms =
         min_u64(max_u64(node->timeout_ms / 10, ELECTION_MS_MIN), ELECTION_MS_MAX);
@@ -96,16 +79,16 @@ static enum varve_status write_variables(const struct child_options *options, ui
         "ETCD_PRE_VOTE=true\nETCD_ELECTION_TIMEOUT=%" PRIu64 "\n"
         "ETCD_HEARTBEAT_INTERVAL=%" PRIu64 "\nETCD_QUOTA_BACKEND_BYTES=%" PRIu64 "\n"
         /* The check of a member's source address fails behind NAT, and with two networks. */
-        "ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true\n"
-        /* By default etcd holds 100,000 entries in memory. */
-        "ETCD_SNAPSHOT_COUNT=1000\nETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=500\n"
+        "ETCD_%sPEER_SKIP_CLIENT_SAN_VERIFICATION=true\n"
+        /* By default etcd holds 100,000 entries in memory; see etcd_memory_bytes. */
+        "ETCD_SNAPSHOT_COUNT=1000\nETCD_%sSNAPSHOT_CATCHUP_ENTRIES=500\n"
         /* Its WAL makes an entry durable. By default etcd also syncs its database after each one,
          * unless they come over ten times a second, and that is most of an idle node's writes. */
         "ETCD_BACKEND_BATCH_INTERVAL=60s\nETCD_BACKEND_BATCH_LIMIT=200\n"
         "ETCD_LOGGER=zap\nETCD_LOG_LEVEL=warn\nETCD_LOG_OUTPUTS=stderr\n"
         /* etcd 3.4 does not start on arm64 without this. */
         "ETCD_UNSUPPORTED_ARCH=arm64\n",
-        election_ms, election_ms / 10, child_quota_bytes(node));
+        election_ms, election_ms / 10, child_quota_bytes(node), experimental, experimental);
 }
 
 /* Turns the lines of `text` into an array like environ. No setting contains a line feed. */

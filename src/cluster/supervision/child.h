@@ -47,10 +47,6 @@ struct child_options {
     bool is_new;                 /* it begins a cluster */
 };
 
-/* Finds the etcd that was installed with varved, or else one in PATH. VARVE_INVALID: none. */
-MUST_CHECK enum varve_status child_find_program(char ret_path[PATH_MAX],
-                                                struct varve_error *ret_error);
-
 /* How large etcd's database may get before it raises its alarm NOSPACE. */
 uint64_t child_quota_bytes(const struct cluster_options *node);
 

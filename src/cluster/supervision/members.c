@@ -6,6 +6,7 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "cluster/supervision/etcd_program.h"
 #include "cluster/supervision/round.h"
 #include "cluster/supervision/space.h"
 #include "cluster/supervision/watchdog.h"
@@ -101,7 +102,7 @@ enum varve_status members_check(const struct cluster_options *options,
         return error_set(ret_error, VARVE_INVALID,
                          "cluster_join must be up to %u of HOST or HOST:PORT, separated by commas",
                          CLUSTER_MEMBERS_MAX);
-    return child_find_program(program, ret_error);
+    return etcd_find_program(program, ret_error);
 }
 
 static void copy_endpoints(struct members *members)
@@ -129,7 +130,7 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     host_url(&members->local, HOST_ETCD_CLIENT, members->nearest[members->nearest_count++]);
 
     struct membership *membership = &members->membership;
-    enum varve_status status = child_find_program(members->program, ret_error);
+    enum varve_status status = etcd_find_program(members->program, ret_error);
     if (status == VARVE_OK)
         status = folder_open(&members->folder, ret_error);
     if (status == VARVE_OK)

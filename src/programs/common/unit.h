@@ -17,12 +17,7 @@
 #define UNIT_SECRET "cluster.secret"
 #define UNIT_CA "varve-ca.pem" /* public */
 
-/* Runs a program from PATH, and waits until it exits. Its errors go to the terminal, and its output
- * to `out`, as a string without the last line feed. VARVE_IO: it has not exited with 0. */
-MUST_CHECK enum varve_status unit_run(char *const *arguments, struct buf *out,
-                                      struct varve_error *ret_error);
-
-/* Reads a property of a unit into `out`, in the same form. */
+/* Reads a property of a unit into `out`, as a string. Fails like subprocess_run. */
 MUST_CHECK enum varve_status unit_show(const char *unit, const char *property, struct buf *out,
                                        struct varve_error *ret_error);
 

@@ -14,6 +14,7 @@
 #include "client/request.h"
 #include "cluster/etcd/log.h"
 #include "cluster/replication/checkpoints.h"
+#include "cluster/supervision/etcd_program.h"
 #include "cluster/supervision/space.h"
 #include "format/filename.h"
 #include "format/replica.h"
@@ -21,11 +22,11 @@
 #include "os/sync.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/address.h"
-#include "programs/tool/etcd_release.h"
 #include "programs/tool/machine.h"
 #include "programs/tool/recovery.h"
 #include "programs/tool/replace.h"
 #include "secret/credentials.h"
+#include "service/config/machine.h"
 #include "service/config/managed_list.h"
 
 #define CLUSTER_DEFAULT "varve"
@@ -247,13 +248,25 @@ static enum varve_status check_address_is_served(struct job *job)
     return address_check_served(&job->machine, &job->settings.own, !job->is_single, &job->error);
 }
 
-/* Refuses a machine that cannot run a member of etcd. `view` is as in etcd_release_check. */
+/* Refuses a machine that cannot run a member of etcd. `view` is as in etcd_check_version. */
 static enum varve_status check_etcd_can_run(struct job *job, const json_t *view)
 {
     const bool needs_new_member = GIVEN(job, AGAIN) || !folder_has_data(&job->machine.folder);
     if (needs_new_member)
         RETURN_UNLESS_OK(space_check_for_etcd(job->machine.config.data_dir, &job->error));
-    return etcd_release_check(view, &job->error);
+    RETURN_UNLESS_OK(etcd_check_version(view, &job->error));
+
+    const uint64_t memory = machine_memory_bytes(&job->machine);
+    const enum varve_status status =
+        machine_check_node_memory(&job->machine.config, memory, &job->error);
+    const bool is_init_again = view == NULL && GIVEN(job, AGAIN);
+    if (status == VARVE_OK || !is_init_again)
+        return status;
+
+    /* This may be the last machine of a cluster, so nothing may stand in the way of its recovery.
+     */
+    print_line(stderr, "varve-tool: warning: %s", job->error.text);
+    return VARVE_OK;
 }
 
 /* Waiting */

@@ -13,9 +13,11 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "os/env.h"
 #include "os/secret_file.h"
+#include "os/subprocess.h"
 #include "os/system.h"
 #include "programs/common/print_line.h"
 #include "programs/common/unit.h"
@@ -45,7 +47,8 @@ static enum varve_status fail_errno(const char *path, const char *what,
 static enum varve_status run_quietly(char *const *arguments, struct varve_error *ret_error)
 {
     struct buf out = {0};
-    const enum varve_status status = unit_run(arguments, &out, ret_error);
+    const enum varve_status status =
+        subprocess_run(arguments, SUBPROCESS_NO_TIMEOUT, &out, ret_error);
     buf_deinit(&out);
     return status;
 }
@@ -132,6 +135,21 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
     ret_machine->is_secured = slice_begins(buf_slice(&ret_machine->old_drop_in),
                                            varve_slice_str(DROP_IN_TITLE SECURED_LINE));
     return VARVE_OK;
+}
+
+uint64_t machine_memory_bytes(const struct machine *machine)
+{
+    static const char *const limits[] = {"MemoryMax", "MemoryHigh"};
+    uint64_t bytes = memory_limit_of_process();
+    struct buf text = {0};
+    for (size_t i = 0; machine->has_unit && i < ARRAY_COUNT(limits); i++) {
+        /* A limit that is not set reads "infinity". */
+        const enum varve_status status = unit_show(UNIT, limits[i], &text, NULL);
+        if (status == VARVE_OK && isdigit(text.data[0]))
+            bytes = min_u64(bytes, strtoull((const char *)text.data, NULL, 10));
+    }
+    buf_deinit(&text);
+    return bytes;
 }
 
 void machine_find_name(char ret_name[HOST_NAME_BYTES])
@@ -458,7 +476,8 @@ void machine_print_log(const struct machine *machine)
                                "--lines=6",  "--output=cat", "--quiet", NULL};
 
     /* The log only adds to the caller's own error, so it is left out if it cannot be read. */
-    if (machine->started_at != 0 && unit_run(arguments, &text, NULL) == VARVE_OK) {
+    if (machine->started_at != 0 &&
+        subprocess_run(arguments, SUBPROCESS_NO_TIMEOUT, &text, NULL) == VARVE_OK) {
         char *rest = NULL;
         for (char *line = strtok_r((char *)text.data, "\n", &rest); line != NULL;
              line = strtok_r(NULL, "\n", &rest))

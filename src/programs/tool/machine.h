@@ -34,6 +34,10 @@ MUST_CHECK enum varve_status machine_read(struct machine *ret_machine, const cha
                                           struct varve_error *ret_error);
 void machine_deinit(struct machine *machine);
 
+/* Returns the memory that varved and its etcd may use: that of the machine or the container, or the
+ * unit's limit if that is lower. UINT64_MAX: not known. */
+uint64_t machine_memory_bytes(const struct machine *machine);
+
 /* Writes the host name in lower case; the fully qualified one, if the machine knows that. */
 void machine_find_name(char ret_name[HOST_NAME_BYTES]);
 

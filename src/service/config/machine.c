@@ -7,10 +7,10 @@
 
 #include "base/minmax.h"
 #include "cluster/cluster.h"
+#include "cluster/supervision/etcd_program.h"
 #include "os/system.h"
 
-/* etcd keeps its last 6,000 entries in memory, in several copies. */
-#define ETCD_ENTRIES_IN_MEMORY 16384u
+#define NODE_MEMORY_MIN CONFIG_MIB(256) /* for varved itself, beside its etcd */
 
 /* Returns how many cores the process may use, according to its affinity and its control groups. */
 static size_t core_count(void)
@@ -33,13 +33,40 @@ static size_t raise_file_limit(void)
     return raised.rlim_cur;
 }
 
+/* Returns whether a machine that reports `memory` has a nominal size of `needed` or more. The
+ * kernel keeps up to a tenth for itself, and does not report that. */
+static bool has_nominal_memory(uint64_t memory, uint64_t needed)
+{
+    return memory >= needed - needed / 10;
+}
+
 size_t machine_entry_bytes(const struct service_config *config)
 {
     if (config->etcd_entry_bytes != 0)
         return config->etcd_entry_bytes;
-    const uint64_t limit = memory_limit_of_process();
-    const bool fits = limit / 2 / ETCD_ENTRIES_IN_MEMORY >= CLUSTER_ENTRY_BYTES_MAX;
-    return config_runs_etcd(config) && fits ? CLUSTER_ENTRY_BYTES_MAX : CLUSTER_ENTRY_BYTES_MIN;
+    if (!config_runs_etcd(config))
+        return CLUSTER_ENTRY_BYTES_MIN;
+
+    /* Large entries may cost half of the memory. */
+    const uint64_t needed = 2 * etcd_memory_bytes(CLUSTER_ENTRY_BYTES_MAX);
+    const bool fits = has_nominal_memory(memory_limit_of_process(), needed);
+    return fits ? CLUSTER_ENTRY_BYTES_MAX : CLUSTER_ENTRY_BYTES_MIN;
+}
+
+enum varve_status machine_check_node_memory(const struct service_config *config, uint64_t memory,
+                                            struct varve_error *ret_error)
+{
+    /* "auto" is 0, and chooses larger entries only if they fit. */
+    const size_t entry_bytes = max_u64(config->etcd_entry_bytes, CLUSTER_ENTRY_BYTES_MIN);
+    const uint64_t needed = etcd_memory_bytes(entry_bytes) + NODE_MEMORY_MIN;
+    if (has_nominal_memory(memory, needed))
+        return VARVE_OK;
+    return error_set(ret_error, VARVE_INVALID,
+                     "%" PRIu64 " MiB of memory are too little, so etcd may be killed under load: "
+                     "a node needs %" PRIu64
+                     " MiB with this version of etcd and entries of %zu KiB; "
+                     "see cluster.md",
+                     memory >> 20, needed >> 20, entry_bytes >> 10);
 }
 
 /* Returns the bytes of memory that the process may use beside its etcd; UINT64_MAX: not known. */
@@ -49,8 +76,9 @@ static uint64_t memory_beside_etcd(const struct service_config *config)
     if (!config_runs_etcd(config) || limit == UINT64_MAX)
         return limit;
 
-    /* On a small machine, etcd cannot be given all that it may need. */
-    return limit - min_u64(ETCD_ENTRIES_IN_MEMORY * machine_entry_bytes(config), limit / 2);
+    /* On a machine that is too small, etcd cannot be given all that it may need. */
+    const uint64_t left = left_of(limit, etcd_memory_bytes(machine_entry_bytes(config)));
+    return max_u64(left, min_u64(NODE_MEMORY_MIN, limit / 2));
 }
 
 struct machine_limits machine_claim_limits(const struct service_config *config)

@@ -12,6 +12,12 @@
  * memory is not known, so they are small. */
 size_t machine_entry_bytes(const struct service_config *config);
 
+/* VARVE_INVALID: `memory` bytes are too few for a node with these settings and this machine's etcd.
+ * The error names both figures. */
+MUST_CHECK enum varve_status machine_check_node_memory(const struct service_config *config,
+                                                       uint64_t memory,
+                                                       struct varve_error *ret_error);
+
 /* Raises the process's limit on open files as far as it may, and returns all its limits. */
 struct machine_limits machine_claim_limits(const struct service_config *config);
 

@@ -26,6 +26,12 @@ on a "sed -i 's/^listen = .*/listen = 0.0.0.0:7071/' /etc/varve/varved.conf"
 refused a 'give --address a.example:7071' init
 on a "sed -i '/^listen = /d' /etc/varve/varved.conf"
 
+# The unit's limit counts as the machine's memory.
+limit=/etc/systemd/system/varved.service.d/limit.conf
+on a "printf '[Service]\nMemoryMax=$((256 << 20))\n' >$limit; systemctl daemon-reload"
+refused a '256 MiB of memory are too little' init
+on a "rm $limit; systemctl daemon-reload"
+
 on a varve-tool cluster init
 shop
 on a cat /etc/varve/cluster.secret >"$MACHINES/secret"

@@ -109,6 +109,7 @@ def show(name):
     wanted, = (word.split('=')[1] for word in sys.argv if word.startswith('--property='))
     print({'ExecStart': unit['ExecStart'][0], 'Environment': ' '.join(unit['Environment']),
            'ActiveState': 'active' if main_pid(name) else stopped,
+           **{limit: ['infinity', *unit[limit]][-1] for limit in ('MemoryMax', 'MemoryHigh')},
            'NRestarts': 0, 'StatusText': errors[-1] if errors else ''}[wanted])
 
 

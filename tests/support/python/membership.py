@@ -3,6 +3,7 @@
 import contextlib
 import os
 import pathlib
+import shutil
 import unittest
 
 from cluster import open_site
@@ -52,10 +53,12 @@ def host_and_port(node):
     return node.url.removeprefix("https://")
 
 
-def replace_etcd(node, script):
-    """From its next start, the node runs this shell script in place of etcd."""
+def replace_etcd(node, script=None, version="3.4.23"):
+    """From its next start, the node's etcd claims this version, and runs this shell script. Without
+    a script it runs the real etcd."""
     program = pathlib.Path(node.dir, "etcd")
-    program.write_text("#!/bin/sh\n%s\n" % script)
+    program.write_text('#!/bin/sh\n[ "$1" = --version ] && exec echo etcd Version: %s\n%s\n'
+                       % (version, script or "exec " + shutil.which("etcd")))
     program.chmod(0o755)
     node.launcher = [*node.launcher, "env", "PATH=%s:%s" % (node.dir, os.environ["PATH"])]
 

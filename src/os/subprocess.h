@@ -1,0 +1,19 @@
+/*
+ * os/subprocess.h: runs another program, and collects its output. Thread safe.
+ */
+#ifndef OS_SUBPROCESS_H
+#define OS_SUBPROCESS_H
+
+#include "base/buf.h"
+#include "base/status.h"
+
+#define SUBPROCESS_NO_TIMEOUT (-1)
+
+/* Runs a program from PATH, and waits until it exits. `arguments` has its name, at least one
+ * argument, and NULL. Its errors go to this process's stderr, and its output to `out`, as a string
+ * without the last line feed. It is killed if it prints nothing for `timeout_ms`.
+ * VARVE_INVALID: it cannot be run. VARVE_IO: it has not exited with 0. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status subprocess_run(char *const *arguments, int timeout_ms, struct buf *out,
+                                            struct varve_error *ret_error);
+
+#endif
