@@ -438,8 +438,8 @@ static void revert_settings(struct job *job)
         (void)tool_fail("cannot put the settings back", error.status, &error);
 }
 
-/* Restarts varved with job->settings, waits until it is ready, and writes its CA for clients. If
- * varved rejects the settings, reverts them. VARVE_BUSY: it is not ready after --timeout. */
+/* Restarts varved with job->settings, and waits until it is ready. If varved rejects the settings,
+ * reverts them. VARVE_BUSY: it is not ready after --timeout. */
 static enum varve_status start_varved(struct job *job, bool creates_cluster)
 {
     /* Without systemd the operator starts varved. A request to create a cluster waits in a file. */
@@ -453,7 +453,7 @@ static enum varve_status start_varved(struct job *job, bool creates_cluster)
     if (has_started)
         status = wait_until_ready(job, creates_cluster);
     if (status == VARVE_OK)
-        return machine_publish_ca(&job->machine, &job->settings.secret, &job->error);
+        return VARVE_OK;
 
     /* Revert only if varved could not start or has refused (VARVE_INVALID). A node that only takes
      * long, or whose store has failed, may be a voter already, whom the others' quorum needs. */
@@ -1062,6 +1062,26 @@ static enum varve_status start_single_server(struct job *job, bool was_last)
     return start_varved(job, /* creates_cluster */ false);
 }
 
+/* Tells the operator what a continuous backup and its drill need after `leave`. They may run on
+ * another machine. `was_last`: the cluster had no other nodes. */
+static void print_backup_advice(const struct job *job, bool was_last)
+{
+    if (!was_last) {
+        print_line(stdout, "If the cluster continues and has a backup, remove this server from "
+                           "VARVE_URL in backup.env. If this server replaces the cluster, see "
+                           "\"Go back to one node\" in cluster.md for the backup and the drill.");
+        return;
+    }
+    printf("If you use `varve backup to`, edit its backup.env:\n\n");
+    if (job->is_single || !job->machine.has_unit)
+        printf("  1. Leave only this server in VARVE_URL.\n");
+    else
+        printf("  1. Set VARVE_URL, VARVE_CACERT and VARVE_CLIENT_TOKEN as before the cluster.\n");
+    printf("  2. Restart varve-backup. It warns once of another store, and sends a new base.\n"
+           "  3. Add `--history ID` to DRILL_OPTIONS, or the drill fails. The ID is in the last\n"
+           "     line of `varve backup ls BUCKET`, once that base is complete.\n");
+}
+
 /* Turns this node into a single server, if no other node still counts on it. */
 static enum varve_status leave_cluster(struct job *job)
 {
@@ -1078,6 +1098,7 @@ static enum varve_status leave_cluster(struct job *job)
     if (!job->machine.has_unit) {
         print_line(stdout,
                    "The store has a new history. Start varved without the cluster's settings.");
+        print_backup_advice(job, was_last);
         return VARVE_OK;
     }
 
@@ -1088,6 +1109,7 @@ static enum varve_status leave_cluster(struct job *job)
     else
         print_line(stdout, "varved is a single server again, with the settings that it had before "
                            "it joined. Its store has a new history.");
+    print_backup_advice(job, was_last);
     return VARVE_OK;
 }
 

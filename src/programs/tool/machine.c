@@ -1,4 +1,4 @@
-/* Secret and drop-in are read before they are replaced, so that a failure can put them back. */
+/* Each file is read before it is replaced, so that a failure can put it back. */
 #include "programs/tool/machine.h"
 
 #include <assert.h>
@@ -130,6 +130,7 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
     RETURN_UNLESS_OK(read_unit_states(ret_machine, ret_error));
     RETURN_UNLESS_OK(read_if_exists(DROP_IN, &ret_machine->old_drop_in, ret_error));
     RETURN_UNLESS_OK(read_if_exists(ret_machine->secret_path, &ret_machine->old_secret, ret_error));
+    RETURN_UNLESS_OK(read_if_exists(ret_machine->ca_path, &ret_machine->old_ca, ret_error));
 
     /* `secure` leaves its mark in the second line of the drop-in. */
     ret_machine->is_secured = slice_begins(buf_slice(&ret_machine->old_drop_in),
@@ -173,6 +174,7 @@ void machine_deinit(struct machine *machine)
 {
     buf_deinit(&machine->old_drop_in);
     buf_deinit(&machine->old_secret);
+    buf_deinit(&machine->old_ca);
 }
 
 /* Writing */
@@ -399,22 +401,9 @@ static enum varve_status apply_settings(const struct machine *machine,
     return install_and_stop(machine, secret, drop_in, ret_error);
 }
 
-enum varve_status machine_configure(struct machine *machine, const struct node_settings *settings,
+/* Writes the secret's CA to `ca_path`, for everybody to read. */
+static enum varve_status publish_ca(const struct machine *machine, const struct secret *secret,
                                     struct varve_error *ret_error)
-{
-    assert(machine->has_unit);
-    struct buf secret = {0}, drop_in = {0};
-    enum varve_status status = apply_settings(machine, settings, &secret, &drop_in, ret_error);
-    machine->started_at = time(NULL);
-    if (status == VARVE_OK)
-        status = start_unit(ret_error);
-    buf_deinit(&secret);
-    buf_deinit(&drop_in);
-    return status;
-}
-
-enum varve_status machine_publish_ca(const struct machine *machine, const struct secret *secret,
-                                     struct varve_error *ret_error)
 {
     struct buf text = {0};
     enum varve_status status = secret_append_cas(secret, NULL, &text, ret_error);
@@ -424,10 +413,27 @@ enum varve_status machine_publish_ca(const struct machine *machine, const struct
     return status;
 }
 
+enum varve_status machine_configure(struct machine *machine, const struct node_settings *settings,
+                                    struct varve_error *ret_error)
+{
+    assert(machine->has_unit);
+    struct buf secret = {0}, drop_in = {0};
+    enum varve_status status = apply_settings(machine, settings, &secret, &drop_in, ret_error);
+    if (status == VARVE_OK)
+        status = publish_ca(machine, &settings->secret, ret_error);
+    machine->started_at = time(NULL);
+    if (status == VARVE_OK)
+        status = start_unit(ret_error);
+    buf_deinit(&secret);
+    buf_deinit(&drop_in);
+    return status;
+}
+
 enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error)
 {
     RETURN_UNLESS_OK(
         install_and_stop(machine, &machine->old_secret, &machine->old_drop_in, ret_error));
+    RETURN_UNLESS_OK(put_file(machine->ca_path, &machine->old_ca, 0644, ret_error));
     if (!machine->was_running)
         return VARVE_OK;
     return start_unit(ret_error);

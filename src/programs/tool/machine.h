@@ -17,8 +17,8 @@ struct machine {
     struct service_config config; /* as the unit would start with it now */
     char secret_path[CONFIG_TEXT_BYTES + 16], tokens_path[CONFIG_TEXT_BYTES + 16];
     char ca_path[CONFIG_TEXT_BYTES + 16];
-    struct folder folder;               /* of its etcd; not open */
-    struct buf old_drop_in, old_secret; /* as they were found; empty: there was none */
+    struct folder folder;                       /* of its etcd; not open */
+    struct buf old_drop_in, old_secret, old_ca; /* as they were found; empty: there was none */
     time_t started_at; /* when machine_configure has started varved; 0: it has not */
     bool was_running;
     bool uses_socket_unit; /* now, or after a reboot; its address replaces `listen` */
@@ -55,16 +55,12 @@ struct node_settings {
  * is to be a node or a single server. */
 bool machine_keeps_listen(const struct machine *machine, bool is_node);
 
-/* Writes secret and drop-in, and restarts varved with them. Does not wait until it serves. If they
- * are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old.
+/* Writes the secret, its CA and the drop-in, and restarts varved. Does not wait until it serves. If
+ * they are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old.
  * Beside a store that is not in the usual place, it creates the folders for tokens and etcd. */
 MUST_CHECK enum varve_status machine_configure(struct machine *machine,
                                                const struct node_settings *settings,
                                                struct varve_error *ret_error);
-/* Writes the secret's CA to `ca_path`, for everybody to read. */
-MUST_CHECK enum varve_status machine_publish_ca(const struct machine *machine,
-                                                const struct secret *secret,
-                                                struct varve_error *ret_error);
 /* Undoes machine_configure and machine_stop. varved then runs only if it did at machine_read. */
 MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error);
 /* Removes the drop-in, puts the secret aside, and starts varved as a single server. */

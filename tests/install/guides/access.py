@@ -40,13 +40,16 @@ on a varve-tool secure 2>&1 | grep -q 'is a node'
 # A secured machine that joins gives up its own secret and tokens.
 on b varve-tool secure
 on b varve token create own --scopes read >own.token
-on b varve-tool cluster join a.example <"$MACHINES/secret"
+# It has the cluster's CA even if the command does not see the join finish.
+on b varve-tool cluster join --timeout 1ms a.example <"$MACHINES/secret" 2>&1 | grep 'keeps trying'
+[ "$(on b cat /etc/varve/varve-ca.pem)" = "$(on a cat /etc/varve/varve-ca.pem)" ]
+on b varve-tool cluster join a.example
 shop --url https://b.example:7070
 varve --url https://b.example:7070 --token-file own.token count 2>&1 | grep -q unknown
 
 # Only the last node keeps the cluster's CA.
 on a 'until varve cluster remove-node b; do sleep 1; done'
-on a varve-tool cluster leave
+on a varve-tool cluster leave | grep DRILL_OPTIONS
 shop
 on b varve-tool cluster leave
 shop --url https://b.example:7070 2>&1 | grep -q certificate
