@@ -1764,7 +1764,7 @@ paths:
         '200':
           description: |
             `accepted` is true if `history` is that of this store. Otherwise the report has no
-            effect. This body ends without a line feed, as the backup of 0.3.0 expects.
+            effect.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:

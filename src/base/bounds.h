@@ -27,14 +27,6 @@ static inline bool bounds_are_empty(struct varve_slice start, struct varve_slice
     return end.size > 0 && varve_slice_compare(start, end) >= 0;
 }
 
-/* Returns the end with which a listing in reverse continues behind `key`. It is not lowered below
- * the start, because a request whose bounds are out of order is refused. */
-static inline struct varve_slice bounds_end_below(struct varve_slice start, struct varve_slice end,
-                                                  struct varve_slice key)
-{
-    return bounds_narrower_end(end, bounds_narrower_start(start, key));
-}
-
 /* Writes the smallest key that is greater than `key` to `to`, and returns it, or an empty slice if
  * there is none. `to` needs room for one byte more than `key`, but at most for the longest key. */
 static inline struct varve_slice bounds_key_successor(struct varve_slice key, uint8_t *to)

@@ -158,14 +158,13 @@ static enum varve_status read_pages(struct scan *scan, const struct varve_client
     return status;
 }
 
-/* This moves a bound instead of sending `after`, which 0.3.0 would misread with `reverse`. */
 void varve_client_range_after(struct varve_client_range *range, struct varve_slice key,
                               uint8_t storage[VARVE_KEY_BYTES_MAX])
 {
     if (key.size == 0)
         return;
-    if (range->reverse) {
-        range->end = bounds_end_below(range->start, range->end, key);
+    if (range->reverse) { /* the end must not fall below the start */
+        range->end = bounds_narrower_end(range->end, bounds_narrower_start(range->start, key));
         return;
     }
 

@@ -54,11 +54,6 @@ void reload_report_files(const struct logger *logger, const struct settings *set
                      settings->credentials != NULL ? " and from the secret" : "");
     if (settings->config.tls_cert_file[0] != '\0')
         report_certificate(logger, settings);
-
-    if (settings->config.backup_keep != 0)
-        logger_print(logger, VARVE_LOG_WARNING,
-                     "backup_keep has no effect, and the existing backups stay: varved no longer "
-                     "schedules backups. Use `varve backup to FOLDER --keep 14d`; see backup.md");
 }
 
 void reload_report_overridden(const struct logger *logger, const struct service_config *config)

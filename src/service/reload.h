@@ -30,7 +30,7 @@ void reload_run(struct service *service, struct service_config *written,
 void reload_report_overridden(const struct logger *logger, const struct service_config *config);
 
 /* Logs the number of tokens and the certificate's expiry date. Also warns if the token file is
- * empty, and if the obsolete backup_keep is set. */
+ * empty. */
 void reload_report_files(const struct logger *logger, const struct settings *settings);
 
 #endif

@@ -16,7 +16,7 @@ import signal
 import socket
 import threading
 import unittest
-from urllib.parse import parse_qsl, quote, urlsplit
+from urllib.parse import quote
 
 import pytest
 
@@ -397,16 +397,6 @@ class Forwarding(Store):
 
             listings.check_over_http(self, lambda *request: next(nodes).request(*request), base,
                                      count=budget_choose(15, 200, 2000))
-
-    def test_in_reverse_after_is_forwarded_as_end(self):
-        """In reverse, `after` is an upper bound, here a tighter one than `end`. A group that still
-        runs 0.3.0 would take it for a lower bound."""
-        with self.fake_b(b"HTTP/1.0 200 OK\r\nContent-Length: 0\r\n\r\n") as targets:
-            self.a.request("GET", "/kv/range?after=m&end=x&reverse=true&group=b")
-
-        target = next(target for target in targets if target.startswith("/kv/range?"))
-        self.assertEqual(dict(parse_qsl(urlsplit(target).query)),
-                         {"end64": url64(b"m"), "reverse": "true", "group": "b"})
 
     @not_under_tsan("only its size differs")
     def test_a_page_ends_where_a_groups_page_does(self):

@@ -177,7 +177,7 @@ class Released:
         self.assertEqual(daemon.request("PUT", "/raw/other", b"", bearer_token("app")).status, 403)
 
 
-# A class of tests for each release, such as release_0_3_0.
+# A class of tests for each release, such as release_0_4_0.
 for release in sorted(DATA.glob("release-*")):
     class_name = release.name.replace("-", "_").replace(".", "_")
     globals()[class_name] = type(class_name, (Released, unittest.TestCase), {"folder": release})

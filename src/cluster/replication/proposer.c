@@ -237,7 +237,6 @@ static enum varve_status encode_record(struct proposer *proposer,
     if (cluster->options.resp != NULL)
         record.resp = (char *)cluster->options.resp;
     record.release = (char *)varve_version();
-    record.knows_metrics_scope = true;
     record.format_in_use = atomic_load(&cluster->format);
     record.member_id = members_own_id(cluster->options.members);
     record.entry_bytes = (uint32_t)cluster->options.entry_bytes;

@@ -78,8 +78,7 @@ static enum varve_status load_from_container(struct local *local, struct varve_e
 /* Loads the settings from the environment, if one of varved's typical variables is set. */
 static enum varve_status load_from_variables(struct local *local, struct varve_error *ret_error)
 {
-    static const char *const signs[] = {"VARVE_CONFIG", "VARVE_LISTEN", "VARVE_SECRET_FILE",
-                                        CONFIG_OLD_SECRET_VARIABLE};
+    static const char *const signs[] = {"VARVE_CONFIG", "VARVE_LISTEN", "VARVE_SECRET_FILE"};
     enum config_action action = CONFIG_RUN;
     for (size_t i = 0; i < ARRAY_COUNT(signs); i++) {
         if (getenv(signs[i]) != NULL)

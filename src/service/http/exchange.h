@@ -78,7 +78,6 @@ struct response {
     bool is_stored;          /* the body is a value as it is, which no browser may run */
     bool streams;            /* the body is produced while it is sent */
     bool is_live;            /* a proxy must neither keep it nor hold it back */
-    bool omits_line_feed;    /* which otherwise ends a body of JSON */
     unsigned retry_after_s;  /* 0: none */
     const struct response_field *fields; /* static, up to one without a name; may be NULL */
     /* Borrowed: the fields of another node's response, as in struct peer_call. They replace those

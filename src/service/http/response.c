@@ -495,8 +495,6 @@ static enum varve_status encode_problem(struct exchange *exchange)
 static enum varve_status end_json_with_line_feed(struct response *response)
 {
     const char *type = response->content_type;
-    if (response->omits_line_feed)
-        return VARVE_OK;
     if (type == NULL || (strcmp(type, representation_types[REPRESENTATION_JSON]) != 0 &&
                          strcmp(type, PROBLEM_CONTENT_TYPE) != 0))
         return VARVE_OK;

@@ -8,7 +8,6 @@
 #include "base/minmax.h"
 #include "service/config/settings.h"
 #include "service/http/sleep.h"
-#include "json/base64.h"
 #include "json/scanner.h"
 
 /* Idle connections to other nodes are limited to one in this many of the allowed connections. */
@@ -322,24 +321,14 @@ static enum varve_status write_fields(const struct exchange *exchange, const cha
     return VARVE_OK;
 }
 
-/* Returns whether a range's parameter is `after` or `end`, also in base64url. No other name begins
- * like these. */
-static bool is_after_or_end(struct varve_slice param)
-{
-    return slice_begins(param, varve_slice_str("after")) ||
-           slice_begins(param, varve_slice_str("end"));
-}
-
-/* Appends the client's `query`, which begins with its question mark, with two changes:
- * - `wait` is replaced by the seconds that are left of it, rounded up, because the request may have
- *   waited already, here or in an earlier attempt.
- * - With `reverse`, `after` is sent as `end`. A node of 0.3.0 would take it for a lower bound. */
+/* Appends the client's `query`, which begins with its question mark. Replaces `wait` by the
+ * seconds that are left of it, rounded up, because the request may have waited already, here or in
+ * an earlier attempt. */
 static enum varve_status write_query(struct exchange *exchange, struct varve_slice query,
                                      struct buf *out)
 {
     const uint64_t until_ms = exchange->sleeper.until_ms; /* the end of `wait`; 0: there is none */
     const uint64_t left_s = (left_of(until_ms, monotonic_ms() + 1) + 999) / 1000;
-    const struct varve_slice end = range_query_after_as_end(&exchange->target.query);
     while (query.size > 0) {
         /* `param` includes the '?' or '&' before it. */
         const uint8_t *next = memchr(query.data + 1, '&', query.size - 1);
@@ -349,17 +338,11 @@ static enum varve_status write_query(struct exchange *exchange, struct varve_sli
 
         if (until_ms != 0 && slice_begins(text, varve_slice_str("wait=")))
             RETURN_UNLESS_OK(buf_append_format(out, "%cwait=%" PRIu64, param.data[0], left_s));
-        else if (end.size > 0 && is_after_or_end(text))
-            RETURN_UNLESS_OK(buf_append_byte(out, param.data[0])); /* an empty one is ignored */
         else
             RETURN_UNLESS_OK(buf_append_slice(out, param));
         query = slice_skip(query, param.size);
     }
-
-    if (end.size == 0)
-        return VARVE_OK;
-    RETURN_UNLESS_OK(buf_append_slice(out, varve_slice_str("&end64=")));
-    return base64url_encode(end, out);
+    return VARVE_OK;
 }
 
 /* Appends the client's request target without scheme and host. Adds `added_group` as the parameter

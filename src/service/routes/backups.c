@@ -398,8 +398,6 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
         atomic_store(&service->is_offsite_failing, is_failing);
     }
 
-    /* The `varve backup to` of 0.3.0 compares the body byte by byte. */
-    exchange->response.omits_line_feed = true;
     json_t *body = json_pack("{s:b}", "accepted", is_accepted);
     return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }

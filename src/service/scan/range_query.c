@@ -309,21 +309,6 @@ enum varve_status range_query_parse_followed(struct range_query *ret_range, stru
     return VARVE_OK;
 }
 
-struct varve_slice range_query_after_as_end(struct query *query)
-{
-    struct varve_slice start = {0}, end = {0}, after = {0};
-    struct problem ignored = {0}; /* whoever executes the request reports it */
-    bool reverse = false, given = false;
-    if (query_get_bool(query, "reverse", &reverse, &ignored) != VARVE_OK || !reverse ||
-        query_check_known(query, known_params, &ignored) != VARVE_OK ||
-        query_get_bound(query, "after", "after64", &after, &given, &ignored) != VARVE_OK ||
-        query_get_bound(query, "start", "start64", &start, &given, &ignored) != VARVE_OK ||
-        query_get_bound(query, "end", "end64", &end, &given, &ignored) != VARVE_OK ||
-        after.size == 0)
-        return (struct varve_slice){0};
-    return bounds_end_below(start, end, after);
-}
-
 struct varve_slice range_query_common_prefix(const struct range_query *range,
                                              struct varve_slice key)
 {

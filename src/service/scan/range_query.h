@@ -53,10 +53,6 @@ MUST_CHECK enum varve_status range_query_parse_followed(struct range_query *ret_
                                                         struct problem *ret_problem);
 void range_query_deinit(struct range_query *range); /* accepts a zeroed struct */
 
-/* If the query has `reverse` and `after`, returns the one `end` that can replace `after` and `end`.
- * Otherwise, or if the query is invalid, returns an empty slice. Borrowed from `query`. */
-struct varve_slice range_query_after_as_end(struct query *query);
-
 /* Returns the part of the key up to and including the first delimiter after the requested prefix.
  * All keys that begin with that part are listed as one item. Returns an empty slice if there is no
  * such delimiter; the key is then listed on its own. */

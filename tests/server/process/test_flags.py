@@ -165,6 +165,16 @@ class Flags(unittest.TestCase):
         self.assertRegex(daemon.log(), "ignoring variables.* VARVE_PORT")
         self.assertEqual(self.print_config(env=env), self.print_config())
 
+    def test_the_two_unused_lines_that_0_4_0_has_printed_are_skipped(self):
+        path = self.write_config("backup_interval = 0\nbackup_keep = 0\n")
+
+        self.assertEqual(self.print_config("--config", path), self.print_config())
+
+    def test_a_file_that_asks_for_scheduled_backups_is_refused(self):
+        done = run_varved("--config", self.write_config("backup_interval = 24h\n"))
+
+        self.assertIn("backup_interval: there is no such setting", done.stderr)
+
     def test_listen_in_the_file_wins_over_the_default_that_varve_tool_puts_in_the_unit(self):
         """varve-tool opens the systemd unit to all networks with VARVE_LISTEN. varved recognizes
         that by the wildcard address together with the tool's path of the secret."""
@@ -174,7 +184,6 @@ class Flags(unittest.TestCase):
         # The tool adds this mark if the file had no `listen` when it ran. Without the mark, a
         # loopback address is older than the unit, and would cut the node off.
         marked = unit | {"VARVED_ANY_LISTEN_WINS": "1"}
-        unit_of_0_3_0 = {"VARVE_LISTEN": wildcard, "VARVE_CLUSTER_SECRET_FILE": secret}
 
         for name, env, in_file, expected in (
                 ("nothing in the file", marked, None, wildcard),
@@ -182,7 +191,6 @@ class Flags(unittest.TestCase):
                 ("loopback added later", marked, loopback, loopback),
                 ("older address", unit, lan, lan),
                 ("older loopback", unit, loopback, wildcard),
-                ("unit of release 0.3.0", unit_of_0_3_0, lan, lan),
                 ("own address", marked | {"VARVE_LISTEN": "10.0.0.3:7070"}, lan, "10.0.0.3:7070"),
                 ("own secret", marked | {"VARVE_SECRET_FILE": "own"}, lan, wildcard)):
             with self.subTest(name):

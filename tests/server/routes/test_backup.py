@@ -15,9 +15,8 @@ import pytest
 from buckets import forge_changes
 from constants import KIB, MIB
 from disks import SmallDisk
-from exit_status import ToolExit, VarvedExit, VarveExit
-from harness import (ACCEPT_NDJSON, JSON, RAW, Case, Daemon, b64, clean_env, require, require_built,
-                     run_varved)
+from exit_status import ToolExit, VarveExit
+from harness import ACCEPT_NDJSON, JSON, RAW, Case, Daemon, b64, clean_env, require, require_built
 from programs import run_varve, run_varve_tool, varve_path
 from probes import metric
 from route_case import TABLE_HEADER_BYTES, RouteCase, start_own_daemon
@@ -309,24 +308,6 @@ class Folder(unittest.TestCase):
         daemon.stop()
         return daemon
 
-    def test_the_removed_setting_backup_interval_is_refused_and_its_replacement_is_named(self):
-        done = run_varved("--data-dir", self.backup_dir + "/store", "--backup-interval=24h")
-
-        self.assertEqual(done.returncode, VarvedExit.BAD_SETTINGS)
-        self.assertIn("varve backup to FOLDER", done.stderr)
-        self.assertEqual(os.listdir(self.backup_dir), [])  # no store was created
-
-    def test_the_removed_setting_backup_keep_only_warns_and_deletes_no_backup(self):
-        scheduled_by_an_old_release = ["auto-20000101T000000Z", "auto-20000102T000000Z"]
-        daemon = self.stopped_daemon_with_backups(*scheduled_by_an_old_release)
-
-        daemon.args += ["--backup-keep=1", "--backup-interval=0"]
-        create_backup(daemon.start(), "new")
-        daemon.stop()
-
-        self.assertIn("warning backup_keep has no effect", daemon.log())
-        self.assertEqual(sorted(os.listdir(self.backup_dir)), [*scheduled_by_an_old_release, "new"])
-
     def test_the_time_of_the_newest_backup_ignores_those_of_other_stores(self):
         own = self.stopped_daemon_with_backups("own")
         own_backup_done_at = time.time()
@@ -395,7 +376,7 @@ class Offsite(unittest.TestCase):
 
         sent_at = int(time.time())
         own = report("history=%s&age_ms=%d" % (own_history, age_s * 1000))
-        self.assertEqual(own.body, b'{"accepted":true}')  # 0.3.0 accepts only these exact bytes
+        self.assertEqual(own.json(), {"accepted": True})
         self.assertTrue(sent_at - age_s <= self.metric(metric) <= time.time() - age_s)
 
         self.assertEqual(report("history=" + own_history).status, 400)  # the age is required

@@ -5,6 +5,7 @@ import os
 import pathlib
 import subprocess
 import sys
+import tempfile
 import unittest.mock
 
 import pytest
@@ -196,8 +197,6 @@ class Access(unittest.TestCase):
             self.assertEqual(node.until(put), status)
 
     def test_each_release_changes_the_tokens_of_a_mixed_cluster(self):
-        """0.3.0 refuses to change tokens while a node's record has no `setting_digests`, and to
-        grant the scope metrics while one lacks `knows_metrics_scope`."""
         nodes = open_site(self).group("shop").start().nodes
         new, old = nodes[0], nodes[-1]
         old.stop()
@@ -210,10 +209,16 @@ class Access(unittest.TestCase):
             varve(revoker, "token", "revoke", name)
             self.assert_status(401, token, nodes)
 
-    def test_each_release_finds_the_secret_in_the_drop_in_of_the_other(self):
-        """varve-tool 0.3.0 writes the first of these variables, and this release the second."""
-        for release in OLD, NEW:
-            for variable in "VARVE_CLUSTER_SECRET_FILE", "VARVE_SECRET_FILE":
-                with programs_of(release):
-                    printed = run_varved("--print-config", env={variable: "/run/secret"}).stdout
-                self.assertIn("\nsecret_file = /run/secret\n", printed, (release.name, variable))
+
+class Settings(unittest.TestCase):
+    def test_the_settings_that_the_old_release_ships_or_prints_are_accepted(self):
+        shipped = pathlib.Path(OLD.sources, "config/varved.conf").read_text(encoding="utf-8")
+        with programs_of(OLD):
+            printed = run_varved("--print-config").stdout
+
+        for text in shipped, printed:
+            with tempfile.NamedTemporaryFile("w") as file:
+                file.write(text)
+                file.flush()
+                done = run_varved("--config", file.name, "--print-config")
+            self.assertEqual(done.returncode, 0, done.stderr)

@@ -305,8 +305,8 @@ class ServerCase(BucketCase):
         return sorted(self.folder.glob("files/*" if kind == "files" else "*/%s/*" % kind))
 
     def leave_no_commit_to_compare(self):
-        """Empties the only object of changes, as version 0.3.0 wrote it. The next write then
-        begins a gap."""
+        """Empties the only object of changes, as if the server had no longer had its last commit
+        when the backup began. The next write then begins a gap."""
         beginning, = self.objects("changes")
         beginning.write_bytes(pack_object(str(beginning.relative_to(self.folder)), []))
 

@@ -95,20 +95,12 @@ export function encodeKey(key) {
 
 /**
  * Returns the parameters for the keys that satisfy all of these bounds.
- * @param {Bounds & { after?: Data, reverse?: boolean }} bounds
+ * @param {Bounds & { after?: Data }} bounds
  */
 export function encodeBounds(bounds) {
-  let { prefix, start, end, after } = bounds;
+  const { prefix, start, end, after } = bounds;
   if ("prefix" in bounds && prefix === undefined) {
     throw new TypeError('The prefix is undefined; that of all keys is ""');
-  }
-
-  if (bounds.reverse && after !== undefined && toBinary(after) !== "") {
-    // Send `after` as `end`, since 0.3.0 would take it for a lower bound. That end must not be
-    // below the start, or the server refuses it.
-    if (start !== undefined && toBinary(after) < toBinary(start)) after = start;
-    if (end === undefined || toBinary(end) === "" || toBinary(after) < toBinary(end)) end = after;
-    after = undefined;
   }
 
   const [prefix64, start64, end64, after64] = [prefix, start, end, after]

@@ -129,31 +129,9 @@ TEST(a_duration_has_its_unit_in_the_value)
     ck_file_refused(varve_slice_str("idle_timeout_ms = 1500\n"), "no such setting");
 }
 
-TEST(the_refusal_of_a_former_name_suggests_the_present_one)
+TEST(the_refusal_of_a_name_that_is_like_no_setting_points_to_the_help)
 {
-    ck_file_refused(varve_slice_str("idle_timeout_ms = 1500\n"), "did you mean idle_timeout?");
-    ck_file_refused(varve_slice_str("cluster_secret_file = old\n"), "did you mean secret_file?");
-    ck_load_refused(ARGS("--sync"), (char *[]){"VARVE_IDLE_TIMEOUT_MS=1500", NULL},
-                    "did you mean idle_timeout?");
     ck_file_refused(varve_slice_str("favourite_colour = red\n"), "--help lists them all");
-}
-
-/* The systemd drop-ins that varve-tool 0.3.0 wrote set VARVE_CLUSTER_SECRET_FILE. An operator
- * may override that with the present name, in either order. */
-TEST(old_name_of_the_secret_file_works_only_as_a_variable_and_yields_to_the_new)
-{
-    struct service_config config;
-    char old[] = "VARVE_CLUSTER_SECRET_FILE=old", present[] = "VARVE_SECRET_FILE=present";
-    ck_load(&config, NO_ARGS, (char *[]){old, NULL});
-    ck_assert_str_eq(config.secret_file, "old");
-
-    ck_load(&config, NO_ARGS, (char *[]){old, present, NULL});
-    ck_assert_str_eq(config.secret_file, "present");
-    ck_load(&config, NO_ARGS, (char *[]){present, old, NULL});
-    ck_assert_str_eq(config.secret_file, "present");
-
-    ck_load_refused(ARGS("--cluster-secret-file=old"), NO_ENV, "unknown option");
-    ck_file_refused(varve_slice_str("cluster_secret_file = old\n"), "no such setting");
 }
 
 TEST(flags_set_numbers_choices_booleans_and_paths)
@@ -305,8 +283,6 @@ TEST(contradicting_settings_are_rejected)
     ck_load_refused(ARGS("--backup-dir=data/", "--data-dir=data"), NO_ENV, "backup_dir");
     ck_load_refused(ARGS("--backup-dir=./a//b", "--data-dir=a/b/"), NO_ENV, "backup_dir");
     ck_load_refused(ARGS("--backup-dir=/proc/self/cwd/a", "--data-dir=a"), NO_ENV, "backup_dir");
-    /* This setting is retired. Ignoring it would leave the operator without backups. */
-    ck_load_refused(ARGS("--backup-interval=24h"), NO_ENV, "varve backup to");
 }
 
 TEST(flags_take_their_value_after_a_space_or_an_equals_sign)

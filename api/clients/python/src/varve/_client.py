@@ -244,7 +244,7 @@ class Client:
         With a `delimiter` such as "/", it lists one level, like a directory: the keys that have the
         delimiter somewhere behind `prefix` come as one Folder for each name.
         """
-        bounds = encode_bounds(prefix, start, end, after, reverse)
+        bounds = encode_bounds(prefix, start, end, after)
         return _iterate(Scan(self._transport, bounds, limit, delimiter, reverse), decode_listed)
 
     def keys(
@@ -259,7 +259,7 @@ class Client:
         limit: int | None = None,
     ) -> Iterator[str]:
         """Like `range`, without fetching the values. A folder is its `key`."""
-        bounds = encode_bounds(prefix, start, end, after, reverse)
+        bounds = encode_bounds(prefix, start, end, after)
         scan = Scan(self._transport, bounds, limit, delimiter, reverse, keys_only=True)
         return _iterate(scan, decode_listed_key)
 

@@ -138,15 +138,8 @@ def encode_bounds(
     start: Key | None = None,
     end: Key | None = None,
     after: Key | None = None,
-    reverse: bool = False,
 ) -> dict[str, str]:
     """Returns the parameters for the keys that satisfy all of these bounds."""
-    if reverse and after is not None and to_bytes(after):
-        # Send `after` as `end`, since 0.3.0 would take it for a lower bound. That end must not be
-        # below the start, or the server refuses it.
-        last = max(to_bytes(after), to_bytes(start or b""))
-        end, after = min(last, to_bytes(end or last)), None
-
     bounds = encode_key(prefix, "prefix") if to_bytes(prefix) else {}
     for name, key in ("start", start), ("end", end), ("after", after):
         if key is not None:

@@ -217,7 +217,7 @@ class Client:
         limit: int | None = None,
     ) -> AsyncIterator[Item | Folder]:
         """Iterate in order over the items with `prefix` that lie from `start` up to `end`."""
-        bounds = encode_bounds(prefix, start, end, after, reverse)
+        bounds = encode_bounds(prefix, start, end, after)
         return _iterate(Scan(self._transport, bounds, limit, delimiter, reverse), decode_listed)
 
     def keys(
@@ -232,7 +232,7 @@ class Client:
         limit: int | None = None,
     ) -> AsyncIterator[str]:
         """Like `range`, without fetching the values. A folder is its `key`."""
-        bounds = encode_bounds(prefix, start, end, after, reverse)
+        bounds = encode_bounds(prefix, start, end, after)
         scan = Scan(self._transport, bounds, limit, delimiter, reverse, keys_only=True)
         return _iterate(scan, decode_listed_key)
 
