@@ -3121,7 +3121,7 @@ components:
       properties:
         name: &backupName
           type: string
-          pattern: '^(?!\.)(?!.*\.partial$)(?!(ls|get|rm|to)$)[A-Za-z0-9._:+-]{1,64}$'
+          pattern: '^(?!\.)(?!.*\.partial$)[A-Za-z0-9._:+-]{1,64}$'
         salvage:
           type: boolean
           default: false

@@ -7,7 +7,7 @@ varve-tool - back up, restore, verify and repair stopped stores of varve, and se
 # DESCRIPTION
 
 *varve-tool* works on the directory of a store, so stop its *varved*(8) first. To back up a running
-server, use *backup* of *varve*(1) instead.
+server, use *backup create* of *varve*(1) instead.
 
 _backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repair.
 
@@ -25,7 +25,7 @@ _backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repa
 
 These actions need root. They write the cluster's secret and a drop-in for *varved.service*, restart
 the service, and wait until the node is ready. Each can be run again. _cluster.md_ is the guide, and
-*varve-tool cluster --help* lists the options.
+*varve-tool cluster* _ACTION_ *--help* lists the options of an action, with an example.
 
 If *varved* does not start, they print its last errors from systemd's journal. They then put the
 earlier settings back, unless the store has changed meanwhile.

@@ -62,7 +62,7 @@ shell variable that you forgot to set never means "all keys", or "the default".
 	Keys on the command line are in base64url, so that they can contain any bytes.
 
 *-h*, *--help*
-	Print all commands and options, or those of the command that is given.
+	Print all commands and options, or those of the command or subcommand that is given.
 
 *--version*
 	Print the version, without a command.
@@ -195,7 +195,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	standard error and in the last line.
 
 	*--stale* is for a node whose cluster has lost its quorum. It reads that node's own data, which
-	may be missing the last acknowledged writes. In a sharded store, use *backup --stale* instead.
+	may be missing the last acknowledged writes. In a sharded store, use *backup create --stale*
+	instead.
 
 *import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
 	Write the keys that *export* has printed, from _FILE_ or from standard input (*-*). Several
@@ -314,10 +315,9 @@ The guides are _cluster.md_ and _shards.md_.
 
 The guide is _backup.md_.
 
-*backup* [_NAME_] [*--salvage*] [*--stale*]
+*backup create* [_NAME_] [*--salvage*] [*--stale*]
 	Make a backup, and print where it is. _NAME_ is a directory in the server's folder for backups; by
-	default it is the time in UTC. Without a server, _NAME_ is a path. Words that look like a
-	subcommand, such as *list*, *status* and *restore*, are refused.
+	default it is the time in UTC. Without a server, _NAME_ is a path.
 
 	The backup of a damaged store fails. With *--salvage*, it copies what can be read of damaged
 	tables, and prints their number on standard error. It starts over whenever it finds new damage.
@@ -332,15 +332,13 @@ The guide is _backup.md_.
 	checksum is verified. If a download is interrupted, run it again; it keeps the files that are
 	complete.
 
-*backup to* _BUCKET_ [*--interval* _TIME_] [*--every* _TIME_] [*--keep* _TIME_]
+*backup to* _BUCKET_ *--keep* _TIME_ [*--interval* _TIME_] [*--every* _TIME_]
 	Back up continuously, until SIGINT or SIGTERM. It sends a full backup (a base) every 24 hours
 	(*--every*), and the changes in between every 10 seconds (*--interval*). *varve-tool restore*
-	can then restore to any time in the last 14 days (*--keep*). Older data is removed.
+	can then restore to any time within the period *--keep*, such as 14d. Older data is removed.
 
-	Without *--keep*, at most one base is removed in each *--every* period. Because *m* means
-	minutes and is easily mistaken for months, there are two safeguards. A *--keep* that is shorter
-	than both *--every* and one hour is refused. A *--keep* given in minutes, such as 90m, never
-	removes a base that is over a day old.
+	*--keep* is required. It refuses the unit *m*, which could mean minutes or months, and a period
+	that is shorter than both *--every* and one hour.
 
 	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. It must be empty or hold such a backup, and lie
 	outside any store and outside the folders of another backup. The token needs the scope *backup*,
@@ -402,7 +400,8 @@ The guide is _backup.md_.
 	and lists of the deleted keys are saved in the store's folder _lost/_.
 
 	An empty list does not prove that the store is intact, because the command looks only at damage
-	that a read has already found. *backup* reads everything. _troubleshooting.md_ has the steps.
+	that a read has already found. *backup create* reads everything. _troubleshooting.md_ has the
+	steps.
 
 ## Other commands
 
@@ -420,7 +419,7 @@ The guide is _backup.md_.
 *serve* [*--*_SETTING_=_VALUE_...]
 	Start a server in this terminal, with the settings of *varved*.
 
-*completion* *bash*|*zsh*|*fish*, *help* [_COMMAND_], *version*
+*completion* *bash*|*zsh*|*fish*, *help* [_COMMAND_ [_SUBCOMMAND_]], *version*
 	Print completion for a shell, help, or the version.
 
 # SHARDED STORES

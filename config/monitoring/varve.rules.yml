@@ -212,7 +212,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has neither a recent backup nor a current continuous one'
-          description: Run varve backup to see why, or set up a continuous backup.
+          description: Run varve backup create to see why, or set up a continuous backup.
           runbook: monitoring.md#varvebackupold
       - alert: VarveOffsiteBackupOld
         expr: |

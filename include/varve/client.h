@@ -338,7 +338,7 @@ enum varve_client_backup_flag {
     VARVE_CLIENT_BACKUP_STALE = 1 << 1,
 };
 /* Creates a backup in the server's backup folder. The name has 1 to 64 characters from
- * [A-Za-z0-9._:+-], does not begin with a dot, and is not ls, get, rm or to. VARVE_EXISTS: the name
+ * [A-Za-z0-9._:+-], and does not begin with a dot. VARVE_EXISTS: the name
  * is taken. `flags` is 0 or a mask of enum varve_client_backup_flag. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup(struct varve_client *client, const char *name, unsigned flags,

@@ -11,14 +11,12 @@
 #include "os/sync.h"
 
 struct job_options {
-    const char *address;     /* of the bucket */
-    const char *key_file;    /* NULL: it is not encrypted */
-    uint64_t interval_ms;    /* the longest that a commit waits to be sent */
-    uint64_t every_ms;       /* between two bases */
-    uint64_t keep_ms;        /* how far back a restore stays possible */
-    bool is_keep_default;    /* nobody has chosen keep_ms, so prune only one base per every_ms */
-    bool is_keep_in_minutes; /* it was written as in 12m, which may have meant months */
-    struct log log;          /* called by all threads */
+    const char *address;         /* of the bucket */
+    const char *key_file;        /* NULL: it is not encrypted */
+    uint64_t interval_ms;        /* the longest that a commit waits to be sent */
+    uint64_t every_ms;           /* between two bases */
+    uint64_t keep_ms;            /* how far back a restore stays possible */
+    struct log log;              /* called by all threads */
     atomic_bool *stop_requested; /* set it to end the job */
 };
 

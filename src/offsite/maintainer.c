@@ -38,10 +38,8 @@ struct maintainer {
     uint64_t due_ms;                       /* of the next base; 0: not known yet */
     uint64_t base_ended_ms, base_pause_ms; /* see base_pause_update */
     uint64_t whole_listing_due_ms;         /* when to list all changes again */
-    uint64_t removal_due_ms;   /* without --keep: when a new base may displace one; 0: not known */
-    size_t removals_allowed;   /* without --keep: 1 if that has happened, until it is pruned */
-    bool is_pruned;            /* nothing is left to prune since the last base */
-    uint64_t failure_pause_ms; /* see round_pause_ms */
+    bool is_pruned;                        /* nothing is left to prune since the last base */
+    uint64_t failure_pause_ms;             /* see round_pause_ms */
 };
 
 /* Returns the window that has all changes which end at `base` or after it. */
@@ -72,12 +70,6 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
     if (own != NULL && own->history == history->id && own->last == base->last)
         base = own;
 
-    /* This depends only on the bucket, so that no restart lets another base be pruned. */
-    const uint64_t now_ms = env_wall_ms(env_posix()), every_ms = maintainer->job->options->every_ms;
-    const uint64_t age_ms = left_of(now_ms, base->time_ms);
-    if (maintainer->removal_due_ms == 0)
-        maintainer->removal_due_ms = monotonic_ms() + left_of(every_ms, age_ms);
-
     RETURN_UNLESS_OK(
         catalog_get_complete_base(&maintainer->catalog, base, &maintainer->newest, ret_error));
 
@@ -91,8 +83,10 @@ static enum varve_status newest_base_check(struct maintainer *maintainer, uint64
 
     /* After a start, schedule the next base by the age of this one. If it lies in the future, its
      * age is not known, and the next one is due at once. */
+    const uint64_t now_ms = env_wall_ms(env_posix());
+    const uint64_t age_ms = base->time_ms <= now_ms ? now_ms - base->time_ms : UINT64_MAX;
     if (maintainer->due_ms == 0)
-        maintainer->due_ms = base->time_ms <= now_ms ? maintainer->removal_due_ms : monotonic_ms();
+        maintainer->due_ms = monotonic_ms() + left_of(maintainer->job->options->every_ms, age_ms);
     maintainer->needed = window_after(history, base);
     return VARVE_OK;
 }
@@ -236,10 +230,6 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
     maintainer->sent = request.sent;
     maintainer->due_ms = begun_ms + job->options->every_ms;
     maintainer->is_pruned = false;
-    if (begun_ms >= maintainer->removal_due_ms) { /* else it is an extra one, as after a gap */
-        maintainer->removal_due_ms = maintainer->due_ms;
-        maintainer->removals_allowed = 1;
-    }
     return bucket_inspect(maintainer, ret_error);
 }
 
@@ -252,19 +242,11 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
     struct job *job = maintainer->job;
     const struct job_options *options = job->options;
 
-    /* The bucket may have been written with a longer --keep than the default, so somebody who has
-     * only forgotten that option must not erase weeks. */
-    const struct retention retention = {
-        .keep_ms = options->keep_ms,
-        .every_ms = options->every_ms,
-        .bases_max = options->is_keep_default ? maintainer->removals_allowed : SIZE_MAX,
-        .may_mean_months = options->is_keep_in_minutes};
+    const struct retention retention = {.keep_ms = options->keep_ms, .every_ms = options->every_ms};
     struct pruned removed;
     const enum varve_status status =
         prune(&maintainer->catalog, maintainer->history, retention, &removed, ret_error);
     maintainer->is_pruned = status == VARVE_OK;
-    if (status == VARVE_OK || removed.objects > 0)
-        maintainer->removals_allowed = 0;
     atomic_store(&job->prune_failures,
                  status == VARVE_OK ? 0 : atomic_load(&job->prune_failures) + 1);
     if (status != VARVE_OK)

@@ -5,10 +5,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
-#include "offsite/storage/utc.h"
 #include "os/env.h"
-
-#define DAY_MS (UINT64_C(24) * 3600 * 1000)
 
 struct pruner {
     const struct catalog *catalog;
@@ -66,37 +63,19 @@ static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms, uin
 
 /* Finds the anchor, the oldest base that stays, and marks the files of that base and of all newer
  * ones as needed. The retention period needs the newest base from before it that has all its files.
- * Older ones stay too, as far as `bases_max` demands. If there is no anchor, all bases stay. */
+ * If there is no anchor, all bases stay. */
 static enum varve_status bases_keep(struct pruner *pruner, struct retention retention)
 {
     const struct history *history = pruner->history;
     const size_t old_count = old_bases_count(pruner, retention.keep_ms, retention.every_ms);
-    bool is_period_covered = false;
     for (size_t i = history->base_count; i-- > 0;) {
         bool is_complete = false;
         RETURN_UNLESS_OK(base_keep(pruner, &history->bases[i], &is_complete));
-        is_period_covered |= i < old_count && is_complete;
-        if (is_period_covered && i <= retention.bases_max) {
+        if (i < old_count && is_complete) {
             pruner->anchor = &history->bases[i];
             break;
         }
     }
-    return VARVE_OK;
-}
-
-/* Fails if a base that is over a day old would be removed. Other backup tools take 12m for twelve
- * months, and whoever keeps only minutes of backups has no such base. */
-static enum varve_status old_bases_protect(const struct pruner *pruner, uint64_t keep_ms)
-{
-    char time[UTC_TEXT_BYTES];
-    const struct object *base = pruner->history->bases;
-    for (; pruner->anchor != NULL && base < pruner->anchor; base++)
-        if (left_of(pruner->now_ms, base->time_ms) > DAY_MS)
-            return bucket_fail(pruner->catalog->bucket, NULL, VARVE_INVALID, pruner->error,
-                               "its bases reach back to %s, and the m in --keep means minutes. If "
-                               "you mean that, write hours or seconds: --keep %" PRIu64
-                               "s. For six months, write 180d",
-                               utc_format(base->time_ms, time), keep_ms / 1000);
     return VARVE_OK;
 }
 
@@ -185,8 +164,6 @@ static enum varve_status pruner_run(struct pruner *pruner, struct retention rete
     pruner->bucket_now_ms = min_u64(pruner->bucket_now_ms, pruner->now_ms);
 
     RETURN_UNLESS_OK(bases_keep(pruner, retention));
-    if (retention.may_mean_months)
-        RETURN_UNLESS_OK(old_bases_protect(pruner, retention.keep_ms));
     RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_BASE));
     RETURN_UNLESS_OK(changes_remove(pruner));
     RETURN_UNLESS_OK(kind_remove(pruner, catalog, OBJECT_IDLE));

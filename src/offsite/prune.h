@@ -11,10 +11,8 @@
 #define PRUNE_GRACE_MS (UINT64_C(7) * 24 * 3600 * 1000)
 
 struct retention {
-    uint64_t keep_ms;     /* the retention period: how far back a restore stays possible */
-    uint64_t every_ms;    /* the planned time between two bases */
-    size_t bases_max;     /* remove at most this many bases, the oldest first */
-    bool may_mean_months; /* the period was given as in 12m, so remove no base that is a day old */
+    uint64_t keep_ms;  /* the retention period: how far back a restore stays possible */
+    uint64_t every_ms; /* the planned time between two bases */
 };
 
 /* What a pruning has removed. */
@@ -29,8 +27,7 @@ struct pruned {
  * after a failure. The catalog still lists the removed objects.
  *
  * If a remaining base cannot be read, it fails like catalog_get_base, and removes no file. If that
- * base is one of `history`, it removes nothing. VARVE_INVALID: `may_mean_months` protects a base,
- * and nothing is removed. Also fails like catalog_read and bucket_remove. */
+ * base is one of `history`, it removes nothing. Also fails like catalog_read and bucket_remove. */
 MUST_CHECK enum varve_status prune(const struct catalog *catalog, const struct history *history,
                                    struct retention retention, struct pruned *ret_removed,
                                    struct varve_error *ret_error);

@@ -37,7 +37,7 @@ class Backups(RunsVarve, unittest.TestCase):
         for key, value in VALUES.items():
             self.daemon.request("POST", "/admin/flush?wait=true")
             self.daemon.request("PUT", "/raw/" + key, value)
-        self.varve("backup", "first")
+        self.varve("backup", "create", "first")
 
     def tearDown(self):
         self.daemon.stop()
@@ -82,8 +82,8 @@ class Backups(RunsVarve, unittest.TestCase):
     def test_a_backup_is_listed_under_its_given_name_or_else_its_time(self):
         name_with_colons = "3026-01-02T03:04:05+01:00"  # as from `date -Iseconds`
 
-        unnamed = self.varve_json("backup", "--json")
-        printed = self.varve_text("backup", name_with_colons)
+        unnamed = self.varve_json("backup", "create", "--json")
+        printed = self.varve_text("backup", "create", name_with_colons)
 
         self.assertRegex(unnamed["name"], r"^\d{8}T\d{6}Z$")
         self.assertEqual(unnamed["path"], str(self.backup_dir.resolve() / unnamed["name"]))
@@ -100,8 +100,9 @@ class Backups(RunsVarve, unittest.TestCase):
         for no_backup in ("a-folder", "a-file", "absent"):
             self.varve("backup", "rm", no_backup, code=VarveExit.NO_SUCH_KEY)
             self.varve("backup", "get", no_backup, self.download, code=VarveExit.NO_SUCH_KEY)
-        for args in (["-"], ["rm"], ["get", "first"], ["ls", "a", "b"], ["a", "b"], ["rm", ".."],
-                     ["rm", "first/CURRENT"], ["rm", "first?"], ["rm", ""], ["ls", "--salvage"]):
+        for args in (["create", "-"], ["rm"], ["get", "first"], ["ls", "a", "b"], ["a", "b"],
+                     ["rm", ".."], ["rm", "first/CURRENT"], ["rm", "first?"], ["rm", ""],
+                     ["ls", "--salvage"], ["ls", "--key-file=key"]):
             self.varve("backup", *args, code=VarveExit.USAGE)
 
         self.assertEqual(self.listed_names(), ["first"])
@@ -164,7 +165,7 @@ class Backups(RunsVarve, unittest.TestCase):
     def test_a_download_refuses_a_folder_with_another_backup_a_store_or_other_files(self):
         other_backup, store = self.download, self.download.with_name("store")
         self.daemon.request("PUT", "/raw/later", b"")
-        self.varve("backup", "second")
+        self.varve("backup", "create", "second")
         self.varve("backup", "get", "second", other_backup)
         self.varve("backup", "get", "first", store)
         (store / "BACKUP").unlink()  # without this file, a backup looks like a store

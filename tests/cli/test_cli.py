@@ -489,7 +489,7 @@ class OnlyOnADirectory(FolderCase):
     def test_backup_takes_a_path_in_place_of_a_name(self):
         self.varve("put", "first", "makes the store")
 
-        self.varve("backup", self.dir + "/copy")
+        self.varve("backup", "create", self.dir + "/copy")
 
         self.assertIn("BACKUP", os.listdir(self.dir + "/copy"))
 
@@ -527,9 +527,9 @@ class Damaged(FolderCase):
             self.assertRegex(done.stderr, rb"no table is known to be damaged.*\n.*varve backup")
 
     def check_that_backup_succeeds_only_with_salvage(self, name):
-        self.assertEqual(self.varve_stderr("backup", name, "--salvage"),
+        self.assertEqual(self.varve_stderr("backup", "create", name, "--salvage"),
                          "varve: damaged tables in the backup: 2\n")
-        self.assert_fails("backup", name + "-without-salvage")
+        self.assert_fails("backup", "create", name + "-without-salvage")
 
     def check_that_export_succeeds_only_with_skip_damaged(self):
         self.assert_fails("export")
@@ -556,7 +556,7 @@ class Damaged(FolderCase):
         # For each of them, lost/ has the damaged file and a list of the deleted keys.
         self.assertEqual(len(glob.glob(self.daemon.data_dir + "/lost/*")), 2 * len(lost))
         self.assertEqual(self.varve("ls"), b"c\n")
-        self.varve("backup", backup_name)
+        self.varve("backup", "create", backup_name)
 
     def check_each_step_of_the_recovery(self, backup_name):
         self.check_that_nothing_is_discarded_before_a_read_has_met_the_damage()

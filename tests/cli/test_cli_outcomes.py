@@ -108,6 +108,8 @@ class Messages(SharedServerCase):
         commands = re.findall(r"(?m)^  ([a-z]+) ", overview)
         self.assertGreater(len(commands), 15, "the pattern no longer finds the commands")
         all_help = overview + "".join(self.varve_text("help", command) for command in commands)
+        subcommands = re.findall(r"(?m)^  varve (backup|cluster|token) (\S+)", all_help)
+        all_help += "".join(self.varve_text("help", *words) for words in subcommands)
         options = re.findall(r"(?m)^  (?:-., )?(--[a-z0-9-]+)", all_help)
 
         manual = (harness.TOP / "config/man/varve.1.scd").read_text("utf-8")
@@ -118,6 +120,8 @@ class Messages(SharedServerCase):
         for command in commands:
             self.assertRegex(manual, r"\*%s\b" % command)
             self.assertIn(command, completion)
+        for command, subcommand in subcommands:
+            self.assertRegex(completion, r"%s\).*\b%s\b" % (command, subcommand))
         for option in options:
             self.assertTrue("*" + short_forms.get(option, option) in manual, option)
 

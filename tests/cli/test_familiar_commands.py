@@ -322,7 +322,7 @@ class Tool(FolderCase):
 
     def make_store_and_backup(self):
         """Creates ./data and ./backup."""
-        self.varve("shell", given=b"put k v\nflush\nput k w\nbackup ./backup\n")
+        self.varve("shell", given=b"put k v\nflush\nput k w\nbackup create ./backup\n")
 
     def test_help_is_a_command_and_an_option_in_any_place(self):
         for args in (["help", "restore"], ["restore", "-h"], ["restore", "backup", "--help"]):

@@ -34,15 +34,22 @@ class EmptyArguments(FolderCase):
         text = self.output_of(*command, "--help").decode()
         return re.findall(r"(?m)^  (?:-., )?(--[a-z0-9-]+)(?:=| \S)", text)
 
-    def commands_of(self, program):
-        return re.findall(r"(?m)^  ([a-z]+) ", self.output_of(program, "--help").decode())
+    def commands_of(self, *parent):
+        """The commands of a program, or the subcommands of a command."""
+        text = self.output_of(*parent, "--help").decode()
+        return re.findall(r"(?m)^  (?:%s )?([a-z][a-z-]+)\s" % " ".join(parent), text)
 
     def all_options_with_a_value(self):
         """Yields (command, option) for all programs and their commands."""
         commands = [["varved"], ["varve-bench"], ["varve"]]
         commands += [[program, name] for program in ("varve", "varve-tool")
                      for name in self.commands_of(program) if name != "serve"]
+        for parent in (["varve", "backup"], ["varve", "token"], ["varve", "cluster"],
+                       ["varve-tool", "cluster"]):
+            commands += [[*parent, name] for name in self.commands_of(*parent)]
         for command in commands:
+            if command == ["varve", "token", "create"]:  # it checks --prefix after these
+                command += ["name", "--scopes=read"]
             for option in self.options_with_a_value(*command):
                 if option == "--prefix":  # even if it is accepted, no real server may be asked
                     command = [*command, "--url", UNREACHABLE_URL]

@@ -350,6 +350,8 @@ class RevisionsAfterARestore(SharedBackupCase):
 
 class Settings(OffsiteCase):
     def assert_backup_fails(self, *args, code, says, url=None, env=None):
+        if args[0] == "to":
+            args += ("--keep=14d",)
         done = run_varve(url or url_of(self.daemon), "backup", *map(str, args), env=env or {})
 
         self.assertEqual(done.returncode, code, done.stderr)

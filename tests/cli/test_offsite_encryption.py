@@ -27,7 +27,7 @@ class EncryptionCase(OffsiteCase):
         self.key_args, before = key_args, self.bucket_contents()
         self.assertIn(reason, self.assert_restore_fails("--salvage", code=ToolExit.OTHER_FAILURE))
         self.assertIn(reason, self.run_tool("drill", code=ToolExit.OTHER_FAILURE))
-        for name, *args in (["to"], ["ls"], ["undo", "a", "--until=1", "--yes"],
+        for name, *args in (["to", "--keep=14d"], ["ls"], ["undo", "a", "--until=1", "--yes"],
                             ["versions", "a"]):
             done = run_varve(url_of(self.daemon), "backup", name, self.bucket, *args, *key_args)
             self.assertEqual(done.returncode, VarveExit.REFUSED, done.stderr)

@@ -25,41 +25,40 @@ class SlipCase(OffsiteCase):
 
     def make_single_backup(self):
         """Makes a backup that is named "monday", and no bucket. Returns its folder."""
-        self.assertEqual(self.varve_backup("monday").returncode, VarveExit.OK)
+        self.assertEqual(self.varve_backup("create", "monday").returncode, VarveExit.OK)
         return pathlib.Path(self.daemon.backup_dir, "monday")
 
 
 @pytest.mark.quick
 class Guesses(SlipCase):
-    """`varve backup NAME` makes a backup, so a guessed subcommand could be taken for a name."""
-
-    def test_a_guess_at_a_subcommand_makes_no_backup(self):
-        guesses = ["list", "LIST", "status", "restore", "help", "show", "verify", "delete", "prune",
-                   "create", "version", "restroe", "undo", "to"]
+    def test_only_create_makes_a_backup(self):
+        guesses = ["list", "lsit", "status", "restore", "craete", "monday", "undo", "to", "--json"]
 
         codes = {word: self.varve_backup(word).returncode for word in guesses}
 
         self.assertEqual(codes, dict.fromkeys(guesses, VarveExit.USAGE))
         self.assertEqual(os.listdir(self.daemon.backup_dir), [])
 
-    def test_ordinary_names_still_make_backups(self):
-        names = ["before-restore", "daily", "list-2026", "test", "version2"]
+    def test_create_takes_any_word_as_a_name(self):
+        names = ["create", "list", "ls", "sessions", "to"]
 
         for name in names:
-            self.varve_backup(name)
+            self.varve_backup("create", name)
 
         self.assertEqual(sorted(os.listdir(self.daemon.backup_dir)), names)
 
 
 class Pruning(SlipCase):
     @pytest.mark.quick
-    def test_a_keep_that_may_be_meant_in_months_or_has_no_valid_unit_is_refused(self):
+    def test_a_keep_that_is_missing_ambiguous_or_tiny_is_refused(self):
         """Other backup tools take 6m for six months. Here it would erase nearly all backups."""
-        for options in (["--keep=6m"], ["--keep=59m", "--every=1h"], ["--keep=6M"], ["--keep=1y"],
-                        ["--keep=14"], ["--keep=0"]):
+        for options in ([], ["--keep=6m"], ["--keep=120m"], ["--keep=12m", "--every=12m"],
+                        ["--keep=1h30m"], ["--keep=14d", "--keep=60m"], ["--keep=6M"],
+                        ["--keep=1y"], ["--keep=14"], ["--keep=0"], ["--keep=3599s", "--every=1h"]):
             done = self.varve_backup("to", self.folder, *options)
 
             self.assertEqual(done.returncode, VarveExit.USAGE, options)
+            self.assertIn(b"--keep", done.stderr)
             self.assertFalse(self.folder.exists())
 
     @pytest.mark.quick
@@ -69,14 +68,13 @@ class Pruning(SlipCase):
         age_files(self.folder)
         before = read_tree(self.folder)
 
-        done = self.varve_backup("to", self.folder)
+        done = self.varve_backup("to", self.folder, "--keep=14d")
 
         self.assertIn(b"choose a new folder", done.stderr)
         self.assertEqual(read_tree(self.folder), before)
 
     def send_bases(self, count, days_apart):
-        """Sends bases, and moves the clock of all programs ahead between them. Returns the switches
-        of that clock."""
+        """Sends bases, and moves the clock of all programs ahead between them."""
         switches = self.restart_daemon_with_faults()
         self.env = self.daemon.env
         for number in range(count):
@@ -85,25 +83,6 @@ class Pruning(SlipCase):
                                        "--keep=90d")
             sender.until(lambda: BASE_IS_COMPLETE in sender.log())
             sender.stop()
-        return switches
-
-    def test_a_keep_in_minutes_prunes_no_base_that_is_over_a_day_old(self):
-        """It may be meant in months. The sender says so, and continues to back up."""
-        self.send_bases(5, days_apart=2)
-        bases = self.objects("base")
-        oldest_time = format_utc(time_ms_of_base(bases[0]))
-
-        # Both pass the check at the start, and ask to keep only the newest three bases.
-        for options in (["--keep=60m"], ["--keep=12m", "--every=12m"]):
-            sender = self.start_backup([self.daemon], *options)
-            sender.until(lambda: "pruned" in sender.log() or "pruning" in sender.log())
-            self.assertRegex(sender.log(), r"pruning has stopped: .* reach back to %s, .* means "
-                             r"minutes.* --keep \d+s" % oldest_time)
-            self.put_and_wait_for_backup(sender, "the-backup-continues")
-            sender.until(self.is_reported_failing)
-            sender.stop()
-
-        self.assertEqual(self.objects("base"), bases)
 
     def test_a_keep_in_hours_prunes_old_bases_and_says_which_have_gone(self):
         self.send_bases(5, days_apart=2)
@@ -117,39 +96,12 @@ class Pruning(SlipCase):
         oldest_time_left = format_utc(time_ms_of_base(bases[2]))
         self.assertRegex(sender.log(), "2 of them bases; .* " + oldest_time_left)
 
-    def start_and_let_prune(self, *args):
-        """Returns a sender that has pruned. The sign is that an old upload is gone, which is
-        removed after any old bases."""
-        upload = self.folder / "tmp" / ("0" * 16)
-        upload.touch()
-        age_files(self.folder)
-        sender = self.start_backup([self.daemon], "--every=7d", *args)
-        sender.until(lambda: not upload.exists())
-        return sender
+    @pytest.mark.quick
+    def test_the_unit_gives_its_keep_before_the_options_of_the_operator(self):
+        """The last value counts, so in the other order the unit would shorten a longer period."""
+        unit = (harness.TOP / "systemd/varve-backup.service").read_text(encoding="utf-8")
 
-    def test_without_keep_a_base_is_pruned_only_when_a_new_one_was_due(self):
-        """Somebody who has forgotten a long --keep must not erase weeks of backups at once."""
-        count, days_apart = 8, 8
-        switches = self.send_bases(count, days_apart)
-        bases = self.objects("base")
-
-        # Restarts alone remove nothing, although the default of 14 days needs only four bases.
-        for _ in range(2):
-            self.start_and_let_prune().stop()
-        self.assertEqual(self.objects("base"), bases)
-
-        # When the next base is due, it displaces the oldest one, and a restart no further one.
-        switches.set("clock_set", count * days_apart * DAY_S)
-        sender = self.start_and_let_prune()
-        sender.until(lambda: "pruned" in sender.log().partition(BASE_IS_COMPLETE)[2])
-        sender.stop()
-        self.start_and_let_prune().stop()
-        self.assertEqual(self.objects("base")[:-1], bases[1:])
-
-        # An explicit --keep prunes at once. It needs two steps of --every=7d, and the longest step
-        # does not count, so three steps stay, between four bases.
-        self.start_and_let_prune("--keep=14d").stop()
-        self.assertEqual(len(self.objects("base")), 4)
+        self.assertRegex(unit, r"(?m)^ExecStart=.* --keep 14d \$BACKUP_OPTIONS$")
 
 
 @pytest.mark.quick
@@ -158,7 +110,8 @@ class Place(SlipCase):
 
     def assert_refused_as_bucket(self, *places):
         for place in places:
-            done = run_varve(url_of(self.daemon), "backup", "to", str(place), env=self.env)
+            done = run_varve(url_of(self.daemon), "backup", "to", str(place), "--keep=14d",
+                             env=self.env)
             self.assertEqual(done.returncode, VarveExit.REFUSED, done)
             self.assertIn(b"choose a new folder", done.stderr)
 

@@ -231,7 +231,7 @@ class Tables(WorkCase):
             self.put_table(keys)
         revision = self.put_table("f", then_delete=("b", "c"))  # this spares "c"
         self.back_up_until(revision).stop()
-        run_varve(url_of(self.daemon), "backup", "single")
+        run_varve(url_of(self.daemon), "backup", "create", "single")
         backed_up = export(self.daemon)
 
         for key in (letter.encode() for letter in "abcdefg"):

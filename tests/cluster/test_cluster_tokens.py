@@ -342,7 +342,7 @@ class One(unittest.TestCase):
 
         # The single server becomes a cluster. Restoring an older backup revives no token.
         node.settings, node.creates_cluster = node_settings, True
-        varve(node.start(), "backup", "monday")
+        varve(node.start(), "backup", "create", "monday")
         revoke(node, "first")
         node.stop()
         node_tool(node, "init", "--again", "--from", self.site.dir + "/monday")

@@ -292,7 +292,7 @@ class Life(unittest.TestCase):
 
     def check_that_a_restored_group_confirms_its_slots(self):
         """Its map may be outdated, so it first asks whether another group has any of them."""
-        varve(self.b, "backup", "monday")
+        varve(self.b, "backup", "create", "monday")
         slots_of_b = settled_claims([self.a, self.b])["b"]
         after_backup = next(key for key in map("lost{}".format, range(100))
                             if slot_of(key) in slots_of_b)

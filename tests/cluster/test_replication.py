@@ -435,7 +435,7 @@ class CutOff(ClusterCase):
     def assert_exports_and_backs_up_only_with_stale(self, node, http_code):
         self.assert_unavailable(node.request("POST", "/admin/backup", {"name": "plain"}), http_code)
         self.assertIn('"key":"k"', varve(node, "export", "--stale"))
-        varve(node, "backup", "saved", "--stale")
+        varve(node, "backup", "create", "saved", "--stale")
         self.assertEqual(node.request("DELETE", "/admin/backups/saved").status, 204)
 
     def follow(self, node, *targets):

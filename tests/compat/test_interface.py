@@ -62,11 +62,19 @@ def commands():
         before = "".join(f"(?:{word} |(?!{word} ))" for word in (name, *command, "-.,"))
         return re.findall(rf"(?m)^  {before}([a-z-][a-z0-9-]+)", text)
 
+    def listed_with_subcommands(name, command):
+        """The options of a subcommand count as options of its command."""
+        words = listed(name, command)
+        yield from words
+        if command in ("backup", "cluster", "token"):
+            for subcommand in (word for word in words if not word.startswith("-")):
+                yield from listed(name, command, subcommand)
+
     for name in ("varve", "varve-tool"):
         for word in listed(name):
             yield f"{name} {word}"
             if not word.startswith("-") and word != "serve":  # its options are the settings
-                yield from (f"{name} {word} {more}" for more in listed(name, word))
+                yield from (f"{name} {word} {more}" for more in listed_with_subcommands(name, word))
 
 
 def get_from(daemon, target):

@@ -11,7 +11,7 @@ import tempfile
 # The text before the | is typed, and the Tab must add the rest.
 LINES = ["varve expo|rt", "varved --level0-tr|igger", "varved --data-dir=/pro|c",
          "varve-tool rest|ore", "varve-tool repair --dr|y-run",
-         "varve-tool verify /pro|c"]
+         "varve-tool verify /pro|c", "varve backup cre|ate"]
 # How to start a shell, and the command that enables completion in it.
 SHELLS = {
     "bash": (["bash", "--norc"], ". /usr/share/bash-completion/bash_completion"),

@@ -182,7 +182,7 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
     if (losses.count == 0) {
         /* The store looks only at tables in which it has met damage, so this proves nothing. */
         cli_note("no table is known to be damaged in a way that loses data");
-        cli_note("damage is found only when a read or varve backup meets it; "
+        cli_note("damage is found only when a read or varve backup create meets it; "
                  "to check everything, run varve-tool verify on the closed store");
     } else {
         cli_note("keys written since the damaged table are kept, even if they lie in these ranges");

@@ -44,8 +44,128 @@ void cli_print_options(uint64_t options)
     }
 }
 
-void command_print_help(const struct command *command)
+/* Subcommands */
+
+/* Returns the mask of the options that any subcommand takes; 0 if the command has none. */
+static uint64_t subcommand_all_options(const struct command *command)
 {
+    uint64_t options = 0;
+    for (size_t i = 0; command->subcommands != NULL && command->subcommands[i].name != NULL; i++)
+        options |= command->subcommands[i].options;
+    return options;
+}
+
+/* Prints `label`, and then the line "varve COMMAND SUBCOMMAND ARGUMENTS". */
+static void print_call(FILE *file, const char *label, const struct command *command,
+                       const struct subcommand *subcommand, const char *arguments)
+{
+    fprintf(file, "%svarve %s %s%s%s\n", label, command->name, subcommand->name,
+            arguments[0] != '\0' ? " " : "", arguments);
+}
+
+static void print_subcommands(FILE *file, const struct command *command)
+{
+    fprintf(file, "usage: varve %s %s\n%s\n\n", command->name, command->operands, command->summary);
+    for (const struct subcommand *each = command->subcommands; each->name != NULL; each++) {
+        print_call(file, "  ", command, each, each->operands);
+        fprintf(file, "        %s\n", each->summary);
+    }
+    fprintf(file, "\nRun varve %s SUBCOMMAND --help for options and an example.\n", command->name);
+}
+
+/* Returns the subcommand `name`. If there is none, suggests a similar one or lists all, and returns
+ * NULL. */
+static const struct subcommand *subcommand_find_or_report(const struct command *command,
+                                                          const char *name)
+{
+    struct similar similar = {.typed = name};
+    for (const struct subcommand *each = command->subcommands; each->name != NULL; each++) {
+        if (strcmp(each->name, name) == 0)
+            return each;
+
+        /* Whoever looks for ls often types list, or misspells that. */
+        const bool is_nearest =
+            similar_offer(&similar, strcmp(each->name, "ls") == 0 ? "list" : each->name);
+        if (is_nearest)
+            similar.nearest = each->name;
+    }
+
+    if (similar.nearest != NULL) {
+        cli_note("there is no subcommand \"%s\"; did you mean %s?", name, similar.nearest);
+        return NULL;
+    }
+    cli_note("there is no subcommand \"%s\"", name);
+    print_subcommands(stderr, command);
+    return NULL;
+}
+
+/* Prints the usage, the options and an example of the subcommand `name`. With NULL, lists all
+ * subcommands. If there is none of that name, reports that and returns CLI_USAGE. */
+static enum cli_exit subcommand_print_help(const struct command *command, const char *name)
+{
+    if (name == NULL) {
+        print_subcommands(stdout, command);
+        return CLI_OK;
+    }
+    const struct subcommand *subcommand = subcommand_find_or_report(command, name);
+    if (subcommand == NULL)
+        return CLI_USAGE;
+
+    print_call(stdout, "usage: ", command, subcommand, subcommand->operands);
+    printf("%s\n%s", subcommand->summary, subcommand->options != 0 ? "\n" : "");
+    cli_print_options(subcommand->options);
+    if (subcommand->details != NULL)
+        printf("\n%s", subcommand->details);
+    print_call(stdout, "\nexample: ", command, subcommand, subcommand->example);
+    return CLI_OK;
+}
+
+static enum cli_exit subcommand_fail_usage(const struct command *command,
+                                           const struct subcommand *subcommand)
+{
+    print_call(stderr, "varve: usage: ", command, subcommand, subcommand->operands);
+    return CLI_USAGE;
+}
+
+/* Sets cli->subcommand to the one that the first operand names. If there is none, or the other
+ * operands or cli->options do not fit it, reports that and returns CLI_USAGE. */
+static enum cli_exit subcommand_choose(struct cli *cli, const struct command *command, int count,
+                                       char **operands)
+{
+    if (count == 0) {
+        cli_note("a subcommand is missing");
+        print_subcommands(stderr, command);
+        return CLI_USAGE;
+    }
+    const struct subcommand *chosen = subcommand_find_or_report(command, operands[0]);
+    if (chosen == NULL)
+        return CLI_USAGE;
+    if (count - 1 < chosen->operands_min || count - 1 > chosen->operands_max)
+        return subcommand_fail_usage(command, chosen);
+
+    /* The parser has accepted the options of all subcommands. */
+    const uint64_t foreign = subcommand_all_options(command) & ~chosen->options;
+    for (size_t i = 0; i < OPTION_COUNT; i++) {
+        const bool is_foreign = cli->options[i].given && (foreign >> i & 1) != 0;
+        const bool is_missing = !cli->options[i].given && (chosen->required_options >> i & 1) != 0;
+        if (is_foreign || is_missing) {
+            char name[FLAG_TEXT_BYTES];
+            cli_note("%s %s", flag_spell(&cli_flags[i], name),
+                     is_missing ? "is required" : "does not apply here");
+            return subcommand_fail_usage(command, chosen);
+        }
+    }
+    cli->subcommand = (size_t)(chosen - command->subcommands);
+    return CLI_OK;
+}
+
+/* Commands */
+
+enum cli_exit command_print_help(const struct command *command, const char *word)
+{
+    if (command->subcommands != NULL)
+        return subcommand_print_help(command, word);
+
     printf("usage: varve %s%s%s\n%s\n", command->name, command->operands[0] != '\0' ? " " : "",
            command->operands, command->summary);
     if (command->print_details != NULL) {
@@ -55,6 +175,7 @@ void command_print_help(const struct command *command)
     if (command->options != 0)
         printf("\n");
     cli_print_options(command->options);
+    return CLI_OK;
 }
 
 /* Returns whether the command may be suggested for a typed word that is similar to its name. One
@@ -235,14 +356,6 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
     return line.operand_count;
 }
 
-uint64_t cli_given_options(const struct cli *cli)
-{
-    uint64_t mask = 0;
-    for (size_t i = 0; i < OPTION_COUNT; i++)
-        mask |= (uint64_t)cli->options[i].given << i;
-    return mask;
-}
-
 enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments)
 {
     /* Such a command parses its arguments itself, and would never see an option that stood before
@@ -255,18 +368,23 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
 
     /* A command in the shell uses the shell's connection, so it cannot choose another. */
     const uint64_t global = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
-    count =
-        cli_parse(cli, global | command->options, /* stops_at_operand */ false, count, arguments);
+    const uint64_t allowed = global | command->options | subcommand_all_options(command);
+    count = cli_parse(cli, allowed, /* stops_at_operand */ false, count, arguments);
     if (count < 0)
         return CLI_USAGE;
-    if (GIVEN(cli, help)) {
-        command_print_help(command);
-        return CLI_OK;
-    }
+    if (GIVEN(cli, help))
+        return command_print_help(command, count > 0 ? arguments[0] : NULL);
 
-    if (count < command->operands_min || count > command->operands_max)
+    if (command->subcommands != NULL) {
+        const enum cli_exit result = subcommand_choose(cli, command, count, arguments);
+        if (result != CLI_OK)
+            return result;
+        arguments++;
+        count--;
+    } else if (count < command->operands_min || count > command->operands_max) {
         return cli_fail(CLI_USAGE, "usage: varve %s%s%s", command->name,
                         command->operands[0] != '\0' ? " " : "", command->operands);
+    }
     for (int i = 0; i < count; i++) {
         /* An empty operand is usually a shell variable that is not set. */
         const bool may_be_empty =

@@ -3,7 +3,6 @@
 
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
-#include "programs/cli/token.h"
 
 #define SUMMARY_COLUMN 36
 
@@ -14,8 +13,7 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
         const struct command *command = command_find(cli, operands[0]);
         if (command == NULL)
             return cli_fail_unknown_command(cli, operands[0]);
-        command_print_help(command);
-        return CLI_OK;
+        return command_print_help(command, count > 1 ? operands[1] : NULL);
     }
 
     printf("usage: varve [OPTION...] COMMAND [ARGUMENT...]\n\n");
@@ -41,20 +39,33 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
 
 const struct command command_help = {
     .name = "help",
-    .operands = "[COMMAND]",
+    .operands = "[COMMAND [SUBCOMMAND]]",
     .summary = "print this help, or the options of a command",
-    .operands_max = 1,
+    .operands_max = 2,
     .needs = NEEDS_NOTHING,
     .run = help,
 };
-
-#define CLUSTER_WORDS                                                                              \
-    "status init remove-node raise-format shard add remove move rebalance confirm assign"
 
 static void print_command_names(const struct cli *cli)
 {
     for (size_t i = 0; cli->commands[i] != NULL; i++)
         printf("%s%s", i > 0 ? " " : "", cli->commands[i]->name);
+}
+
+/* Prints a rule of a completion script for each command that has subcommands: `before`, the
+ * command's name, `between`, the names of its subcommands, and `after`. */
+static void print_subcommand_rules(const struct cli *cli, const char *before, const char *between,
+                                   const char *after)
+{
+    for (size_t i = 0; cli->commands[i] != NULL; i++) {
+        const struct subcommand *subcommands = cli->commands[i]->subcommands;
+        if (subcommands == NULL)
+            continue;
+        printf("%s%s%s", before, cli->commands[i]->name, between);
+        for (size_t j = 0; subcommands[j].name != NULL; j++)
+            printf("%s%s", j > 0 ? " " : "", subcommands[j].name);
+        printf("%s", after);
+    }
 }
 
 static bool takes_keys(const struct command *command)
@@ -98,16 +109,10 @@ static void print_bash(const struct cli *cli)
            "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- ${word:+\"$word\"} "
            "2>/dev/null |\n"
            "            while IFS= read -r key; do printf '%%q\\n' \"$key\"; done)\n"
-           "        ;;\n"
-           "    cluster)\n"
-           "        [ \"$COMP_CWORD\" -ne 2 ] ||\n"
-           "            mapfile -t COMPREPLY < <(compgen -W '" CLUSTER_WORDS "' -- \"$word\")\n"
-           "        ;;\n"
-           "    token)\n"
-           "        [ \"$COMP_CWORD\" -ne 2 ] ||\n"
-           "            mapfile -t COMPREPLY < <(compgen -W '" TOKEN_WORDS "' -- \"$word\")\n"
-           "        ;;\n"
-           "    help)\n"
+           "        ;;\n");
+    print_subcommand_rules(cli, "    ", ") ((COMP_CWORD != 2)) || COMPREPLY=($(compgen -W '",
+                           "' -- \"$word\")) ;;\n");
+    printf("    help)\n"
            "        mapfile -t COMPREPLY < <(compgen -W '");
     print_command_names(cli);
     printf("' -- \"$word\")\n"
@@ -131,10 +136,10 @@ static void print_zsh(const struct cli *cli)
            "        ");
     print_key_commands(cli, " | ");
     printf(")\n"
-           "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
-           "        cluster) ((CURRENT != 3)) || compadd " CLUSTER_WORDS " ;;\n"
-           "        token) ((CURRENT != 3)) || compadd " TOKEN_WORDS " ;;\n"
-           "        *) _files ;;\n"
+           "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n");
+    print_subcommand_rules(cli, "        ", ") if ((CURRENT == 3)); then compadd ",
+                           "; else _files; fi ;;\n");
+    printf("        *) _files ;;\n"
            "        esac\n"
            "    fi\n"
            "}\n"
@@ -153,9 +158,8 @@ static void print_fish(const struct cli *cli)
             printf("%s%c", *at == '\'' || *at == '\\' ? "\\" : "", *at);
         printf("'\n");
     }
-    printf("complete -c varve -n 'test (commandline -opc)[-1] = cluster' -f -a '" CLUSTER_WORDS
-           "'\n");
-    printf("complete -c varve -n 'test (commandline -opc)[-1] = token' -f -a '" TOKEN_WORDS "'\n");
+    print_subcommand_rules(cli, "complete -c varve -n 'test (commandline -opc)[-1] = ", "' -f -a '",
+                           "'\n");
     printf("complete -c varve -n '__fish_seen_subcommand_from ");
     print_key_commands(cli, " ");
     printf(

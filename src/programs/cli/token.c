@@ -53,14 +53,7 @@ static enum varve_status send_create(struct cli *cli, struct varve_client *clien
     return token_request(client, "POST", TOKENS_PATH);
 }
 
-static enum varve_status send_list(struct cli *cli, struct varve_client *client,
-                                   const char *operand)
-{
-    return token_request(client, "GET",
-                         GIVEN(cli, stale) ? TOKENS_PATH "?consistency=stale" : TOKENS_PATH);
-}
-
-static enum varve_status send_revoke(struct cli *cli, struct varve_client *client, const char *text)
+static enum varve_status send_revoke(struct varve_client *client, const char *text)
 {
     char name[TOKEN_NAME_BYTES], path[sizeof TOKENS_PATH + sizeof name];
     const char *problem = token_parse_name(varve_slice_str(text), name);
@@ -68,13 +61,6 @@ static enum varve_status send_revoke(struct cli *cli, struct varve_client *clien
         return request_fail(client, VARVE_INVALID, "%s; varve token ls shows the names", problem);
     snprintf(path, sizeof path, TOKENS_PATH "/%s", name);
     return token_request(client, "DELETE", path);
-}
-
-static enum varve_status send_export(struct cli *cli, struct varve_client *client,
-                                     const char *operand)
-{
-    return token_request(client, "GET",
-                         GIVEN(cli, stale) ? LIST_PATH "?consistency=stale" : LIST_PATH);
 }
 
 /* Sends the token file `path` to the server, which adds its tokens. NULL or "-" stands for standard
@@ -166,59 +152,56 @@ static enum varve_status print_response(struct cli *cli, json_t *response)
 
 /* The command */
 
-#define OPTIONS (WITH(scopes) | WITH(prefix) | WITH(stale) | WITH(dry_run))
+enum token_subcommand { CREATE, LS, REVOKE, EXPORT, IMPORT };
 
-static const struct subcommand {
-    const char *name, *usage, *summary;
-    int operands_min, operands_max;
-    uint64_t options;
-    enum varve_status (*send)(struct cli *cli, struct varve_client *client, const char *operand);
-} subcommands[] = {
-    {"create", "NAME --scopes read,write [--prefix PREFIX]",
-     "create a token and print it; it cannot be shown again", 1, 1, WITH(scopes) | WITH(prefix),
-     send_create},
-    {"ls", "[--stale]", "list the tokens, with their scopes and prefixes", 0, 0, WITH(stale),
-     send_list},
-    {"revoke", "NAME", "make a token invalid on all nodes", 1, 1, 0, send_revoke},
-    {"export", "[--stale]", "print the digests of the managed tokens, as a token file", 0, 0,
-     WITH(stale), send_export},
-    {"import", "[FILE] [--dry-run]", "add the tokens of an export or a token file", 0, 1,
-     WITH(dry_run), send_import},
+static const struct subcommand subcommands[] = {
+    [CREATE] = {"create", "NAME --scopes SCOPES",
+                "create a token and print it; it cannot be shown again",
+                "shop --scopes read,write --prefix shop/", 1, 1, WITH(scopes) | WITH(prefix),
+                .required_options = WITH(scopes)},
+    [LS] = {"ls", "", "list the tokens, with their scopes and prefixes", "", 0, 0, WITH(stale)},
+    [REVOKE] = {"revoke", "NAME", "make a token invalid on all nodes", "shop", 1, 1},
+    [EXPORT] = {"export", "", "print the digests of the managed tokens, as a token file",
+                "> tokens.txt", 0, 0, WITH(stale)},
+    [IMPORT] = {"import", "[FILE]", "add the tokens of an export or a token file",
+                "tokens.txt --dry-run", 0, 1, WITH(dry_run)},
     {NULL},
 };
 
-static bool has_valid_arguments(const struct cli *cli, const struct subcommand *subcommand,
-                                int operand_count)
+/* Sends the request of the chosen subcommand. `operand` is NULL if there is none. */
+static enum varve_status send_subcommand(struct cli *cli, struct varve_client *client,
+                                         const char *operand)
 {
-    /* cli_run has accepted the options of all subcommands. */
-    if ((cli_given_options(cli) & OPTIONS & ~subcommand->options) != 0)
-        return false;
-    return operand_count >= subcommand->operands_min && operand_count <= subcommand->operands_max &&
-           (subcommand->send != send_create || GIVEN(cli, scopes));
+    switch ((enum token_subcommand)cli->subcommand) {
+    case CREATE:
+        return send_create(cli, client, operand);
+    case REVOKE:
+        return send_revoke(client, operand);
+    case EXPORT:
+        return token_request(client, "GET",
+                             GIVEN(cli, stale) ? LIST_PATH "?consistency=stale" : LIST_PATH);
+    case IMPORT:
+        return send_import(cli, client, operand);
+    case LS:
+        break;
+    }
+    return token_request(client, "GET",
+                         GIVEN(cli, stale) ? TOKENS_PATH "?consistency=stale" : TOKENS_PATH);
 }
 
-/* Runs `varve token`: finds the subcommand, checks its arguments, sends its request, and prints the
- * response. */
+/* Runs `varve token`: sends the subcommand's request, and prints the response. */
 static enum cli_exit run_token(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
     if (GIVEN(cli, prefix) && TEXT_OF(cli, prefix)[0] == '\0')
         return cli_fail(CLI_USAGE, "--prefix: it is empty");
-
-    const struct subcommand *subcommand = subcommands;
-    while (subcommand->name != NULL && strcmp(subcommand->name, count > 0 ? operands[0] : "") != 0)
-        subcommand++;
-    if (subcommand->name == NULL)
-        return cli_fail(CLI_USAGE, "the subcommands of token are: " TOKEN_WORDS);
-    if (!has_valid_arguments(cli, subcommand, count - 1))
-        return cli_fail(CLI_USAGE, "usage: varve token %s %s", subcommand->name, subcommand->usage);
     if (client == NULL)
         return cli_fail(CLI_USAGE, "this command needs the URL of a server, not a directory");
 
-    enum varve_status status = subcommand->send(cli, client, count > 1 ? operands[1] : NULL);
+    enum varve_status status = send_subcommand(cli, client, count > 0 ? operands[0] : NULL);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
-    if (subcommand->send == send_export) /* its response is a token file, not JSON */
+    if (cli->subcommand == EXPORT) /* its response is a token file, not JSON */
         return output_exit_status(output_value(buf_slice(&client->response), /* raw */ false));
 
     json_t *response = api_parse(buf_slice(&client->response));
@@ -231,22 +214,13 @@ static enum cli_exit run_token(struct cli *cli, int count, char **operands)
     return CLI_OK;
 }
 
-static void print_subcommands(void)
-{
-    for (const struct subcommand *subcommand = subcommands; subcommand->name != NULL; subcommand++)
-        printf("  varve token %s %s\n        %s\n", subcommand->name, subcommand->usage,
-               subcommand->summary);
-}
-
 const struct command command_token = {
     .name = "token",
     .operands = "SUBCOMMAND ...",
     .summary = "create, list, revoke, export or import tokens",
-    .options = OPTIONS,
-    .operands_max = 2,
     .needs = NEEDS_SERVER,
     .run = run_token,
-    .print_details = print_subcommands,
+    .subcommands = subcommands,
 };
 
 /* Groups */

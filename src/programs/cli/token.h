@@ -7,8 +7,6 @@
 
 #include "client/groups.h"
 
-#define TOKEN_WORDS "create ls revoke export import"
-
 /* Copies the managed tokens of the group `from` to the group `to`, which joins its store.
  * VARVE_INVALID: `to` has a token that `from` lacks. Call it before the maps list `to`, and again
  * afterwards, because `to` misses any change of the tokens in between. */

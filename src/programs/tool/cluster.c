@@ -18,19 +18,18 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
                               "how long to wait until the node is ready", 1, 0, "2m"},
     [CLUSTER_FLAG_AGAIN] = {"again", FLAG_SWITCH, NULL,
                             "init: replace the current cluster; join: fetch a new store"},
-    [CLUSTER_FLAG_YES] = {"yes", FLAG_SWITCH, NULL,
-                          "join: do not ask before earlier data is put aside", .letter = 'y'},
-    [CLUSTER_FLAG_CLUSTER] = {"cluster", FLAG_TEXT, "NAME",
-                              "init: the cluster's name; by default varve"},
+    [CLUSTER_FLAG_YES] = {"yes", FLAG_SWITCH, NULL, "do not ask before earlier data is put aside",
+                          .letter = 'y'},
+    [CLUSTER_FLAG_CLUSTER] = {"cluster", FLAG_TEXT, "NAME", "the cluster's name; by default varve"},
     [CLUSTER_FLAG_CONFIG] = {"config", FLAG_TEXT, "FILE",
                              "without systemd: the settings of the stopped varved"},
     [CLUSTER_FLAG_HOSTS] = {"hosts", FLAG_TEXT, "HOST,...",
-                            "init --again: new addresses of the other machines"},
+                            "with --again: new addresses of the other machines"},
     [CLUSTER_FLAG_ACCEPT_DATA_LOSS] =
         {"accept_data_loss", FLAG_SWITCH, NULL,
-         "init --again: continue even if this store is not the newest"},
+         "with --again: continue even if this store is not the newest"},
     [CLUSTER_FLAG_FROM] = {"from", FLAG_TEXT, "BACKUP",
-                           "init --again: restore this backup or bucket"},
+                           "with --again: restore this backup or bucket"},
     [CLUSTER_FLAG_UNTIL] = {"until", FLAG_TEXT, "WHEN", "with --from: stop at a time or revision"},
     [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXT, "ID", "with --from: which store to restore"},
     [CLUSTER_FLAG_ABOVE] = {"above", FLAG_COUNT, "REVISION",
@@ -137,34 +136,95 @@ static int run_position(const char *path, const struct flag_value *values)
 #define WITH_RESTORE (WITH(UNTIL) | WITH(HISTORY) | WITH(ABOVE) | WITH(KEY_FILE))
 
 static const struct action {
-    const char *name;
-    bool needs_operand, takes_operand;
-    unsigned allowed_flags;
+    const char *name, *usage, *summary, *example;
     int (*run)(const char *operand, const struct flag_value *values);
+    unsigned allowed_flags;
+    bool takes_operand, needs_operand;
 } actions[] = {
-    {"init", false, false, WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_RESTORE | WITH_RECOVERY,
-     join_run_init},
-    {"join", true, true, WITH_NODE | WITH(YES), join_run_join},
-    {"leave", false, true, WITH(CONFIG), run_leave},
-    {"position", true, true, 0, run_position},
-    {"secret", false, false, 0, run_secret},
-    {"ca", false, true, 0, run_ca},
-    {"token", false, true, 0, run_token},
+    {"init", "init", "create a cluster from this machine's varved and its data",
+     "init --address a.example", join_run_init,
+     WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_RESTORE | WITH_RECOVERY},
+    {"join", "join HOST", "add this machine to the cluster of HOST",
+     "join a.example --secret-file secret", join_run_join, WITH_NODE | WITH(YES),
+     .takes_operand = true, .needs_operand = true},
+    {"leave", "leave [STORE]",
+     "make this machine a single server; with STORE, convert only that stopped store", "leave",
+     run_leave, WITH(CONFIG), .takes_operand = true},
+    {"position", "position STORE", "print the revision of a stopped store, to find the newest",
+     "position /var/lib/private/varve", run_position, .takes_operand = true, .needs_operand = true},
+    {"secret", "secret", "print a new secret", "secret", run_secret},
+    {"ca", "ca [FILE]", "print the CA for clients, from this machine's secret or FILE",
+     "ca > varve-ca.pem", run_ca, .takes_operand = true},
+    {"token", "token [FILE]", "print the admin token, from this machine's secret or FILE", "token",
+     run_token, .takes_operand = true},
 };
+
+/* Returns the action `name`, or NULL. */
+static const struct action *find_action(const char *name)
+{
+    for (size_t i = 0; i < ARRAY_COUNT(actions); i++)
+        if (strcmp(actions[i].name, name) == 0)
+            return &actions[i];
+    return NULL;
+}
+
+static void print_action_help(FILE *file, const struct action *action)
+{
+    char line[FLAG_TEXT_BYTES];
+    fprintf(file, "usage: varve-tool cluster %s\n%s\n", action->usage, action->summary);
+    for (unsigned i = 0; i < CLUSTER_FLAG_COUNT; i++)
+        if ((action->allowed_flags >> i & 1) != 0)
+            fprintf(file, "%s\n", flag_describe(&flags[i], line));
+    fprintf(file, "example: varve-tool cluster %s\n", action->example);
+}
+
+/* Prints the help of the first action that `arguments` name, or else lists all actions. */
+static void print_help(FILE *file, char **arguments)
+{
+    while (*arguments != NULL && find_action(*arguments) == NULL)
+        arguments++;
+    if (*arguments != NULL) {
+        print_action_help(file, find_action(*arguments));
+        return;
+    }
+
+    fprintf(file, "usage: varve-tool cluster %s\n", tool_cluster.arguments);
+    for (size_t i = 0; i < ARRAY_COUNT(actions); i++)
+        fprintf(file, "  %-15s %s\n", actions[i].usage, actions[i].summary);
+    fprintf(file, "Run varve-tool cluster ACTION --help for options and an example.\n");
+}
+
+/* Prints what is wrong, and the action's help. Returns TOOL_USAGE. */
+static int refuse(const struct action *action, const char *what)
+{
+    print_line(stderr, "varve-tool: %s", what);
+    print_action_help(stderr, action);
+    return TOOL_USAGE;
+}
+
+/* Suggests an action that is similar to `name`, or else lists all. Returns TOOL_USAGE. */
+static int refuse_unknown_action(const char *name)
+{
+    struct similar similar = {.typed = name};
+    for (size_t i = 0; i < ARRAY_COUNT(actions); i++)
+        (void)similar_offer(&similar, actions[i].name);
+    if (similar.nearest == NULL)
+        return tool_refuse(&tool_cluster, "there is no such action");
+    print_line(stderr, "varve-tool: there is no such action; did you mean %s?", similar.nearest);
+    return TOOL_USAGE;
+}
 
 /* Finds the action that operands[0] names, checks that the operand and the options fit it, and runs
  * it. Returns the exit code. */
 static int run_cluster(char **operands, const struct flag_value *values)
 {
-    const struct action *action = actions;
-    while (action < actions + ARRAY_COUNT(actions) && strcmp(action->name, operands[0]) != 0)
-        action++;
-    if (action == actions + ARRAY_COUNT(actions))
-        return tool_refuse(&tool_cluster, "there is no such action");
+    const struct action *action = find_action(operands[0]);
+    if (action == NULL)
+        return refuse_unknown_action(operands[0]);
     if (operands[1] == NULL && action->needs_operand)
-        return tool_refuse(&tool_cluster, "an argument is missing");
+        return refuse(action, "an argument is missing");
     if (operands[1] != NULL && !action->takes_operand)
-        return tool_refuse(&tool_cluster, "too many arguments");
+        return refuse(action, "too many arguments");
 
     unsigned given = 0;
     for (unsigned i = 0; i < CLUSTER_FLAG_COUNT; i++) {
@@ -172,13 +232,13 @@ static int run_cluster(char **operands, const struct flag_value *values)
             given |= 1u << i;
     }
     if ((given & ~action->allowed_flags) != 0)
-        return tool_refuse(&tool_cluster, "an option does not belong to this action");
+        return refuse(action, "an option does not belong to this action");
     if ((given & WITH(FROM)) != 0 && (given & WITH(AGAIN)) == 0)
-        return tool_refuse(&tool_cluster, "--from replaces the store, so it needs --again");
+        return refuse(action, "--from replaces the store, so it needs --again");
     if ((given & WITH_RECOVERY) != 0 && (given & WITH(AGAIN)) == 0)
-        return tool_refuse(&tool_cluster, "--hosts and --accept-data-loss need --again");
+        return refuse(action, "--hosts and --accept-data-loss need --again");
     if ((given & WITH_RESTORE) != 0 && (given & WITH(FROM)) == 0)
-        return tool_refuse(&tool_cluster, "--until, --history, --above and --key-file need --from");
+        return refuse(action, "--until, --history, --above and --key-file need --from");
     return action->run(operands[1], values);
 }
 
@@ -186,19 +246,12 @@ const struct tool_command tool_cluster = {
     .name = "cluster",
     .arguments = "ACTION [OPERAND]",
     .summary = "init, join or leave a cluster; print a secret, CA or token",
-    .details = "  init            create a cluster from this machine's varved and its data\n"
-               "  join HOST       add this machine to the cluster of HOST\n"
-               "  leave [STORE]   make this machine a single server; with STORE, convert only "
-               "that stopped store\n"
-               "  position STORE  print the revision of a stopped store, to find the newest\n"
-               "  secret          print a new secret\n"
-               "  ca [FILE]       print the CA for clients, from this machine's secret or FILE\n"
-               "  token [FILE]    print the admin token, from this machine's secret or FILE\n",
     .operand_count = 1,
     .optional_count = 1,
     .flags = flags,
     .flag_count = CLUSTER_FLAG_COUNT,
     .run = run_cluster,
+    .print_help = print_help,
 };
 
 /* varve-tool secure */

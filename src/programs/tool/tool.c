@@ -37,16 +37,21 @@ int tool_fail_reading(const char *what, enum varve_status status, const struct v
 {
     const int result = tool_fail(what, status, error);
     if (status == VARVE_LOCKED)
-        print_line(stderr, "varve-tool: stop its server first, or run varve backup: a running "
-                           "server makes its backups itself, and those can be verified");
+        print_line(stderr, "varve-tool: stop its server first, or run varve backup create: a "
+                           "running server makes its backups itself, and those can be verified");
     return result;
 }
 
-void tool_print_help(FILE *file, const struct tool_command *command)
+void tool_print_help(FILE *file, const struct tool_command *command, char **arguments)
 {
+    if (command->print_help != NULL) {
+        command->print_help(file, arguments);
+        return;
+    }
+
     char line[FLAG_TEXT_BYTES];
-    fprintf(file, "usage: varve-tool %s %s\n%s\n%s", command->name, command->arguments,
-            command->summary, command->details != NULL ? command->details : "");
+    fprintf(file, "usage: varve-tool %s %s\n%s\n", command->name, command->arguments,
+            command->summary);
     for (size_t i = 0; i < command->flag_count; i++)
         fprintf(file, "%s\n", flag_describe(&command->flags[i], line));
 }
@@ -54,6 +59,6 @@ void tool_print_help(FILE *file, const struct tool_command *command)
 int tool_refuse(const struct tool_command *command, const char *what)
 {
     print_line(stderr, "varve-tool: %s", what);
-    tool_print_help(stderr, command);
+    tool_print_help(stderr, command, (char *[]){NULL});
     return TOOL_USAGE;
 }

@@ -190,10 +190,10 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
 
     if (name == NULL)
         validator_report(&validator, "", NULL, "the member \"name\" is missing");
-    else if (!json_is_string(name) || !backup_name_may_be_new(tree_slice(name)))
+    else if (!json_is_string(name) || !backup_name_is_valid(tree_slice(name)))
         validator_report(&validator, "", "name",
                          "\"name\" must have 1 to %u characters of A-Z a-z 0-9 . _ - : +, and not "
-                         "begin with a dot, end with .partial, or be ls, get, rm or to",
+                         "begin with a dot or end with .partial",
                          BACKUP_NAME_BYTES - 1);
     if (validator.status == VARVE_OK) {
         memcpy(ret_name, json_string_value(name), json_string_length(name));

@@ -410,12 +410,6 @@ enum varve_status backup_folder_open_file(const struct service *service, const c
     return status;
 }
 
-bool backup_name_may_be_new(struct varve_slice name)
-{
-    return backup_name_is_valid(name) && !slice_is(name, "ls") && !slice_is(name, "get") &&
-           !slice_is(name, "rm") && !slice_is(name, "to");
-}
-
 bool backup_name_is_offsite(const char *name)
 {
     return slice_begins(varve_slice_str(name), varve_slice_str(VARVE_CLIENT_OFFSITE_PREFIX));

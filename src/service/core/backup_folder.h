@@ -21,8 +21,6 @@ struct varve_backup_info;
 
 /* Returns whether `name` may name a backup, and so is safe as a part of a path. */
 bool backup_name_is_valid(struct varve_slice name);
-/* The same, but refuses the words that `varve backup` takes for its commands. */
-bool backup_name_may_be_new(struct varve_slice name);
 /* Whether the name begins with VARVE_CLIENT_OFFSITE_PREFIX. */
 bool backup_name_is_offsite(const char *name);
 /* Returns whether `name` is that of a base: a full backup that `varve backup to` makes in order to

@@ -98,8 +98,8 @@ static enum exchange_outcome fail_backup(struct exchange *exchange, enum varve_s
         break;
     case VARVE_CORRUPT:
         (void)problem_set(problem, PROBLEM_CORRUPTION,
-                          "a store file is damaged (see the server log); varve backup --salvage "
-                          "(\"salvage\": true) backs up everything else");
+                          "a store file is damaged (see the server log); varve backup create "
+                          "--salvage (\"salvage\": true) backs up everything else");
         break;
     case VARVE_IO:
         (void)problem_set(problem, PROBLEM_BACKUP_FAILED,

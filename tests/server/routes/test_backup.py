@@ -166,8 +166,7 @@ class Backup(RouteCase):
             "a path": [".", "..", "a/b", "../a"],
             "a hidden file": [".hidden"],
             "a forbidden character": ["a b", "a\n", "ä", "a\0"],
-            "the suffix of unfinished backups": ["a.partial", ".partial"],
-            "a subcommand of `varve backup`": ["ls", "get", "rm", "to"]}
+            "the suffix of unfinished backups": ["a.partial", ".partial"]}
         before = sorted(os.listdir(self.backup_dir))
 
         for mistake, names in invalid_names.items():
@@ -421,7 +420,7 @@ class SeparateMounts(unittest.TestCase):
     def back_up_to_bucket(self):
         """Sends a base to a bucket on another disk, and returns the bucket's folder."""
         url, bucket = self.daemon.url, self.daemon.dir + "/bucket"
-        with subprocess.Popen([varve_path(), "--url", url, "backup", "to", bucket],
+        with subprocess.Popen([varve_path(), "--url", url, "backup", "to", bucket, "--keep=14d"],
                               env=clean_env(), stderr=subprocess.DEVNULL) as sender:
             try:
                 self.daemon.until(
@@ -440,7 +439,7 @@ class SeparateMounts(unittest.TestCase):
         store_mib = 10
         self.fill_store(mib=store_mib)
 
-        first = self.varve("backup", "first")
+        first = self.varve("backup", "create", "first")
         self.assertRegex(first.stderr, b"full copy.*[Cc]ross-device link")
         self.daemon.wait_for_log_lines("backup first: the backup is a full copy")
 

@@ -187,7 +187,7 @@ class Commands(Secured):
 
     def test_a_restore_neither_revives_a_revoked_token_nor_loses_a_newer_one(self):
         revoked = self.create_token("revoked")
-        self.varve("backup", "monday")
+        self.varve("backup", "create", "monday")
         self.varve("token", "revoke", "revoked")
         newer = self.create_token("newer")
 
@@ -204,7 +204,7 @@ class Commands(Secured):
         def replace_store_with(backup):
             return run_varve_tool("restore", "--replace", self.dir / backup, self.daemon.data_dir)
 
-        self.varve("backup", "monday")
+        self.varve("backup", "create", "monday")
         token = self.create_token("app")
         self.assertEqual(self.status_of_put(token, b"after-the-backup"), 200)
 

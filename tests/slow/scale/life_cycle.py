@@ -124,7 +124,8 @@ class LifeCycle:
 
     def make_first_base(self):
         with open(self.dir / "backup.log", "wb") as log:
-            self.backup = self.start_command("varve", "backup", "to", self.bucket, stderr=log)
+            self.backup = self.start_command("varve", "backup", "to", self.bucket, "--keep=14d",
+                                             stderr=log)
         while not self.bucket_spans():
             assert self.backup.poll() is None, "the backup has exited"
             time.sleep(1)

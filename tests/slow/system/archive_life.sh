@@ -51,7 +51,7 @@ export VARVE_CONFIG=a.conf
 wait_for varve health
 varve token create shop --scopes read,write --prefix shop/ >shop.token
 varve backup key >backup.key
-varve backup to ./bucket --key-file backup.key 2>backup.log &
+varve backup to ./bucket --keep 14d --key-file backup.key 2>backup.log &
 echo $! >backup.pid
 wait_for varve-tool drill ./bucket --key-file backup.key
 stop backup

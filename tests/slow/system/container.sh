@@ -84,7 +84,7 @@ inside $health 2>/dev/null && fail "the health command succeeds without a server
 
 start_container "http://$address/health/ready"
 [ "$(curl -s "http://$address/kv/user/1?raw")" = Ada ] || fail "the data is gone"
-inside varve backup monday || fail "the backup"
+inside varve backup create monday || fail "the backup"
 inside varve-tool drill /backups/monday || fail "the drill"
 stop_container
 inside varve-tool verify /data/store || fail "varve-tool verify"

@@ -57,7 +57,7 @@ systemctl reload varved
 has_value Ada
 
 # A local backup, then a restore drill, then a restore.
-varve backup monday
+varve backup create monday
 backup=$backups/monday
 varve-tool drill "$backup" /var/tmp/drill
 varve put user/1 Eve

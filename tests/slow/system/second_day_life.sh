@@ -91,12 +91,12 @@ END
 
 make_local_backups() {
     if [ "$layout" = usual ]; then
-        varve backup monday 2>&1 | grep 'full copy.*less than a tenth'
+        varve backup create monday 2>&1 | grep 'full copy.*less than a tenth'
         return
     fi
     for day in $(seq 14); do
         use_token "day-$day"
-        varve backup "day-$day"
+        varve backup create "day-$day"
     done
     [ "$(varve backup ls | grep -c day-)" = 14 ]
     note "there are 14 local backups"

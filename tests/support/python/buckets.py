@@ -108,7 +108,7 @@ class BackupProcess:
 
     def __init__(self, url, bucket, args, env, launcher=()):
         self.command = [*launcher, varve_path(), "--url", url, "backup", "to", str(bucket),
-                        "--interval=1s", *args]
+                        "--interval=1s", "--keep=14d", *args]  # the last value counts
         self.env = harness.clean_env(env)
         self.output = tempfile.NamedTemporaryFile("ab")
         self.process = None

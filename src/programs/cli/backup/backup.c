@@ -196,9 +196,13 @@ static void print_server_notes(const struct varve_client *client)
     json_decref(response);
 }
 
-/* Runs `varve backup [NAME]`: makes a backup, and prints where it is. `name` may be NULL. */
+/* Runs `varve backup create`: makes a backup, and prints where it is. `name` may be NULL. */
 static enum cli_exit create_backup(struct cli *cli, const char *name)
 {
+    if (name != NULL && strcmp(name, "-") == 0) /* elsewhere that names the standard output */
+        return cli_fail(CLI_USAGE,
+                        "a backup is a directory; varve export writes to standard output");
+
     struct varve_client *client = cli->store->client;
     char now[TIME_BYTES];
     struct backup made = {
@@ -472,151 +476,91 @@ static enum varve_status get_backup(const struct cli *cli, struct varve_client *
     return status;
 }
 
-/* Returns how many operands a subcommand takes, including its name, or 0 for any other word. */
-static int count_operands(const char *subcommand)
-{
-    if (strcmp(subcommand, "ls") == 0 || strcmp(subcommand, "key") == 0)
-        return 1;
-    if (strcmp(subcommand, "rm") == 0 || strcmp(subcommand, "to") == 0)
-        return 2;
-    if (strcmp(subcommand, "get") == 0 || strcmp(subcommand, "undo") == 0 ||
-        strcmp(subcommand, "versions") == 0)
-        return 3;
-    return 0;
-}
+/* The command */
+
+enum backup_subcommand { CREATE, LS, GET, RM, TO, KEY, UNDO, VERSIONS };
+
+static const char bucket_help[] =
+    "BUCKET is a folder, or s3://NAME/PREFIX. The credentials for S3 come from\n"
+    "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from AWS_PROFILE. Its address comes\n"
+    "from AWS_REGION or AWS_ENDPOINT_URL.\n";
+
+static const struct subcommand subcommands[] = {
+    [CREATE] = {"create", "[NAME]", "make a single backup on the server", "monday", 0, 1,
+                WITH(salvage) | WITH(stale)},
+    [LS] = {"ls", "[BUCKET]",
+            "list the server's backups, or the times that varve-tool restore finds in BUCKET",
+            "s3://my-bucket/shop", 0, 1, WITH(key_file), .details = bucket_help},
+    [GET] = {"get", "NAME DIR", "download a backup from the server", "monday /mnt/monday", 2, 2},
+    [RM] = {"rm", "NAME", "remove a backup from the server", "monday", 1, 1},
+    [TO] = {"to", "BUCKET --keep TIME", "back up continuously: copy the store and each change",
+            "s3://my-bucket/shop --keep 14d", 1, 1,
+            WITH(keep) | WITH(interval) | WITH(every) | WITH(key_file),
+            .required_options = WITH(keep), .details = bucket_help},
+    [KEY] = {"key", "", "print a new key for encrypting a bucket", "",
+             .details = "To save it: (umask 077 && set -C && varve backup key > backup.key)\n"},
+    [UNDO] = {"undo", "BUCKET|NAME PREFIX|--all",
+              "restore keys on the server: from BUCKET as of --until, or from a single backup",
+              "s3://my-bucket/shop user/ --until 1h", 1, 2,
+              WITH(until) | WITH(all) | WITH(overwrite) | WITH(yes) | WITH(history) | WITH(group) |
+                  WITH(key_file),
+              .details = bucket_help},
+    [VERSIONS] = {"versions", "BUCKET KEY", "list the values that a key has had",
+                  "s3://my-bucket/shop user/2 --since 1h", 2, 2,
+                  WITH(since) | WITH(history) | WITH(key_file), .details = bucket_help},
+    {NULL},
+};
 
 /* Runs ls, rm or get for the backups of a server. */
 static enum cli_exit run_on_server(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
-    const char *first = operands[0];
     if (client == NULL)
-        return cli_fail(CLI_USAGE, "varve backup %s is for the backups of a server", first);
+        return cli_fail(CLI_USAGE, "varve backup %s is for the backups of a server",
+                        subcommands[cli->subcommand].name);
+    if (GIVEN(cli, key_file))
+        return cli_fail(CLI_USAGE, "--key-file needs a bucket");
     /* The name becomes a part of the URL. */
-    if (count > 1 && !download_name_is_plain(operands[1]))
-        return cli_fail(CLI_USAGE, "no backup can be called %s; see varve backup ls", operands[1]);
+    if (count > 0 && !download_name_is_plain(operands[0]))
+        return cli_fail(CLI_USAGE, "no backup can be called %s; see varve backup ls", operands[0]);
 
-    if (strcmp(first, "ls") == 0)
+    if (cli->subcommand == LS)
         return cli_report(cli, list_backups(cli, client));
-    if (strcmp(first, "rm") == 0)
-        return cli_report(cli, request_backups(client, "DELETE", operands[1]));
-    return cli_report(cli, get_backup(cli, client, operands[1], operands[2]));
+    if (cli->subcommand == RM)
+        return cli_report(cli, request_backups(client, "DELETE", operands[0]));
+    return cli_report(cli, get_backup(cli, client, operands[0], operands[1]));
 }
 
-static enum cli_exit fail_usage(void)
-{
-    return cli_fail(CLI_USAGE,
-                    "usage: varve backup [NAME] [--salvage] [--stale] | ls [BUCKET] | get "
-                    "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME] | key | undo "
-                    "BUCKET PREFIX|--all --until WHEN | undo NAME PREFIX|--all | versions BUCKET "
-                    "KEY [--since WHEN]");
-}
-
-#define WITH_MAKE (WITH(salvage) | WITH(stale))
-#define WITH_SEND (WITH(key_file) | WITH(interval) | WITH(every) | WITH(keep))
-#define WITH_UNDO                                                                                  \
-    (WITH(key_file) | WITH(until) | WITH(history) | WITH(overwrite) | WITH(yes) | WITH(group) |    \
-     WITH(all))
-#define WITH_VERSIONS (WITH(key_file) | WITH(since) | WITH(history))
-
-/* Whether no option was given but the global ones and those in `allowed`. */
-static bool has_only_options(const struct cli *cli, uint64_t allowed)
-{
-    return (cli_given_options(cli) & ~(allowed | WITH_GLOBAL)) == 0;
-}
-
-/* Whether `word` is more likely a guess at a subcommand than the name of a new backup: a command of
- * varve, a word that other backup tools use, or a misspelling of a longer one of those. */
-static bool is_guess(const struct cli *cli, const char *word)
-{
-    static const char guesses[] =
-        " add all backup backups cancel cat check clean cleanup clear config copy create "
-        "describe diff dir disable download drill drop enable fetch find forget from gc history "
-        "init inspect key list ll load log logs make mount new prune pull purge push recover "
-        "remove repair restore resume revert rollback run schedule show size snapshots start "
-        "stat state status stop sync to undo upload usage validate verify versions view ";
-    char padded[DOWNLOAD_NAME_BYTES];
-    snprintf(padded, sizeof padded, " %s ", word);
-    if (strcasestr(guesses, padded) != NULL)
-        return true;
-    if (strpbrk(word, "0123456789") != NULL) /* version2 is a name */
-        return false;
-    struct similar similar = {.typed = word};
-    return command_find(cli, word) != NULL || similar_offer(&similar, "versions") ||
-           similar_offer(&similar, "restore") || similar_offer(&similar, "undo");
-}
-
-/* Runs `varve backup`: chooses the subcommand by the first operand, and checks its arguments. */
+/* Runs the chosen subcommand of `varve backup`. */
 static enum cli_exit backup(struct cli *cli, int count, char **operands)
 {
-    const char *first = count > 0 ? operands[0] : "";
-    const int needed = count_operands(first);
-    if (strcmp(first, "-") == 0) /* the user means standard output */
-        return cli_fail(CLI_USAGE,
-                        "a backup is a directory; varve export writes to standard output");
-
-    /* Any other word is the name of a new backup. That may be a full copy of the store, so somebody
-     * who only tries to remember a subcommand must not get one. */
-    if (needed == 0 && count <= 1) {
-        if (count == 1 && is_guess(cli, first)) {
-            cli_note(
-                "there is no `varve backup %s`, and no backup was made. `varve backup ls` lists "
-                "backups, and `varve-tool restore` restores one",
-                first);
-            return fail_usage();
-        }
-        if (!has_only_options(cli, WITH_MAKE))
-            return fail_usage();
-        return create_backup(cli, count > 0 ? first : NULL);
-    }
-
-    /* The subcommands that read or write a bucket. */
-    if (count == 2 && strcmp(first, "to") == 0 && has_only_options(cli, WITH_SEND))
-        return cli_backup_to(cli, operands[1]);
-    if (count == 2 && strcmp(first, "ls") == 0 && has_only_options(cli, WITH(key_file)))
-        return cli_backup_list_bucket(cli, operands[1]);
-    if (count >= 2 && strcmp(first, "undo") == 0 && has_only_options(cli, WITH_UNDO))
-        return cli_backup_undo(cli, operands[1], count == 3 ? operands[2] : NULL);
-    if (count == 3 && strcmp(first, "versions") == 0 && has_only_options(cli, WITH_VERSIONS))
-        return cli_backup_versions(cli, operands[1], operands[2]);
-
-    /* The other subcommands have no options. Wrong uses of those above also end here. */
-    if (count != needed || !has_only_options(cli, 0))
-        return fail_usage();
-    if (strcmp(first, "key") == 0)
+    switch ((enum backup_subcommand)cli->subcommand) {
+    case CREATE:
+        return create_backup(cli, count > 0 ? operands[0] : NULL);
+    case TO:
+        return cli_backup_to(cli, operands[0]);
+    case KEY:
         return cli_backup_key();
+    case UNDO:
+        return cli_backup_undo(cli, operands[0], count > 1 ? operands[1] : NULL);
+    case VERSIONS:
+        return cli_backup_versions(cli, operands[0], operands[1]);
+    case LS:
+        if (count > 0)
+            return cli_backup_list_bucket(cli, operands[0]);
+        break;
+    case GET:
+    case RM:
+        break;
+    }
     return run_on_server(cli, count, operands);
-}
-
-static void print_details(void)
-{
-    printf("  backup [NAME]        make a backup on the server\n"
-           "  backup ls            list the server's backups\n"
-           "  backup get NAME DIR  download a backup from the server\n"
-           "  backup rm NAME       remove a backup from the server\n"
-           "  backup to BUCKET     back up continuously: copy the store and each change\n"
-           "  backup ls BUCKET     show the points in time that varve-tool restore can recover\n"
-           "  backup key           print a new encryption key, for --key-file\n"
-           "  backup undo BUCKET PREFIX --until WHEN\n"
-           "                       restore these keys on the server to their state at WHEN\n"
-           "                       (with --all in place of PREFIX: all keys)\n"
-           "  backup undo NAME PREFIX\n"
-           "                       the same, from a single backup on the server or in a directory\n"
-           "  backup versions BUCKET KEY [--since WHEN]\n"
-           "                       list a key's value at WHEN, and each later change\n"
-           "\n"
-           "BUCKET is a folder, or s3://NAME/PREFIX. The credentials for S3 come from\n"
-           "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from AWS_PROFILE. Its address comes\n"
-           "from AWS_REGION or AWS_ENDPOINT_URL.\n");
 }
 
 const struct command command_backup = {
     .name = "backup",
-    .operands = "[NAME]",
+    .operands = "SUBCOMMAND ...",
     .summary = "make, list or download backups, or back up continuously to a bucket",
-    .options = WITH_MAKE | WITH_SEND | WITH_UNDO | WITH_VERSIONS,
-    .operands_max = 3,
     .needs = NEEDS_STORE,
     .run = backup,
-    .print_details = print_details,
+    .subcommands = subcommands,
 };

@@ -43,11 +43,11 @@ enum cli_exit cli_backup_key(void)
     return output_exit_status(output_format("%s\n", key));
 }
 
-/* Whether a duration is a number of minutes, such as 12m. Nobody takes 1h30m for months. */
-static bool is_in_minutes(const char *duration)
+/* Whether a valid duration has the unit m, as in 12m or 1h30m. Only ms could follow that. */
+static bool has_minutes(const char *duration)
 {
-    const char *unit = duration + strspn(duration, "0123456789");
-    return unit[0] == 'm' && unit[1] != 's';
+    const char *unit = strchr(duration, 'm');
+    return unit != NULL && unit[1] != 's';
 }
 
 enum cli_exit cli_backup_to(struct cli *cli, const char *address)
@@ -57,9 +57,6 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
                                         .interval_ms = NUMBER_OF(cli, interval),
                                         .every_ms = NUMBER_OF(cli, every),
                                         .keep_ms = NUMBER_OF(cli, keep),
-                                        .is_keep_default = !GIVEN(cli, keep),
-                                        .is_keep_in_minutes =
-                                            GIVEN(cli, keep) && is_in_minutes(TEXT_OF(cli, keep)),
                                         .log = stderr_log,
                                         .stop_requested = &stop_requested};
     struct varve_error error = {0};
@@ -67,10 +64,14 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
         return cli_fail(CLI_USAGE, "varve backup to needs a server, and does not run in the shell");
 
     /* Other backup tools take 6m for six months. */
+    if (has_minutes(TEXT_OF(cli, keep)))
+        return cli_fail(CLI_USAGE,
+                        "--keep %s: m could mean minutes or months; use s, h, d or w, as in 180d",
+                        TEXT_OF(cli, keep));
     if (options.keep_ms < options.every_ms && options.keep_ms < HOUR_MS)
         return cli_fail(CLI_USAGE,
                         "--keep %s is less than both --every and an hour, and would erase nearly "
-                        "all backups. m means minutes; for six months, write 180d",
+                        "all backups",
                         TEXT_OF(cli, keep));
 
     /* The command runs for months, so give the buffers of large uploads back to the system. */

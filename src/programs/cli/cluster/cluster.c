@@ -244,9 +244,7 @@ static bool read_slot_range(const char *text, unsigned *ret_first, unsigned *ret
            slot_set_count(&slots) == *ret_last - *ret_first + 1;
 }
 
-#define OPTIONS (WITH(to) | WITH(abort) | WITH(empty) | WITH(dry_run) | WITH(drop))
-
-enum subcommand {
+enum cluster_subcommand {
     STATUS,
     INIT,
     REMOVE_NODE,
@@ -259,82 +257,43 @@ enum subcommand {
     CONFIRM,
     ASSIGN
 };
-static const struct {
-    const char *name, *usage;
-    int operands_min, operands_max;
-    uint64_t options;
-    const char *summary;
-} subcommands[] = {
-    [STATUS] = {"status", " [--json]", 0, 0, WITH(json),
-                "show the nodes, and how many machines the cluster can lose"},
-    [INIT] =
-        {"init", "", 0, 0, 0,
-         "create a cluster that runs in containers; with systemd, use varve-tool cluster init"},
-    [REMOVE_NODE] = {"remove-node", " NAME", 1, 1, 0,
-                     "remove a node, whether it is lost or running"},
-    [RAISE_FORMAT] = {"raise-format", "", 0, 0, 0,
-                      "finish a rolling upgrade; this cannot be undone"},
-    [SHARD] = {"shard", " URL...", 1, SLOT_GROUPS_MAX, 0,
-               "combine several clusters into the groups of a sharded store"},
-    [ADD] = {"add", " URL", 1, 1, 0,
-             "add an empty cluster as a group, or update a group's addresses"},
-    [REMOVE] = {"remove", " GROUP", 1, 1, 0, "remove a group that has no slots"},
-    [MOVE] = {"move", " FIRST-LAST --to GROUP [--abort] [--json]", 1, 1,
-              WITH(to) | WITH(abort) | WITH(json), "move a range of slots to another group"},
-    [REBALANCE] = {"rebalance", " [--empty GROUP] [--dry-run] [--json]", 0, 0,
-                   WITH(empty) | WITH(dry_run) | WITH(json),
-                   "move slots until all groups have equal shares"},
-    [CONFIRM] = {"confirm", " GROUP [--drop]", 1, 1, WITH(drop),
-                 "let a restored group serve its slots, without waiting for lost groups"},
-    [ASSIGN] = {"assign", " FIRST-LAST --to GROUP", 1, 1, WITH(to),
-                "give slots that have no owner to a group"},
+
+/* --json is a global option. Since some subcommands list it, the others refuse it. */
+static const struct subcommand subcommands[] = {
+    [STATUS] = {"status", "", "show the nodes, and how many machines the cluster can lose",
+                "--url https://a.example:7070", 0, 0, WITH(json)},
+    [INIT] = {"init", "",
+              "create a cluster in containers; with systemd, use varve-tool cluster init",
+              "--url https://a.example:7070"},
+    [REMOVE_NODE] = {"remove-node", "NAME", "remove a node, whether it is lost or running", "c", 1,
+                     1},
+    [RAISE_FORMAT] = {"raise-format", "", "finish a rolling upgrade; this cannot be undone", ""},
+    [SHARD] = {"shard", "URL...", "combine several clusters into the groups of a sharded store",
+               "https://a.example:7070 https://d.example:7070", 1, SLOT_GROUPS_MAX},
+    [ADD] = {"add", "URL", "add an empty cluster as a group, or update a group's addresses",
+             "https://g.example:7070", 1, 1},
+    [REMOVE] = {"remove", "GROUP", "remove a group that has no slots", "west", 1, 1},
+    [MOVE] = {"move", "FIRST-LAST --to GROUP", "move a range of slots to another group",
+              "0-99 --to west", 1, 1, WITH(to) | WITH(abort) | WITH(json),
+              .required_options = WITH(to)},
+    [REBALANCE] = {"rebalance", "", "move slots until all groups have equal shares",
+                   "--empty west --dry-run", 0, 0, WITH(empty) | WITH(dry_run) | WITH(json)},
+    [CONFIRM] = {"confirm", "GROUP",
+                 "let a restored group serve its slots, without waiting for lost groups", "west", 1,
+                 1, WITH(drop)},
+    [ASSIGN] = {"assign", "FIRST-LAST --to GROUP", "give slots that have no owner to a group",
+                "0-99 --to west", 1, 1, WITH(to), .required_options = WITH(to)},
+    {NULL},
 };
 
-/* Prints the usage of the subcommand `which`, or of all if find_subcommand has found none. */
-static enum cli_exit fail_usage(size_t which)
-{
-    for (size_t i = 0; i < ARRAY_COUNT(subcommands); i++)
-        if (i == which || which == ARRAY_COUNT(subcommands))
-            (void)cli_fail(CLI_USAGE, "usage: varve cluster %s%s", subcommands[i].name,
-                           subcommands[i].usage);
-    return CLI_USAGE;
-}
-
-/* Returns the number of subcommands if there is none of that name. */
-static size_t find_subcommand(const char *name)
-{
-    size_t which = 0;
-    while (which < ARRAY_COUNT(subcommands) && strcmp(subcommands[which].name, name) != 0)
-        which++;
-    return which;
-}
-
-static bool takes_slots(size_t which)
-{
-    return which == MOVE || which == ASSIGN;
-}
-
-static bool has_valid_arguments(const struct cli *cli, size_t which, int operand_count)
-{
-    /* cli_run has accepted the options of all subcommands. */
-    const uint64_t foreign = (OPTIONS | WITH(json)) & ~subcommands[which].options;
-    if ((cli_given_options(cli) & foreign) != 0)
-        return false;
-    return operand_count >= subcommands[which].operands_min &&
-           operand_count <= subcommands[which].operands_max &&
-           (!takes_slots(which) || GIVEN(cli, to));
-}
-
-/* Runs `varve cluster`: finds the subcommand, checks its arguments, and runs it. */
+/* Runs the chosen subcommand of `varve cluster`. */
 static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
     unsigned first = 0, last = 0;
-    const size_t which = find_subcommand(count > 0 ? operands[0] : "");
-    if (which == ARRAY_COUNT(subcommands) || !has_valid_arguments(cli, which, count - 1))
-        return fail_usage(which);
-    if (takes_slots(which) && !read_slot_range(operands[1], &first, &last))
-        return cli_fail(CLI_USAGE, "%s: expected one range of slots within 0-%u", operands[1],
+    const bool takes_slots = cli->subcommand == MOVE || cli->subcommand == ASSIGN;
+    if (takes_slots && !read_slot_range(operands[0], &first, &last))
+        return cli_fail(CLI_USAGE, "%s: expected one range of slots within 0-%u", operands[0],
                         SLOT_COUNT - 1);
     if (client == NULL)
         return cli_fail(CLI_USAGE, "this command needs the URL of a node, not a directory");
@@ -343,23 +302,23 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     groups_free(client->groups);
     client->groups = NULL;
 
-    switch ((enum subcommand)which) {
+    switch ((enum cluster_subcommand)cli->subcommand) {
     case STATUS:
         break;
     case INIT:
         return cli_report(cli, cli_cluster_init(client));
     case REMOVE_NODE:
-        return cli_report(cli, cli_cluster_remove_node(client, operands[1]));
+        return cli_report(cli, cli_cluster_remove_node(client, operands[0]));
     case RAISE_FORMAT:
         return cli_report(cli, cli_cluster_raise_format(client));
     case SHARD:
-        return cli_report(cli, cli_cluster_shard(client, count - 1, operands + 1));
+        return cli_report(cli, cli_cluster_shard(client, count, operands));
     case ADD:
-        return cli_report(cli, cli_cluster_add(client, operands[1]));
+        return cli_report(cli, cli_cluster_add(client, operands[0]));
     case REMOVE:
-        return cli_report(cli, cli_cluster_remove(client, operands[1]));
+        return cli_report(cli, cli_cluster_remove(client, operands[0]));
     case CONFIRM:
-        return cli_report(cli, cli_cluster_confirm(client, operands[1], GIVEN(cli, drop)));
+        return cli_report(cli, cli_cluster_confirm(client, operands[0], GIVEN(cli, drop)));
     case ASSIGN:
         return cli_report(cli, cli_cluster_assign(client, first, last, TEXT_OF(cli, to)));
     case MOVE:
@@ -370,20 +329,11 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     return run_status(cli, client);
 }
 
-static void print_subcommands(void)
-{
-    for (size_t i = 0; i < ARRAY_COUNT(subcommands); i++)
-        printf("  varve cluster %s%s\n        %s\n", subcommands[i].name, subcommands[i].usage,
-               subcommands[i].summary);
-}
-
 const struct command command_cluster = {
     .name = "cluster",
     .operands = "SUBCOMMAND ...",
     .summary = "show or change the nodes of a cluster, its groups and its slots",
-    .options = OPTIONS,
-    .operands_max = OPERANDS_MANY,
     .needs = NEEDS_SERVER,
     .run = run_cluster,
-    .print_details = print_subcommands,
+    .subcommands = subcommands,
 };
