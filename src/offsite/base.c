@@ -22,7 +22,7 @@
 
 struct upload {
     struct base_request *request;
-    struct bucket *bucket;
+    struct bucket bucket; /* a handle that waits out outages */
     struct download download;
     struct download_list served;
     struct base base;
@@ -151,7 +151,7 @@ static enum varve_status file_put(struct upload *upload, const char *name)
         left_of(env_wall_ms(env_posix()), listed->modified_ms) < REUSE_MS)
         return VARVE_OK;
     upload->sent_bytes += upload->bytes.size;
-    return bucket_put(upload->bucket, name, buf_slice(&upload->bytes), upload->error);
+    return bucket_put(&upload->bucket, name, buf_slice(&upload->bytes), upload->error);
 }
 
 /* Downloads a file of the backup from the server, and uploads it to the bucket. `name` begins with
@@ -164,8 +164,8 @@ static enum varve_status file_copy(struct upload *upload, const struct backup_fi
     RETURN_UNLESS_OK(file_fetch(upload, path + strlen("/")));
 
     const struct varve_slice bytes = buf_slice(&upload->bytes);
-    if (upload->bucket->is_encrypted)
-        RETURN_UNLESS_OK(cipher_digest(&upload->bucket->cipher, bytes, digest, upload->error));
+    if (upload->bucket.is_encrypted)
+        RETURN_UNLESS_OK(cipher_digest(&upload->bucket.cipher, bytes, digest, upload->error));
     else
         RETURN_UNLESS_OK(object_digest(bytes, digest, upload->error));
     return file_put(upload, name);
@@ -238,7 +238,7 @@ static enum varve_status base_put(struct upload *upload)
         return error_no_memory(upload->error);
 
     RETURN_UNLESS_OK(
-        catalog_put(upload->bucket, &object, buf_slice(&upload->bytes), upload->error));
+        catalog_put(&upload->bucket, &object, buf_slice(&upload->bytes), upload->error));
     log_write(upload->request->log, VARVE_LOG_INFO,
               "the base at revision %" PRIu64 " is complete: %zu files, %" PRIu64
               " bytes, of which %" PRIu64 " were sent",
@@ -263,6 +263,12 @@ static enum varve_status backup_upload(struct upload *upload, const char *path, 
     if (!job_wait_sent(request->job, request->connection, upload->base.list.revision))
         return error_set(upload->error, VARVE_UNREACHABLE,
                          "the changes up to the new base have not been sent");
+
+    /* Wait out an outage of the bucket: for another base, the server would read its whole store. */
+    const struct retry_policy policy = {RETRY_OUTAGE_MS, *request->log,
+                                        request->job->options->stop_requested};
+    RETURN_UNLESS_OK(
+        bucket_copy(request->catalog->bucket, &policy, &upload->bucket, upload->error));
     RETURN_UNLESS_OK(files_send(upload));
     return base_put(upload);
 }
@@ -272,15 +278,13 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
     char path[PATH_BYTES];
     struct varve_client *client = request->client;
     struct varve_client_backup made = {0};
-    struct upload upload = {.request = request,
-                            .bucket = request->catalog->bucket,
-                            .download = {.client = client, .route = ROUTE},
-                            .error = ret_error};
-    const char *name = backup_path_write(upload.bucket, path);
+    struct upload upload = {
+        .request = request, .download = {.client = client, .route = ROUTE}, .error = ret_error};
+    const char *name = backup_path_write(request->catalog->bucket, path);
 
     /* Remove the backup of an earlier attempt. If that fails, so does the next call, and says
      * why. */
-    (void)!base_clear(client, upload.bucket, NULL);
+    (void)!base_clear(client, request->catalog->bucket, NULL);
     enum varve_status status =
         server_fail(client, varve_client_backup(client, name, /* flags */ 0, &made), ret_error);
 
@@ -299,9 +303,10 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
      * next base or the next start does it. */
     const atomic_bool *stop_requested = client->stop_requested;
     client->stop_requested = NULL;
-    (void)!base_clear(client, upload.bucket, NULL);
+    (void)!base_clear(client, request->catalog->bucket, NULL);
     client->stop_requested = stop_requested;
 
+    bucket_close(&upload.bucket);
     download_list_deinit(&upload.served);
     base_deinit(&upload.base);
     buf_deinit(&upload.bytes);

@@ -40,7 +40,7 @@ struct job_state {
     /* From the subscriber: the number of its open connection to the feed, or 0. The revision of the
      * state that it has sent counts only if it was sent on that connection. */
     uint64_t connection, sent_connection, sent_revision;
-    bool is_upload_failing; /* from the subscriber: the bucket has not taken its last changes */
+    bool is_upload_failing; /* from the subscriber: the bucket refuses changes, or stays down */
 };
 
 struct job {

@@ -72,13 +72,20 @@ static enum varve_status changes_flush(struct subscriber *subscriber, struct var
     if (subscriber->next.last == subscriber->next.since) /* the object is empty */
         return VARVE_OK;
 
+    const struct s3 *s3 = subscriber->bucket.s3;
+    const uint64_t begun_ms = monotonic_ms();
     for (uint64_t pause_ms = 0;;) {
         const enum varve_status status = changes_put(subscriber, ret_error);
         if (status == VARVE_OK)
             break;
         if (status == VARVE_CONFLICT)
             return status;
-        job_set_upload_failing(subscriber->job);
+
+        /* A base that waits for these changes is dropped once uploads count as failing. */
+        const bool is_short_outage =
+            s3 != NULL && s3_has_outage(s3) && monotonic_ms() - begun_ms < RETRY_OUTAGE_MS;
+        if (!is_short_outage)
+            job_set_upload_failing(subscriber->job);
         job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
         pause_ms = job_next_pause_ms(pause_ms, JOB_PAUSE_MS_MAX);
         if (!job_wait(subscriber->job, pause_ms))

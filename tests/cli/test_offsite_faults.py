@@ -7,10 +7,11 @@ import pathlib
 import random
 import re
 import shutil
+import threading
 import time
 
 import harness
-from buckets import AWS_KEYS, FolderAsS3, age_files, export, format_utc
+from buckets import AWS_KEYS, FolderAsS3, Lifecycle, age_files, export, forge_changes, format_utc
 from cli_case import UNREACHABLE_URL
 from exit_status import ToolExit, VarveExit
 from nemesis import ALWAYS, Switches
@@ -377,7 +378,8 @@ class Credentials(OffsiteCase):
 
     def setUp(self):
         super().setUp()
-        self.s3 = self.serve_with_lifecycle()
+        self.storage = self.serve_as_s3(FolderAsS3(self.dir))
+        self.s3 = self.serve_as_s3(Lifecycle(self.storage.server_port))
         self.env |= dict.fromkeys([*AWS_KEYS, "AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"])
         self.env |= {"HOME": str(self.dir), "AWS_PROFILE": "shop"}
         (self.dir / ".aws").mkdir()
@@ -425,6 +427,23 @@ class Credentials(OffsiteCase):
         self.use_credential_process(SessionToken="t", Expiration="2999-01-01T00:00:00+00:00")
         self.run_tool("drill")
         self.assertEqual(len(self.process_runs.read_text().splitlines()), 1)
+
+    def test_parallel_downloads_share_one_renewal_of_their_keys(self):
+        self.use_credential_process(SessionToken="first")
+        self.back_up_until(revision=0).stop()
+        forge_changes(self.folder, range(1, 33))  # enough for each of the 16 connections
+        self.process_runs.unlink()
+        is_first_file = threading.Lock()
+
+        def expire_the_token_at_the_first_file(_method, key):
+            if "/files/" in key and is_first_file.acquire(blocking=False):
+                self.use_credential_process(SessionToken="second")
+                self.s3.token = "second"
+        self.storage.hook = expire_the_token_at_the_first_file
+
+        self.run_tool("drill")
+
+        self.assertEqual(len(self.process_runs.read_text().splitlines()), 2)  # one for each token
 
     def test_the_most_specific_endpoint_of_the_environment_and_the_profile_is_used(self):
         """`self.spans()` lists the bucket, which works only through the right endpoint."""

@@ -91,6 +91,22 @@ class UnreliableServer(SharedBackupCase):
 
         self.assertEqual(self.restored_keys(), [b"a"])
 
+    def test_a_404_that_is_not_no_such_key_counts_as_an_outage(self):
+        responses = [(404, b"404 page not found"), (404, b"<Error><Code>NoRoute</Code></Error>")]
+        table = self.largest_file().name
+        self.s3.hook = lambda method, key: responses.pop() if table in key and responses else None
+
+        self.assertEqual(self.restored_keys(), [b"a"])
+        self.assertEqual(responses, [])
+
+    def test_a_missing_bucket_fails_a_restore_without_a_wait(self):
+        self.s3.hook = lambda method, key: (404, b"<Error><Code>NoSuchBucket</Code></Error>")
+
+        message = self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
+
+        self.assertIn("NoSuchBucket", message)
+        self.assertNotIn("trying again", message)
+
     def test_a_restore_trusts_no_listing_that_may_be_incomplete(self):
         """It would take the last object that it has seen for the end of the backup."""
         flaws = {
@@ -106,6 +122,39 @@ class UnreliableServer(SharedBackupCase):
             message = self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
 
             self.assertIn("not a complete listing", message, name)
+
+
+class ThrottledUploads(OffsiteCase):
+    """The server reads its whole store for each base, so a short outage must not cost one."""
+
+    def setUp(self):
+        super().setUp()
+        self.s3 = self.serve_as_s3(FolderAsS3(self.dir))
+
+    def assert_first_base_outlasts_throttling_of(self, part_of_key):
+        """Throttles these uploads until the sender logs a failure, after its quick retries."""
+        def hook(method, key):
+            if key.endswith(".zst") and not self.objects("changes"):
+                self.put("a")  # at the start of the span, so the base has to wait for this change
+                return None
+            return 503 if method == "PUT" and part_of_key in key else None
+        self.s3.hook = hook
+        sender = self.start_backup([self.daemon])
+        sender.until(lambda: "responded with 503" in sender.log())
+
+        self.s3.hook = accept_all
+        self.wait_until_restorable(sender, revision=1)
+
+        self.assertEqual(sender.log().count("making the first base"), 1, sender.log())
+
+    def test_a_base_outlasts_the_throttling_of_its_files(self):
+        self.assert_first_base_outlasts_throttling_of("/files/")
+
+    def test_a_base_outlasts_the_throttling_of_its_list(self):
+        self.assert_first_base_outlasts_throttling_of("/base/")
+
+    def test_a_base_outlasts_the_throttling_of_the_changes_before_it(self):
+        self.assert_first_base_outlasts_throttling_of("/changes/")
 
 
 class Interruptions(OffsiteCase):

@@ -11,11 +11,12 @@ import threading
 import pytest
 
 import harness
-from buckets import FolderAsS3, age_files, export, forge_changes, url_of
+from buckets import NO_SUCH_KEY, FolderAsS3, age_files, export, forge_changes, url_of
 from cli_case import run_on_terminal
 from constants import MIB
 from exit_status import ToolExit
 from harness import b64
+from nemesis import fault_switches
 from offsite_case import OffsiteCase, cut_last_byte, refuse_new_bases, wait_for_more_bases
 from programs import run_varve, varve_path
 
@@ -98,7 +99,7 @@ class Downloads(WorkCase):
         name = self.changes[50].name
 
         for status, code, reason in ((403, ToolExit.OTHER_FAILURE, "responded with 403"),
-                                     (404, ToolExit.DAMAGED, "is missing")):
+                                     ((404, NO_SUCH_KEY), ToolExit.DAMAGED, "is missing")):
             self.s3.hook = lambda method, key: status if name in key else None
 
             self.assertRegex(self.assert_restore_fails(code=code), "%s: .*%s" % (name, reason))
@@ -172,6 +173,23 @@ class Memory(WorkCase):
 
         # Two fit into the window. The third may begin when the restore takes the first.
         self.assertEqual(requested & set(changes[3:]), set())
+
+    def test_on_a_small_machine_a_large_object_is_fetched_only_when_it_is_needed(self):
+        self.back_up_until(revision=0).stop()
+        first, *later = [path.name for path in forge_changes(self.folder, range(1, 11))]
+        switches = fault_switches(self.daemon.dir)
+        switches.set("memory_mib", 128)
+        self.env |= switches.env()
+        self.let_listing_claim_size_of_changes(17 * MIB)  # more than an eighth of the memory
+        requested = set()
+
+        def refuse_the_first(_method, key):
+            requested.add(os.path.basename(key))
+            return 403 if first in key else None
+        self.s3.hook = refuse_the_first
+        self.assert_restore_fails(code=ToolExit.OTHER_FAILURE)
+
+        self.assertEqual(requested & {first, *later}, {first})
 
 
 class Tables(WorkCase):

@@ -40,7 +40,7 @@ MUST_CHECK enum varve_status bucket_open(struct bucket *bucket,
                                          const struct bucket_options *options,
                                          struct varve_error *ret_error);
 /* Sets up `ret_copy` as a second handle to an open bucket, with another policy, for another thread.
- * VARVE_NO_MEMORY. Call bucket_close even after a failure. */
+ * VARVE_NO_MEMORY. Call bucket_close even after a failure, and before that of the original. */
 MUST_CHECK enum varve_status bucket_copy(const struct bucket *bucket,
                                          const struct retry_policy *policy, struct bucket *ret_copy,
                                          struct varve_error *ret_error);

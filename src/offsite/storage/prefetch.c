@@ -9,11 +9,14 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "os/sync.h"
+#include "os/system.h"
 #include "os/thread_pool.h"
 
 #define SLOTS 16u
 #define WINDOW_BYTES (UINT64_C(160) << 20) /* has room for two tables of the default size */
+#define MEMORY_FRACTION 8u /* the window takes at most one in this many bytes of the limit */
 #define STOP_POLL_MS 100u
 
 struct wanted {
@@ -42,6 +45,7 @@ struct prefetch {
     size_t started;        /* the number of objects whose download has begun */
     _Atomic size_t taken;  /* the number of objects that the caller has got */
     uint64_t window_bytes; /* of the objects that are started, and not taken */
+    uint64_t window_bytes_max;
     atomic_bool stop_requested;
 
     struct mutex lock; /* a leaf */
@@ -79,6 +83,7 @@ enum varve_status prefetch_new(struct bucket *bucket, struct prefetch **ret_pref
     if (prefetch == NULL)
         return error_no_memory(ret_error);
     prefetch->bucket = bucket;
+    prefetch->window_bytes_max = min_u64(WINDOW_BYTES, memory_limit_of_process() / MEMORY_FRACTION);
     mutex_init(&prefetch->lock);
     cond_init(&prefetch->slot_is_done);
 
@@ -120,14 +125,16 @@ void prefetch_free(struct prefetch *prefetch)
 }
 
 /* Starts the downloads of the next objects, as far as slots and memory are free. An object that is
- * larger than the window is downloaded alone. */
-static void window_fill(struct prefetch *prefetch)
+ * larger than the window is downloaded alone, and only while the caller waits for it, because until
+ * then the caller holds the previous one. */
+static void window_fill(struct prefetch *prefetch, bool is_caller_waiting)
 {
     const struct wanted *all = (const void *)prefetch->wanted.data;
     const size_t count = prefetch->wanted.size / sizeof *all, taken = atomic_load(&prefetch->taken);
     for (; prefetch->started < count && prefetch->started < taken + SLOTS; prefetch->started++) {
         const struct wanted *next = &all[prefetch->started];
-        if (prefetch->started > taken && prefetch->window_bytes + next->bytes > WINDOW_BYTES)
+        const bool is_needed_now = is_caller_waiting && prefetch->started == taken;
+        if (!is_needed_now && prefetch->window_bytes + next->bytes > prefetch->window_bytes_max)
             return;
 
         /* Allocate on this thread, or malloc would keep freed buffers for each worker. After a
@@ -149,7 +156,7 @@ enum varve_status prefetch_add(struct prefetch *prefetch, const char *name, uint
     snprintf(wanted.name, sizeof wanted.name, "%s", name);
     if (buf_append(&prefetch->wanted, &wanted, sizeof wanted) != VARVE_OK)
         return error_no_memory(ret_error);
-    window_fill(prefetch);
+    window_fill(prefetch, /* is_caller_waiting */ false);
     return VARVE_OK;
 }
 
@@ -171,12 +178,14 @@ static void slot_wait(struct prefetch *prefetch, const struct slot *slot)
 enum varve_status prefetch_get(struct prefetch *prefetch, const char *name, size_t max_bytes,
                                struct buf *out, struct varve_error *ret_error)
 {
+    buf_deinit(out); /* first, so that its memory does not add to the window's */
+    window_fill(prefetch, /* is_caller_waiting */ true);
+
     const size_t taken = atomic_load(&prefetch->taken);
     struct slot *slot = &prefetch->slots[taken % SLOTS];
     if (taken == prefetch->started || strcmp(slot->wanted.name, name) != 0)
         return bucket_get(prefetch->bucket, name, max_bytes, out, ret_error);
 
-    buf_deinit(out); /* before the wait, so that its memory does not add to the window's */
     slot_wait(prefetch, slot);
     if (atomic_load(&prefetch->stop_requested))
         return bucket_fail(prefetch->bucket, name, VARVE_CANCELLED, ret_error, "cannot be read: %s",
@@ -189,6 +198,6 @@ enum varve_status prefetch_get(struct prefetch *prefetch, const char *name, size
     slot->content = (struct buf){0};
     prefetch->window_bytes -= slot->wanted.bytes;
     atomic_store(&prefetch->taken, taken + 1);
-    window_fill(prefetch);
+    window_fill(prefetch, /* is_caller_waiting */ false);
     return status;
 }

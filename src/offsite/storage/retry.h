@@ -8,6 +8,9 @@
 
 #include "os/log.h"
 
+/* How long a restore, or the upload of a base, waits for a bucket that has an outage. */
+#define RETRY_OUTAGE_MS (UINT64_C(5) * 60 * 1000)
+
 /* A zeroed struct allows five attempts, with pauses of 1.5 seconds in all. */
 struct retry_policy {
     uint64_t patience_ms;              /* continue for this long after the first failure */

@@ -32,6 +32,16 @@
 #define MD5_BYTES 16u
 #define CODE_BYTES 65u
 
+/* The credentials that a handle shares with its copies, so that one renewal serves them all. */
+struct shared_keys {
+    struct mutex lock; /* guards all below; a leaf, held while credential_process runs */
+    struct aws_credentials credentials;
+    uint64_t renew_ms;        /* when to read them again, by monotonic_ms */
+    uint64_t renewals;        /* attempts so far */
+    enum varve_status status; /* of the last attempt */
+    struct varve_error error;
+};
+
 struct s3 {
     struct varve_client *client;
     char place[PLACE_BYTES];      /* BUCKET or BUCKET/PREFIX */
@@ -44,8 +54,11 @@ struct s3 {
     int http_status;
     char code[CODE_BYTES];
 
+    struct shared_keys *shared;
+    bool is_copy; /* it only borrows `shared` */
+    /* As in `shared`, when this handle last looked. It signs with these, without the lock. */
     struct aws_credentials credentials;
-    uint64_t renew_ms; /* when to read them again, by monotonic_ms */
+    uint64_t renewals;
 };
 
 static bool consists_of(const char *text, const char *characters, size_t max_bytes)
@@ -83,14 +96,34 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
     return varve_client_open(&options, &s3->client, ret_error);
 }
 
-/* Reads the credentials, and plans to do so again after half of the time that they have left. */
-static enum varve_status credentials_renew(struct s3 *s3, struct varve_error *ret_error)
+/* Reads the credentials, and plans to do so again after half of the time that they have left. The
+ * caller holds the lock. */
+static void shared_keys_renew(struct shared_keys *shared)
 {
-    const enum varve_status status = aws_credentials_read(&s3->credentials, ret_error);
-    const uint64_t left_ms = left_of(s3->credentials.expires_ms, env_wall_ms(env_posix()));
-    s3->renew_ms = UINT64_MAX;
-    if (s3->credentials.expires_ms != 0)
-        s3->renew_ms = monotonic_ms() + max_u64(left_ms / 2, RENEW_MS_MIN);
+    shared->status = aws_credentials_read(&shared->credentials, &shared->error);
+    shared->renewals++;
+    const uint64_t left_ms = left_of(shared->credentials.expires_ms, env_wall_ms(env_posix()));
+    shared->renew_ms = UINT64_MAX;
+    if (shared->credentials.expires_ms != 0)
+        shared->renew_ms = monotonic_ms() + max_u64(left_ms / 2, RENEW_MS_MIN);
+}
+
+/* Copies the shared credentials into the handle. Renews them first if that is due, or if the server
+ * has refused the handle's, and no other handle has renewed them since. Returns the status of the
+ * last renewal; after a failure, the handle has the keys from before it. */
+static enum varve_status credentials_update(struct s3 *s3, bool were_refused,
+                                            struct varve_error *ret_error)
+{
+    struct shared_keys *shared = s3->shared;
+    mutex_lock(&shared->lock);
+    if (monotonic_ms() >= shared->renew_ms || (were_refused && s3->renewals == shared->renewals))
+        shared_keys_renew(shared);
+    s3->credentials = shared->credentials;
+    s3->renewals = shared->renewals;
+    const enum varve_status status = shared->status;
+    if (status != VARVE_OK && ret_error != NULL)
+        *ret_error = shared->error;
+    mutex_unlock(&shared->lock);
     return status;
 }
 
@@ -115,9 +148,14 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
                          "write s3://BUCKET/PREFIX, with letters, digits and . _ - /");
 
     struct s3 *s3 = calloc(1, sizeof *s3);
-    if (s3 == NULL)
+    if (s3 != NULL)
+        s3->shared = calloc(1, sizeof *s3->shared); /* with renew_ms 0, a renewal is due at once */
+    if (s3 == NULL || s3->shared == NULL) {
+        free(s3);
         return error_no_memory(ret_error);
-    enum varve_status status = credentials_renew(s3, ret_error);
+    }
+    mutex_init(&s3->shared->lock);
+    enum varve_status status = credentials_update(s3, /* were_refused */ false, ret_error);
 
     const char *region = aws_variable("AWS_REGION", "AWS_DEFAULT_REGION");
     if (region == NULL)
@@ -146,6 +184,7 @@ enum varve_status s3_copy(const struct s3 *s3, const struct retry_policy *policy
     if (copy == NULL)
         return status_raise(VARVE_NO_MEMORY);
     *copy = *s3;
+    copy->is_copy = true;
     if (client_copy(s3->client, &copy->client) != VARVE_OK) {
         free(copy);
         return status_raise(VARVE_NO_MEMORY);
@@ -160,6 +199,10 @@ void s3_close(struct s3 *s3)
     if (s3 == NULL)
         return;
     varve_client_close(s3->client);
+    if (!s3->is_copy) {
+        mutex_deinit(&s3->shared->lock);
+        free(s3->shared);
+    }
     free(s3);
 }
 
@@ -184,6 +227,24 @@ static bool curl_signs_all_fields(void)
     return curl_version_info(CURLVERSION_NOW)->version_num >= CURL_VERSION_BITS(7, 86, 0);
 }
 
+/* Returns what an error response means, by its HTTP status and S3's error code, which may be empty.
+ * VARVE_NOT_FOUND: the object is missing. VARVE_IO: an outage, which may pass. VARVE_INVALID: a
+ * refusal. */
+static enum varve_status status_of_response(int http_status, const char *code)
+{
+    if (http_status == 404 && strcmp(code, "NoSuchKey") == 0)
+        return VARVE_NOT_FOUND;
+    if (strcmp(code, "NoSuchBucket") == 0)
+        return VARVE_INVALID;
+
+    /* Any other 404 may come from a proxy, while the server behind it restarts. With 409, S3 says
+     * that another request for the object is in progress. */
+    const bool is_outage = http_status >= 500 || http_status == 404 || http_status == 408 ||
+                           http_status == 409 || http_status == 429 ||
+                           strcmp(code, "RequestTimeout") == 0;
+    return is_outage ? VARVE_IO : VARVE_INVALID;
+}
+
 /* Turns S3's error response into the client's failure, with a hint at the likely cause, and returns
  * its status. Of the body it uses only the error code, because the rest may repeat the request,
  * with the id of the key. */
@@ -201,11 +262,6 @@ static enum varve_status fail_with_response(struct s3 *s3)
         return request_fail(client, VARVE_CORRUPT,
                             "it is archived; retrieve it first, as with aws s3api restore-object");
 
-    /* VARVE_NOT_FOUND stands only for a missing object. */
-    enum varve_status status = http_status >= 500 ? VARVE_IO : VARVE_INVALID;
-    if (http_status == 404 && strcmp(code, "NoSuchBucket") != 0)
-        status = VARVE_NOT_FOUND;
-
     const char *hint = "";
     if (strcmp(code, "ExpiredToken") == 0 && !s3->credentials.is_renewable)
         hint = "; keys in the environment cannot be renewed, so use a profile";
@@ -216,8 +272,8 @@ static enum varve_status fail_with_response(struct s3 *s3)
         hint = "; check the keys, their rights, and this machine's clock";
     else if (http_status == 301 || strcmp(code, "AuthorizationHeaderMalformed") == 0)
         hint = "; check AWS_REGION";
-    return request_fail(client, status, "%s responded with %d %s%s", nodes_url(client->nodes),
-                        http_status, code, hint);
+    return request_fail(client, status_of_response(http_status, code), "%s responded with %d %s%s",
+                        nodes_url(client->nodes), http_status, code, hint);
 }
 
 struct receiver {
@@ -233,12 +289,10 @@ static enum varve_status receive(void *context, struct varve_slice part)
     return buf_append_slice(to->out, part);
 }
 
-static bool is_transient_failure(const struct s3 *s3)
+bool s3_has_outage(const struct s3 *s3)
 {
-    const struct varve_client_failure *failure = &s3->client->failure;
-    return failure->status == VARVE_UNREACHABLE || s3->http_status >= 500 ||
-           s3->http_status == 429 || s3->http_status == 408 ||
-           strcmp(s3->code, "RequestTimeout") == 0 ||
+    return s3->client->failure.status == VARVE_UNREACHABLE ||
+           status_of_response(s3->http_status, s3->code) == VARVE_IO ||
            (strcmp(s3->code, "ExpiredToken") == 0 && s3->credentials.is_renewable);
 }
 
@@ -269,8 +323,7 @@ static enum varve_status send_signed(struct s3 *s3, struct request request)
 static enum varve_status send_and_renew(struct s3 *s3, const struct request *request)
 {
     /* If this fails, the old keys may still work. Once they do not, the failure shows below. */
-    if (monotonic_ms() >= s3->renew_ms)
-        (void)credentials_renew(s3, NULL);
+    (void)credentials_update(s3, /* were_refused */ false, NULL);
 
     /* Keys from a file have no known expiry, and servers report expired keys with different codes.
      * So any refusal up to HTTP status 403 may mean that. */
@@ -280,7 +333,7 @@ static enum varve_status send_and_renew(struct s3 *s3, const struct request *req
         return status;
 
     struct varve_error error = {0};
-    if (credentials_renew(s3, &error) != VARVE_OK)
+    if (credentials_update(s3, /* were_refused */ true, &error) != VARVE_OK)
         return request_fail(s3->client, VARVE_UNREACHABLE, "the keys cannot be renewed: %s%s%s",
                             error.path, error.path[0] != '\0' ? ": " : "", error.text);
     return send_signed(s3, *request);
@@ -308,8 +361,7 @@ static enum varve_status send_with_retries(struct s3 *s3, const char *name, stru
     do {
         status = send_and_renew(s3, request);
         snprintf(reason, sizeof reason, "s3://%s/%s: %s", s3->place, name, s3_reason(s3));
-    } while (status != VARVE_OK && is_transient_failure(s3) &&
-             retry_wait(&retry, &s3->policy, reason));
+    } while (status != VARVE_OK && s3_has_outage(s3) && retry_wait(&retry, &s3->policy, reason));
     request->headers[0] = NULL;
     return status;
 }

@@ -22,18 +22,21 @@ struct s3;
 MUST_CHECK enum varve_status s3_open(const char *place, const struct retry_policy *policy,
                                      struct s3 **ret_s3, struct varve_error *ret_error);
 /* Creates a handle with the same settings and credentials, and a connection of its own, for another
- * thread. The caller frees it with s3_close. VARVE_NO_MEMORY. */
+ * thread. They share each renewal of the credentials, so the caller frees the copy with s3_close
+ * before the original. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status s3_copy(const struct s3 *s3, const struct retry_policy *policy,
                                      struct s3 **ret_copy);
 void s3_close(struct s3 *s3); /* accepts NULL */
 
 /* Why the last request has failed. It never contains a key. */
 const char *s3_reason(const struct s3 *s3);
+/* Whether the last request, which has failed, may succeed later without the operator's help. */
+bool s3_has_outage(const struct s3 *s3);
 
 /* Uploads `bytes` as the object `name`. */
 MUST_CHECK enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice bytes);
-/* Replaces the content of `out`. VARVE_NOT_FOUND. VARVE_TOO_LARGE: it has more than `max_bytes`.
- * VARVE_CORRUPT: it is archived. */
+/* Replaces the content of `out`. VARVE_NOT_FOUND: S3 itself says so. VARVE_TOO_LARGE: it has more
+ * than `max_bytes`. VARVE_CORRUPT: it is archived. */
 MUST_CHECK enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes,
                                     struct buf *out);
 /* May fail with VARVE_NOT_FOUND. */

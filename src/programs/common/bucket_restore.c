@@ -14,8 +14,6 @@
 #include "programs/common/progress.h"
 #include "json/digits.h"
 
-#define RETRY_LIMIT_MS (UINT64_C(5) * 60 * 1000) /* for each request to the bucket */
-
 static void log_line(void *context, enum varve_log_level level, const char *text)
 {
     const struct bucket_restore *job = context;
@@ -188,7 +186,7 @@ enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_e
     const struct bucket_options place = {
         .address = job->address,
         .key_file = job->key_file,
-        .retry = {RETRY_LIMIT_MS, job->request.log, job->stop_requested}};
+        .retry = {RETRY_OUTAGE_MS, job->request.log, job->stop_requested}};
     RETURN_UNLESS_OK(bucket_open(&job->bucket, &place, ret_error));
     RETURN_UNLESS_OK(catalog_read(&job->catalog, &job->bucket, ret_error));
     if (job->catalog.history_count == 0)

@@ -359,7 +359,7 @@ class ServerCase(BucketCase):
 class FolderAsS3(http.server.ThreadingHTTPServer):
     """Serves `root` as the bucket "bucket", in pages of `page_size` objects. It checks the digest
     of a body and, if botocore is installed, the signature. `hook(method, key)` may return a status
-    to respond with."""
+    to respond with, or a status and a body."""
 
     request_queue_size = 64  # a restore opens many connections at once
 
@@ -444,6 +444,8 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
             status = 403
         if status is None:
             status, body = self.act(key, dict(urllib.parse.parse_qsl(target.query)), body)
+        elif isinstance(status, tuple):
+            status, body = status
         else:  # like S3, it repeats parts of the request
             body = ("<Error><Code>Refused</Code><Message>%s</Message></Error>"
                     % self.headers["Authorization"]).encode()
