@@ -7,7 +7,7 @@
 
 #include <assert.h>
 
-#include "os/pages.h"
+#include "os/memory/pages.h"
 
 static void unpacked_free(struct block_readahead *readahead)
 {

@@ -15,7 +15,7 @@
 #include <zstd_errors.h>
 
 #include "base/coding.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 
 #define SIZE_BYTES sizeof(uint32_t)
 #define ZSTD_LEVEL 3

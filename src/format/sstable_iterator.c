@@ -23,7 +23,7 @@
 #include "base/minmax.h"
 #include "format/block_readahead.h"
 #include "format/index_cursor.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 #define PREFETCH_BYTES_MIN ((uint64_t)4 << 10) /* the kernel reads whole pages anyway */
 #define PREFETCH_BYTES_MAX ((uint64_t)256 << 10)

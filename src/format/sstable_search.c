@@ -13,7 +13,7 @@
 #include "base/minmax.h"
 #include "format/block.h"
 #include "format/compress.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 
 /* The largest offset at which an entry can begin in a block, for any setting of the block_bytes
  * option. */

@@ -21,7 +21,7 @@
 #include "format/bloom.h"
 #include "format/partition_map.h"
 #include "format/version.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 #define WRITE_BYTES (512u << 10)
 #define INDEX_RESTART_INTERVAL 1u /* all keys are restart points, for fast seeks */

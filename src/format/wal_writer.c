@@ -13,7 +13,7 @@
 #include "base/crc32c.h"
 #include "base/minmax.h"
 #include "format/entry.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 #define ZERO_PIECE_BYTES 65536u
 #define PADDING_BYTES_MAX (WAL_FRAME_ALIGN - 1) /* always reserved, so commit allocates nothing */

@@ -9,7 +9,7 @@
 #include <varve/db.h>
 
 #include "base/buf.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 #include "os/process.h"
 #include "os/system.h"
 #include "programs/common/commit.h"

@@ -12,7 +12,7 @@
 #include "format/sstable_search.h"
 #include "fuzz.h"
 #include "must.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "small_files.h"
 
 /* The seeds are a small table with each compression, and a partitioned one with and without its

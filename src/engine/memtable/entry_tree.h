@@ -13,7 +13,7 @@
 
 #include "base/cache_line.h"
 #include "format/entry.h"
-#include "os/arena.h"
+#include "os/memory/arena.h"
 
 struct tree_node;
 

@@ -34,7 +34,7 @@
 
 #include "engine/core/store_clock.h"
 #include "format/block.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 #include "os/process.h"
 
 #define HIDDEN_STEPS_MAX 8u

@@ -12,7 +12,7 @@
 #include "engine/read/db_iterator.h"
 #include "engine/read/lookup.h"
 #include "engine/table/merge_iterator.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 /* New iterators are refused if the memory budget is exceeded and idle readers hold more than a
  * quarter of it in flushed memtables. */

@@ -8,8 +8,8 @@
 
 #include "format/batch_codec.h"
 #include "format/entry.h"
-#include "os/arena.h"
 #include "os/env.h"
+#include "os/memory/arena.h"
 
 struct replay_item;
 

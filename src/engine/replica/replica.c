@@ -23,7 +23,7 @@
 #include "engine/write/stall.h"
 #include "format/batch_codec.h"
 #include "format/compress.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 
 /* The largest encoding of a batch with its conditions. No setting allows as much. */
 #define ENCODED_BYTES_MAX ((size_t)1 << 31)

@@ -20,7 +20,7 @@
 
 #include "engine/core/key_prefix.h"
 #include "format/block.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 /* A child's current key, cached in one array with those of the other children. */
 struct merge_head {

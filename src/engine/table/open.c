@@ -9,7 +9,7 @@
 #include "base/escape.h"
 #include "base/hash.h"
 #include "format/filename.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 
 /* The entry count is not compared for a table in quarantine, whose counts in `meta` are 0. */
 bool table_matches(const struct sstable_properties *found, const struct manifest_table *meta)

@@ -11,7 +11,7 @@
 #include <stdlib.h>
 
 #include "engine/table/cache.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 struct run_iterator {
     struct entry_iterator base;

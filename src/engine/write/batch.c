@@ -12,7 +12,7 @@
 #include "engine/core/store_clock.h"
 #include "format/batch_codec.h"
 #include "format/range_tombstone.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 enum varve_status varve_batch_new(struct varve_batch **ret_batch)
 {

@@ -17,7 +17,7 @@
 #include "format/sstable_reader.h"
 #include "format/sstable_search.h"
 #include "format/wal_reader.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
 #include "json/item_writer.h"

@@ -17,7 +17,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "service/config/limits.h"
 #include "service/core/transaction.h"
 #include "shards/move_page.h"

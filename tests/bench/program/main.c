@@ -4,7 +4,7 @@
 
 #include "base/crc32c.h"
 #include "bench.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 #include "programs/common/print_line.h"
 
 #define EXIT_USAGE 2

@@ -17,7 +17,7 @@
 #include "kernel.h"
 #include "must.h"
 #include "os/env_posix.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 #include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"

@@ -4,7 +4,7 @@
 
 #include "fixture.h"
 #include "must.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "sizes.h"
 #include "suite.h"
 

@@ -12,7 +12,7 @@
 #include "fault_env.h"
 #include "format/live_list.h"
 #include "must.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "stored.h"
 
 #define FILE_BYTES_MAX ((size_t)16 << 20)

@@ -9,7 +9,7 @@
 #include "format/filename.h"
 #include "format/sstable_writer.h"
 #include "must.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "stored.h"
 
 void table_files_fill(struct array *array, size_t count, size_t value_bytes)

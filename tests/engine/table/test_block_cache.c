@@ -6,7 +6,7 @@
 #include "engine/table/block_cache.h"
 #include "engine/table/hazard.h"
 #include "format/filename.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "prng.h"
 #include "suite.h"
 #include "table_files.h"

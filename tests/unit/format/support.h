@@ -6,7 +6,7 @@
 
 #include "base/buf.h"
 #include "format/sstable_reader.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 #include "sizes.h"
 #include "suite.h"
 #include "tmpdir.h"

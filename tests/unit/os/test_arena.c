@@ -7,7 +7,7 @@
 
 #include "budget.h"
 #include "must.h"
-#include "os/arena.h"
+#include "os/memory/arena.h"
 #include "prng.h"
 #include "suite.h"
 

@@ -5,7 +5,7 @@
 #include "offsite/lines.h"
 #include "offsite/sender.h"
 #include "offsite/spans.h"
-#include "os/heap.h"
+#include "os/memory/heap.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"

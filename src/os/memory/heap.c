@@ -6,7 +6,7 @@
  * end of a heap goes back to the system once it exceeds a fixed threshold. There are only a few
  * arenas. Small allocations come from per-thread caches anyway.
  */
-#include "os/heap.h"
+#include "os/memory/heap.h"
 
 #include <stdint.h>
 #include <stdlib.h>

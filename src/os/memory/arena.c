@@ -4,13 +4,13 @@
  * fit into the current chunk makes that spare chunk current, and the rest of the reservation fits
  * there. So a reservation wastes at most one allocation's size of the current chunk.
  */
-#include "os/arena.h"
+#include "os/memory/arena.h"
 
 #include <stdlib.h>
 #include <sys/mman.h>
 
 #include "base/minmax.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 
 #define PIECE_ALIGN 8u
 #define OWN_CHUNK_FRACTION 4u /* an allocation above 1/4 chunk gets its own chunk */

@@ -1,10 +1,10 @@
 /*
- * os/pages.h: large allocations, mapped directly from the system. They bypass the host program's
- * malloc because it may retain large freed blocks in each thread's heap: once glibc has freed a
- * mapped block, it serves later requests of that size from the heap.
+ * os/memory/pages.h: large allocations, mapped directly from the system. They bypass the host
+ * program's malloc because it may retain large freed blocks in each thread's heap: once glibc has
+ * freed a mapped block, it serves later requests of that size from the heap.
  */
-#ifndef OS_PAGES_H
-#define OS_PAGES_H
+#ifndef OS_MEMORY_PAGES_H
+#define OS_MEMORY_PAGES_H
 
 #include <stddef.h>
 

@@ -1,17 +1,17 @@
 /*
- * os/arena.h: an allocator for many small allocations that are freed together. Chunks can be passed
- * to the next arena, so a new memtable does not page-fault its memory in again. One thread
+ * os/memory/arena.h: an allocator for many small allocations that are freed together. Chunks can be
+ * passed to the next arena, so a new memtable does not page-fault its memory in again. One thread
  * allocates; other threads may read the allocated memory. Not thread safe otherwise.
  */
-#ifndef OS_ARENA_H
-#define OS_ARENA_H
+#ifndef OS_MEMORY_ARENA_H
+#define OS_MEMORY_ARENA_H
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
 #include "base/status.h"
-#include "os/pages.h"
+#include "os/memory/pages.h"
 
 struct arena_chunk;
 

@@ -1,5 +1,5 @@
-/* See os/pages.h. */
-#include "os/pages.h"
+/* See os/memory/pages.h. */
+#include "os/memory/pages.h"
 
 #include <stdatomic.h>
 #include <stdint.h>

@@ -1,8 +1,8 @@
 /*
- * os/heap.h: tunes the use of the C library's allocator.
+ * os/memory/heap.h: tunes the use of the C library's allocator.
  */
-#ifndef OS_HEAP_H
-#define OS_HEAP_H
+#ifndef OS_MEMORY_HEAP_H
+#define OS_MEMORY_HEAP_H
 
 #include <stdbool.h>
 #include <stdlib.h>
