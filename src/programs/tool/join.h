@@ -5,26 +5,7 @@
 #ifndef PROGRAMS_TOOL_JOIN_H
 #define PROGRAMS_TOOL_JOIN_H
 
-#include "programs/tool/tool.h"
-
-enum cluster_flag {
-    CLUSTER_FLAG_NAME,
-    CLUSTER_FLAG_ADDRESS,
-    CLUSTER_FLAG_SECRET_FILE,
-    CLUSTER_FLAG_TIMEOUT,
-    CLUSTER_FLAG_AGAIN,
-    CLUSTER_FLAG_YES,
-    CLUSTER_FLAG_CLUSTER,
-    CLUSTER_FLAG_CONFIG,
-    CLUSTER_FLAG_HOSTS,
-    CLUSTER_FLAG_ACCEPT_DATA_LOSS,
-    CLUSTER_FLAG_FROM,
-    CLUSTER_FLAG_UNTIL,
-    CLUSTER_FLAG_HISTORY,
-    CLUSTER_FLAG_ABOVE,
-    CLUSTER_FLAG_KEY_FILE,
-    CLUSTER_FLAG_COUNT
-};
+#include "programs/tool/setup.h"
 
 /* `values` has an element for each enum cluster_flag. `host` is NULL for init. */
 int join_run_init(const char *host, const struct flag_value *values);
