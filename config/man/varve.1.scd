@@ -182,10 +182,15 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*. The other operations are *add*,
 	*touch*, *delete*, *get*, *check* and *delete_range*.
 
-*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*--skip-damaged*] [*--stale*]
+*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*--encoding* *base64*|*utf8*|*json*] [*--skip-damaged*] [*--stale*]
 	Print keys from one consistent snapshot, as one line of JSON each, with value, revision,
 	modification time and expiry. The last line holds the number of keys. To write a file, redirect
 	the output. If _PREFIX_ looks like a file name and matches no key, that is a usage error.
+
+	Values are in base64. With *--encoding utf8*, text is written as a string. With *--encoding json*,
+	JSON documents are also embedded as they are, unless they have line breaks or surrounding white
+	space. Other values fall back to a string, or to base64. Each line names its encoding, and
+	*import* restores the exact bytes from all three.
 
 	If the output is read too slowly, the server closes the stream. The export then resumes after its
 	last key, except with *--skip-damaged*. If the store has changed meanwhile, the export is complete

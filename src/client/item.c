@@ -222,16 +222,15 @@ void item_write_end(struct item_writer *writer, const struct item_end *end)
     writer_object_end(writer);
 }
 
-enum varve_status item_text_write(struct buf *line, const struct varve_client_item *item)
+enum varve_status item_text_write(struct buf *line, const struct varve_client_item *item,
+                                  enum value_encoding wanted)
 {
     struct item_writer writer;
     buf_clear(line);
     writer_init(&writer, line);
     writer_object_begin(&writer);
     item_write_key(&writer, "key", item->key);
-    writer_name(&writer, "value");
-    writer_base64(&writer, item->value);
-    writer_member_text(&writer, "encoding", "base64");
+    writer_member_value(&writer, item->value, wanted == VALUE_JSON ? VALUE_JSON_LINE : wanted);
     writer_member_uint(&writer, "revision", item->revision);
     writer_attributes(&writer, &item->attributes);
     writer_object_end(&writer);

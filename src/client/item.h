@@ -13,6 +13,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "json/attributes.h"
+#include "json/encoding.h"
 #include "json/envelope.h"
 #include "json/item_writer.h"
 
@@ -59,9 +60,10 @@ bool item_read_end(json_t *object, struct item_end *ret_end);
 
 /* Writes the member `name`, or `name` with 64 appended if the key is not text. */
 void item_write_key(struct item_writer *writer, const char *name, struct varve_slice key);
-/* Replaces the content of `line` with the item as JSON and a line feed. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status item_text_write(struct buf *line,
-                                             const struct varve_client_item *item);
+/* Replaces the content of `line` with the item as JSON and a line feed. The value has the encoding
+ * `wanted`, or its fallback. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status item_text_write(struct buf *line, const struct varve_client_item *item,
+                                             enum value_encoding wanted);
 void item_write_end(struct item_writer *writer, const struct item_end *end);
 
 #endif

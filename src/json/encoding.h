@@ -7,6 +7,7 @@
 #include <stdbool.h>
 
 #include "base/slice.h"
+#include "json/item_writer.h"
 
 /* Encodings of a value. If a response cannot use the requested encoding for a value, it falls back
  * from either JSON encoding to VALUE_UTF8, and from VALUE_UTF8 to VALUE_BASE64. */
@@ -37,5 +38,12 @@ static inline bool value_encoding_find(struct varve_slice name, enum value_encod
     }
     return false;
 }
+
+/* Returns the encoding that is used for this value if `wanted` was requested. */
+enum value_encoding value_encoding_choose(struct varve_slice value, enum value_encoding wanted);
+
+/* Writes the members "value" and "encoding", in the encoding `wanted` or in its fallback. */
+void writer_member_value(struct item_writer *writer, struct varve_slice value,
+                         enum value_encoding wanted);
 
 #endif

@@ -283,6 +283,24 @@ class ImportAndExport(FolderCase):
         self.assertIn(b'"count":1', self.varve("export", "a.json"))
         self.assertIn(b'"count":0', self.varve("export", "none/"))
 
+    def test_export_falls_back_to_an_encoding_from_which_import_restores_each_byte(self):
+        most_readable = {
+            b'{"n": 123456789012345678901, "x":1.10}': "json", b"null": "json",
+            b'"\\u0000"': "json", b"": "utf8", b"text": "utf8", b" 1": "utf8", b"[\n]": "utf8",
+            b'{"a":1,"a":2}': "utf8", '"\u2028"'.encode(): "utf8", b"\xff": "base64",
+            b"\0": "base64"}
+        values = {"%02d" % number: value for number, value in enumerate(most_readable)}
+        self.varve("import", given=export_of(values.items()))
+
+        for wanted in "json", "utf8":
+            export = self.varve("export", "--encoding", wanted)
+            self.varve("del", "--all", "--yes")
+            self.varve("import", given=export)
+
+            self.assertEqual([item["encoding"] for item in parse_json_lines(export)[:-1]],
+                             [name.replace("json", wanted) for name in most_readable.values()])
+            self.assertEqual(self.stored_values(), values)
+
     def test_import_takes_exports_as_editors_and_cat_leave_them(self):
         first, second = export_of([("a", b"1")]), export_of([("b", b"2")])
         byte_order_mark = b"\xef\xbb\xbf"

@@ -4,7 +4,6 @@
 
 #include "base/buf.h"
 #include "base/minmax.h"
-#include "base/utf8.h"
 #include "client/item.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
@@ -64,15 +63,8 @@ static enum varve_status print_json(struct listing *listing, const struct varve_
     writer_init(&writer, &listing->line);
     writer_object_begin(&writer);
     item_write_key(&writer, "key", item->key);
-    if (!is_folder(item) && GIVEN(listing->cli, values)) {
-        const bool is_text = utf8_is_text(item->value);
-        writer_name(&writer, "value");
-        if (is_text)
-            writer_string(&writer, item->value);
-        else
-            writer_base64(&writer, item->value);
-        writer_member_text(&writer, "encoding", is_text ? "utf8" : "base64");
-    }
+    if (!is_folder(item) && GIVEN(listing->cli, values))
+        writer_member_value(&writer, item->value, VALUE_UTF8);
     if (!is_folder(item)) {
         writer_member_uint(&writer, "size", item->value_size);
         writer_member_uint(&writer, "revision", item->revision);

@@ -18,6 +18,7 @@
 
 struct export
 {
+    enum value_encoding encoding;
     struct buf line;
     uint64_t count;
     struct key_bound next; /* the first key after those that are printed */
@@ -28,7 +29,7 @@ struct export
 static enum varve_status export_item(void *context, const struct varve_client_item *item)
 {
     struct export *export = context;
-    enum varve_status status = item_text_write(&export->line, item);
+    enum varve_status status = item_text_write(&export->line, item, export->encoding);
     if (status == VARVE_OK)
         status = output_json(buf_slice(&export->line));
     key_bound_after(&export->next, item->key);
@@ -90,7 +91,8 @@ static enum varve_status print_last_line(struct buf *line, const struct item_end
  * number. */
 static enum cli_exit run_export(struct cli *cli, int count, char **operands)
 {
-    struct export export = {0};
+    /* The choices of --encoding are in the order of enum value_encoding. */
+    struct export export = {.encoding = (enum value_encoding)NUMBER_OF(cli, encoding)};
     struct varve_client_range range = {.stale = GIVEN(cli, stale)};
     struct item_end end = {0};
     if (!cli_read_range(cli, count, operands, &range))
@@ -139,8 +141,8 @@ const struct command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
     .summary = "print keys and values as lines of JSON, which import reads",
-    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(after) | WITH(skip_damaged) |
-               WITH(stale) | WITH(group),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(after) | WITH(encoding) |
+               WITH(skip_damaged) | WITH(stale) | WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,

@@ -20,7 +20,7 @@
 
 static enum varve_status format_item(void *context, const struct varve_client_item *item)
 {
-    return item_text_write(context, item);
+    return item_text_write(context, item, VALUE_BASE64);
 }
 
 /* Passes the key's item to `each`, if there is one. It reads a range that holds only this key,

@@ -12,7 +12,7 @@
 #include "base/utf8.h"
 #include "service/config/limits.h"
 #include "json/attributes.h"
-#include "json/envelope.h"
+#include "json/encoding.h"
 #include "json/item_writer.h"
 
 #define REVISION_DIGITS_MAX 20u
@@ -37,41 +37,6 @@ static void write_key(struct item_writer *w, struct varve_slice key)
     write_bytes(w, "key", "key64", key);
 }
 
-static void write_encoding(struct item_writer *w, enum value_encoding encoding)
-{
-    writer_member_text(w, "encoding", value_encoding_name(encoding));
-}
-
-/* Returns whether a JSON value can be embedded unchanged in an NDJSON line. A line break would let
- * the value forge a line, and an import would drop leading and trailing white space. */
-static bool fits_into_line(struct varve_slice value)
-{
-    return value.size > 0 && value.data[0] > ' ' && value.data[value.size - 1] > ' ' &&
-           text_is_one_line(value);
-}
-
-/* Returns the encoding that is used for this value if `wanted` was requested. */
-static enum value_encoding choose_encoding(struct varve_slice value, enum value_encoding wanted)
-{
-    if (wanted >= VALUE_JSON && (wanted != VALUE_JSON_LINE || fits_into_line(value)) &&
-        text_is_document(value))
-        return VALUE_JSON;
-    return wanted >= VALUE_UTF8 && utf8_is_text(value) ? VALUE_UTF8 : VALUE_BASE64;
-}
-
-static void write_value(struct item_writer *w, struct varve_slice value, enum value_encoding wanted)
-{
-    enum value_encoding encoding = choose_encoding(value, wanted);
-    writer_name(w, "value");
-    if (encoding == VALUE_JSON)
-        writer_raw(w, value);
-    else if (encoding == VALUE_UTF8)
-        writer_string(w, value);
-    else
-        writer_base64(w, value);
-    write_encoding(w, encoding);
-}
-
 static void write_revision(struct item_writer *w, uint64_t revision)
 {
     writer_member_uint(w, "revision", revision);
@@ -88,7 +53,7 @@ static void write_item(struct item_writer *w, struct varve_slice key, struct var
 {
     writer_object_begin(w);
     write_key(w, key);
-    write_value(w, value, encoding);
+    writer_member_value(w, value, encoding);
     write_stamp(w, stamp);
     writer_object_end(w);
 }
@@ -307,7 +272,7 @@ void item_parts_init(struct item_parts *parts, struct varve_slice key, struct va
     *parts = (struct item_parts){
         .key = key,
         .value = value,
-        .encoding = choose_encoding(value, encoding),
+        .encoding = value_encoding_choose(value, encoding),
         .stamp = stamp,
     };
 }
@@ -377,7 +342,7 @@ enum varve_status item_parts_write(struct item_parts *parts, struct buf *out, si
     if (parts->done == parts->value.size) {
         if (parts->encoding != VALUE_JSON)
             writer_string_end(&w);
-        write_encoding(&w, parts->encoding);
+        writer_member_text(&w, "encoding", value_encoding_name(parts->encoding));
         write_stamp(&w, parts->stamp);
         write_commit(&w, parts->time_ms, parts->more);
         writer_object_end(&w);
@@ -455,7 +420,7 @@ enum varve_status batch_results_add_item(struct batch_results *results, const ch
     struct item_writer w;
     begin_result(results, &w, op);
     writer_member_bool(&w, "found", true);
-    write_value(&w, value, encoding);
+    writer_member_value(&w, value, encoding);
     if (stamp.revision != REVISION_OF_BATCH) {
         write_revision(&w, stamp.revision);
     } else {
@@ -484,7 +449,7 @@ enum varve_status batch_results_add_text(struct batch_results *results, const ch
 {
     struct item_writer w;
     begin_result(results, &w, op);
-    write_value(&w, text, VALUE_UTF8);
+    writer_member_value(&w, text, VALUE_UTF8);
     writer_expiry(&w, expires_at_ms);
     return end_result(results, &w);
 }
