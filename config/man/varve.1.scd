@@ -84,6 +84,10 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	returns when the value is on stable storage, or with *--no-sync* when the server has it. With
 	*--ttl* the key expires after that time: *250ms*, *90s*, *1h30m*, *30d* or *2w*.
 
+	The value *-* is refused, and so is *@*_FILE_ if that file exists, because other programs read
+	them as input. To store any text as it is, write *put* _KEY_ *--* _VALUE_. _KEY_=_VALUE_ with an
+	empty input is refused too.
+
 *incr* _KEY_ [*--by* _N_] [*--ttl* _TIME_] [*--no-sync*]
 	Add 1 or _N_ to a decimal value, and print the sum. An absent key counts as 0. *--ttl* applies only
 	if the key was absent.

@@ -350,6 +350,7 @@ enum varve_status flags_parse(struct command_line *line, int count, char *const 
             flags_ended |= line->stops_at_operand;
         } else if (strcmp(word, "--") == 0 && line->operands != NULL) {
             flags_ended = true;
+            line->has_double_dash = true;
         } else if (word[1] == '-') {
             status = parse_long_flag(&parser, word);
         } else {

@@ -79,6 +79,7 @@ struct command_line {
     char **operands;
     bool stops_at_operand; /* everything after the first operand is an operand, too */
     int operand_count;     /* result */
+    bool has_double_dash;  /* result: -- has ended the flags */
 };
 
 /* Parses `arguments[1]` to `arguments[count - 1]` into the values and operands of `line`. If

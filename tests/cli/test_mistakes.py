@@ -271,6 +271,29 @@ class SmallRequests(FolderCase):
 
 
 @pytest.mark.quick
+class PutAsInOtherPrograms(FolderCase):
+    def test_a_dash_or_an_at_sign_with_a_file_is_stored_only_after_two_dashes(self):
+        pathlib.Path(self.dir, "app.yaml").touch()
+
+        for value, advice in ("-", "leave out the -"), ("@app.yaml", "--file app.yaml"):
+            self.varve("put", "k", "@old")  # there is no file of this name
+
+            self.assertIn(advice, self.varve_stderr("put", "k", value, code=VarveExit.USAGE))
+            self.assertEqual(self.varve_text("get", "k"), "@old")
+
+            self.varve("put", "k", "--", value)
+            self.assertEqual(self.varve_text("get", "k"), value)
+
+    def test_a_key_with_an_equals_sign_needs_a_value(self):
+        message = self.varve_stderr("put", "k=v", code=VarveExit.USAGE)
+        self.varve("put", "year=2026", given=b"input")
+        self.varve("put", "year=2027", "")
+
+        self.assertIn("put KEY VALUE", message)
+        self.assertEqual(self.stored_values(), {"year=2026": b"input", "year=2027": b""})
+
+
+@pytest.mark.quick
 class ImportAndExport(FolderCase):
     def test_export_refuses_a_prefix_that_is_meant_as_the_name_of_its_output(self):
         self.varve("put", "a.json", "v")

@@ -353,6 +353,7 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
             return -1;
         }
     }
+    cli->has_double_dash = line.has_double_dash;
     return line.operand_count;
 }
 

@@ -191,6 +191,20 @@ static enum cli_exit write_value(struct cli *cli, struct varve_slice key, struct
     return output_exit_status(output_tree(json_pack("{s:o}", "revision", tree_uint(revision))));
 }
 
+/* Puts a value from the command line. Other programs read standard input for -, and a file for
+ * @FILE. Either could also be the value itself, so they are refused unless they follow --. */
+static enum cli_exit put_operand(struct cli *cli, struct varve_slice key, const char *value)
+{
+    if (!cli->has_double_dash && strcmp(value, "-") == 0)
+        return cli_fail(CLI_USAGE, "to store standard input, leave out the -; "
+                                   "to store a dash, use: put KEY -- -");
+    if (!cli->has_double_dash && value[0] == '@' && access(value + 1, F_OK) == 0)
+        return cli_fail(CLI_USAGE,
+                        "to store the file, use --file %s; to store this text, use: put KEY -- %s",
+                        value + 1, value);
+    return write_value(cli, key, varve_slice_str(value));
+}
+
 /* Runs `varve put`. The value is the second operand, or comes from --file or standard input. */
 static enum cli_exit put(struct cli *cli, int count, char **operands)
 {
@@ -204,10 +218,16 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
     if (!cli_read_key(cli, operands[0], &key))
         return CLI_USAGE;
     if (count == 2)
-        return write_value(cli, key, varve_slice_str(operands[1]));
+        return put_operand(cli, key, operands[1]);
 
     struct buf value = {0};
     enum cli_exit result = read_value(TEXT_OF(cli, file), &value);
+    const bool looks_like_assignment =
+        value.size == 0 && !GIVEN(cli, file) && memchr(key.data, '=', key.size) != NULL;
+    if (result == CLI_OK && looks_like_assignment)
+        result = cli_fail_key(
+            CLI_USAGE, key,
+            "the value is missing: use put KEY VALUE, or put KEY \"\" for an empty one");
     if (result == CLI_OK)
         result = write_value(cli, key, buf_slice(&value));
     buf_deinit(&value);
