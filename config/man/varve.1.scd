@@ -207,26 +207,47 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	may be missing the last acknowledged writes. In a sharded store, use *backup create --stale*
 	instead.
 
+*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--delimiter* _CHAR_] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
+	Store each record of _FILE_, or of standard input, as a JSON document. With *--value*, store only
+	that field. *--key* names a field, or is a template such as *user/{country}/{id}*, in which *{{*
+	and *}}* are literal braces.
+
+	Input that begins with *{* or *[* is JSON: one object after another, an array of objects, or an
+	object whose only member is such an array. Each record keeps its exact bytes. Other input is CSV
+	with a header, or TSV if its first line has a tab. *--csv* selects commas, and *--delimiter* any
+	other character. Cells stay strings, and a short row omits its last fields. All text must be UTF-8.
+
+	A bad record, a missing or empty key field, or a key that an earlier record has, stops the import
+	with exit status 2. *--last-wins* allows such duplicates. Only the first 7,000,000 keys are
+	remembered to find them; the import says so if there were more.
+
+	Every import checks a file or directory completely before it writes. From a pipe it writes as it
+	reads, and after an error it says how far it got. *--dry-run* only checks. It does not look up
+	which keys exist, nor whether the token may write them.
+
 *import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
 	Write the keys that *export* has printed, from _FILE_ or from standard input (*-*). Several
-	exports may follow each other. If an import is interrupted, run it again. *--strip* removes a
-	prefix from each key, and *--add* adds one. *--if-absent* skips keys that exist.
+	exports may follow each other, and the last line with a key wins. If an import is interrupted,
+	run it again. *--strip* removes a prefix from each key, and *--add* adds one. *--if-absent*
+	skips keys that exist.
 
-	The last line must be {"count":_N_}, with the number of keys. If it is missing, the keys are
-	written, but the exit status is 7.
+	The last line must be {"count":_N_}, with the number of keys. If it is missing, the export may
+	have been cut off, and the import stops with exit status 7. After you have filtered an export,
+	correct that line; the error message has the number.
 
 	Keys keep their modification time and their expiry. Keys that have expired according to this
 	machine's clock are left out. A value that is too large for a batch is sent alone. It then gets
 	a new modification time, and may expire a little later.
 
 	A line has the same form as a put in *batch*, so it may have "ttl" or "ttl_ms". An unknown
-	member, or another operation, stops the import with a usage error. Earlier keys may already have
-	been written.
+	member, or another operation, stops the import with a usage error.
 
-	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. With a
-	_DIRECTORY_, each regular file becomes a value, whose key is its path within the directory.
+	With *--csv* and no *--key*, the input has two columns, key and value, and may have the header
+	*key,value* in upper or lower case. Duplicate keys need *--last-wins*. With a _DIRECTORY_, each
+	regular file becomes a value, whose key is its path within the directory. A directory that holds
+	a store or a backup is refused.
 
-	The guide _migration.md_ shows how to import the data of Consul, etcd and Redis.
+	The guide _migration.md_ has examples, also for the data of Consul, etcd and Redis.
 
 ## Monitoring
 

@@ -210,6 +210,13 @@ void writer_string(struct item_writer *writer, struct varve_slice utf8)
     writer_string_end(writer);
 }
 
+void writer_escaped_name(struct item_writer *writer, struct varve_slice utf8)
+{
+    writer_string(writer, utf8);
+    append_byte(writer, ':');
+    writer->comma = false;
+}
+
 void writer_text(struct item_writer *writer, const char *utf8)
 {
     writer_string(writer, varve_slice_str(utf8));

@@ -46,6 +46,8 @@ void writer_array_begin(struct item_writer *writer);
 void writer_array_end(struct item_writer *writer);
 /* Writes a member's name, which must have no characters that need escaping. */
 void writer_name(struct item_writer *writer, const char *name);
+/* Writes a member's name, which may be any valid UTF-8. */
+void writer_escaped_name(struct item_writer *writer, struct varve_slice utf8);
 
 /* Writes a string. The text must be valid UTF-8 (utf8_is_valid). */
 void writer_string(struct item_writer *writer, struct varve_slice utf8);

@@ -85,7 +85,7 @@ bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text)
     return true;
 }
 
-/* Returns whether `quoted`, a JSON string, stands for the ASCII text `name`. */
+/* Returns whether `quoted`, a JSON string, stands for the UTF-8 text `name`. */
 static bool is_name(struct varve_slice quoted, const char *name)
 {
     const struct varve_slice content = scanner_string_content(quoted);

@@ -5,7 +5,7 @@ fs = import('fs')
 fuzz_inc = include_directories('../unit/format')
 fuzz_deps = [service_dep, offsite_dep, cluster_parts_dep, format_dep, testlib_dep]
 fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'responses.c', 'fuzz.c',
-  'fix_checksums.c', '../unit/format/small_files.c',
+  'fix_checksums.c', '../unit/format/small_files.c', import_reader_sources,
   include_directories: fuzz_inc, dependencies: fuzz_deps)
 
 # The targets, each with a number of mutations that takes about a tenth of a second.
@@ -15,6 +15,7 @@ fuzz_targets = {
   'body': 5000,
   'bucket': 20000,
   'commands': 30000,
+  'csv': 30000,
   'current': 200000,
   'download': 50000,
   'entry': 5000,
@@ -23,6 +24,7 @@ fuzz_targets = {
   'live': 200000,
   'manifest': 5000,
   'move_page': 200000,
+  'records': 10000,
   'scanner': 20000,
   'settings': 5000,
   'slot_map': 30000,

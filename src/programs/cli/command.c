@@ -394,13 +394,14 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
             return cli_fail(CLI_USAGE, "%s: an argument is empty", command->name);
     }
 
-    /* A dry run opens no store, because opening a directory may create one. The shell keeps the
-     * store open for its later commands. */
+    enum cli_needs needs = command->needs;
+    if (needs == NEEDS_WRITER && GIVEN(cli, dry_run)) /* a dry run must not create a store */
+        needs = NEEDS_PLACE;
+
+    /* The shell keeps the store open for its later commands. */
     struct cli *owner = cli->shell != NULL ? cli->shell : cli;
-    const bool needs_store =
-        command->needs == NEEDS_SERVER || (command->needs != NEEDS_NOTHING && !GIVEN(cli, dry_run));
-    if (needs_store) {
-        const enum cli_exit result = open_store(owner, command->needs);
+    if (needs != NEEDS_NOTHING) {
+        const enum cli_exit result = open_store(owner, needs);
         if (result != CLI_OK)
             return result;
     }

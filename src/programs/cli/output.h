@@ -40,6 +40,12 @@ enum cli_exit cli_fail_key(enum cli_exit result, struct varve_slice key, const c
 void cli_note(const char *format, ...) PRINTF_LIKE(1, 2);
 void cli_note_key(struct varve_slice key, const char *text);
 
+/* Returns the ending of a noun that follows this number, as in "2 keys". */
+static inline const char *plural_s(uint64_t count)
+{
+    return count == 1 ? "" : "s";
+}
+
 /* These print the exact bytes to a file or pipe. On a terminal, unprintable bytes are escaped as
  * \xNN unless `raw` is set; output_key also escapes line feeds. VARVE_IO: writing failed; see
  * output_end. */

@@ -218,7 +218,7 @@ const struct command command_token = {
     .name = "token",
     .operands = "SUBCOMMAND ...",
     .summary = "create, list, revoke, export or import tokens",
-    .needs = NEEDS_SERVER,
+    .needs = NEEDS_STORE,
     .run = run_token,
     .subcommands = subcommands,
 };

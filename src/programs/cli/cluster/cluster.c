@@ -333,7 +333,7 @@ const struct command command_cluster = {
     .name = "cluster",
     .operands = "SUBCOMMAND ...",
     .summary = "show or change the nodes of a cluster, its groups and its slots",
-    .needs = NEEDS_SERVER,
+    .needs = NEEDS_STORE,
     .run = run_cluster,
     .subcommands = subcommands,
 };

@@ -1,0 +1,107 @@
+/* Each take_X moves `*rest` past an X, or to its end if the X may continue beyond that. */
+#include "programs/cli/import/csv.h"
+
+#define COLUMNS_MAX 100000u /* bounds the memory for a row of empty cells */
+
+void csv_row_deinit(struct csv_row *row)
+{
+    buf_deinit(&row->text);
+    buf_deinit(&row->ends);
+}
+
+struct varve_slice csv_cell(const struct csv_row *row, size_t index)
+{
+    const size_t *ends = (const void *)row->ends.data;
+    const size_t from = index > 0 ? ends[index - 1] : 0;
+    if (ends[index] == from) /* `text` may have no memory yet */
+        return varve_slice_str("");
+    return varve_slice_of(row->text.data + from, ends[index] - from);
+}
+
+static bool take_byte(struct varve_slice *rest, char byte)
+{
+    if (rest->size == 0 || rest->data[0] != (uint8_t)byte)
+        return false;
+    *rest = slice_skip(*rest, 1);
+    return true;
+}
+
+static bool is_line_end(uint8_t byte)
+{
+    return byte == '\n' || byte == '\r';
+}
+
+/* Appends a cell without quotes to `out`. */
+static enum varve_status take_plain_cell(struct varve_slice *rest, char delimiter, struct buf *out)
+{
+    size_t size = 0;
+    while (size < rest->size && rest->data[size] != (uint8_t)delimiter &&
+           !is_line_end(rest->data[size]))
+        size++;
+    RETURN_UNLESS_OK(buf_append(out, rest->data, size));
+    *rest = slice_skip(*rest, size);
+    return VARVE_OK;
+}
+
+/* Appends the content of a cell to `out`, beginning after its opening quote. */
+static enum varve_status take_quoted_cell(struct input *input, struct varve_slice *rest,
+                                          struct buf *out)
+{
+    for (;;) {
+        const uint8_t *quote = memchr(rest->data, '"', rest->size);
+        if (quote == NULL) {
+            *rest = slice_skip(*rest, rest->size);
+            return input->has_ended ? input_fail(input, "a quote is not closed") : VARVE_OK;
+        }
+        const size_t size = (size_t)(quote - rest->data);
+        RETURN_UNLESS_OK(buf_append(out, rest->data, size));
+        *rest = slice_skip(*rest, size + 1);
+
+        /* Two quotes stand for one, and one alone closes the cell. */
+        if (!take_byte(rest, '"'))
+            return VARVE_OK;
+        RETURN_UNLESS_OK(buf_append_byte(out, '"'));
+    }
+}
+
+/* Replaces `row` by the cells up to the end of the line. */
+static enum varve_status take_row(struct input *input, struct varve_slice *rest, char delimiter,
+                                  struct csv_row *row)
+{
+    buf_clear(&row->text);
+    buf_clear(&row->ends);
+    row->count = 0;
+    do {
+        if (row->count == COLUMNS_MAX)
+            return input_fail(input, "the row has more than %u columns", COLUMNS_MAX);
+        if (take_byte(rest, '"'))
+            RETURN_UNLESS_OK(take_quoted_cell(input, rest, &row->text));
+        else
+            RETURN_UNLESS_OK(take_plain_cell(rest, delimiter, &row->text));
+        RETURN_UNLESS_OK(buf_append(&row->ends, &row->text.size, sizeof row->text.size));
+        row->count++;
+    } while (take_byte(rest, delimiter));
+
+    if (rest->size > 0 && !is_line_end(rest->data[0]))
+        return input_fail(input,
+                          "column %zu continues after its closing quote; double each quote inside "
+                          "a cell, or check --delimiter",
+                          row->count);
+    return VARVE_OK;
+}
+
+enum varve_status csv_read_row(struct input *input, char delimiter, struct csv_row *row)
+{
+    RETURN_UNLESS_OK(input_find_record(input, "\r\n"));
+    for (;;) {
+        struct varve_slice rest = input->unread;
+        RETURN_UNLESS_OK(take_row(input, &rest, delimiter, row));
+
+        /* The row is complete only if the end of its line, or of the file, has been read. */
+        if (rest.size > 0 || input->has_ended) {
+            input_consume(input, input->unread.size - rest.size);
+            return VARVE_OK;
+        }
+        RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
+    }
+}

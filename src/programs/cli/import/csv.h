@@ -1,0 +1,25 @@
+/*
+ * programs/cli/import/csv.h: reads rows of CSV as in RFC 4180, with any delimiter. A row may also
+ * end with LF or CR alone. A quote is an ordinary character in a cell that does not begin with one.
+ * Not thread safe.
+ */
+#ifndef PROGRAMS_CLI_IMPORT_CSV_H
+#define PROGRAMS_CLI_IMPORT_CSV_H
+
+#include "programs/cli/import/input.h"
+
+/* A zeroed struct is empty. */
+struct csv_row {
+    struct buf text; /* all cells, without their quotes */
+    struct buf ends; /* an array of size_t: where each cell ends in `text` */
+    size_t count;
+};
+void csv_row_deinit(struct csv_row *row);
+
+/* Replaces `row` by the next row. Skips empty lines. VARVE_END: there are no more rows. */
+MUST_CHECK enum varve_status csv_read_row(struct input *input, char delimiter, struct csv_row *row);
+
+/* Borrows a cell, which may contain any bytes. `index` is below the row's count. */
+struct varve_slice csv_cell(const struct csv_row *row, size_t index);
+
+#endif

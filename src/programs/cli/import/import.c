@@ -1,0 +1,577 @@
+/*
+ * varve import: passes the records of a file, or the files of a directory, to the loader. Functions
+ * that return a status fail like loader_add, and run_pass prints the failure.
+ */
+#include <errno.h>
+#include <fts.h>
+#include <string.h>
+#include <strings.h>
+#include <sys/stat.h>
+
+#include "base/minmax.h"
+#include "client/item.h"
+#include "format/backup_list.h"
+#include "format/filename.h"
+#include "offsite/storage/objects.h"
+#include "programs/cli/api.h"
+#include "programs/cli/import/fields.h"
+#include "programs/cli/import/loader.h"
+#include "json/batch.h"
+#include "json/scanner.h"
+
+#define READ_BYTES ((size_t)1 << 16)
+/* A byte of a value may take six in an export, as \u0001. The rest is for the other members. */
+#define EXPORT_LINE_BYTES_MAX ((size_t)7 * VARVE_VALUE_BYTES_MAX)
+
+/* What the command line asks for. */
+struct import {
+    struct cli *cli;
+    char *path; /* NULL: standard input */
+    FILE *file;
+    uint64_t file_bytes; /* 0: unknown */
+    bool is_directory;
+    struct buf key_template;
+    char delimiter; /* 0: the options do not say that the input is CSV */
+    struct loader_options loading;
+};
+
+/* One reading of the whole input. */
+struct pass {
+    const struct import *import;
+    char name[FILENAME_BYTES_MAX]; /* of the file that is being read, for messages */
+    struct input input;
+    struct records records;
+    struct buf key, value;
+    struct loader *loader;
+    struct progress progress;
+    bool is_cut_off; /* the failure is an empty input, or an export without its end */
+
+    /* For exports. Several may follow each other, and each ends with a line that has its count. */
+    uint64_t items; /* since the last such line */
+    bool has_count; /* there was such a line */
+};
+
+static enum varve_status add_pair(struct pass *pass, struct varve_slice key,
+                                  struct varve_slice value)
+{
+    return loader_add(
+        pass->loader, &pass->input,
+        (struct varve_client_op){.kind = VARVE_CLIENT_PUT, .key = key, .value = value});
+}
+
+/* Records */
+
+/* Imports the next record by --key and --value. VARVE_END: there is none. */
+static enum varve_status import_record(struct pass *pass)
+{
+    const char *value_field = TEXT_OF(pass->import->cli, value);
+    struct varve_slice record;
+    RETURN_UNLESS_OK(records_next(&pass->records, &record));
+    RETURN_UNLESS_OK(
+        record_make_key(&pass->records, record, &pass->import->key_template, &pass->key));
+    if (value_field == NULL)
+        return add_pair(pass, buf_slice(&pass->key), record);
+
+    buf_clear(&pass->value);
+    RETURN_UNLESS_OK(record_append_field(&pass->records, record, value_field, &pass->value));
+    return add_pair(pass, buf_slice(&pass->key), buf_slice(&pass->value));
+}
+
+static bool has_member(struct varve_slice object, const char *name)
+{
+    return scanner_find_member(object, name).size > 0;
+}
+
+/* Refuses a file that needs --key, and lists the fields of its header or its next record. */
+static enum varve_status ask_for_key(struct pass *pass)
+{
+    struct varve_slice record = varve_slice_str("{}");
+    if (pass->records.format != RECORDS_CSV) {
+        const enum varve_status status = records_next(&pass->records, &record);
+        if (status_failed(status))
+            return status;
+    }
+
+    const char *advice = "this is not an export, so choose the key with --key FIELD";
+    if (pass->records.header.count == 2)
+        advice = "use --csv for rows of key and value, or choose the key with --key FIELD";
+    /* These two write base64, which --key and --value would not decode. */
+    if (has_member(record, "kvs") || has_member(record, "create_revision") ||
+        (has_member(record, "key") && has_member(record, "flags")))
+        advice = "for data of Consul or etcd see migration.md; otherwise use --key FIELD";
+    return record_fail_with_fields(&pass->records, record, advice);
+}
+
+/* CSV with two columns */
+
+static bool is_word_in_any_case(struct varve_slice text, const char *word)
+{
+    return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
+}
+
+/* Imports the next row as a key and a value, unless it is the header key,value. VARVE_END: there is
+ * none. */
+static enum varve_status import_pair(struct pass *pass)
+{
+    struct csv_row *row = &pass->records.row;
+    const bool is_first = row->count == 0;
+    RETURN_UNLESS_OK(csv_read_row(&pass->input, pass->import->delimiter, row));
+    if (is_first && row->count != 2) { /* it is probably the header of an ordinary table */
+        pass->records.header = *row;
+        *row = (struct csv_row){0};
+        return record_fail_with_fields(&pass->records, (struct varve_slice){0},
+                                       "expected two columns, or else --key FIELD");
+    }
+    if (row->count != 2 || csv_cell(row, 0).size == 0)
+        return input_fail(&pass->input, "expected two columns, a key and a value");
+
+    const struct varve_slice key = csv_cell(row, 0), value = csv_cell(row, 1);
+    if (is_first && is_word_in_any_case(key, "key") && is_word_in_any_case(value, "value"))
+        return VARVE_OK;
+    return add_pair(pass, key, value);
+}
+
+/* Exports */
+
+static enum varve_status fail_cut_off(struct pass *pass)
+{
+    pass->is_cut_off = true;
+    return input_fail(&pass->input,
+                      "the export is incomplete: its last line is missing. If you wrote or "
+                      "filtered it yourself, end it with {\"count\":%" PRIu64
+                      "}. For other JSON, use --key FIELD",
+                      pass->items);
+}
+
+/* Fails unless the last line of an export shows that all of its items have been read. */
+static enum varve_status check_last_line(struct pass *pass, const struct item_end *end)
+{
+    if (end->truncated)
+        return input_fail(&pass->input,
+                          "the export is incomplete: it was cut short by pagination or a limit");
+    if (end->count != pass->items)
+        return input_fail(&pass->input,
+                          "the export is incomplete: this count does not match its keys. If you "
+                          "filtered it, replace this line with {\"count\":%" PRIu64 "}",
+                          pass->items);
+    pass->has_count = true;
+    pass->items = 0;
+    return VARVE_OK;
+}
+
+/* Returns whether `line` is the last line of an export, and has no other members. */
+static bool parse_last_line(struct varve_slice line, struct item_end *ret_end)
+{
+    json_t *object = NULL;
+    struct syntax_error error;
+    if (tree_parse(line, (struct varve_slice){0}, &object, &error) != VARVE_OK)
+        return false;
+    bool is_last = item_read_end(object, ret_end);
+    for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at))
+        is_last &= batch_is_trailer_member(json_object_iter_key(at));
+    json_decref(object);
+    return is_last;
+}
+
+/* Handles a line that does not parse as an operation. It is either the last line of an export, or a
+ * mistake, which gets the most helpful message. `refusal` says why the parser has refused it. */
+static enum varve_status import_other_line(struct pass *pass, struct varve_slice line,
+                                           const struct body_refusal *refusal)
+{
+    struct item_end end = {0};
+    if (parse_last_line(line, &end))
+        return check_last_line(pass, &end);
+
+    const bool is_json = scanner_find_error(line, /* depth */ 0) == NULL;
+    if (!is_json && line.data[line.size - 1] != '\n')
+        return fail_cut_off(pass);
+
+    const char *detail = refusal->error_count > 0 ? refusal->errors[0].detail : refusal->detail;
+    if (!is_json)
+        detail = "expected an export item, such as "
+                 "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}";
+    if (pass->items > 0 || pass->has_count)
+        return input_fail(&pass->input, "%s", detail);
+
+    /* This is the first line, so the file may hold other records. If it could also be an export
+     * with a mistake, report both. */
+    if (has_member(line, "key") || has_member(line, "key64") || has_member(line, "count"))
+        cli_note("%s: line %" PRIu64 ": %s", pass->name, pass->input.record_line, detail);
+    return ask_for_key(pass);
+}
+
+/* Imports one line of an export. It is parsed as a batch of one operation, so that it means the
+ * same as in POST /kv/batch. */
+static enum varve_status import_line(struct pass *pass, struct varve_slice line)
+{
+    line = skip_byte_order_mark(line); /* each of several exports may have one */
+    if (text_is_blank(line))
+        return VARVE_OK;
+
+    struct batch_ops parsed = {0};
+    struct body_refusal refusal = {0};
+    enum varve_status status =
+        batch_parse(line, BATCH_LINES, VARVE_VALUE_BYTES_MAX, &parsed, &refusal);
+    if (status != VARVE_OK || parsed.count == 0) {
+        status = import_other_line(pass, line, &refusal);
+    } else if (parsed.ops[0].kind == VARVE_CLIENT_PUT) {
+        pass->items++;
+        status = loader_add(pass->loader, &pass->input, parsed.ops[0]);
+    } else {
+        status = input_fail(&pass->input,
+                            "import takes only puts; for other operations use varve batch");
+    }
+    body_refusal_deinit(&refusal);
+    batch_ops_deinit(&parsed);
+    return status;
+}
+
+/* Imports the next line of an export. VARVE_END: there is none, and the export was complete. */
+static enum varve_status import_next_line(struct pass *pass)
+{
+    struct input *input = &pass->input;
+    const enum varve_status status = input_find_record(input, JSON_BLANKS);
+    if (status == VARVE_END && (pass->items > 0 || !pass->has_count))
+        return fail_cut_off(pass);
+    RETURN_UNLESS_OK(status);
+
+    while (!input->has_ended && memchr(input->unread.data, '\n', input->unread.size) == NULL)
+        RETURN_UNLESS_OK(input_read_more(input, EXPORT_LINE_BYTES_MAX));
+    const uint8_t *from = input->unread.data, *feed = memchr(from, '\n', input->unread.size);
+    const size_t size = feed != NULL ? (size_t)(feed - from) + 1 : input->unread.size;
+    RETURN_UNLESS_OK(import_line(pass, varve_slice_of(from, size)));
+    input_consume(input, size);
+    return VARVE_OK;
+}
+
+/* Files */
+
+/* Calls `import_next` until it fails or returns VARVE_END, and shows the progress. */
+static enum varve_status import_all(struct pass *pass,
+                                    enum varve_status (*import_next)(struct pass *pass))
+{
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK) {
+        status = import_next(pass);
+        progress_set(&pass->progress, pass->input.consumed_bytes);
+    }
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* Imports a file or a pipe, in the format that the options and its first bytes show. */
+static enum varve_status import_stream(struct pass *pass)
+{
+    const struct cli *cli = pass->import->cli;
+    RETURN_UNLESS_OK(input_begin(&pass->input));
+    if (GIVEN(cli, csv) && !GIVEN(cli, key))
+        return import_all(pass, import_pair);
+
+    const enum varve_status status = records_begin(&pass->records);
+    if (status == VARVE_END) { /* usually, the command that feeds the pipe has failed */
+        pass->is_cut_off = true;
+        return input_fail(&pass->input, "the input is empty");
+    }
+    RETURN_UNLESS_OK(status);
+
+    if (GIVEN(cli, key))
+        return import_all(pass, import_record);
+    if (pass->records.format == RECORDS_JSON_LINES)
+        return import_all(pass, import_next_line);
+    return ask_for_key(pass);
+}
+
+/* Directories */
+
+/* Imports the content of a file as the value of `key`. */
+static enum varve_status import_file(struct pass *pass, const char *path, const char *key)
+{
+    struct input content = {.file = fopen(path, "re"), .read_bytes = READ_BYTES};
+    if (content.file == NULL)
+        return status_of_errno(errno);
+
+    /* Stop reading as soon as the value is too large. The loader then refuses it. */
+    const size_t bytes_max = pass->import->loading.value_bytes_max;
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && !content.has_ended && content.unread.size <= bytes_max)
+        status = input_read_more(&content, bytes_max);
+    if (status == VARVE_OK)
+        status = add_pair(pass, varve_slice_str(key), content.unread);
+
+    progress_set(&pass->progress, pass->progress.done + content.unread.size);
+    (void)fclose(content.file); /* the file was only read */
+    input_deinit(&content);
+    return status;
+}
+
+/* Fails if the directory with these entries is a store or a backup. Importing it would store its
+ * files as values, and bring none of its keys. */
+static enum varve_status refuse_store(struct pass *pass, const FTSENT *entries)
+{
+    bool has_current = false, has_manifest = false, has_backup_list = false, is_bucket = false;
+    for (const FTSENT *entry = entries; entry != NULL; entry = entry->fts_link) {
+        enum file_kind kind;
+        uint64_t id;
+        const bool is_of_store = filename_parse(entry->fts_name, &kind, &id);
+        has_current |= is_of_store && kind == FILE_CURRENT;
+        has_manifest |= is_of_store && kind == FILE_MANIFEST;
+        has_backup_list |= strcmp(entry->fts_name, BACKUP_LIST_NAME) == 0;
+        is_bucket |=
+            slice_begins(varve_slice_str(entry->fts_name), varve_slice_str(OBJECT_MARK_PREFIX));
+    }
+
+    if (is_bucket || (has_manifest && has_backup_list))
+        return input_fail(&pass->input,
+                          "this is a backup; to import its keys, run: varve-tool restore %s "
+                          "./restored && varve --url ./restored export | varve import",
+                          pass->name);
+    if (has_manifest && has_current)
+        return input_fail(
+            &pass->input,
+            "this is a store; to import its keys, run: varve --url %s export | varve import",
+            pass->name);
+    return VARVE_OK;
+}
+
+/* Imports the next entry of the walk if it is a regular file. VARVE_END: there is no entry. */
+static enum varve_status import_entry(struct pass *pass, FTS *walk)
+{
+    const FTSENT *entry = fts_read(walk);
+    if (entry == NULL) /* at the end of the walk, fts_read clears errno */
+        return errno != 0 ? status_of_errno(errno) : VARVE_END;
+
+    snprintf(pass->name, sizeof pass->name, "%s", entry->fts_path);
+    const char *key = entry->fts_path + strlen(pass->import->path);
+    if (entry->fts_info == FTS_F)
+        return import_file(pass, entry->fts_accpath, key + strspn(key, "/"));
+    if (entry->fts_errno != 0)
+        return status_of_errno(entry->fts_errno);
+    if (entry->fts_info == FTS_D)
+        return refuse_store(pass, fts_children(walk, 0));
+
+    /* FTS_DP is the end of a directory. Report other entries in the first pass only. */
+    if (entry->fts_info != FTS_DP && !pass->import->loading.writes)
+        cli_note("%s: left out: not a regular file", pass->name);
+    return VARVE_OK;
+}
+
+/* Imports each regular file below the directory. Its key is its path within that directory. */
+static enum varve_status import_directory(struct pass *pass)
+{
+    FTS *walk = fts_open((char *[]){pass->import->path, NULL},
+                         FTS_PHYSICAL | FTS_COMFOLLOW | FTS_NOCHDIR, NULL);
+    if (walk == NULL)
+        return status_of_errno(errno);
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK)
+        status = import_entry(pass, walk);
+    (void)fts_close(walk);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* The command */
+
+/* Prints why reading the input has failed, and returns the exit status for that. */
+static enum cli_exit report_failure(const struct pass *pass, enum varve_status status)
+{
+    const struct input *input = &pass->input;
+    if (status == VARVE_CANCELLED)
+        return CLI_INTERRUPTED;
+    if (status != VARVE_INVALID)
+        return cli_fail(CLI_OTHER, "%s: %s", pass->name, status_reason(status));
+    if (input->record_line == 0)
+        return cli_fail(CLI_USAGE, "%s: %s", pass->name, input->problem);
+    return cli_fail(pass->is_cut_off ? CLI_OTHER : CLI_USAGE, "%s: line %" PRIu64 ": %s",
+                    pass->name, input->record_line, input->problem);
+}
+
+/* Reads the whole input, and checks or writes it as import->loading says. Prints the summary,
+ * unless another pass will follow. */
+static enum cli_exit run_pass(const struct import *import)
+{
+    const bool writes = import->loading.writes;
+    struct pass pass = {
+        .import = import,
+        .input = {.file = import->file, .read_bytes = READ_BYTES},
+        .records = {.input = &pass.input, .delimiter = import->delimiter},
+        .loader = loader_create(&import->loading),
+    };
+    if (pass.loader == NULL)
+        return cli_fail(CLI_OTHER, "out of memory");
+    snprintf(pass.name, sizeof pass.name, "%s",
+             import->path != NULL ? import->path : "standard input");
+
+    progress_begin_bytes(&pass.progress, writes ? "importing" : "checking", import->file_bytes);
+    const enum varve_status status =
+        import->is_directory ? import_directory(&pass) : import_stream(&pass);
+    enum cli_exit result = loader_finish(pass.loader, /* is_complete */ status == VARVE_OK);
+    progress_end(&pass.progress);
+
+    /* A failed batch takes precedence: its records came earlier, and its outcome may be unknown. */
+    if (result == CLI_OK && status != VARVE_OK)
+        result = report_failure(&pass, status);
+    if (result != CLI_OK || writes || GIVEN(import->cli, dry_run))
+        result = loader_print_summary(pass.loader, result);
+
+    loader_free(pass.loader);
+    buf_deinit(&pass.key);
+    buf_deinit(&pass.value);
+    records_deinit(&pass.records);
+    input_deinit(&pass.input);
+    return result;
+}
+
+/* Returns the size of the largest value that the store takes, or 0 if a server does not tell. */
+static size_t ask_for_value_limit(const struct store *store)
+{
+    if (store == NULL || store->client == NULL) { /* a directory, which may not exist yet */
+        struct varve_options defaults;
+        varve_options_init(&defaults);
+        return defaults.max_value_bytes;
+    }
+
+    struct varve_slice text;
+    if (varve_client_read(store->client, VARVE_CLIENT_STATS, &text) != VARVE_OK)
+        return 0;
+    json_t *stats = api_parse(text), *config = json_object_get(stats, "config");
+    const struct flag size = {.kind = FLAG_SIZE};
+    char reason[FLAG_TEXT_BYTES];
+    uint64_t value_bytes = 0, body_bytes = 0;
+    const bool is_known =
+        flag_read(&size, member_text(config, "max_value_bytes"), &value_bytes, reason) &&
+        flag_read(&size, member_text(config, "max_body_bytes"), &body_bytes, reason);
+    json_decref(stats);
+    return is_known ? min_u64(value_bytes, body_bytes) : 0;
+}
+
+/* Checks the whole input without writing, also against the store's limit for values. */
+static enum cli_exit check_input(struct import *import)
+{
+    /* A token with a prefix may not read the limit, but must still be able to import. */
+    const size_t limit = ask_for_value_limit(import->cli->store);
+    if (limit != 0)
+        import->loading.value_bytes_max = limit;
+    else if (GIVEN(import->cli, dry_run))
+        cli_note("the sizes of values are not checked, because the server's /stats cannot be read");
+    return run_pass(import);
+}
+
+static enum duplicate_rule choose_duplicate_rule(const struct import *import)
+{
+    const struct cli *cli = import->cli;
+    if (GIVEN(cli, key) || GIVEN(cli, csv))
+        return GIVEN(cli, last_wins) ? DUPLICATES_COUNTED : DUPLICATES_FAIL;
+    /* A directory has none. With --if-absent, the store decides which line of an export wins. */
+    if (import->is_directory || GIVEN(cli, if_absent))
+        return DUPLICATES_UNCHECKED;
+    return DUPLICATES_COUNTED; /* a newer export may follow an older one */
+}
+
+/* Imports import->file. If that can be read twice, checks all of it first. */
+static enum cli_exit check_and_import(struct import *import)
+{
+    struct stat info = {0};
+    (void)fstat(fileno(import->file), &info); /* if this fails, so does reading */
+    const bool is_regular = S_ISREG(info.st_mode);
+    import->file_bytes = is_regular ? (uint64_t)info.st_size : 0;
+    import->is_directory = import->path != NULL && S_ISDIR(info.st_mode);
+    import->loading.duplicates = choose_duplicate_rule(import);
+    if (import->is_directory && (GIVEN(import->cli, key) || import->delimiter != 0))
+        return cli_fail(CLI_USAGE, "--key, --csv and --delimiter need a file, not a directory");
+    if (GIVEN(import->cli, dry_run))
+        return check_input(import);
+
+    if (is_regular || import->is_directory) {
+        const off_t start = ftello(import->file); /* standard input may be partly read */
+        const enum cli_exit result = check_input(import);
+        if (result != CLI_OK)
+            return result;
+        if (is_regular && fseeko(import->file, start, SEEK_SET) != 0)
+            return cli_fail(CLI_OTHER, "cannot read the input again: %s", strerror(errno));
+    }
+    import->loading.writes = true;
+    return run_pass(import);
+}
+
+/* Checks the options, and stores what they mean in `import`. */
+static enum cli_exit read_options(struct cli *cli, struct import *import)
+{
+    if (!cli_read_key(cli, TEXT_OF(cli, strip), &import->loading.strip) ||
+        !cli_read_key(cli, TEXT_OF(cli, add), &import->loading.add))
+        return CLI_USAGE;
+    if (GIVEN(cli, value) && !GIVEN(cli, key))
+        return cli_fail(CLI_USAGE, "--value needs --key");
+    /* Once the first record with a key is written, --if-absent would skip the last. */
+    if (GIVEN(cli, last_wins) && GIVEN(cli, if_absent))
+        return cli_fail(CLI_USAGE, "use --last-wins or --if-absent, but not both");
+
+    if (GIVEN(cli, delimiter)) {
+        const char *text =
+            strcmp(TEXT_OF(cli, delimiter), "\\t") == 0 ? "\t" : TEXT_OF(cli, delimiter);
+        if (strlen(text) != 1 || strchr("\"\r\n", text[0]) != NULL)
+            return cli_fail(
+                CLI_USAGE,
+                "--delimiter needs one ASCII character other than a quote or a line break");
+        import->delimiter = text[0];
+    } else if (GIVEN(cli, csv)) {
+        import->delimiter = ',';
+    }
+
+    if (!GIVEN(cli, key))
+        return CLI_OK;
+    const enum varve_status status = key_template_parse(TEXT_OF(cli, key), &import->key_template);
+    if (status == VARVE_INVALID)
+        return cli_fail(
+            CLI_USAGE,
+            "--key needs a field, or a template such as user/{id}; {{ and }} are literal braces");
+    return status == VARVE_OK ? CLI_OK : cli_fail(CLI_OTHER, "out of memory");
+}
+
+static enum cli_exit open_and_import(struct import *import)
+{
+    import->file = import->path != NULL ? fopen(import->path, "re") : stdin;
+    if (import->file == NULL)
+        return cli_fail(CLI_USAGE, "%s: %s", import->path, strerror(errno));
+    const enum cli_exit result = check_and_import(import);
+    if (import->path != NULL)
+        (void)fclose(import->file); /* the file was only read */
+    return result;
+}
+
+static enum cli_exit run_import(struct cli *cli, int count, char **operands)
+{
+    struct import import = {
+        .cli = cli,
+        .path = count > 0 && strcmp(operands[0], "-") != 0 ? operands[0] : NULL,
+        .loading = {.cli = cli, .value_bytes_max = VARVE_VALUE_BYTES_MAX},
+    };
+    enum cli_exit result = read_options(cli, &import);
+    if (result == CLI_OK)
+        result = open_and_import(&import);
+    buf_deinit(&import.key_template);
+    return result;
+}
+
+static void print_formats(void)
+{
+    printf("With --key, each record of the file is stored as a JSON document. The file may be CSV\n"
+           "or TSV with a header, JSON lines, or a JSON array.\n"
+           "  varve import users.csv --key 'user/{country}/{id}'\n\n"
+           "An export has one line of JSON for each key, and a last line with the number of keys.\n"
+           "A value without \"encoding\" is read as base64. A key may have a time to live:\n"
+           "\"ttl\" in seconds, or \"ttl_ms\".\n"
+           "  {\"key\":\"user/1\",\"value\":\"Ada\",\"encoding\":\"utf8\"}\n"
+           "  {\"count\":1}\n");
+}
+
+const struct command command_import = {
+    .name = "import",
+    .operands = "[FILE | DIRECTORY]",
+    .summary = "import CSV, JSON, an export, or the files of a directory",
+    .options = WITH(key) | WITH(value) | WITH(delimiter) | WITH(last_wins) | WITH(strip) |
+               WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) | WITH(no_sync),
+    .operands_max = 1,
+    .destroys_data = true,
+    .needs = NEEDS_WRITER,
+    .run = run_import,
+    .print_details = print_formats,
+};

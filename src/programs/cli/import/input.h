@@ -1,0 +1,55 @@
+/*
+ * programs/cli/import/input.h: buffers the unread part of a file, and counts its lines. Not thread
+ * safe.
+ *
+ * All functions that take an input fail in the same way. VARVE_INVALID: the content is wrong, and
+ * `problem` and `record_line` say how and where. Other failures are those of the system, and
+ * status_reason describes them. Reading cannot continue after a failure.
+ */
+#ifndef PROGRAMS_CLI_IMPORT_INPUT_H
+#define PROGRAMS_CLI_IMPORT_INPUT_H
+
+#include <stdio.h>
+
+#include <varve/options.h>
+
+#include "base/buf.h"
+#include "base/slice.h"
+
+#define INPUT_RECORD_BYTES_MAX VARVE_VALUE_BYTES_MAX
+
+/* To initialize, zero it and set the first two members. */
+struct input {
+    FILE *file;        /* borrowed */
+    size_t read_bytes; /* the size of the smallest read */
+    struct buf buffer;
+    struct varve_slice unread; /* the end of `buffer`; each read moves it */
+    bool has_ended;            /* nothing follows `unread` */
+    bool is_after_cr;          /* the last consumed byte was a carriage return */
+    uint64_t consumed_bytes, consumed_lines;
+    uint64_t record_line; /* where the current record begins, from 1; 0: there is none */
+    char problem[1024];
+};
+void input_deinit(struct input *input);
+
+/* Reads the first bytes, and skips a byte order mark. Refuses compressed files and UTF-16. */
+MUST_CHECK enum varve_status input_begin(struct input *input);
+
+/* Extends `unread` to at least twice its size, or to just over `record_bytes_max`, or to the end of
+ * the file. Call it if the current record is incomplete. Fails if that already exceeds the limit.
+ */
+MUST_CHECK enum varve_status input_read_more(struct input *input, size_t record_bytes_max);
+
+/* Removes `size` bytes from the front of `unread`. They stay valid until the next read. */
+void input_consume(struct input *input, size_t size);
+
+/* Consumes any characters of `skipped`, and begins a record at the byte after them, which is then
+ * the first of `unread`. VARVE_END: the file has no such byte. */
+MUST_CHECK enum varve_status input_find_record(struct input *input, const char *skipped);
+
+/* Sets `problem`, and returns VARVE_INVALID. */
+enum varve_status input_fail(struct input *input, const char *format, ...) PRINTF_LIKE(2, 3);
+
+struct varve_slice skip_byte_order_mark(struct varve_slice text);
+
+#endif

@@ -1,0 +1,300 @@
+/* One batch is filled while a thread sends the one before, so batches commit in the input's order.
+ */
+#include "programs/cli/import/loader.h"
+
+#include <stdlib.h>
+
+#include "base/escape.h"
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "os/env.h"
+#include "os/sync.h"
+
+#define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
+#define BATCH_BYTES ((size_t)4 << 20)
+#define HASH_SLOTS (1u << 23)
+#define HASHES_MAX 7000000u /* leaves a sixth of the slots free, so that searches stay short */
+
+struct batch {
+    struct buf bytes; /* keys and values of `ops`, in the same order */
+    struct varve_client_op ops[2 * BATCH_KEYS];
+    size_t count;
+    uint64_t duplicates; /* puts that replace an earlier one of the import */
+    uint64_t last_line;  /* where its last record begins; 0 for the files of a directory */
+};
+
+/* The thread that writes one batch. While `is_running`, it owns the other members and the store. */
+struct sender {
+    pthread_t thread;
+    bool is_running;
+    struct batch *batch;
+    struct cli_bulk bulk;
+    enum cli_exit result;
+    uint64_t duplicates, last_line; /* of the batches that are completely written */
+};
+
+/* The hashes of the keys so far, with linear probing. */
+struct key_set {
+    uint64_t slots[HASH_SLOTS]; /* 0: free */
+    size_t count;
+    bool has_overflowed;
+};
+
+struct loader {
+    struct loader_options options;
+    struct batch batches[2], *batch;
+    struct sender sender;
+    uint64_t expired; /* keys that were left out */
+    struct key_set seen;
+};
+
+struct loader *loader_create(const struct loader_options *options)
+{
+    struct loader *loader = calloc(1, sizeof *loader);
+    if (loader == NULL)
+        return NULL;
+    loader->options = *options;
+    loader->sender.bulk.cli = options->cli;
+    loader->batch = &loader->batches[0];
+    return loader;
+}
+
+void loader_free(struct loader *loader)
+{
+    buf_deinit(&loader->batches[0].bytes);
+    buf_deinit(&loader->batches[1].bytes);
+    free(loader);
+}
+
+/* Writing */
+
+/* With --if-absent, a check that the key is absent precedes each put. */
+static size_t ops_per_key(const struct loader *loader)
+{
+    return GIVEN(loader->options.cli, if_absent) ? 2 : 1;
+}
+
+/* Writes the sender's batch, and counts it. A pass that does not write only counts. */
+static void *send_batch(void *context)
+{
+    struct loader *loader = context;
+    struct sender *sender = &loader->sender;
+    struct batch *batch = sender->batch;
+    if (loader->options.writes)
+        sender->result = cli_write_bulk(&sender->bulk, batch->ops, batch->count);
+    else
+        sender->bulk.written += batch->count / ops_per_key(loader);
+
+    if (sender->result == CLI_OK) {
+        sender->duplicates += batch->duplicates;
+        sender->last_line = batch->last_line;
+    }
+    return NULL;
+}
+
+/* Waits until the sender has written its batch, if it has one, and returns the result of that. */
+static enum cli_exit sender_wait(struct sender *sender)
+{
+    if (sender->is_running)
+        pthread_join(sender->thread, NULL);
+    sender->is_running = false;
+    return sender->result;
+}
+
+/* Hands the current batch to the sender thread, as soon as that has written the previous one. Then
+ * switches to the other batch, and empties it. VARVE_CANCELLED: the previous batch has failed. */
+static enum varve_status submit_batch(struct loader *loader)
+{
+    struct sender *sender = &loader->sender;
+    struct batch *batch = loader->batch;
+
+    /* Point the operations into `bytes` only now, because it moves while it grows. A check shares
+     * its key with the put that follows it. */
+    const uint8_t *at = batch->bytes.data;
+    for (size_t i = 0; i < batch->count; i++) {
+        struct varve_client_op *op = &batch->ops[i];
+        op->key.data = at;
+        op->value.data = at + op->key.size;
+        if (op->kind == VARVE_CLIENT_PUT)
+            at += op->key.size + op->value.size;
+    }
+
+    if (sender_wait(sender) != CLI_OK)
+        return VARVE_CANCELLED;
+    sender->batch = batch;
+    sender->is_running = thread_start(&sender->thread, send_batch, loader) == VARVE_OK;
+    if (!sender->is_running)
+        send_batch(loader); /* without a thread, write it here */
+
+    loader->batch = batch == &loader->batches[0] ? &loader->batches[1] : &loader->batches[0];
+    loader->batch->count = 0;
+    loader->batch->duplicates = 0;
+    buf_clear(&loader->batch->bytes);
+    return VARVE_OK;
+}
+
+enum cli_exit loader_finish(struct loader *loader, bool is_complete)
+{
+    if (is_complete)
+        (void)submit_batch(loader); /* the sender keeps the failure */
+    return sender_wait(&loader->sender);
+}
+
+/* Checking */
+
+/* Adds the key to the set, unless that is full. Returns false if the set had it already. */
+static bool key_set_add(struct key_set *set, struct varve_slice key)
+{
+    const uint64_t hash = max_u64(hash_for_table(key), 1);
+    size_t at = hash % HASH_SLOTS;
+    for (; set->slots[at] != 0; at = (at + 1) % HASH_SLOTS) {
+        if (set->slots[at] == hash)
+            return false;
+    }
+
+    if (set->count == HASHES_MAX) {
+        set->has_overflowed = true;
+        return true;
+    }
+    set->slots[at] = hash;
+    set->count++;
+    return true;
+}
+
+/* Remembers the key. If an earlier record had it, counts it or fails, as the options say. */
+static enum varve_status track_key(struct loader *loader, struct input *input,
+                                   struct varve_slice key)
+{
+    if (loader->options.duplicates == DUPLICATES_UNCHECKED)
+        return VARVE_OK;
+    const bool is_new = key_set_add(&loader->seen, key);
+    if (is_new)
+        return VARVE_OK;
+
+    char text[ESCAPE_SHORT_BYTES];
+    if (loader->options.duplicates == DUPLICATES_FAIL)
+        return input_fail(input,
+                          "an earlier record also has the key \"%s\"; use another --key, or keep "
+                          "the last one with --last-wins",
+                          escape_short(key, text));
+    loader->batch->duplicates++;
+    return VARVE_OK;
+}
+
+/* Fails unless the store can take the put, once --strip and --add have changed its key. */
+static enum varve_status check_put(const struct loader_options *options, struct input *input,
+                                   const struct varve_client_op *put)
+{
+    if (!slice_begins(put->key, options->strip))
+        return input_fail(input, "the key does not begin with the prefix of --strip");
+    const size_t key_size = put->key.size - options->strip.size + options->add.size;
+    if (key_size == 0)
+        return input_fail(input, "the key is empty after --strip removes its prefix");
+    if (key_size > VARVE_KEY_BYTES_MAX)
+        return input_fail(input, "the key is longer than %u bytes", VARVE_KEY_BYTES_MAX);
+    if (put->value.size > options->value_bytes_max)
+        return input_fail(input, "the value is too large: the store takes at most %zu bytes",
+                          options->value_bytes_max);
+    return VARVE_OK;
+}
+
+enum varve_status loader_add(struct loader *loader, struct input *input, struct varve_client_op put)
+{
+    const struct loader_options *options = &loader->options;
+    struct batch *batch = loader->batch;
+    if (cli_interrupted)
+        return VARVE_CANCELLED;
+    RETURN_UNLESS_OK(check_put(options, input, &put));
+
+    /* Leave out a key that has expired: writing it would delete a live key of the same name. */
+    if (put.attributes.expires_at_ms != 0 &&
+        put.attributes.expires_at_ms <= env_wall_ms(env_posix())) {
+        loader->expired++;
+        return VARVE_OK;
+    }
+    RETURN_UNLESS_OK(track_key(loader, input, put.key));
+
+    put.key = slice_skip(put.key, options->strip.size);
+    RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, options->add));
+    RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, put.key));
+    RETURN_UNLESS_OK(buf_append_slice(&batch->bytes, put.value));
+    put.key.size += options->add.size; /* submit_batch sets the pointers */
+    if (GIVEN(options->cli, if_absent))
+        batch->ops[batch->count++] =
+            (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = put.key};
+    batch->ops[batch->count++] = put;
+    batch->last_line = input->record_line;
+
+    if (batch->count >= ops_per_key(loader) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES)
+        return submit_batch(loader);
+    return VARVE_OK;
+}
+
+/* The summary */
+
+struct summary {
+    uint64_t written, kept, expired, duplicates;
+    uint64_t last_line;
+    bool is_upper_bound; /* of a dry run: fewer keys than `written` may be written */
+};
+
+static enum varve_status print_json(const struct cli *cli, const struct summary *summary,
+                                    enum cli_exit result)
+{
+    const bool is_known = !summary->is_upper_bound;
+    return output_tree(json_pack("{s:o, s:o, s:o, s:o, s:b, s:b}", "written",
+                                 is_known ? tree_uint(summary->written) : json_null(), "kept",
+                                 is_known ? tree_uint(summary->kept) : json_null(), "expired",
+                                 tree_uint(summary->expired), "duplicates",
+                                 tree_uint(summary->duplicates), "complete", result == CLI_OK,
+                                 "dry_run", GIVEN(cli, dry_run)));
+}
+
+static void print_text(const struct cli *cli, const struct summary *summary, enum cli_exit result)
+{
+    const bool is_plan = GIVEN(cli, dry_run) && result == CLI_OK;
+    fprintf(stderr, "%s%" PRIu64 " key%s %s", summary->is_upper_bound ? "at most " : "",
+            summary->written, plural_s(summary->written), is_plan ? "would be written" : "written");
+    if (result == CLI_UNKNOWN)
+        fprintf(stderr, ", and perhaps more");
+    if (GIVEN(cli, if_absent) && !GIVEN(cli, dry_run))
+        fprintf(stderr, ", %" PRIu64 " existing one%s kept", summary->kept,
+                plural_s(summary->kept));
+    if (summary->expired > 0)
+        fprintf(stderr, ", %" PRIu64 " expired one%s left out", summary->expired,
+                plural_s(summary->expired));
+    if (summary->duplicates > 0)
+        fprintf(stderr, ", %" PRIu64 " duplicate%s replaced", summary->duplicates,
+                plural_s(summary->duplicates));
+    if (result != CLI_OK && summary->last_line > 0)
+        fprintf(stderr, "; all records up to line %" PRIu64 " are imported", summary->last_line);
+    fputc('\n', stderr);
+}
+
+enum cli_exit loader_print_summary(const struct loader *loader, enum cli_exit result)
+{
+    const struct cli *cli = loader->options.cli;
+    const struct sender *sender = &loader->sender;
+    struct summary summary = {
+        .written = sender->bulk.written - sender->duplicates,
+        .kept = sender->bulk.kept,
+        .expired = loader->expired,
+        .duplicates = sender->duplicates,
+        .last_line = sender->last_line,
+        .is_upper_bound =
+            GIVEN(cli, dry_run) && (GIVEN(cli, if_absent) || loader->seen.has_overflowed),
+    };
+    if (!loader->options.writes && result != CLI_OK) /* what it has counted will never be written */
+        summary = (struct summary){0};
+
+    if (loader->seen.has_overflowed)
+        cli_note("the table that finds duplicates was full after %u keys; duplicates among the "
+                 "later keys were not detected",
+                 HASHES_MAX);
+    if (!GIVEN(cli, json)) {
+        print_text(cli, &summary, result);
+        return result;
+    }
+    const enum varve_status status = print_json(cli, &summary, result);
+    return result != CLI_OK ? result : output_exit_status(status);
+}

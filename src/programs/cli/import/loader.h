@@ -1,0 +1,45 @@
+/*
+ * programs/cli/import/loader.h: checks the puts of an import, and writes them in batches.
+ * Not thread safe.
+ */
+#ifndef PROGRAMS_CLI_IMPORT_LOADER_H
+#define PROGRAMS_CLI_IMPORT_LOADER_H
+
+#include "programs/cli/command.h"
+#include "programs/cli/import/input.h"
+
+enum duplicate_rule {
+    DUPLICATES_FAIL,
+    DUPLICATES_COUNTED,   /* the last put of a key wins */
+    DUPLICATES_UNCHECKED, /* they are not looked for */
+};
+
+struct loader_options {
+    struct cli *cli;
+    struct varve_slice strip, add; /* borrowed prefixes */
+    enum duplicate_rule duplicates;
+    size_t value_bytes_max;
+    bool writes; /* false: it only checks */
+};
+
+/* Returns a loader for one pass over the input, or NULL if there is no memory. Until loader_finish,
+ * nobody else may use the store. */
+struct loader *loader_create(const struct loader_options *options);
+
+/* Checks and copies a put, which comes from the current record of `input`. Fails as input.h
+ * describes, or with VARVE_CANCELLED after Ctrl-C or a failed batch, which has been reported. */
+MUST_CHECK enum varve_status loader_add(struct loader *loader, struct input *input,
+                                        struct varve_client_op put);
+
+/* Waits for the batch that is being sent. If `is_complete`, also writes the remaining puts, and
+ * otherwise drops them. Returns the exit status of the writes. */
+enum cli_exit loader_finish(struct loader *loader, bool is_complete);
+
+/* Prints how many keys were written or skipped, also after a failure. `result` is the exit status
+ * of the import. Returns that, or CLI_OTHER if only the printing has failed. */
+enum cli_exit loader_print_summary(const struct loader *loader, enum cli_exit result);
+
+/* Call loader_finish first. */
+void loader_free(struct loader *loader);
+
+#endif

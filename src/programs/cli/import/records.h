@@ -1,0 +1,39 @@
+/*
+ * programs/cli/import/records.h: reads the records of a CSV or JSON file, each as the text of a
+ * JSON object. Fails as input.h describes. Not thread safe.
+ */
+#ifndef PROGRAMS_CLI_IMPORT_RECORDS_H
+#define PROGRAMS_CLI_IMPORT_RECORDS_H
+
+#include "programs/cli/import/csv.h"
+
+#define JSON_BLANKS " \t\r\n"
+
+enum records_format {
+    RECORDS_CSV,           /* with a header */
+    RECORDS_JSON_LINES,    /* objects that follow each other; each may span lines */
+    RECORDS_ARRAY,         /* [{...}, {...}] */
+    RECORDS_WRAPPED_ARRAY, /* {"name": [{...}, {...}]} */
+};
+
+/* To initialize, zero it and set the first two members. */
+struct records {
+    struct input *input; /* borrowed; after input_begin */
+    char delimiter;      /* the input is CSV with this delimiter; 0: recognize the format */
+    enum records_format format;
+    bool needs_comma; /* an element of the array has been read */
+    struct csv_row header, row;
+    struct buf document; /* `row` as JSON */
+};
+void records_deinit(struct records *records);
+
+/* Sets `format`, and consumes what precedes the first record. Input that begins with { or [ is
+ * JSON. Other input is TSV if its first line has a tab, and otherwise CSV. VARVE_END: it is blank.
+ */
+MUST_CHECK enum varve_status records_begin(struct records *records);
+
+/* Reads the next record, which is a valid JSON object, and is borrowed until the next call. One
+ * from a JSON file has its exact bytes. VARVE_END: the whole input has been read, and was valid. */
+MUST_CHECK enum varve_status records_next(struct records *records, struct varve_slice *ret_record);
+
+#endif

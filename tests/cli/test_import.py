@@ -1,0 +1,236 @@
+"""`varve import` of CSV and JSON files, and the checks that precede the writes of any import."""
+
+import csv
+import io
+import json
+import pathlib
+import subprocess
+
+import pytest
+
+import harness
+import tokens
+from cli_case import (HANG_UP, FolderCase, json_lines, run_on_scripted_server, run_on_terminal,
+                      start_daemon)
+from constants import KEY_BYTES_MAX, KIB, MIB
+from exit_status import VarveExit
+from programs import varve_path
+
+BATCH_KEYS = 5000  # as in loader.c
+BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+TABLE_OF_ONE_BATCH = b"id\n" + b"".join(b"%d\n" % number for number in range(BATCH_KEYS))
+
+
+class ImportCase(FolderCase):
+    def file_with(self, content, name="input"):
+        path = pathlib.Path(self.dir, name)
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(content)
+        return str(path)
+
+    def imported(self, content, *options):
+        """Returns {key: value} after an import, and empties the store again."""
+        self.varve("import", *options, given=content)
+        values = self.stored_values()
+        self.varve("del", "--all", "--yes")
+        return values
+
+    def refusal_of(self, content, *options):
+        return self.varve_stderr("import", *options, given=content, code=VarveExit.USAGE)
+
+
+@pytest.mark.quick
+class Formats(ImportCase):
+    def test_tables_are_read_as_by_pythons_csv_module(self):
+        """The header has an empty name, as pandas writes it. The last row is short."""
+        rows = ['id|"na""me"|', '007|"a|""b""\r\nc"|\\', "", 'é| 5" disk |', '"3"']
+
+        for delimiter, line_end, options in ((",", "\r\n", []), ("\t", "\n", []),
+                                             (";", "\r", ["--delimiter", ";"])):
+            text = line_end.join(rows).replace("|", delimiter)
+            header, *cells = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter)
+
+            values = self.imported(BYTE_ORDER_MARK + text.encode(), "--key", "id", *options)
+
+            self.assertEqual({key: json.loads(value) for key, value in values.items()},
+                             {row[0]: dict(zip(header, row)) for row in cells if row})
+
+    def test_json_records_keep_their_bytes_and_numbers_keep_their_spelling_in_keys(self):
+        records = {"1.50": b'{"tags":[{"id":0}], "id":1.50}',  # begins like a wrapped array
+                   "123456789012345678901": b'{\n "id": 123456789012345678901\n}',
+                   "é]": b'{"i\\u0064":"\\u00e9]"}'}
+        array = b"[%s]" % b" ,\n".join(records.values())
+
+        for text in b"\r\n".join(records.values()), array, b'{"all": %s}\n' % array:
+            self.assertEqual(self.imported(text, "--key", "id"), records)
+
+    def test_a_template_joins_fields_and_value_selects_one(self):
+        text = json_lines({"c": "uk", "id": 1, "v": "A\n"}, {"c": "us", "id": 2, "v": [1]})
+
+        values = self.imported(text, "--key", "u/{{{c}}}/{id}", "--value", "v")
+
+        self.assertEqual(values, {"u/{uk}/1": b"A\n", "u/{us}/2": b"[1]"})
+
+    def test_two_columns_may_have_a_header_in_any_case(self):
+        values = self.imported(b'"Key","Value"\r\nkey,value\r\n', "--csv")
+
+        self.assertEqual(values, {"key": b"value"})
+
+    def test_without_a_key_the_error_lists_the_fields(self):
+        record = b'{"key":"a","b":1,"c":2}'
+
+        for text, *options in ((b"key,b,c\n",), (b"key,b,c\n", "--csv"), (record,),
+                               (b"[%s]" % record,), (b'{\n"all":[%s]}' % record,)):
+            self.assertRegex(self.refusal_of(text, *options), '--key FIELD.* "key", "b", "c"\n')
+
+
+class BadInput(ImportCase):
+    def test_a_bad_record_is_reported_with_its_line(self):
+        for text, message in (
+                (b'id,a\r\n1,"x\r\ny"\r\n2,x,y', "line 4: the row has 3 columns"),
+                (b"id,a,a\n", 'line 1: the header has two columns named "a"'),
+                (b"id;a\n1;2\n", 'the header has "id;a" (--delimiter'),
+                (b"a,id\n1\n", 'line 2: the field "id" is missing'),
+                (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
+                (b"id\n\xe9\n", "line 2: this is not UTF-8"),
+                (b'id\n"1\n2\n', "line 2: a quote is not closed"),
+                (b'id\n"1"2\n', "line 2: column 1 continues after its closing quote"),
+                (b"id\n" + b"k" * (KEY_BYTES_MAX + 1), "line 2: the key is longer"),
+                (b'{"id":null}', 'line 1: the key field "id" is empty'),
+                (b'{"id":{}}', "must be a string or a number"),
+                (b'{"id":1,\n"id":2}', "line 2: invalid JSON: duplicate"),
+                (b'{"id":1,\n"a":"\xe9"}', "line 2: invalid JSON"),
+                (b'{"id":1}\n{"id":2', "line 2: a quote or bracket"),
+                (b'{"id":1}\n{"id":"1"}', 'line 2: an earlier record also has the key "1"'),
+                (b'{"all":[{"id":1}],"next":2}', 'the record has "all", "next"'),
+                (b'[{"id":1},\n]', "line 2: expected a JSON object"),
+                (b'[{"id":1}', "line 1: the input ends too early"),
+                (b'[]\n[{"id":1}]', "line 2: expected the end of the input")):
+            self.assertIn(message, self.refusal_of(text, "--key", "id"))
+
+        self.assertEqual(self.stored_values(), {})
+
+    def test_an_open_quote_does_not_make_it_buffer_the_whole_input(self):
+        text = b'id\n"' + b"x" * (65 * MIB)
+
+        self.assertIn("line 2: the record exceeds 64 MiB", self.refusal_of(text, "--key", "id"))
+
+    def test_an_empty_input_fails_but_an_empty_table_does_not(self):
+        self.varve("import", "--key", "id", given=b"", code=VarveExit.OTHER_FAILURE)
+
+        for text in b"id\n", b"[]":
+            self.assertEqual(self.imported(text, "--key", "id"), {})
+
+    def test_wrong_options_are_refused(self):
+        for options in (["--key", "{id"], ["--key", "id}"], ["--key", "{{id}}"], ["--value", "id"],
+                        ["--delimiter", ";;"], ["--delimiter", '"'],
+                        ["--last-wins", "--if-absent"]):
+            self.assertIn(options[0], self.refusal_of(b"id,a\n1,2\n", "--csv", *options))
+
+    def test_a_file_is_checked_before_its_first_batch_is_written(self):
+        path = self.file_with(TABLE_OF_ONE_BATCH + b"too,long\n")
+
+        message = self.varve_stderr("import", path, "--key", "id", code=VarveExit.USAGE)
+
+        self.assertTrue(message.endswith("\n0 keys written\n"), message)
+        self.assertEqual(self.varve("count"), b"0\n")
+
+    def test_an_error_in_a_pipe_says_what_was_written(self):
+        message = self.refusal_of(TABLE_OF_ONE_BATCH + b"unsent\ntoo,long\n", "--key", "id")
+
+        self.assertIn("5000 keys written; all records up to line 5001 are imported", message)
+        self.assertEqual(int(self.varve("count")), BATCH_KEYS)
+
+    def test_a_lost_response_is_not_reported_as_nothing_written(self):
+        done, _ = run_on_scripted_server([HANG_UP], "import", "--csv", given=b"a,1\n")
+
+        self.assertEqual(done.returncode, VarveExit.OUTCOME_UNKNOWN)
+        self.assertIn(b"0 keys written, and perhaps more", done.stderr)
+
+    def test_a_filtered_export_is_refused_with_the_last_line_that_it_needs(self):
+        item = json_lines({"key": "a", "value": ""})
+
+        for end, code in (b"", VarveExit.OTHER_FAILURE), (b'{"count":2}', VarveExit.USAGE):
+            self.assertIn('{"count":1}', self.varve_stderr("import", given=item + end, code=code))
+
+        self.assertEqual(self.stored_values(), {})
+
+    def test_a_store_or_backup_is_refused_with_a_command_that_imports_its_keys(self):
+        self.varve("put", "k", "v", url="./old")
+        self.file_with(b"", "backups/notes")
+        self.varve("backup", "create", "./backups/monday", url="./old")
+        path = "%s:/usr/bin:/bin" % pathlib.Path(varve_path()).parent
+        env = harness.clean_env({"PATH": path, "VARVE_URL": self.url})
+
+        for folder in "old", "backups":
+            message = self.varve_stderr("import", folder, code=VarveExit.USAGE)
+            advice = message.splitlines()[0].partition("run: ")[2]
+            subprocess.run(advice, shell=True, cwd=self.dir, env=env, check=True)
+
+            self.assertEqual(self.stored_values(), {"k": b"v"})
+            self.varve("del", "k")
+
+    def test_a_bucket_is_refused_but_a_file_named_current_is_not(self):
+        self.file_with(b"", "bucket/varve-bucket-1")
+        self.file_with(b"1.0", "releases/CURRENT")
+
+        self.assertIn("varve-tool restore", self.refusal_of(b"", "bucket"))
+        self.assertEqual(self.imported(b"", "releases"), {"CURRENT": b"1.0"})
+
+
+class Passes(ImportCase):
+    def test_with_last_wins_a_key_counts_once(self):
+        path = self.file_with(b"a,1\nb,2\na,3\n")
+        self.assertIn("--last-wins", self.refusal_of(b"", path, "--csv"))
+
+        message = self.varve_stderr("import", path, "--csv", "--last-wins")
+
+        self.assertEqual(message, "2 keys written, 1 duplicate replaced\n")
+        self.assertEqual(self.stored_values(), {"a": b"3", "b": b"2"})
+
+    def test_a_redirected_file_is_read_again_from_where_the_import_began(self):
+        with open(self.file_with(b"# title\nid\n1\n"), "rb", buffering=0) as file:
+            file.readline()
+            subprocess.run([varve_path(), "--url", self.url, "import", "--key", "id"], stdin=file,
+                           cwd=self.dir, env=harness.clean_env(), check=True)
+
+        self.assertEqual(self.stored_values(), {"1": b'{"id":"1"}'})
+
+    def test_a_terminal_shows_the_progress_of_both_passes(self):
+        shown, _ = run_on_terminal([varve_path(), "--url", self.dir + "/data", "import",
+                                    self.file_with(b"id\n1\n"), "--key", "id"])
+
+        self.assertRegex(shown, rb"(?s)checking: \S+ 100 %.*importing: \S+ 100 %.*1 key written")
+
+    def test_a_dry_run_does_not_claim_to_know_which_keys_exist(self):
+        self.varve("put", "a", "old")
+        command, text = ["import", "--csv", "--if-absent", "--dry-run"], b"a,1\nb,2\n"
+
+        summary = self.varve_json(*command, "--json", given=text)
+        message = self.varve_stderr(*command, given=text)
+
+        self.assertEqual((summary["written"], summary["kept"]), (None, None))
+        self.assertEqual(message, "at most 2 keys would be written\n")
+        self.assertEqual(self.stored_values(), {"a": b"old"})
+
+    def test_the_check_knows_the_servers_limit_for_values(self):
+        self.url = start_daemon(self, "--max-value-bytes=1K").url
+        self.file_with(bytes(KIB), "site/fits")
+        self.varve("import", "site", "--dry-run")
+        self.file_with(bytes(KIB + 1), "site/large")
+
+        for options in ["--dry-run"], []:
+            self.assertIn("site/large: the value is too large",
+                          self.refusal_of(b"", "site", *options))
+
+        self.assertEqual(self.stored_values(), {})
+
+    def test_a_token_that_cannot_read_the_limit_can_import(self):
+        token_file = self.dir + "/tokens"
+        tokens.write_private(token_file, tokens.token_lines(tokens.TOKENS))
+        self.url = start_daemon(self, "--token-file", token_file).url
+        command = ["import", "--csv", self.file_with(b"a,1\n")]
+        env = {"VARVE_CLIENT_TOKEN": tokens.TOKENS["writer"][1]}
+
+        self.assertIn("not checked", self.varve_stderr(*command, "--dry-run", env=env))
+        self.assertEqual(self.varve_stderr(*command, env=env), "1 key written\n")
