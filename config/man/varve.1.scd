@@ -106,6 +106,23 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	in one commit. Deleting a key that is absent succeeds, with a warning if it looks like a
 	folder or a pattern.
 
+*cp* _KEY_ _NEW_, *cp* *--prefix* _PREFIX_ _NEW_ [*--overwrite*] [*--dry-run*] [*--no-sync*]
+	Copy a key. With *--prefix*, copy all keys that begin with _PREFIX_, and replace that beginning by
+	_NEW_. Neither prefix may begin with the other. A copy expires at the same time as its original.
+	The keys are read in pages, and not from one snapshot.
+
+	A key is skipped if it is too large for a batch, or if its destination exists and you do not give
+	*--overwrite*. Each such key is reported, the others are still copied, and the exit status is 5.
+	*--dry-run* counts the keys and reports the collisions. It does not check the sizes of values.
+
+*mv* _KEY_ _NEW_, *mv* *--prefix* _PREFIX_ _NEW_ [*--overwrite*] [*--dry-run*] [*--no-sync*]
+	Rename keys, by the rules of *cp*. They also keep their modification times. Each key moves
+	atomically, but a prefix takes many commits. If the command is interrupted, run it again. A prefix
+	without keys is not an error.
+
+	If another client changes or creates a key during the move, that key stays, and the exit status
+	is 5. It is also 5 if a key expires or is deleted just before it would have moved.
+
 *ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--after* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
 	Print keys in sorted order, one per line. *-l* adds the value's size, the revision, and the
 	modification and expiry times in UTC; on a terminal it also prints a heading. *--dirs* lists keys
@@ -460,6 +477,9 @@ if any group is down. With *--group* _NAME_, *ls*, *count* and *export* read onl
 keys of a *batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or
 *--group*. *backup*, *flush*, *compact*, *health*, *stats* and *top* concern only the node and its
 group.
+
+*mv* stops with exit status 4 if a key would change its slot, so both names need the same tag. *cp*
+works between any slots.
 
 # EXIT STATUS
 

@@ -69,6 +69,7 @@ class Life(unittest.TestCase):
         self.check_that_a_watch_ends_with_advice_when_its_slot_moves()
 
         self.check_that_import_and_listings_span_both_groups()
+        self.check_that_keys_are_copied_between_slots_but_renamed_only_within_one()
         self.check_that_commands_for_one_tag_work_in_either_group()
         self.check_that_a_watch_reports_the_expirations_of_another_group()
         self.check_that_a_body_which_forwarding_would_drop_is_refused()
@@ -145,6 +146,20 @@ class Life(unittest.TestCase):
         self.assertEqual(varve(self.a, "ls", "-r", "--limit=2500").split(), self.keys[::-1][:2500])
         self.assertEqual(varve(self.a, "ls", "k/0001").split(), self.keys[10:20])
         self.assertEqual(varve(self.a, "count", "--start=k/00100"), "%d\n" % (KEYS - 100))
+
+    def check_that_keys_are_copied_between_slots_but_renamed_only_within_one(self):
+        varve(self.a, "put", "old/" + TAG_IN_A, "v")
+        varve(self.a, "cp", "old/" + TAG_IN_A, "old/" + TAG_IN_B)
+
+        for operands in (["old/" + TAG_IN_A, TAG_IN_B], ["--prefix", "k/", "new/"],
+                         ["--prefix", "k/", "new/", "--dry-run"]):
+            self.assertIn("between slots", varve(self.a, "mv", *operands, code=VarveExit.REFUSED))
+        varve(self.a, "mv", "--prefix", "old/", "new/")  # each key keeps its tag
+
+        self.assertCountEqual(varve(self.b, "ls", "new/").split(),
+                              ["new/" + TAG_IN_A, "new/" + TAG_IN_B])
+        varve(self.a, "del", "--prefix", "new/", "--yes")
+        self.assert_store_has_all_items()
 
     def first_key_of_watch(self, *args):
         with start_varve(self.a, "watch", "--initial", *args) as watch:

@@ -500,18 +500,31 @@ static size_t op_bytes(const struct varve_client_op *op)
     return op->key.size + op->value.size + OP_SYNTAX_BYTES;
 }
 
-/* Takes pairs of a check and a put, and moves those whose check has not failed to the end of `ops`,
- * in their order. Returns the number of these operations. */
-static size_t drop_failed_checks(struct varve_client_op *ops, size_t count)
+static bool has_failed_check(const struct varve_client_op *ops, size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (ops[i].failed)
+            return true;
+    }
+    return false;
+}
+
+/* Skips the keys with a failed check, and returns the number of their operations. Moves the other
+ * operations to the end of `ops`, in their order. */
+static size_t skip_failed_keys(const struct cli_bulk *bulk, struct varve_client_op *ops,
+                               size_t count)
 {
     size_t left = 0;
-    for (size_t i = count; i >= 2; i -= 2) {
-        if (!ops[i - 2].failed) {
-            left += 2;
-            memmove(&ops[count - left], &ops[i - 2], 2 * sizeof *ops);
+    for (size_t i = 0; i < count; i += bulk->ops_per_key) {
+        if (!has_failed_check(&ops[i], bulk->ops_per_key)) {
+            memmove(&ops[left], &ops[i], bulk->ops_per_key * sizeof *ops);
+            left += bulk->ops_per_key;
+        } else if (bulk->on_skipped != NULL) {
+            bulk->on_skipped(bulk->context, &ops[i], VARVE_CONFLICT);
         }
     }
-    return left;
+    memmove(&ops[count - left], ops, left * sizeof *ops);
+    return count - left;
 }
 
 /* Writes a key that is too large for a batch with a PUT of its own: in a batch, base64 makes a
@@ -551,21 +564,23 @@ static size_t measure_batch(const struct cli_bulk *bulk, const struct varve_clie
 
 /* Writes the first `*count` operations as one batch. A sharded store takes only the keys of one
  * group at a time: those are moved to the front, and `*count` shrinks to their operations. */
-static enum varve_status send_batch(struct cli *cli, struct varve_client_op *ops, size_t *count)
+static enum varve_status send_batch(const struct cli_bulk *bulk, struct varve_client_op *ops,
+                                    size_t *count)
 {
-    if (cli->store->client != NULL)
+    const struct cli *cli = bulk->cli;
+    if (cli->store->client != NULL && !bulk->must_not_divide)
         return varve_client_batch_some(cli->store->client, ops, *count, cli_sync(cli), count);
-    return directory_batch(cli->store->directory, ops, *count, cli_sync(cli), NULL);
+    return STORE_CALL(cli->store, batch, ops, *count, cli_sync(cli), NULL);
 }
 
 enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)
 {
     const bool has_checks = count > 0 && ops[0].kind == VARVE_CLIENT_CHECK;
-    const size_t ops_per_key = has_checks ? 2 : 1;
-    assert(count % ops_per_key == 0);
+    const size_t ops_per_key = bulk->ops_per_key;
+    assert(count == 0 || count % ops_per_key == 0);
     while (count > 0 && !cli_interrupted) {
         size_t bytes = 0, sent = measure_batch(bulk, ops, count, ops_per_key, &bytes);
-        enum varve_status status = send_batch(bulk->cli, ops, &sent);
+        enum varve_status status = send_batch(bulk, ops, &sent);
         const bool is_one_key = sent == ops_per_key;
 
         /* The server's limit is not known, so halve the batch until it fits. */
@@ -573,7 +588,7 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
             bulk->max_bytes = bytes / 2;
             continue;
         }
-        if (status == VARVE_TOO_LARGE) {
+        if (status == VARVE_TOO_LARGE && bulk->on_skipped == NULL) {
             status =
                 put_without_batch(bulk->cli, has_checks ? &ops[0] : NULL, &ops[ops_per_key - 1]);
             ops[0].failed = status == VARVE_CONFLICT; /* as a batch marks a failed check */
@@ -585,8 +600,11 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
             bulk->written += done / ops_per_key;
         } else if (status == VARVE_CONFLICT && has_checks) {
             /* Nothing was written. Skip the keys whose check has failed, and resend the rest. */
-            done = sent - drop_failed_checks(ops, sent);
+            done = skip_failed_keys(bulk, ops, sent);
             bulk->kept += done / ops_per_key;
+        } else if (status == VARVE_TOO_LARGE && bulk->on_skipped != NULL) {
+            bulk->on_skipped(bulk->context, ops, status);
+            done = sent;
         }
         if (done == 0) /* another failure, or a conflict for which the server has named no key */
             return cli_fail_store(bulk->cli, status, is_one_key ? &ops[0].key : NULL);

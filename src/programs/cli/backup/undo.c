@@ -223,6 +223,7 @@ static enum varve_status add_planned_key(struct undo *undo, struct batch *batch)
 static enum cli_exit apply_plan(struct undo *undo)
 {
     enum cli_exit result = CLI_OK;
+    undo->bulk.ops_per_key = 2; /* a check and a put */
     progress_begin(&undo->progress, "keys written", /* has_output */ false, undo->planned_count);
     for (uint64_t done = 0; result == CLI_OK && done < undo->planned_count;) {
         struct batch batch = {0};

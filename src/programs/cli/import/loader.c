@@ -48,6 +48,12 @@ struct loader {
     struct key_set seen;
 };
 
+/* With --if-absent, a check that the key is absent precedes each put. */
+static size_t ops_per_key(const struct loader *loader)
+{
+    return GIVEN(loader->options.cli, if_absent) ? 2 : 1;
+}
+
 struct loader *loader_create(const struct loader_options *options)
 {
     struct loader *loader = calloc(1, sizeof *loader);
@@ -55,6 +61,7 @@ struct loader *loader_create(const struct loader_options *options)
         return NULL;
     loader->options = *options;
     loader->sender.bulk.cli = options->cli;
+    loader->sender.bulk.ops_per_key = ops_per_key(loader);
     loader->batch = &loader->batches[0];
     return loader;
 }
@@ -67,12 +74,6 @@ void loader_free(struct loader *loader)
 }
 
 /* Writing */
-
-/* With --if-absent, a check that the key is absent precedes each put. */
-static size_t ops_per_key(const struct loader *loader)
-{
-    return GIVEN(loader->options.cli, if_absent) ? 2 : 1;
-}
 
 /* Writes the sender's batch, and counts it. A pass that does not write only counts. */
 static void *send_batch(void *context)
