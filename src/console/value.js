@@ -1,4 +1,4 @@
-// Value: shows, edits and deletes one key. Every write checks the revision that was seen.
+// Value: shows, edits, renames and deletes one key. Every write checks the revision that was read.
 
 import {bytesOf, may, readItem, request} from "./api.js";
 import {copyButton, copyKeyButton} from "./clipboard.js";
@@ -61,15 +61,32 @@ async function toBase64(blob) {
   return pieces;
 }
 
-// A PUT could not keep the exact expiry; an item in a batch can.
-async function write(key, content, {revision, expires_at, expires_at_ms}, ttlMs) {
+const checkLine = (key, revision) =>
+  `{"op":"check","key64":"${to64(key)}","revision":${revision}}\n`;
+
+// A PUT could not keep the exact expiry; an item in a batch can. `more` is further lines of it.
+async function write(key, content, {revision, expires_at, expires_at_ms}, ttlMs, more = "") {
   const lifetime = ttlMs === "keep" ? {expires_at, expires_at_ms}
     : {op: "put", ttl_ms: Number(ttlMs) || undefined};
   const item = JSON.stringify({key64: to64(key), ...lifetime}).slice(0, -1);
-  const body = new Blob([`{"op":"check","key64":"${to64(key)}","revision":${revision}}\n`,
+  const body = new Blob([checkLine(key, revision), more,
     `${item},"value":"`, ...await toBase64(new Blob([content])), '"}']);
   const headers = {"Content-Type": "application/x-ndjson"};
   await request("kv/batch", {}, {method: "POST", headers, body});
+}
+
+// Copies a key with its expiry, and replaces nothing. A move deletes it in the same batch.
+async function copyKey(from, to, isMove) {
+  const value = await read(from, UPLOAD_BYTES);
+  if (value === ABSENT) throw new Error("The key was deleted or has expired.");
+  const removal = checkLine(from, value.revision) + `{"op":"delete","key64":"${to64(from)}"}\n`;
+  try {
+    await write(to, value.bytes, {...value, ...ABSENT}, "keep", isMove ? removal : "");
+  } catch (error) {
+    if (error.status !== 412) throw error;
+    const isTaken = error.failed_ops[0].index === 0;
+    throw new Error(isTaken ? "A key with this name exists." : "The key has changed. Try again.");
+  }
 }
 
 async function download(key) {
@@ -277,6 +294,16 @@ export async function showValue(main, {key, by}, signal) {
       });
   }
 
+  function askForName(verb) {
+    const input = keyInput("New key", key, "New key");
+    input.required = true;
+    ask(`${verb} this key`, input, el("button.primary", verb), async () => {
+      const newKey = readKey(input.value);
+      await copyKey(key, newKey, verb === "Rename");
+      if (!signal.aborted) location.replace(address("value", {key: newKey, by}));
+    });
+  }
+
   async function view() {
     const value = await read(key, VIEW_BYTES, signal);
     if (value === ABSENT) {
@@ -286,6 +313,8 @@ export async function showValue(main, {key, by}, signal) {
     fill(main, title, el("div.bar", drawFacts(value), el("div.group",
       may("write") && button("Edit", edit, "primary"), copyValueButton(key, value),
       button("Download", () => download(key)),
+      may("write") && button("Rename…", () => askForName("Rename")),
+      may("write") && button("Duplicate…", () => askForName("Duplicate")),
       may("write") && button("Delete…", () => askToDelete(value), "risky"))), drawContent(value));
     if (!main.contains(document.activeElement)) main.focus({preventScroll: true});
   }

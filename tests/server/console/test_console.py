@@ -98,6 +98,48 @@ class Keys(ConsoleCase):
                 tab.click("Delete", "dialog button")
                 tab.wait_for_text("No keys yet")
 
+    def submit_new_name(self, verb, key):
+        tab.click(verb + "…")
+        tab.type("dialog input", key.decode())
+        tab.click(verb, "dialog button")
+
+    def test_duplicate_and_rename_keep_all_bytes_and_the_expiry(self):
+        original, copy, renamed = map(self.key, "abc")
+        value = bytes(range(256)) * 1000  # more than the page shows
+        self.put(original, value, "?ttl=%d" % DAY_S)
+        self.open()
+        self.show(original)
+
+        for verb, key in ("Duplicate", copy), ("Rename", renamed):
+            self.submit_new_name(verb, key)
+            tab.wait_for_text(key.decode(), "h1")
+
+        self.assertEqual([self.get(key) for key in (original, copy, renamed)], [value, None, value])
+        for member in "expires_at", "expires_at_ms":
+            self.assertEqual(self.item(renamed).get(member), self.item(original).get(member))
+
+    def test_rename_loses_neither_an_existing_key_nor_a_concurrent_write(self):
+        source, taken, free = map(self.key, "abc")
+        self.put(source, b"old")
+        self.put(taken, b"taken")
+        self.open()
+        self.show(source)
+
+        self.submit_new_name("Rename", taken)
+        tab.wait_for_text("A key with this name exists")
+        tab.click("Cancel", "dialog button")
+
+        # Write the source just before the page sends its batch.
+        tab.run("""const send = fetch;
+            window.fetch = async (url, options) => {
+              if (options.method) await send("/raw/%s", {...options, method: "PUT", body: "new"});
+              return send(url, options);
+            }; 0""" % source.decode())
+        self.submit_new_name("Rename", free)
+        tab.wait_for_text("The key has changed")
+
+        self.assertEqual([self.get(key) for key in (source, taken, free)], [b"new", b"taken", None])
+
     def test_the_list_has_pages_of_100_rows_and_the_browser_goes_back_through_them(self):
         names = ["%03d" % number for number in range(250)]
         self.batch([self.put_op(name, b"") for name in names + ["a/1", "a/2", "b:1", "b:2"]])
