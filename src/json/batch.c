@@ -303,10 +303,10 @@ enum varve_status batch_parse(struct varve_slice body, enum batch_form form, siz
 
     if (text_is_blank(body))
         status = validator_stop(&validator, BODY_FAULT_SYNTAX, "the body is empty");
-    else if (form == BATCH_LINES)
-        status = find_lines(&validator, &list);
     else
-        status = find_ops(&validator, &list);
+        status = validator_check_beginning(&validator);
+    if (status == VARVE_OK)
+        status = form == BATCH_LINES ? find_lines(&validator, &list) : find_ops(&validator, &list);
     if (status == VARVE_OK && list.count > 0)
         status = read_ops(&validator, &list, &batch);
 

@@ -153,6 +153,24 @@ enum varve_status validator_refuse(struct validator *validator, const uint8_t *a
     return validator->status;
 }
 
+enum varve_status validator_check_beginning(struct validator *validator)
+{
+    const struct varve_slice body = validator->body;
+    if (slice_begins(body, varve_slice_str("\xef\xbb\xbf")) ||
+        slice_begins(body, varve_slice_str("\xff\xfe{")))
+        return validator_refuse(validator, body.data,
+                                "JSON must be UTF-8 without a byte order mark");
+
+    /* cmd.exe keeps the single quotes around an argument, and Windows shells drop double quotes. */
+    const bool has_lost_quotes = body.data[0] == '{' && memchr(body.data, '"', body.size) == NULL &&
+                                 memchr(body.data, ':', body.size) != NULL;
+    if (has_lost_quotes || slice_begins(body, varve_slice_str("'{")))
+        return validator_refuse(
+            validator, body.data,
+            "JSON needs double quotes; if your shell changes them, send the body from a file");
+    return VARVE_OK;
+}
+
 enum varve_status validator_check_syntax(struct validator *validator, enum varve_status status,
                                          const struct syntax_error *error)
 {

@@ -56,6 +56,10 @@ struct validator {
     struct body_refusal refusal; /* the validator's owner frees it */
 };
 
+/* Refuses a body that an editor or a shell has spoiled, and names the cause: a byte order mark,
+ * UTF-16, or quotes that were removed. The body must not be empty. */
+MUST_CHECK enum varve_status validator_check_beginning(struct validator *validator);
+
 /* Checks the nesting depth and the number of values against their limits, by counting brackets and
  * commas outside strings. */
 MUST_CHECK enum varve_status validator_check_shape(struct validator *validator,

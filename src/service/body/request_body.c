@@ -29,11 +29,12 @@ static enum varve_status refuse_non_object(struct validator *validator)
         "application/octet-stream");
 }
 
-/* Refuses a body that is blank, is nested too deeply or has too many values. */
+/* Refuses a body that is blank or spoiled, is nested too deeply or has too many values. */
 static enum varve_status check_body(struct validator *validator)
 {
     if (text_is_blank(validator->body))
         return validator_stop(validator, BODY_FAULT_SYNTAX, "the body is empty");
+    RETURN_UNLESS_OK(validator_check_beginning(validator));
     return validator_check_shape(validator, validator->body);
 }
 

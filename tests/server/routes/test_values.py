@@ -300,6 +300,13 @@ class PutJson(RouteCase):
 
             self.assertIn("/raw/KEY", problem["detail"])
 
+    def test_json_that_a_windows_shell_or_editor_has_spoiled_is_refused_with_the_cause(self):
+        for body, cause in ((b"'{value:QWRh}'", "shell"), (b"{value:QWRh}", "shell"),
+                            ("{}".encode("utf-8-sig"), "byte order mark"),
+                            ("{}".encode("utf-16"), "byte order mark")):
+            for method, target in ("PUT", "/kv/spoiled"), ("POST", "/kv/batch"):
+                self.assertIn(cause, self.request(method, target, body).json()["detail"])
+
     def test_base64_that_is_not_canonical_is_refused(self):
         wrong_length = ["a", "ab", "abc", "YQ", "YQ=", "YWJjY"]
         wrong_padding = ["YQ===", "Y===", "YW=I", "=YWJ", "YQ==YQ==", "YWJj=", "====", "="]
