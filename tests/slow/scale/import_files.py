@@ -1,0 +1,91 @@
+"""The checks of import_files.sh."""
+
+import base64
+import csv
+import json
+import os
+import pathlib
+import subprocess
+
+import harness
+from programs import varve_path
+
+# Files below /usr/share, each with its key field and further options.
+REAL_FILES = [
+    ("ieee-data/oui.csv", "Assignment", "--last-wins"),  # a few numbers were assigned twice
+    ("ieee-data/oui36.csv", "Assignment"),
+    ("ieee-data/mam.csv", "Assignment"),
+    ("ieee-data/iab.csv", "Assignment"),
+    ("distro-info/debian.csv", "series"),
+    ("distro-info/ubuntu.csv", "series"),
+    ("iso-codes/json/iso_15924.json", "alpha_4"),
+    ("iso-codes/json/iso_3166-1.json", "alpha_2"),
+    ("iso-codes/json/iso_3166-2.json", "code"),
+    ("iso-codes/json/iso_3166-3.json", "alpha_4"),
+    ("iso-codes/json/iso_4217.json", "numeric"),
+    ("iso-codes/json/iso_639-2.json", "alpha_3"),
+    ("iso-codes/json/iso_639-3.json", "alpha_3"),
+    ("iso-codes/json/iso_639-5.json", "name"),
+]
+HASHES_MAX = 7000000  # as in loader.c
+PEAK_MIB_MAX = 200
+
+
+def read_by_python(path):
+    with open(path, encoding="utf-8", newline="") as file:
+        if path.endswith(".json"):
+            [records] = json.load(file).values()
+            return records
+        header, *rows = csv.reader(file)
+        return [dict(zip(header, row)) for row in rows]
+
+
+class Import(harness.ProcessCase):
+    def setUp(self):
+        super().setUp()
+        self.daemon.start()
+
+    def varve(self, *args, launcher=()):
+        """Returns the CompletedProcess of a command that must succeed, however long it takes."""
+        done = subprocess.run([*launcher, varve_path(), "--url", self.daemon.url, *args],
+                              capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done
+
+    def test_real_files_equal_what_python_reads(self):
+        for name, field, *options in REAL_FILES:
+            path = "/usr/share/" + name
+            expected = {record[field]: record for record in read_by_python(path)}
+            self.varve("del", "--all", "--yes")
+
+            summary = self.varve("import", path, "--key", field, *options).stderr
+
+            *items, _last_line = map(json.loads, self.varve("export").stdout.splitlines())
+            stored = {item["key"]: json.loads(base64.b64decode(item["value"])) for item in items}
+            self.assertEqual(stored, expected, name)
+            self.assertRegex(summary, "^%d keys written" % len(expected))
+            print(name, summary, end="")
+
+    def check_large_file(self, opening, record, separator, closing):
+        """`record` is a format with a place for the number in its field "id"."""
+        count = int(os.environ["MEGABYTES"]) * 1000000 // len(record % 0 + separator)
+        path = pathlib.Path(self.daemon.dir, "large")
+        with open(path, "wb") as file:
+            file.write(opening + record % 0)
+            file.writelines(separator + record % number for number in range(1, count))
+            file.write(closing)
+
+        done = self.varve("import", path, "--key", "id", launcher=["time", "--format=%M"])
+
+        peak_mib = int(done.stderr.split()[-1]) / 1024
+        print("%d bytes, %d keys, a peak of %d MiB" % (path.stat().st_size, count, peak_mib))
+        self.assertLess(peak_mib, PEAK_MIB_MAX)
+        self.assertEqual(int(self.varve("count").stdout), count)
+        self.assertEqual("was full" in done.stderr, count > HASHES_MAX)
+
+    def test_a_large_table_takes_little_memory_and_says_if_it_has_too_many_keys_to_compare(self):
+        self.check_large_file(b"id,text\n", b"%09d," + b"x" * 260, b"\n", b"\n")
+
+    def test_a_large_array_on_one_line_takes_little_memory(self):
+        record = b'{"id":"%09d","text":"' + b"x" * 2000 + b'"}'
+        self.check_large_file(b'{"all":[', record, b",", b"]}")
