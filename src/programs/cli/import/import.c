@@ -138,8 +138,8 @@ static enum varve_status fail_cut_off(struct pass *pass)
     pass->is_cut_off = true;
     return input_fail(&pass->input,
                       "the export is incomplete: its last line is missing. If you wrote or "
-                      "filtered it yourself, end it with {\"count\":%" PRIu64
-                      "}. For other JSON, use --key FIELD",
+                      "filtered it, end it with {\"count\":%" PRIu64 "}; values without "
+                      "\"encoding\" are read as base64. For other JSON, use --key FIELD",
                       pass->items);
 }
 
