@@ -90,8 +90,9 @@ const commands = {
   transaction([steps], options) {
     async function performStep(tx, name, args, options) {
       if (name === "throw") throw new RangeError("thrown by the function");
-      if (name !== "once" && name !== "each_time") return invoke(tx, name, args, options);
-      if (name === "each_time" || attempts === 1) await call(args[0], args.slice(1), options);
+      const dueInAttempt = { once: 1, in_retry: 2, each_time: attempts };
+      if (!(name in dueInAttempt)) return invoke(tx, name, args, options);
+      if (dueInAttempt[name] === attempts) await call(args[0], args.slice(1), options);
     }
 
     attempts = 0;
@@ -102,6 +103,20 @@ const commands = {
       for (const step of steps) results.push(await performStep(tx, ...step));
       return results;
     }, { ...translate(options), signal: ending.signal });
+  },
+  put_by_transaction: ([key, value], options) =>
+    db.transaction((tx) => tx.put(key, value), translate(options)),
+  async count_commits_of_workers([keysByWorker, total]) {
+    const commits = keysByWorker.map(() => 0);
+    await Promise.all(keysByWorker.map(async (keys, worker) => {
+      while (commits.reduce((sum, count) => sum + count) < total) {
+        await db.transaction(async (tx) => {
+          for (const key of keys) tx.putJson(key, ((await tx.get(key))?.json() ?? 0) + 1);
+        });
+        commits[worker]++;
+      }
+    }));
+    return commits;
   },
   attempts: () => attempts,
   async await_absence([key]) {

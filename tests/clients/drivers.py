@@ -168,14 +168,16 @@ class PythonDriver:
 
     def transaction(self, steps, **options):
         """Runs a transaction whose function calls these methods, and returns their results. There
-        are three further steps: "once" and "each_time" make a call outside of the transaction,
-        in its first attempt or in all, and "throw" raises a ValueError. See transactions.py."""
+        are further steps: "once", "in_retry" and "each_time" make a call outside of the
+        transaction, in its first attempt, its second or all, and "throw" raises a ValueError. See
+        transactions.py."""
         def perform(tx, name, args, options):
             if name == "throw":
                 raise ValueError("thrown by the function")
-            if name not in ("once", "each_time"):
+            due_in_attempt = {"once": 1, "in_retry": 2, "each_time": self.attempt_count}
+            if name not in due_in_attempt:
                 return invoke(tx, name, args, options)
-            if name == "each_time" or self.attempt_count == 1:
+            if due_in_attempt[name] == self.attempt_count:
                 try:
                     self.call(*args, **options)
                 except Failure as failure:  # the transaction must see the client's own exception
@@ -188,6 +190,26 @@ class PythonDriver:
 
         self.attempt_count = 0
         return self.db.transaction(self.as_function(attempt), **options)
+
+    def put_by_transaction(self, key, value, **options):
+        return self.db.transaction(lambda tx: tx.put(key, value), **options)
+
+    def count_commits_of_workers(self, keys_by_worker, total):
+        """Each worker adds 1 to all its keys in one transaction after the other, until there are
+        `total` commits. Returns the number of each worker."""
+        def work(worker):
+            def increment(tx):
+                for key in keys_by_worker[worker]:
+                    item = tx.get(key)
+                    tx.put_json(key, item.json() + 1 if item else 1)
+
+            while sum(commits) < total:
+                self.db.transaction(self.as_function(increment))
+                commits[worker] += 1
+
+        commits = [0] * len(keys_by_worker)
+        list(self.pool.map(work, range(len(commits))))
+        return commits
 
     def as_function(self, attempt):
         return attempt

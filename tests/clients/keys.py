@@ -3,7 +3,7 @@
 import json
 
 import listings
-from drivers import ALL_BYTES, ChromiumDriver, Failure, PythonDriver, op
+from drivers import ALL_BYTES, Failure, PythonDriver, op
 from harness import budget_choose, until
 from scenario import ENDLESS_S, LONG_TTL_S, PAGE_ITEMS, Scenario
 
@@ -223,13 +223,11 @@ class KeyScenarios(Scenario):
         key = self.prefix + "k"
         self.call("begin_blocked_update", key, timeout=ENDLESS_S)  # it adds 1
 
-        self.call("put", key, "10")
+        self.call("put", key, "10", ttl=LONG_TTL_S)
 
-        if self.Driver is ChromiumDriver:  # a request may have conflicted with its own repetition
-            self.assert_fails("OutcomeUnknown", "finish_blocked_update")
-        else:
-            self.call("finish_blocked_update")
-            self.assertEqual(self.value_of(key), "11")
+        self.call("finish_blocked_update")
+        self.assertEqual(self.value_of(key), "11")
+        self.assert_expires_in(self.call("get", key), LONG_TTL_S)
 
     def test_concurrent_updates_of_one_key_in_one_client_take_turns_and_never_conflict(self):
         key, updates = self.prefix + "k", 20

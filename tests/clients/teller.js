@@ -1,21 +1,13 @@
-// The twin of teller.py.
-
-import { randomInt, randomUUID } from "node:crypto";
-import { appendFileSync } from "node:fs";
-
-const varve = await import(`${process.env.CLIENTS}/js/src/index.js`);
+// The twin of teller.py, for browsers and for node_teller.js.
 
 const ACCOUNTS = 20;
 const AUDIT_SHARE = 0.2;
 
-const [kind, workers, journal] = process.argv.slice(2);
-const db = varve.connect(undefined, { timeoutMs: 3000 });
-
-const note = (...words) => appendFileSync(journal, [kind, ...words].join(" ") + "\n");
+const randomInt = (limit) => Math.floor(Math.random() * limit);
 const keyOf = (account) => `bank/balances/${String(account).padStart(2, "0")}`;
 const readAll = (tx, keys) => Promise.all(keys.map(async (key) => (await tx.get(key)).json()));
 
-async function audit() {
+async function audit({ varve, db, note }) {
   const keys = Array.from({ length: ACCOUNTS }, (_, account) => keyOf(account));
   try {
     const balances = await db.transaction((tx) => readAll(tx, keys));
@@ -25,10 +17,10 @@ async function audit() {
   }
 }
 
-async function transfer() {
-  const id = randomUUID();
+async function transfer({ varve, db, note }) {
+  const id = `${randomInt(2 ** 48)}-${randomInt(2 ** 48)}`;
   const from = randomInt(ACCOUNTS);
-  const to = ((from | 1) + randomInt(1, ACCOUNTS - 1)) % ACCOUNTS; // of any other partners
+  const to = ((from | 1) + 1 + randomInt(ACCOUNTS - 2)) % ACCOUNTS; // of any other partners
   const keys = [from, from ^ 1, to].map(keyOf);
   try {
     await db.transaction(async (tx) => {
@@ -46,6 +38,9 @@ async function transfer() {
   }
 }
 
-await Promise.all(Array.from({ length: workers }, async () => {
-  while (true) await (Math.random() < AUDIT_SHARE ? audit() : transfer());
-}));
+/** Never ends. `teller` has the module `varve`, a client `db`, and `note(...words)`. */
+export function runWorkers(count, teller) {
+  return Promise.all(Array.from({ length: count }, async () => {
+    while (true) await (Math.random() < AUDIT_SHARE ? audit(teller) : transfer(teller));
+  }));
+}

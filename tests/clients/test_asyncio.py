@@ -159,6 +159,32 @@ class Tasks(Case):
 
         self.run_and_assert_no_key_is_left(scenario, proxy.url)
 
+    def test_cancelled_transactions_leave_the_queues_for_turns(self):
+        """One is cancelled in its turn, and one while it waits behind that."""
+        async def scenario(db):
+            async def lose_and_then_block(tx):
+                if await tx.get(self.prefix):
+                    has_turn.set()
+                    await asyncio.Event().wait()
+                await db.put(self.prefix, "causes a conflict")
+                tx.delete(self.prefix)
+
+            has_turn, queues = asyncio.Event(), db._network.turns()._queues
+            running = asyncio.create_task(db.transaction(lose_and_then_block))
+            await has_turn.wait()
+            waiting = asyncio.create_task(db.transaction(lambda tx: tx.put(self.prefix, "")))
+            while len(queues[self.prefix.encode()]) < 2:
+                await asyncio.sleep(0)
+
+            running.cancel()
+            waiting.cancel()
+            await asyncio.wait([running, waiting])
+
+            self.assertEqual(queues, {})
+            await db.delete(self.prefix)
+
+        self.run_and_assert_no_key_is_left(scenario)
+
     def test_a_get_continues_if_another_of_the_same_key_is_cancelled(self):
         """A transaction fetches each key once, so its second get waits for the first."""
         proxy = self.enterContext(LossyProxy(self.daemon.port))

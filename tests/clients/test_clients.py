@@ -6,6 +6,7 @@ has the helpers.
 
 import concurrent.futures
 import contextlib
+import json
 import os
 import signal
 import threading
@@ -23,7 +24,7 @@ from keys import KeyScenarios
 from locks import LockScenarios
 from scenario import ENDLESS_S, EVERY_TRY, LONG_TTL_S
 from tokens import bearer_token, token_lines, use_token_file
-from transactions import TransactionScenarios
+from transactions import TransactionScenarios, outside_in_first_attempt
 
 pytestmark = pytest.mark.integration
 
@@ -510,3 +511,67 @@ class ChromiumOneNode(OneNode, unittest.TestCase):
         driver = ChromiumDriver()
         cls.owner.args += ["--cors-origins", driver.site.origin]
         return driver
+
+    # Of the requests of a transaction, only the commit contains this.
+    COMMIT = b'"value"'
+
+    def begin_increment_and_overtake_its_commit(self, proxy, key):
+        """Another client sets the key to 10, while the proxy holds the increment's commit back."""
+        proxy.hold_requests(self.COMMIT)
+        self.call("begin_calls", 1, "increment_by_update", key)
+        until(lambda: proxy.held)
+        with varve.connect(self.urls, token=self.token, timeout=WAIT_TIMEOUT_S) as other:
+            other.put(key, "10")
+        proxy.released.set()
+
+    def test_without_receipts_a_conflict_of_the_commit_itself_has_an_unknown_outcome(self):
+        key = self.prefix + "k"
+        self.begin_increment_and_overtake_its_commit(self.connect_through_proxy(), key)
+
+        failure = self.assert_fails("OutcomeUnknown", "await_calls")
+
+        self.assertIn("the browser may have sent this write twice", str(failure))
+        self.assertEqual(self.value_of(key), "10")
+
+    def test_with_receipts_a_conflict_of_the_commit_itself_is_retried(self):
+        key = self.prefix + "k"
+        proxy = self.connect_through_proxy(receipt_prefix=self.prefix + "receipts/")
+        self.begin_increment_and_overtake_its_commit(proxy, key)
+
+        self.call("await_calls")
+
+        self.assertEqual(self.value_of(key), "11")
+
+    def test_with_receipts_a_commit_that_the_browser_resends_succeeds_once(self):
+        key, receipts = self.prefix + "k", self.prefix + "receipts/"
+        proxy = self.connect_through_proxy(receipt_prefix=receipts)
+        proxy.lose_next(self.COMMIT)
+
+        revision = self.call("increment_by_update", key)
+
+        item, [receipt] = self.call("get", key), self.call("range", receipts)
+        self.assertEqual((proxy.lost, item["value"], item["revision"]), (1, "1", revision))
+        self.assertIsNotNone(receipt["expires_at"])
+
+    def test_with_receipts_a_late_copy_of_a_failed_commit_keeps_the_retry_from_being_applied(self):
+        """The first commit requires that the key is absent. It fails, but a copy of it arrives when
+        the key is absent again."""
+        key = self.prefix + "k"
+        proxy = self.connect_through_proxy(receipt_prefix=self.prefix + "receipts/")
+        proxy.hold_requests(b'"get"')  # the prefetch of the second attempt
+        self.call("begin_calls", 1, "transaction", [
+            op("get", key), outside_in_first_attempt("put", key, ""), op("put", key, "ours")])
+        until(lambda: proxy.held)
+        commit = next(sent for sent in proxy.sent if self.COMMIT in sent).split(b"\r\n\r\n")[-1]
+
+        self.call("delete", key)
+        self.owner.request("POST", "/kv/batch", {"ops": list(map(json.loads, commit.splitlines()))},
+                           bearer_token(self.token))
+        written_by_copy = self.call("get", key)
+        proxy.released.set()
+
+        self.assert_fails("OutcomeUnknown", "await_calls")
+        self.assertEqual(self.call("get", key), written_by_copy)
+
+    def test_an_empty_prefix_for_receipts_is_refused(self):
+        self.assert_fails("UsageError", "connect", self.urls, receipt_prefix="")

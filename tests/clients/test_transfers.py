@@ -16,9 +16,10 @@ import unittest
 import pytest
 
 from cluster import LONG_TIMEOUTS, open_site
-from drivers import HERE, TOP, varve
+from drivers import HERE, TOP, ChromiumDriver, varve
 from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, clean_env, require_module,
                      require_program, until)
+from lossy import LossyProxy
 from processes import read_journal, start_process
 
 pytestmark = pytest.mark.integration
@@ -33,15 +34,18 @@ TRANSFERS_PER_ROUND, AUDITS_PER_ROUND = 20, 3
 
 
 class Bank(unittest.TestCase):
-    def open_bank_and_start_workers(self, db, variables):
-        """Writes the opening balances, and starts the workers with these variables."""
-        require_program("node")
-        require_module("aiohttp")
+    def open_bank(self, db):
         self.db = self.enterContext(db)
         self.beginning = next(db.watch("bank/")).position
         with db.batch() as batch:
             for account in range(ACCOUNTS):
                 batch.put_json("bank/balances/%02d" % account, OPENING_BALANCE)
+
+    def open_bank_and_start_workers(self, db, variables):
+        """Writes the opening balances, and starts the workers with these variables."""
+        require_program("node")
+        require_module("aiohttp")
+        self.open_bank(db)
 
         self.journal = pathlib.Path(self.enterContext(tempfile.NamedTemporaryFile()).name)
         variables = {"CLIENTS": CLIENTS, "PYTHONPATH": CLIENTS + "/python/src", **variables}
@@ -50,7 +54,7 @@ class Bank(unittest.TestCase):
     def start_teller(self, kind, variables):
         program = [sys.executable, HERE / "teller.py"]
         if kind == "js":
-            program = ["node", "--no-warnings", HERE / "teller.js"]
+            program = ["node", "--no-warnings", HERE / "node_teller.js"]
         env = clean_env({"TELLER_SEED": str(random.getrandbits(32)), **variables})
         return start_process(self, [*program, kind, str(WORKERS[kind]), self.journal], env=env,
                              stdin=subprocess.DEVNULL)
@@ -77,7 +81,10 @@ class Bank(unittest.TestCase):
             return len(ahead) == len(WORKERS)
 
         begun = len(self.lines())
-        until(have_all_done_their_share, "each client completes transfers and audits")
+        try:
+            until(have_all_done_their_share, "each client completes transfers and audits")
+        finally:  # shows which client is behind, and why
+            print(collections.Counter((kind, rest[-1]) for kind, *rest in self.lines()[begun:]))
         for teller in self.tellers.values():
             teller.send_signal(signal.SIGCONT)
 
@@ -87,7 +94,9 @@ class Bank(unittest.TestCase):
         for teller in self.tellers.values():
             teller.kill()
             teller.wait()
+        return self.read_commits()
 
+    def read_commits(self):
         last_revision = self.db.put("bank/closed", "")
         commits = []
         for commit in self.db.watch("bank/", since=self.beginning):
@@ -137,6 +146,44 @@ class OneServer(Bank):
             daemon.start()
 
         self.assert_serializable(self.close_bank())
+
+
+class InChromium(Bank):
+    # The workers of one client take turns. Several clients also have conflicts at the server.
+    START_FOUR_CLIENTS_OF_FOUR_WORKERS = """(async () => {
+        const varve = await import("/api/clients/js/src/index.js");
+        const { runWorkers } = await import("./teller.js");
+        globalThis.journal = [];
+        const note = (...words) => journal.push(["chromium", ...words]);
+        for (let client = 0; client < 4; client++) {
+          runWorkers(4, { varve, note, db: varve.connect("%s", { receiptPrefix: "commits/" }) });
+        }
+    })()"""
+
+    def lines(self):
+        return self.noted
+
+    def test_transfers_with_receipts_are_serializable_although_responses_are_lost(self):
+        """Chromium resends a commit whose response is lost. That must not repeat the transfer."""
+        def has_done_enough():
+            self.noted = driver.tab.run("journal")
+            self.assertEqual(driver.tab.faults, [])
+            return sum(line[-1] == "done" for line in self.noted) >= budget_choose(200, 200, 3000)
+
+        driver = ChromiumDriver()
+        self.addCleanup(driver.close)
+        daemon = Daemon(["--changes-keep=1d", "--cors-origins", driver.site.origin])
+        self.addCleanup(daemon.remove)
+        self.open_bank(varve.connect(daemon.start().url, timeout=WAIT_TIMEOUT_S))
+        proxy = self.enterContext(LossyProxy(daemon.port))
+        proxy.share_to_lose = 1 / 10
+
+        driver.tab.run(self.START_FOUR_CLIENTS_OF_FOUR_WORKERS % proxy.url)
+        until(has_done_enough, "the page completes its transfers")
+
+        self.assert_serializable(self.read_commits())
+        commits = [sent for sent in proxy.sent if b'"put"' in sent]
+        self.assertLess(len(set(commits)), len(commits), "Chromium has resent no commit")
 
 
 class ThreeNodes(Bank):

@@ -4,9 +4,11 @@ A test gives the transaction's function as a list of steps, and gets a result fo
 tells how often the function has run.
 """
 
+import pytest
+
 from drivers import ALL_BYTES, ChromiumDriver, op
 from harness import until
-from scenario import EVERY_TRY, LONG_TTL_S, Scenario
+from scenario import ENDLESS_S, EVERY_TRY, LONG_TTL_S, Scenario
 
 RAISE = op("throw")  # the function raises an error with the message "thrown by the function"
 
@@ -16,20 +18,15 @@ def outside_in_first_attempt(*call, **options):
     return op("once", *call, **options)
 
 
+def outside_in_second_attempt(*call, **options):
+    return op("in_retry", *call, **options)
+
+
 def outside_in_each_attempt(*call, **options):
     return op("each_time", *call, **options)
 
 
 class TransactionScenarios(Scenario):
-    def assert_runs_twice(self, steps):
-        """The first attempt of a transaction that writes has a conflict."""
-        if self.Driver is ChromiumDriver:  # the commit may have conflicted with its own repetition
-            self.assert_fails("OutcomeUnknown", "transaction", steps)
-            self.assertEqual(self.call("attempts"), 1)
-        else:
-            self.call("transaction", steps)
-            self.assertEqual(self.call("attempts"), 2)
-
     def test_a_transaction_sees_its_own_writes_and_commits_them_together(self):
         old, new, binary = self.prefix + "old", self.prefix + "new", self.prefix + ALL_BYTES
         self.call("put", old, "1")
@@ -78,8 +75,10 @@ class TransactionScenarios(Scenario):
                              ("it gets the same value", ("put", key, "1")),
                              ("it disappears", ("delete", key))):
             with self.subTest(name):
-                self.assert_runs_twice([op("get", key), outside_in_first_attempt(*change),
-                                        op("put", result, "")])
+                self.call("transaction", [op("get", key), outside_in_first_attempt(*change),
+                                          op("put", result, "")])
+
+                self.assertEqual(self.call("attempts"), 2)
 
     def test_a_transaction_runs_again_if_a_key_expires_before_the_commit(self):
         key = self.prefix + "k"
@@ -133,22 +132,25 @@ class TransactionScenarios(Scenario):
 
     def test_a_transaction_that_always_conflicts_ends_at_its_timeout(self):
         key = self.prefix + "k"
-        steps = [op("get", key), outside_in_each_attempt("put", key, "v")]
+        steps = [op("get", key), outside_in_each_attempt("put", key, "v"), op("delete", key)]
 
         self.assert_fails("Unavailable", "transaction", steps, timeout=0.3)
 
         # The pauses are at least 5, 10, 20, 40, 80 and 160 ms, which is more than the timeout.
-        self.assertLessEqual(self.call("attempts"), 6)
+        # So at most six turns of two attempts follow the first attempt.
+        self.assertLessEqual(self.call("attempts"), 1 + 6 * 2)
 
     def test_a_commit_without_a_response_is_reported_and_not_repeated(self):
         key = self.prefix + "k"
         proxy = self.connect_through_proxy()
-        proxy.lose_next(b"POST /kv/batch", count=EVERY_TRY)
+        # A browser first sends a batch with only the checks.
+        is_browser = self.Driver is ChromiumDriver
+        proxy.lose_next(b'"put"' if is_browser else b"POST /kv/batch", count=EVERY_TRY)
 
         self.assert_fails("OutcomeUnknown", "transaction", [op("get", key), op("put", key, "v")])
 
         self.assertEqual((self.call("attempts"), self.value_of(key)), (1, "v"))
-        if self.Driver is not ChromiumDriver:  # it sends again by itself, as the README warns
+        if not is_browser:  # it sends again by itself, as the README warns
             self.assertEqual(proxy.lost, 1)
 
     def test_an_unknown_outcome_inside_the_function_is_reported_despite_a_conflict(self):
@@ -189,3 +191,74 @@ class TransactionScenarios(Scenario):
 
         for call in ("get", key), ("put", key, "late"), ("delete", key):
             self.assert_fails("UsageError", "use_last_transaction", *call)
+
+    # Retries
+
+    def test_a_retry_that_only_reads_needs_one_request_and_no_writer_can_disturb_it(self):
+        counter, absent = self.prefix + "counter", self.prefix + "absent"
+        proxy = self.connect_through_proxy()
+
+        got_counter, got_absent, _ = self.call("transaction", [
+            op("get", counter), op("get", absent), outside_in_each_attempt("put", counter, "1")])
+
+        self.assertEqual((got_counter["value"], got_absent, self.call("attempts")), ("1", None, 2))
+        # The first attempt has two GETs and a batch of checks, and the second a batch of gets.
+        sent = b"".join(proxy.sent)
+        self.assertEqual((sent.count(b"GET /kv"), sent.count(b"POST /kv/batch")), (2, 2))
+
+    def test_a_retry_that_writes_checks_its_prefetched_reads(self):
+        read, written = self.prefix + "read", self.prefix + "written"
+
+        item, *_ = self.call("transaction", [
+            op("get", read), outside_in_first_attempt("put", read, "1"),
+            outside_in_second_attempt("put", read, "2"), op("put", written, "")])
+
+        self.assertEqual((item["value"], self.call("attempts")), ("2", 3))
+
+    def test_a_retry_that_reads_a_further_key_never_returns_a_mixed_state(self):
+        """Only the second attempt reads `b`, after both keys have changed since its prefetch."""
+        a, b = self.prefix + "a", self.prefix + "b"
+
+        got_a, *_ = self.call("transaction", [
+            op("get", a), outside_in_first_attempt("put", a, "old"),
+            outside_in_second_attempt("batch", [op("put", a, "new"), op("put", b, "new")]),
+            outside_in_second_attempt("use_last_transaction", "get", b)])
+
+        self.assertEqual(got_a["value"], "new")
+
+    @pytest.mark.races_timer  # the turn lapses after a second
+    def test_other_transactions_do_not_write_a_key_during_the_turn_of_a_retry(self):
+        key = self.prefix + "k"
+
+        for rival in ("increment_by_update", key), ("put_by_transaction", key, "2"):
+            with self.subTest(rival[0]):
+                failure = self.assert_fails("Unavailable", "transaction", [
+                    op("get", key), outside_in_first_attempt("put", key, "1"),
+                    outside_in_second_attempt(*rival, timeout=0.2), op("delete", key)])
+
+                self.assertIn("waiting for other transactions", str(failure))
+                self.assertEqual(self.value_of(key), "1")
+
+    def test_a_nested_transaction_that_waits_for_the_outer_ones_turn_does_not_hang(self):
+        """The turn lapses. The nested update then adds 1, which the third attempt sees."""
+        key = self.prefix + "k"
+
+        item, *_ = self.call("transaction", [
+            op("get", key), outside_in_first_attempt("put", key, "1"),
+            outside_in_second_attempt("increment_by_update", key, timeout=ENDLESS_S),
+            op("delete", key)], timeout=ENDLESS_S)
+
+        self.assertEqual(item["value"], "2")
+
+    @pytest.mark.races_timer  # the turn lapses after a second
+    def test_busy_workers_do_not_starve_those_that_need_more_keys_in_any_order(self):
+        a, b, c = (self.prefix + name for name in "abc")
+        keys_by_worker, total = [[a], [a], [b], [b], [a, b, c], [c, b, a]], 120
+
+        commits = self.call("count_commits_of_workers", keys_by_worker, total)
+
+        equal_share = total / len(keys_by_worker)
+        self.assertGreater(min(commits), equal_share / 4, commits)
+        for key in a, b, c:
+            added = sum(count for count, keys in zip(commits, keys_by_worker) if key in keys)
+            self.assertEqual(self.value_of(key), str(added))

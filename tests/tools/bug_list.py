@@ -786,7 +786,7 @@ BUGS = [
      "in self._reads.copy().items()", "in self._reads.copy().items() if key in self._writes",
      "clients/test_transfers.py::OneServer"),
     ("js-checks-only-written-keys", "../api/clients/js/src/transaction.js",
-     "[...this.#checks,", "[...this.#checks.filter(({ key64 }) => this.#writes.has(key64)),",
+     "commit(this.#checks,", "commit(this.#checks.filter(({ key64 }) => this.#writes.has(key64)),",
      "clients/test_transfers.py::OneServer"),
     ("python-allows-write-skew", "../api/clients/python/src/varve/_transaction.py",
      "in self._reads.copy().items()",

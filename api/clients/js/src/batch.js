@@ -9,7 +9,7 @@ import {
 } from "./encoding.js";
 
 /** @import { Bounds, Data } from "./encoding.js" */
-/** @import { Reply, Request } from "./transport.js" */
+/** @import { Reply, Request, Transport } from "./transport.js" */
 
 /**
  * A counter's value. It is a bigint only beyond ±(2^53 - 1), where a number would be rounded.
@@ -178,4 +178,16 @@ function decodeSum(digits) {
 export function batchRequest(lines, sync) {
   const headers = { "Content-Type": "application/x-ndjson" };
   return { method: "POST", path: "/kv/batch", params: { sync }, headers, body: lines.join("\n") };
+}
+
+/**
+ * Reads the keys in one batch. Resolves to the document of each, or null if it is absent.
+ * @param {Transport} transport
+ * @param {string[]} keys In base64url.
+ * @param {Pick<Request, "deadline" | "signal">} limits
+ */
+export async function readSnapshot(transport, keys, limits) {
+  const request = batchRequest(keys.map((key64) => JSON.stringify({ op: "get", key64 })));
+  const { results } = (await transport.send({ ...request, isReadOnly: true, ...limits })).document;
+  return keys.map((key64, at) => results[at].found ? { key64, ...results[at] } : null);
 }

@@ -1,4 +1,5 @@
-import { Batch, batchRequest } from "./batch.js";
+import { Batch, readSnapshot } from "./batch.js";
+import { Committer } from "./committer.js";
 import {
   BOUNDS,
   checkOptions,
@@ -28,6 +29,7 @@ import { watch } from "./watch.js";
 /** @import { MirrorOptions } from "./mirror.js" */
 /** @import { Attempt, Transaction } from "./transaction.js" */
 /** @import { Request } from "./transport.js" */
+/** @import { Limits } from "./turns.js" */
 /** @import { WatchOptions } from "./watch.js" */
 
 /**
@@ -40,6 +42,9 @@ import { watch } from "./watch.js";
  * @property {number} [maxConnections] Further calls wait; the default is 32. Watches, mirrors,
  *   waits for a lock and renewals do not count, and never wait.
  * @property {typeof fetch} [fetch] In place of the global one.
+ * @property {string} [receiptPrefix] For browsers. Each `update`, and each `transaction` that
+ *   writes, also creates a key with this prefix, which expires after ten minutes. It tells a commit
+ *   that the browser has sent twice from a real conflict, which can then be retried.
  */
 
 /**
@@ -60,8 +65,8 @@ import { watch } from "./watch.js";
 
 /**
  * @typedef {object} TransactionOptions
- * @property {number} [timeoutMs] How long to try again; by default that of the client. Then the
- *   call rejects with an `UnavailableError`, and nothing was written.
+ * @property {number} [timeoutMs] How long to wait for a turn and to try again; by default that of
+ *   the client. Then the call rejects with an `UnavailableError`, and nothing was written.
  * @property {AbortSignal} [signal] Ends the call, unless its writes are in flight.
  */
 
@@ -87,7 +92,12 @@ const COUNT_WAIT_MS = 3_600_000; // a count takes as long as its range is large
  * @param {ConnectOptions} [options]
  */
 export function connect(urls, options = {}) {
-  checkOptions(options, "token", "timeoutMs", "insecure", "maxConnections", "fetch");
+  const names = ["token", "timeoutMs", "insecure", "maxConnections", "fetch", "receiptPrefix"];
+  const { receiptPrefix } = checkOptions(options, ...names);
+  if (receiptPrefix !== undefined && (typeof receiptPrefix !== "string" || receiptPrefix === "")) {
+    throw new TypeError('receiptPrefix must be a non-empty string, such as "receipts/"');
+  }
+
   urls ??= env.VARVE_URL ?? "http://127.0.0.1:7070";
   if (!urls.length) throw new TypeError("The first argument has no URL");
 
@@ -97,7 +107,7 @@ export function connect(urls, options = {}) {
   }
   const nodes = typeof urls === "string" ? urls.split(",") : urls;
   if (!options.fetch && nodes.some((url) => /^\s*https:/i.test(url))) requireUsableCa();
-  return new Client(new Transport(nodes, { ...options, token }));
+  return new Client(new Transport(nodes, { ...options, token }), receiptPrefix);
 }
 
 /**
@@ -108,11 +118,18 @@ export function connect(urls, options = {}) {
  */
 export class Client {
   #transport;
-  #turns = new Turns();
+  #updateTurns = new Turns();
+  #retryTurns = new Turns();
+  #commitTurns = new Turns();
+  #receiptPrefix;
 
-  /** @param {Transport} transport */
-  constructor(transport) {
+  /**
+   * @param {Transport} transport
+   * @param {string} [receiptPrefix]
+   */
+  constructor(transport, receiptPrefix) {
     this.#transport = transport;
+    this.#receiptPrefix = receiptPrefix;
   }
 
   /**
@@ -139,12 +156,9 @@ export class Client {
     const getEach = () => Promise.all(keys.map((key) => this.get(key, options)));
     if (keys.length < 2) return getEach();
 
-    const ops = keys.map((key) => ({ op: "get", key64: encodeKey(key) }));
-    const request = batchRequest(ops.map((op) => JSON.stringify(op)));
     try {
-      const { document } = await this.#transport.send({ ...request, isReadOnly: true, signal });
-      const { results } = document;
-      return ops.map((op, at) => results[at].found ? new Item({ ...op, ...results[at] }) : null);
+      const documents = await readSnapshot(this.#transport, keys.map(encodeKey), { signal });
+      return documents.map((document) => document ? new Item(document) : null);
     } catch (error) {
       if (!(error instanceof RefusedError)) throw error;
       if (error.code === "cross_slot") return getEach(); // the keys are in several groups
@@ -197,8 +211,7 @@ export class Client {
    */
   async update(key, fn, options = {}) {
     const { ttlMs, signal } = checkOptions(options, "ttlMs", "timeoutMs", "signal");
-    const timeoutMs = this.#chooseTimeout(options.timeoutMs);
-    const limits = { deadline: performance.now() + timeoutMs, signal };
+    const limits = { deadline: performance.now() + this.#chooseTimeout(options.timeoutMs), signal };
     const key64 = encodeKey(key);
 
     /** @param {Attempt} attempt */
@@ -213,8 +226,8 @@ export class Client {
     }
 
     // Of the callers that read the same revision, only one can win. So they take turns.
-    const run = () => runTransaction(this.#transport, replaceValue, limits);
-    return (await this.#turns.take(key64, timeoutMs, signal, run)).revision;
+    const run = () => this.#runTransaction(replaceValue, limits);
+    return (await this.#updateTurns.take([key64], limits, run)).revision;
   }
 
   /**
@@ -229,17 +242,19 @@ export class Client {
    * Calls on the client inside `fn`, also nested transactions, are not part of the transaction, and
    * are repeated with `fn`. If one throws an `OutcomeUnknownError`, that is passed on at once.
    *
-   * It suits up to about a hundred keys, because each one that it reads is a request. For a
-   * consistent read of more, use `getMany`.
+   * Transactions of this client that conflict take turns, so that none starves the others.
+   *
+   * It suits up to about a hundred keys, because in the first attempt each one that it reads is a
+   * request. A retry fetches them in one batch. For a consistent read of more, use `getMany`.
    *
    * There are no ranges inside a transaction, because a batch can check only single keys. It would
    * not notice a key that somebody adds to the range. Keep such a list in one key, or let all who
    * change the range also write one key that you read.
    *
    * After an `OutcomeUnknownError` the commit may have happened, and it is never repeated. In a
-   * browser, the conflict of a commit that writes is such an error too. A `RefusedError` comes if
-   * the keys that were read and the writes exceed a batch (10,000 together, 32 MiB, which is under
-   * 24 MiB of values), or lack a common tag in a sharded store.
+   * browser without `receiptPrefix`, a conflict at the last moment is such an error too. A
+   * `RefusedError` comes if the keys that were read and the writes exceed a batch (10,000 together,
+   * 32 MiB, which is under 24 MiB of values), or lack a common tag in a sharded store.
    * @template T
    * @param {(tx: Transaction) => T | Promise<T>} fn
    * @param {TransactionOptions} [options]
@@ -249,7 +264,7 @@ export class Client {
     const { timeoutMs, signal } = checkOptions(options, "timeoutMs", "signal");
     const limits = { deadline: performance.now() + this.#chooseTimeout(timeoutMs), signal };
     const call = (/** @type {Attempt} */ attempt) => attempt.callToCompletion(fn);
-    return (await runTransaction(this.#transport, call, limits)).result;
+    return (await this.#runTransaction(call, limits)).result;
   }
 
   /**
@@ -418,6 +433,17 @@ export class Client {
     }
     const lock = await acquire(this, this.#transport, key, rest[0]);
     return work ? hold(lock, work) : lock;
+  }
+
+  /**
+   * @template T
+   * @param {(attempt: Attempt) => T | Promise<T>} fn
+   * @param {Limits} limits
+   */
+  #runTransaction(fn, limits) {
+    const transport = this.#transport;
+    const committer = new Committer(transport, limits, this.#commitTurns, this.#receiptPrefix);
+    return runTransaction(fn, { transport, limits, committer, turns: this.#retryTurns });
   }
 
   /**

@@ -114,3 +114,12 @@ export async function describeProcess() {
     await import(/* webpackIgnore: true */ /* @vite-ignore */ name);
   return `${os.hostname()}:${process.pid}`;
 }
+
+/** Returns 32 random hexadecimal digits. */
+export function randomId() {
+  const bytes = new Uint8Array(16);
+
+  // Node 18 has no global `crypto`. An id must be unique, but need not be secret.
+  const random = globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256);
+  return Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}

@@ -2,7 +2,7 @@
 
 import { Batch } from "./batch.js";
 import { checkOptions, encodeKey, encodeTtl, toBytes } from "./encoding.js";
-import { describeProcess, IS_BROWSER } from "./environment.js";
+import { describeProcess, IS_BROWSER, randomId } from "./environment.js";
 import {
   ConflictError,
   LockLostError,
@@ -37,14 +37,6 @@ function startStopwatch() {
   const monotonic = performance.now();
   const wall = Date.now();
   return () => Math.max(performance.now() - monotonic, Date.now() - wall);
-}
-
-function randomId() {
-  const bytes = new Uint8Array(16);
-
-  // Node 18 has no global `crypto`. An id must be unique, but need not be secret.
-  const random = globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256);
-  return Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
 /**

@@ -3,22 +3,34 @@
 // They are optimistic: reads take no locks, and writes wait in memory. One batch then checks that
 // all keys that were read still have their revisions, and applies the writes. So the function has
 // seen exactly what the store held at the time of that batch, which makes them serializable.
+//
+// After a conflict, those of one client take turns. api/clients/README.md has the argument.
 
-import { batchRequest } from "./batch.js";
-import { checkOptions, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
-import { allowManyListeners, IS_BROWSER, nextTask } from "./environment.js";
-import { ConflictError, OutcomeUnknownError, UnavailableError } from "./errors.js";
+import { readSnapshot } from "./batch.js";
+import { checkOptions, decodeKey, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
+import { allowManyListeners, nextTask } from "./environment.js";
+import { ConflictError, OutcomeUnknownError, RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
 import { backoff, sleep } from "./transport.js";
 
+/** @import { Committer } from "./committer.js" */
 /** @import { Data } from "./encoding.js" */
 /** @import { Transport } from "./transport.js" */
+/** @import { Limits, Turns } from "./turns.js" */
 
 /**
- * @typedef {object} Limits
- * @property {number} deadline By `performance.now`. No further attempt begins after it.
- * @property {AbortSignal} [signal]
+ * What the attempts of one transaction share.
+ * @typedef {object} Context
+ * @property {Transport} transport
+ * @property {Limits} limits
+ * @property {Committer} committer
+ * @property {Turns} turns Those of the client's transactions that have had a conflict.
  */
+
+/** The first may lose against a commit that was already in flight. */
+const ATTEMPTS_PER_TURN = 2;
+/** A turn lasts this much longer than its attempts are expected to. */
+const TURN_SLACK_MS = 1000;
 
 /** What the function of `Client.transaction` gets. It works only until that function ends. */
 export class Transaction {
@@ -72,24 +84,51 @@ export class Transaction {
 
 /** The reads and writes of one call of a transaction's function. All keys are in base64url. */
 export class Attempt {
-  #transport;
-  #limits;
+  beganAt = performance.now();
+  #context;
   /** The server's document for each key, or null. @type {Map<string, Promise<any>>} */
   #fetches = new Map();
-  /** One for each fetch that has succeeded. @type {object[]} */
+  /** Such documents, all from one snapshot. @type {Map<string, any>} */
+  #prefetched = new Map();
+  /** One for each fetch that has succeeded. @type {Record<string, any>[]} */
   #checks = [];
   /** The last operation on each key. @type {Map<string, Record<string, any>>} */
   #writes = new Map();
   #hasEnded = false;
   #wasUsedAfterEnd = false;
 
+  /** @param {Context} context */
+  constructor(context) {
+    this.#context = context;
+  }
+
+  /** The keys that the function has read from the store. */
+  get readKeys() {
+    return this.#checks.map(({ key64 }) => key64);
+  }
+
   /**
-   * @param {Transport} transport
-   * @param {Limits} limits
+   * Returns the keys of the first turn, after this attempt has had a conflict.
+   * @param {ConflictError} conflict
    */
-  constructor(transport, limits) {
-    this.#transport = transport;
-    this.#limits = limits;
+  contendedKeys(conflict) {
+    // Without writes, the next attempt reads a snapshot, which no writer can disturb.
+    if (this.#writes.size === 0) return [];
+    return [...this.readKeys.filter((key) => this.#writes.has(key)), encodeKey(conflict.keyBytes)];
+  }
+
+  /**
+   * Fetches the keys that the function will probably read, in one request.
+   * @param {string[]} keys
+   */
+  async prefetch(keys) {
+    try {
+      const documents = await readSnapshot(this.#context.transport, keys, this.#context.limits);
+      this.#prefetched = new Map(keys.map((key, at) => [key, documents[at]]));
+    } catch (error) {
+      // They may be too large for one batch. Then `get` fetches each by itself.
+      if (!(error instanceof RefusedError)) throw error;
+    }
   }
 
   /** @param {string} key64 */
@@ -131,12 +170,13 @@ export class Attempt {
   }
 
   /**
-   * Calls `fn`, and commits. Resolves to the failure of a check, or else to the result of `fn` and
-   * the revision. Rejects with the error of `fn` only if the checks hold.
+   * Calls `fn`, and commits. Resolves to a conflict, or else to the result of `fn` and the
+   * revision. Rejects with the error of `fn` only if the checks hold.
    * @template T
    * @param {(attempt: Attempt) => T | Promise<T>} fn
+   * @param {{ givesWay: boolean }} options
    */
-  async run(fn) {
+  async run(fn, { givesWay }) {
     let result;
     try {
       result = await fn(this);
@@ -153,14 +193,19 @@ export class Attempt {
       throw error;
     }
 
+    const conflict = givesWay ? await this.#giveWay() : undefined;
+    if (conflict) return conflict;
     const outcome = await this.#commit();
     return outcome instanceof ConflictError ? outcome : { result, revision: outcome };
   }
 
   /** @param {string} key64 */
   async #fetch(key64) {
+    const { transport, limits } = this.#context;
     try {
-      const document = await this.#transport.readKey(key64, this.#limits);
+      const document = this.#prefetched.has(key64)
+        ? this.#prefetched.get(key64)
+        : await transport.readKey(key64, limits);
       this.#checks.push({ op: "check", key64, revision: document?.revision ?? 0 });
       return document;
     } catch (error) {
@@ -169,26 +214,30 @@ export class Attempt {
     }
   }
 
+  /**
+   * Lets transactions go first that have the turn on a key which this attempt writes. Resolves to a
+   * conflict if it has also read such a key, since that is about to change.
+   */
+  async #giveWay() {
+    const { turns, limits } = this.#context;
+    const written = [...this.#writes.keys()];
+
+    // These writes depend on nothing, so it is enough to have waited.
+    const unread = written.filter((key) => !this.#fetches.has(key) && turns.isTaken(key));
+    await turns.take(unread, limits, () => {});
+
+    const key64 = written.find((key) => this.#fetches.has(key) && turns.isTaken(key));
+    if (key64 === undefined) return undefined;
+    const conflict = new ConflictError("Another transaction of this client is using the key");
+    return Object.assign(conflict, { keyBytes: decodeKey({ key64 }) });
+  }
+
   /** Sends the checks and the writes. Resolves to the revision, or to the failure of a check. */
   async #commit() {
-    const lines = [...this.#checks, ...this.#writes.values()].map((op) => JSON.stringify(op));
-    if (lines.length === 0) return 0;
-
-    // The signal does not end a write that is in flight, whose outcome would then be unknown.
-    const isReadOnly = this.#writes.size === 0;
-    const options = { ...this.#limits, isReadOnly, isShielded: !isReadOnly };
-    try {
-      return (await this.#transport.send({ ...batchRequest(lines), ...options })).revision;
-    } catch (cause) {
-      if (!(cause instanceof ConflictError)) throw cause;
-
-      // A browser repeats a request whose connection has broken, and does not say so.
-      if (IS_BROWSER && !isReadOnly) {
-        const message = `The key "${cause.key}" has changed, perhaps by this very commit`;
-        throw new OutcomeUnknownError(message, { cause });
-      }
-      return cause;
+    if (this.#writes.size === 0 && this.readKeys.every((key) => this.#prefetched.has(key))) {
+      return 0; // all that it has read was true at the time of the snapshot
     }
+    return this.#context.committer.commit(this.#checks, [...this.#writes.values()]);
   }
 
   #requireOpen() {
@@ -212,23 +261,45 @@ function itemAfter(op) {
 /**
  * Calls `fn` until an attempt has no conflict. Resolves to its result, and the commit's revision.
  * @template T
- * @param {Transport} transport
  * @param {(attempt: Attempt) => T | Promise<T>} fn
- * @param {Limits} limits
+ * @param {Context} context
  */
-export async function runTransaction(transport, fn, limits) {
+export async function runTransaction(fn, context) {
+  const { limits, turns } = context;
   allowManyListeners(limits.signal);
+  limits.signal?.throwIfAborted();
+  let attempt = new Attempt(context);
+  let outcome = await attempt.run(fn, { givesWay: true });
+  if (!(outcome instanceof ConflictError)) return outcome;
+
+  let conflicts = 1;
+  async function retryInTurn() {
+    for (let tries = 1;; tries++) {
+      const { readKeys } = attempt;
+      attempt = new Attempt(context);
+      await attempt.prefetch(readKeys);
+      const retried = await attempt.run(fn, { givesWay: false });
+      if (!(retried instanceof ConflictError)) return retried;
+
+      conflicts++;
+      if (tries === ATTEMPTS_PER_TURN || performance.now() >= limits.deadline) return retried;
+    }
+  }
+
   const nextPauseMs = backoff();
-  while (true) {
-    limits.signal?.throwIfAborted();
-    const outcome = await new Attempt(transport, limits).run(fn);
+  let keys = attempt.contendedKeys(outcome);
+  let pauseMs = 0;
+  while (performance.now() + pauseMs < limits.deadline) {
+    const lapsesAfterMs = ATTEMPTS_PER_TURN * (performance.now() - attempt.beganAt) + TURN_SLACK_MS;
+    if (pauseMs > 0) await sleep(pauseMs, limits.signal);
+    outcome = await turns.take(keys, { ...limits, lapsesAfterMs }, retryInTurn);
     if (!(outcome instanceof ConflictError)) return outcome;
 
-    const pauseMs = nextPauseMs();
-    if (performance.now() + pauseMs >= limits.deadline) {
-      const message = `Others have kept changing keys such as "${outcome.key}" until the timeout`;
-      throw new UnavailableError(message, { cause: outcome });
-    }
-    await sleep(pauseMs, limits.signal);
+    // The turn has covered too few keys, or the winner is a writer that takes no turns.
+    keys = attempt.readKeys;
+    pauseMs = nextPauseMs();
   }
+
+  const counted = conflicts === 1 ? "a conflict" : `${conflicts} conflicts, the last`;
+  throw new UnavailableError(`Timed out after ${counted} on "${outcome.key}"`, { cause: outcome });
 }

@@ -1,55 +1,118 @@
-// Lets the callers of one client take turns on a key, in the order in which they came.
+// Lets the callers of one client take turns on keys, in the order in which they came.
 
 import { UnavailableError } from "./errors.js";
-import { Semaphore } from "./transport.js";
 
-/** `setTimeout` fires at once for a longer time. */
-const MAX_TIMER_MS = 2 ** 31 - 1;
+/**
+ * @typedef {object} Limits
+ * @property {number} deadline By `performance.now`. It ends waits and retries.
+ * @property {AbortSignal} [signal]
+ */
 
+/**
+ * One caller's place in the queues of its keys. It has no keys once it has left them.
+ * @typedef {{ keys: string[], hasTurn: boolean, wake?: () => void }} Ticket
+ */
+
+/**
+ * A queue for each key that is in use. A caller joins the queues of all its keys at once, and has
+ * the turn when it is first in all.
+ */
 export class Turns {
-  /** For each key that is in use. @type {Map<string, { turn: Semaphore, callers: number }>} */
+  /** @type {Map<string, Ticket[]>} */
   #queues = new Map();
 
   /**
-   * Runs `work` when it is the caller's turn. Rejects with an `UnavailableError` if that has not
-   * come within `timeoutMs`.
-   * @template T
+   * Returns whether somebody has the turn on this key, and is not just waiting for it.
    * @param {string} key
-   * @param {number} timeoutMs
-   * @param {AbortSignal | undefined} signal Ends the wait.
-   * @param {() => Promise<T>} work
    */
-  async take(key, timeoutMs, signal, work) {
-    const queue = this.#queues.get(key) ?? { turn: new Semaphore(1), callers: 0 };
-    this.#queues.set(key, queue);
-    queue.callers++;
+  isTaken(key) {
+    return this.#queues.get(key)?.[0]?.hasTurn ?? false;
+  }
+
+  /**
+   * Runs `work` when it is the caller's turn on all `keys`. Rejects with an `UnavailableError` if
+   * that has not come by the deadline. Work that takes more than `lapsesAfterMs` continues, but no
+   * longer keeps others waiting.
+   * @template T
+   * @param {string[]} keys
+   * @param {Limits & { lapsesAfterMs?: number }} limits
+   * @param {() => T | Promise<T>} work
+   */
+  async take(keys, limits, work) {
+    limits.signal?.throwIfAborted();
+    const ticket = this.#joinQueues(keys);
+    let lapse;
     try {
-      await acquireWithin(queue.turn, timeoutMs, signal);
-      return await work().finally(() => queue.turn.release());
+      if (!ticket.hasTurn) await waitForTurn(ticket, limits);
+      if (limits.lapsesAfterMs) {
+        lapse = startTimer(() => this.#leaveQueues(ticket), limits.lapsesAfterMs);
+      }
+      return await work();
     } finally {
-      if (--queue.callers === 0) this.#queues.delete(key);
+      clearTimeout(lapse);
+      this.#leaveQueues(ticket);
     }
+  }
+
+  /** @param {string[]} keys */
+  #joinQueues(keys) {
+    const ticket = { keys: [...new Set(keys)], hasTurn: false };
+    for (const key of ticket.keys) {
+      const queue = this.#queues.get(key) ?? [];
+      queue.push(ticket);
+      this.#queues.set(key, queue);
+    }
+    this.#giveTurnIfFirst(ticket);
+    return ticket;
+  }
+
+  /** @param {Ticket} ticket */
+  #giveTurnIfFirst(ticket) {
+    ticket.hasTurn = ticket.keys.every((key) => this.#queues.get(key)?.[0] === ticket);
+    if (ticket.hasTurn) ticket.wake?.();
+  }
+
+  /** @param {Ticket} ticket */
+  #leaveQueues(ticket) {
+    const successors = new Set();
+    for (const key of ticket.keys) {
+      const queue = /** @type {Ticket[]} */ (this.#queues.get(key));
+      queue.splice(queue.indexOf(ticket), 1);
+      if (queue.length > 0) successors.add(queue[0]);
+      else this.#queues.delete(key);
+    }
+    ticket.keys = [];
+
+    for (const successor of successors) this.#giveTurnIfFirst(successor);
   }
 }
 
 /**
- * @param {Semaphore} turn
- * @param {number} timeoutMs
- * @param {AbortSignal} [signal]
+ * Like `setTimeout`, which would fire at once for a time beyond 31 bits.
+ * @param {() => void} callback
+ * @param {number} ms
  */
-async function acquireWithin(turn, timeoutMs, signal) {
-  signal?.throwIfAborted();
-  const waiting = new AbortController();
-  const abort = () => waiting.abort(signal?.reason);
-  const timeOut = () =>
-    waiting.abort(new UnavailableError("Earlier updates of this key have used up the timeout"));
+function startTimer(callback, ms) {
+  return setTimeout(callback, Math.min(Math.max(ms, 0), 2 ** 31 - 1));
+}
 
-  const timer = setTimeout(timeOut, Math.min(timeoutMs, MAX_TIMER_MS));
-  signal?.addEventListener("abort", abort);
-  try {
-    await turn.acquire(waiting.signal);
-  } finally {
-    clearTimeout(timer);
-    signal?.removeEventListener("abort", abort);
-  }
+/**
+ * @param {Ticket} ticket
+ * @param {Limits} limits
+ */
+async function waitForTurn(ticket, { deadline, signal }) {
+  await new Promise((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve(undefined);
+    };
+    const timer = startTimer(wake, deadline - performance.now());
+    signal?.addEventListener("abort", wake);
+    ticket.wake = wake;
+  });
+
+  signal?.throwIfAborted();
+  if (ticket.hasTurn) return;
+  throw new UnavailableError("Timed out waiting for other transactions on the same keys");
 }

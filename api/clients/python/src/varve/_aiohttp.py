@@ -67,10 +67,9 @@ class _Signal:
     def set(self) -> None:
         self._future.set_result(None)
 
-    async def wait(self, timeout: float) -> bool:
+    async def wait(self, timeout: float) -> None:
         # Not wait_for, which can lose a cancellation before Python 3.12.
-        await asyncio.wait([self._future], timeout=None if timeout == math.inf else timeout)
-        return self._future.done()
+        await asyncio.wait([self._future], timeout=timeout)
 
 
 async def _run_shielded(steps: Coroutine[Any, Any, T], may_cancel: Callable[[], bool]) -> T:

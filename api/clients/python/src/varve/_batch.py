@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from ._models import Duration, Key, Value, encode_bounds, encode_key, encode_ttl, encode_value
 from ._models import to_json
-from ._transport import Request, Response
+from ._transport import Request, Response, Transport
 
 B = TypeVar("B", bound="BatchBase")
 
@@ -103,3 +104,13 @@ def batch_request(
     body = "".join(json.dumps(op) + "\n" for op in ops).encode()
     headers = {"Content-Type": "application/x-ndjson"}
     return Request("POST", "/kv/batch", {"sync": sync}, headers, body, is_read_only=is_read_only)
+
+
+async def read_snapshot(
+    transport: Transport, keys: Sequence[Key], deadline: float = math.inf
+) -> list[Any]:
+    """Reads the keys in one batch. Returns the document of each, or None if it is absent."""
+    ops = [{"op": "get", **encode_key(key)} for key in keys]
+    request = replace(batch_request(ops, is_read_only=True), deadline=deadline)
+    results = zip(ops, (await transport.send(request)).document["results"], strict=True)
+    return [op | result if result["found"] else None for op, result in results]

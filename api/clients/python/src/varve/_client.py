@@ -152,16 +152,18 @@ class Client:
         Calls on the client inside `fn`, also nested transactions, are not part of the transaction,
         and are repeated with `fn`. If one raises OutcomeUnknown, that is passed on at once.
 
-        It suits up to about a hundred keys, because each one that it reads is a request. For a
-        consistent read of more, use `get_many`.
+        Transactions of this client that conflict take turns, so that none starves the others.
+
+        It suits up to about a hundred keys, because in the first attempt each one that it reads is
+        a request. A retry fetches them in one batch. For a consistent read of more, use `get_many`.
 
         There are no ranges inside a transaction, because a batch can check only single keys. It
         would not notice a key that somebody adds to the range. Keep such a list in one key, or
         let all who change the range also write one key that you read.
 
         Args:
-            timeout: How long to try again; by default that of the client. Then it raises
-                Unavailable, and nothing was written.
+            timeout: How long to wait for a turn and to try again; by default that of the client.
+                Then it raises Unavailable, and nothing was written.
 
         Raises:
             OutcomeUnknown: The commit may have happened. It is never repeated.

@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
-from ._batch import batch_request
+from ._batch import read_snapshot
 from ._errors import Refused
 from ._models import Duration, Item, Key, Value, check_revision, decode_item, decode_listed_key
 from ._models import encode_bounds, encode_key, encode_ttl, to_bytes, to_seconds
@@ -37,9 +37,8 @@ class Store:
         if len(keys) < 2:
             return [await self.get(key) for key in keys]
 
-        ops = [{"op": "get", **encode_key(key)} for key in keys]
         try:
-            response = await self.transport.send(batch_request(ops, is_read_only=True))
+            documents = await read_snapshot(self.transport, keys)
         except Refused as error:
             if error.code == "cross_slot":  # the keys are in several groups
                 return [await self.get(key) for key in keys]
@@ -48,8 +47,7 @@ class Store:
             half = len(keys) // 2
             return await self.get_many(keys[:half]) + await self.get_many(keys[half:])
 
-        results = zip(ops, response.document["results"], strict=True)
-        return [decode_item(op | result) if result["found"] else None for op, result in results]
+        return [None if document is None else decode_item(document) for document in documents]
 
     async def put(
         self,
@@ -84,11 +82,10 @@ class Store:
             else:
                 tx.put(key, value, ttl=ttl)
 
-        seconds = self._seconds_of(timeout)
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + self._seconds_of(timeout)
 
         # Of the callers that read the same revision, only one can win. So they take turns.
-        async with self.transport.network.turns().take(to_bytes(key), seconds):
+        async with self.transport.network.turns().take([("update", to_bytes(key))], deadline):
             _, revision = await run_transaction(
                 TransactionBase, self.transport, replace_value, deadline
             )

@@ -3,6 +3,8 @@
 They are optimistic: reads take no locks, and writes wait in memory. One batch then checks that all
 keys that were read still have their revisions, and applies the writes. So the function has seen
 exactly what the store held at the time of that batch, which makes the transactions serializable.
+
+After a conflict, the transactions of one client take turns. api/clients/README.md has the argument.
 """
 
 from __future__ import annotations
@@ -14,13 +16,16 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from ._batch import batch_request
-from ._errors import Conflict, OutcomeUnknown, Unavailable
+from ._batch import batch_request, read_snapshot
+from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable
 from ._models import Duration, Item, Key, Value, decode_item, encode_key, encode_ttl, encode_value
 from ._models import expiry_ms, to_bytes, to_json
 from ._transport import T, Transport, backoff
 
 Tx = TypeVar("Tx", bound="TransactionBase")
+
+_ATTEMPTS_PER_TURN = 2  # the first may lose against a commit that was already in flight
+_TURN_SLACK_SECONDS = 1  # a turn lasts this much longer than its attempts are expected to
 
 
 class TransactionBase:
@@ -30,6 +35,8 @@ class TransactionBase:
         self._transport, self._deadline = transport, deadline
         self._reads: dict[bytes, Any] = {}  # the server's document, or None for an absent key
         self._writes: dict[bytes, dict[str, Any]] = {}  # the last operation on each key
+        self._prefetched: dict[bytes, Any] = {}  # documents as in _reads, all from one snapshot
+        self._began_at = time.monotonic()
         self._has_ended = False
         self._was_used_after_end = False
 
@@ -64,10 +71,41 @@ class TransactionBase:
             return _item_after(self._writes[key])
 
         # Threads or tasks that get the same key take turns, so that only the first fetches it.
-        async with self._transport.network.turns().take((self, key), math.inf):
-            if key not in self._reads:
+        async with self._transport.network.turns().take([(self, key)], math.inf):
+            if key in self._prefetched:
+                self._reads[key] = self._prefetched[key]
+            elif key not in self._reads:
                 self._reads[key] = await self._transport.read_key(key, self._deadline)
         return None if self._reads[key] is None else decode_item(self._reads[key])
+
+    async def _prefetch(self, keys: list[bytes]) -> None:
+        """Fetches the keys that the function will probably read, in one request."""
+        try:
+            documents = await read_snapshot(self._transport, keys, self._deadline)
+        except Refused:
+            return  # they may be too large for one batch, so `_get` fetches each by itself
+        self._prefetched = dict(zip(keys, documents, strict=True))
+
+    async def _give_way(self) -> Conflict | None:
+        """Lets transactions go first that have the turn on a key which this attempt writes.
+        Returns a conflict if it has also read such a key, since that is about to change."""
+        turns = self._transport.network.turns()
+        unread = [key for key in self._writes if key not in self._reads and turns.is_taken(key)]
+        async with turns.take(unread, self._deadline):
+            pass  # these writes depend on nothing, so it is enough to have waited
+
+        for key in self._writes:
+            if key in self._reads and turns.is_taken(key):
+                conflict = Conflict("another transaction of this client is using the key")
+                conflict.key = key.decode(errors="surrogateescape")
+                return conflict
+        return None
+
+    def _contended_keys(self, conflict: Conflict) -> set[bytes]:
+        """Returns the keys of the first turn, after this attempt has had a conflict."""
+        if not self._writes:
+            return set()  # the next attempt reads a snapshot, which no writer can disturb
+        return {key for key in self._writes if key in self._reads} | {to_bytes(conflict.key)}
 
     async def _commit(self) -> int | Conflict:
         """Sends the checks and the writes. Returns the revision, or the failure of a check."""
@@ -75,8 +113,8 @@ class TransactionBase:
             {"op": "check", **encode_key(key), "revision": read["revision"] if read else 0}
             for key, read in self._reads.copy().items()  # another thread may still be reading
         ]
-        if not checks and not self._writes:
-            return 0
+        if not self._writes and set(self._reads) <= self._prefetched.keys():
+            return 0  # all that it has read was true at the time of the snapshot
 
         request = batch_request([*checks, *self._writes.values()], is_read_only=not self._writes)
         try:
@@ -103,30 +141,57 @@ async def run_transaction(
     kind: type[Tx], transport: Transport, fn: Callable[[Tx], Awaitable[T]], deadline: float
 ) -> tuple[T, int]:
     """Calls `fn` until an attempt has no conflict. Returns its result and the revision."""
-    pauses = backoff()
-    while True:
-        tx = kind(transport, deadline)
-        try:
-            result = await _call_once(fn, tx)
-        except OutcomeUnknown:
-            raise  # of a write that `fn` has made by itself, which another attempt would repeat
-        except Exception:
-            # The exception may come from values that never existed together. So it counts only if
-            # the checks hold.
-            tx._writes.clear()
-            outcome = await tx._commit()
-            if not isinstance(outcome, Conflict):
-                raise
-        else:
-            outcome = await tx._commit()
-            if not isinstance(outcome, Conflict):
-                return result, outcome
+    tx = kind(transport, deadline)
+    outcome = await _run_attempt(fn, tx, gives_way=True)
+    if not isinstance(outcome, Conflict):
+        return outcome
 
-        pause = next(pauses)
-        if time.monotonic() + pause >= deadline:
-            message = f"others have kept changing keys such as {outcome.key!r} until the timeout"
-            raise Unavailable(message) from outcome
+    conflict, conflicts, pauses = outcome, 1, backoff()
+    keys, pause = tx._contended_keys(conflict), 0.0
+    while time.monotonic() + pause < deadline:
+        turn_seconds = _ATTEMPTS_PER_TURN * (time.monotonic() - tx._began_at) + _TURN_SLACK_SECONDS
         await transport.network.sleep(pause)
+        async with transport.network.turns().take(keys, deadline, lapses_after=turn_seconds):
+            for _ in range(_ATTEMPTS_PER_TURN):
+                previous, tx = tx, kind(transport, deadline)
+                await tx._prefetch(list(previous._reads))
+                outcome = await _run_attempt(fn, tx, gives_way=False)
+                if not isinstance(outcome, Conflict):
+                    return outcome
+
+                conflict, conflicts = outcome, conflicts + 1
+                if time.monotonic() >= deadline:
+                    break
+
+        # The turn has covered too few keys, or the winner is a writer that takes no turns.
+        keys, pause = set(tx._reads), next(pauses)
+
+    counted = "a conflict" if conflicts == 1 else f"{conflicts} conflicts, the last"
+    raise Unavailable(f"timed out after {counted} on {conflict.key!r}") from conflict
+
+
+async def _run_attempt(
+    fn: Callable[[Tx], Awaitable[T]], tx: Tx, gives_way: bool
+) -> tuple[T, int] | Conflict:
+    """Calls `fn`, and commits. Returns its result and the revision, or a conflict."""
+    try:
+        result = await _call_once(fn, tx)
+    except OutcomeUnknown:
+        raise  # of a write that `fn` has made by itself, which another attempt would repeat
+    except Exception:
+        # The exception may come from values that never existed together. So it counts only if the
+        # checks hold.
+        tx._writes.clear()
+        outcome = await tx._commit()
+        if isinstance(outcome, Conflict):
+            return outcome
+        raise
+
+    conflict = await tx._give_way() if gives_way else None
+    if conflict is not None:
+        return conflict
+    outcome = await tx._commit()
+    return outcome if isinstance(outcome, Conflict) else (result, outcome)
 
 
 async def _call_once(fn: Callable[[Tx], Awaitable[T]], tx: Tx) -> T:

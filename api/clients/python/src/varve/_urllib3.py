@@ -111,8 +111,8 @@ class _Signal:
     def set(self) -> None:
         self._event.set()
 
-    async def wait(self, timeout: float) -> bool:
-        return self._event.wait(min(timeout, threading.TIMEOUT_MAX))
+    async def wait(self, timeout: float) -> None:
+        self._event.wait(timeout)
 
 
 class _ProcessState:
