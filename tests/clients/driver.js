@@ -141,7 +141,7 @@ const commands = {
     ? async function* (tx) { yield tx.put(key, ""); }
     : function* (tx) { yield tx.put(key, ""); }),
   async mirror([prefix]) {
-    const onChange = (mirror) => seen = { stale: mirror.stale, keys: [...mirror.keys()].sort() };
+    const onChange = (mirror) => seen = { stale: mirror.stale, keys: [...mirror.keys()] };
     copy = await db.mirror(prefix, { onChange, signal: ending.signal });
   },
   /** The callback parses the prefix's key, at once or in a promise. */

@@ -230,7 +230,7 @@ class PythonDriver:
 
     def mirror(self, prefix):
         def on_change(mirror):
-            self.seen = {"stale": mirror.stale, "keys": sorted(mirror)}
+            self.seen = {"stale": mirror.stale, "keys": list(mirror)}
 
         self.copy = self.db.mirror(prefix, on_change=on_change)
         self.blocks.callback(self.copy.close)

@@ -100,6 +100,18 @@ class FeedScenarios(Scenario):
         """Whether the mirror had exactly these keys when it last called its callback."""
         return self.call("last_callback")["keys"] == [self.prefix + name for name in names]
 
+    def test_a_mirror_iterates_in_the_order_of_the_keys_bytes(self):
+        names = ["a", "b", "\uff21", "\U0001f600"]  # in UTF-16, the last two would change places
+        self.call("mirror", self.prefix)
+
+        for name in reversed(names):
+            self.call("put", self.prefix + name.encode().decode("latin-1"), "")
+
+        until(lambda: len(self.call("last_callback")["keys"]) == len(names))
+        self.assertTrue(self.callback_has_seen(*names))
+        self.assertEqual(list(self.call("read_mirror")["values"]),
+                         [self.prefix + name for name in names])
+
     def test_a_mirror_calls_back_at_its_start_and_after_a_put_or_an_expiry(self):
         self.call("put", self.prefix + "a", "1")
 

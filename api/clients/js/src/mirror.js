@@ -67,7 +67,7 @@ export class Mirror {
   }
 
   get size() {
-    return [...this.values()].length;
+    return this.#unexpiredEntries().length;
   }
 
   /** @param {Data} key */
@@ -81,8 +81,10 @@ export class Mirror {
     return this.get(key) !== undefined;
   }
 
+  /** Iterates in the order of the keys, as `keys` and `entries` do. */
   *values() {
-    yield* [...this.#items.values()].filter((item) => !hasExpired(item));
+    const sorted = this.#unexpiredEntries().sort(([a], [b]) => a < b ? -1 : 1);
+    for (const [, item] of sorted) yield item;
   }
 
   *keys() {
@@ -106,6 +108,10 @@ export class Mirror {
   /** Stops following. Until then, the mirror keeps Node from exiting. */
   close() {
     this.#closing.abort();
+  }
+
+  #unexpiredEntries() {
+    return [...this.#items].filter(([, item]) => !hasExpired(item));
   }
 
   /**

@@ -423,7 +423,7 @@ class _LossEvent(threading.Event):
 
 
 class Mirror(MirrorBase):
-    """The items with a prefix, by their whole keys. Get one from `Client.mirror`.
+    """The items with a prefix, by their whole keys and in key order. Get one from `Client.mirror`.
 
     It follows the store until `close` or the end of a `with` block, even if nothing refers to it
     any more. It does not keep the process from exiting.

@@ -53,16 +53,16 @@ class MirrorBase(Mapping[str, Item]):
         return item
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._snapshot())
+        return iter(self._sorted_snapshot())
 
     def __len__(self) -> int:
         return len(self._snapshot())
 
     def items(self) -> ItemsView[str, Item]:
-        return self._snapshot().items()
+        return self._sorted_snapshot().items()
 
     def values(self) -> ValuesView[Item]:
-        return self._snapshot().values()
+        return self._sorted_snapshot().values()
 
     def _before_read(self) -> None:
         """The blocking client looks for a fork here."""
@@ -89,6 +89,10 @@ class MirrorBase(Mapping[str, Item]):
         self._before_read()
         with self._mutex:
             return _unexpired(self._items)
+
+    def _sorted_snapshot(self) -> dict[str, Item]:
+        items = self._snapshot()
+        return {key: items[key] for key in sorted(items, key=to_bytes)}  # as the server sorts
 
     def _subscribe(self) -> Subscription:
         # Each connection loads all keys again: one that resumes does not say when it has caught up.
