@@ -575,3 +575,18 @@ class ChromiumOneNode(OneNode, unittest.TestCase):
 
     def test_an_empty_prefix_for_receipts_is_refused(self):
         self.assert_fails("UsageError", "connect", self.urls, receipt_prefix="")
+
+    def test_preflights_are_cached_but_values_are_not(self):
+        """A browser that used its copy of a value would skip the GET, or make it conditional."""
+        key, rounds = self.prefix + "k", 3
+        proxy = self.connect_through_proxy()
+
+        for _ in range(rounds):
+            self.call("increment_by_update", key)
+            self.call("get", key)
+            self.call("range", self.prefix)
+
+        sent = b"".join(proxy.sent)
+        self.assertEqual(sent.count(b"OPTIONS /kv"), 3)  # the URLs of the key, a batch and a range
+        self.assertEqual(sent.count(b"GET /kv"), 3 * rounds)
+        self.assertNotIn(b"if-none-match", sent.lower())

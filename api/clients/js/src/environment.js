@@ -63,6 +63,20 @@ export const defaultFetch = (url, init) =>
   fetch(url, { ...init, ...(denoClient && { client: denoClient }) });
 
 /**
+ * Returns the options with which `fetch` sends these headers, and takes no response from a cache.
+ * @param {string} method
+ * @param {Record<string, string>} headers
+ */
+export function bypassCache(method, headers) {
+  const needsPreflight = IS_BROWSER && (method !== "GET" || Object.keys(headers).length > 0);
+  if (!needsPreflight) return { headers, cache: "no-store" };
+
+  // With the option `cache`, Chromium would also repeat the CORS preflight before each request.
+  // The header does not have that effect, but would itself need a preflight in a plain GET.
+  return { headers: { ...headers, "Cache-Control": "no-cache, no-store" } };
+}
+
+/**
  * Returns the options with which `fetch` sends a write at most once. In Deno and Bun, it would
  * otherwise repeat a request whose connection breaks, and not say so. A browser cannot be kept from
  * that.

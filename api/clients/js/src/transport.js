@@ -1,7 +1,14 @@
 // HTTP, and the choice of a node. A request is sent again only if it has certainly written nothing.
 
 import { decodeKey, encodeQuery, toText } from "./encoding.js";
-import { CA_VARIABLE, defaultFetch, IDLE_MS, IS_BROWSER, sendOnce } from "./environment.js";
+import {
+  bypassCache,
+  CA_VARIABLE,
+  defaultFetch,
+  IDLE_MS,
+  IS_BROWSER,
+  sendOnce,
+} from "./environment.js";
 import {
   ConflictError,
   OutcomeUnknownError,
@@ -346,9 +353,8 @@ export class Transport {
     try {
       const init = /** @type {RequestInit} */ ({
         method: request.method,
-        headers: { ...this.#headers, ...request.headers },
+        ...bypassCache(request.method, { ...this.#headers, ...request.headers }),
         body: request.body,
-        cache: "no-store",
         redirect: "manual",
         signal: guard.signal,
         ...(isWrite(request) && sendOnce(request.body)),
