@@ -5,7 +5,7 @@
 
 #include "base/minmax.h"
 #include "offsite/overlap.h"
-#include "offsite/storage/utc.h"
+#include "os/utc.h"
 
 #define SERIAL_MASK UINT64_C(0xffff)
 

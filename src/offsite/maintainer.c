@@ -11,8 +11,8 @@
 #include "offsite/base.h"
 #include "offsite/lines.h"
 #include "offsite/prune.h"
-#include "offsite/storage/utc.h"
 #include "os/env.h"
+#include "os/utc.h"
 
 #define HOUR_MS (UINT64_C(3600) * 1000)
 #define PAUSE_MS_MIN 1000u

@@ -1,5 +1,5 @@
 # Backups in a bucket, for varve and varve-tool.
-offsite_sources = files('storage/utc.c', 'storage/objects.c', 'storage/xml.c',
+offsite_sources = files('storage/objects.c', 'storage/xml.c',
   'storage/aws_credentials.c', 'storage/retry.c', 'storage/s3.c', 'storage/cipher.c',
   'storage/bucket.c', 'storage/prefetch.c', 'catalog.c', 'spans.c', 'prune.c', 'job.c', 'base.c',
   'overlap.c', 'lines.c', 'until.c', 'maintainer.c', 'sender.c', 'restore.c')

@@ -6,6 +6,7 @@
 
 #include "base/minmax.h"
 #include "os/env.h"
+#include "os/utc.h"
 
 struct pruner {
     const struct catalog *catalog;

@@ -23,8 +23,8 @@
 #include "format/replica.h"
 #include "offsite/lines.h"
 #include "offsite/storage/prefetch.h"
-#include "offsite/storage/utc.h"
 #include "offsite/until.h"
+#include "os/utc.h"
 #include "json/slot_map.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)

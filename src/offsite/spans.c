@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
-#include "offsite/storage/utc.h"
+#include "os/utc.h"
 
 /* Records a complete base in `spans`, the periods that can be restored. It belongs to the last span
  * if the changes of that reach it, and otherwise begins a new one. Bases must come in the order of

@@ -14,9 +14,9 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "format/filename.h"
-#include "offsite/storage/utc.h"
 #include "os/secret_file.h"
 #include "os/sync.h"
+#include "os/utc.h"
 #include "json/tree.h"
 
 #define TEXT_BYTES_MAX ((size_t)1 << 20) /* of a file, and of the output of a process */

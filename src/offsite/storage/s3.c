@@ -15,10 +15,10 @@
 #include "base/slice.h"
 #include "client/request.h"
 #include "offsite/storage/aws_credentials.h"
-#include "offsite/storage/utc.h"
 #include "offsite/storage/xml.h"
 #include "os/env.h"
 #include "os/sync.h"
+#include "os/utc.h"
 #include "json/base64.h"
 #include "json/digits.h"
 

@@ -11,7 +11,7 @@
 
 #include "engine/core/store_dir.h"
 #include "engine/db.h"
-#include "offsite/storage/utc.h"
+#include "os/utc.h"
 #include "programs/common/bucket_restore.h"
 #include "programs/common/print_line.h"
 #include "programs/common/scratch.h"

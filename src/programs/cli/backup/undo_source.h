@@ -9,7 +9,7 @@
 #include <stdatomic.h>
 
 #include "offsite/base.h"
-#include "offsite/storage/utc.h"
+#include "os/utc.h"
 #include "programs/cli/command.h"
 
 struct undo_source {

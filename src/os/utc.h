@@ -1,8 +1,8 @@
 /*
- * offsite/storage/utc.h: times as text, in the form of RFC 3339. Thread safe.
+ * os/utc.h: times as text, in the form of RFC 3339. Thread safe.
  */
-#ifndef OFFSITE_STORAGE_UTC_H
-#define OFFSITE_STORAGE_UTC_H
+#ifndef OS_UTC_H
+#define OS_UTC_H
 
 #include <stdbool.h>
 #include <stdint.h>

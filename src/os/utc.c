@@ -1,5 +1,5 @@
 /* A time needs its zone: whoever restores at night should not have to guess which one is meant. */
-#include "offsite/storage/utc.h"
+#include "os/utc.h"
 
 #include <stdio.h>
 #include <string.h>
