@@ -3247,6 +3247,15 @@ components:
                 type: string
                 pattern: '^[0-9a-f]{8}$'
                 description: Tells two tokens of one name apart.
+              expires_at_ms:
+                type: integer
+                format: int64
+                description: When the token expires, in Unix milliseconds. Absent if it never does.
+              expired:
+                type: boolean
+                description: |
+                  Whether that time has passed. An expired token stays listed until it is revoked,
+                  or a new token needs its name or its place.
               shadowed:
                 type: boolean
                 description: |
@@ -3275,6 +3284,18 @@ components:
             Limits the token to keys with this prefix, of at most 256 bytes. Cannot be combined with
             `prefix64`, or with other scopes than `read` and `write`.
         prefix64: {$ref: '#/components/schemas/Base64Url'}
+        ttl:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 315360000
+          description: The token expires after this many seconds. By default it never expires.
+        ttl_ms:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 315360000000
+          description: The same in milliseconds. Cannot be combined with `ttl`.
       additionalProperties: false
     TokenChange:
       type: object

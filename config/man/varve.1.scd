@@ -282,14 +282,15 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 These commands need the scope admin, and apply to all nodes and groups. Nodes that do not respond
 are named on standard error.
 
-*token create* _NAME_ *--scopes* _SCOPES_ [*--prefix* _PREFIX_]
+*token create* _NAME_ *--scopes* _SCOPES_ [*--prefix* _PREFIX_] [*--ttl* _TIME_]
 	Create a token and print it. It cannot be shown again. _SCOPES_ are any of read, write, admin,
-	backup and metrics, separated by commas. You cannot grant more than you have.
+	backup and metrics, separated by commas. You cannot grant more than you have. With *--ttl* the
+	token expires after that time, such as *12h* or *30d*.
 
 *token ls* [*--stale*]
 	List the names, scopes and prefixes of all tokens, and where each comes from. It marks managed
 	tokens that the token file shadows, and those that only some groups of a sharded store have. With
-	*--stale* it asks no other group.
+	*--stale* it asks no other group. A token with a time to live shows when it expires, or expired.
 
 *token revoke* _NAME_
 	Make a token invalid. Tokens that come from the server's token file or from its secret cannot be

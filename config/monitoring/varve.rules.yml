@@ -174,6 +174,17 @@ groups:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Renew it. The label "certificate" says which one it is.
           runbook: monitoring.md#varvecertificateexpires
+      # A token that never had more than a week left is meant to expire, and raises no alert.
+      - alert: VarveTokenExpires
+        expr: |
+          0 < (varve_token_expiry_timestamp_seconds - time()) < 7 * 24 * 3600
+            and on (job, token)
+              max_over_time((varve_token_expiry_timestamp_seconds - time())[8d:1h]) > 7 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: The token {{ $labels.token }} expires in {{ $value | humanizeDuration }}
+          description: Create a new token, switch its application to it, and revoke the old one.
+          runbook: monitoring.md#varvetokenexpires
       # Revisions only grow, also through a restore or a repair, which skip more than 2^40 of them. A
       # store that has started empty may overtake a small one. But its history id gives it away, which
       # was first seen later than another. A node that has joined others has taken theirs on purpose.

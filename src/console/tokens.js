@@ -3,7 +3,7 @@
 import {json, request} from "./api.js";
 import {copyButton} from "./clipboard.js";
 import {ask, button, el, fill, keyInput, row, table} from "./page.js";
-import {from64, readKey, showKey, to64} from "./text.js";
+import {from64, readDuration, readKey, showKey, to64} from "./text.js";
 
 const SCOPES = ["read", "write", "admin", "backup", "metrics"];
 
@@ -13,6 +13,18 @@ function describeLimits({shadowed, groups}) {
     (groups ? ` valid only in ${groups.join(", ")}` : "");
 }
 
+function describeExpiry({expires_at_ms: ms, expired}) {
+  return ms ? ` ${expired ? "expired" : "expires"} ${new Date(ms).toLocaleString()}` : "";
+}
+
+// Returns the milliseconds of the form's time to live, or undefined for a permanent token.
+function readTtl(text) {
+  if (text === "") return undefined;
+  const ms = readDuration(text);
+  if (ms > 0 && Number.isSafeInteger(ms)) return ms;
+  throw new Error("Give the time to live with units, such as 12h or 30d.");
+}
+
 export async function showTokens(main, view, signal) {
   const news = el("div", {role: "status"});
   const list = el("div.card.list");
@@ -20,7 +32,7 @@ export async function showTokens(main, view, signal) {
   async function load() {
     const {tokens} = await json(request("admin/tokens", {}, {signal}));
     fill(list, table("tokens", ["Name", "Scopes", "Prefix", ""], tokens.map((token) => row(
-      el("span", el("b", token.name), el("small", describeLimits(token))),
+      el("span", el("b", token.name), el("small", describeExpiry(token) + describeLimits(token))),
       token.scopes.join(", "), showKey(from64(token.prefix64)) || "all keys",
       token.source === "managed" ? button("Revoke", () => askToRevoke(token.name), "risky")
         : el("small", `from the ${token.source}`)))));
@@ -45,16 +57,19 @@ export async function showTokens(main, view, signal) {
   function askToCreate() {
     const name = el("input", {required: true, ariaLabel: "Name", placeholder: "Name"});
     const prefix = keyInput("Prefix", "", "Optional prefix, like shop/");
+    const ttl =
+      el("input", {ariaLabel: "Time to live", placeholder: "Optional time to live, like 30d"});
     const boxes = SCOPES.map((value) =>
       el("input", {type: "checkbox", value, checked: value === "read"}));
     const body = () => JSON.stringify({
       name: name.value,
       scopes: boxes.filter((box) => box.checked).map((box) => box.value),
       prefix64: prefix.value ? to64(readKey(prefix.value)) : undefined,
+      ttl_ms: readTtl(ttl.value),
     });
 
     const headers = {"Content-Type": "application/json"};
-    const fields = el("div", {oninput: () => fields.className = "draft"}, name, prefix,
+    const fields = el("div", {oninput: () => fields.className = "draft"}, name, prefix, ttl,
       el("div.bar", boxes.map((box) => el("label", box, box.value))));
     ask("New token", fields, el("button.primary", "Create"),
       async () => change("admin/tokens", {method: "POST", headers, body: body()}));

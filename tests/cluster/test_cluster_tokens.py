@@ -112,6 +112,25 @@ class Three(unittest.TestCase):
             for machine in self.group.machines:
                 machine.member.signal(signal.SIGCONT)
 
+    def test_every_node_refuses_an_expired_token_also_after_a_restart(self):
+        def assert_only_the_lasting_token_works(node):
+            self.assertEqual(put_status(node, lasting), 200)
+            answer = node.request("PUT", "/raw/k", b"v", bearer_token(brief))
+            self.assertEqual(answer.status, 401)
+            self.assertIn("expired", answer.json()["detail"])
+            with node.resp() as session:
+                self.assertIn("expired", str(session.pipeline([("auth", brief)])))
+
+        brief, lasting = (
+            change_tokens(self.a, "create", "for-" + ttl, "--scopes=write", "--ttl", ttl)["token"]
+            for ttl in ("1ms", "1d"))
+
+        for node in self.group.nodes:
+            assert_only_the_lasting_token_works(node)
+            node.stop()
+            node.start()
+            assert_only_the_lasting_token_works(node)
+
     def test_a_paused_node_writes_nothing_by_its_old_list(self):
         """The node c sleeps through a revocation, and then admits writes with the revoked token.
         etcd must refuse them all, whichever way they came. A valid token must notice nothing."""
@@ -472,6 +491,7 @@ class Shards(unittest.TestCase):
         east, west = self.site.nodes
         add_tokens(east, "early")
         add_tokens(west, "stray")
+        change_tokens(west, "create", "expired", "--scopes=read", "--ttl=1ms")  # is no obstacle
         varve(east, "cluster", "shard", east.url)
 
         self.check_that_a_group_joins_only_without_own_tokens_and_gets_the_stores(east, west)
@@ -489,6 +509,7 @@ class Shards(unittest.TestCase):
         varve(west, "token", "revoke", "stray")
         varve(east, "cluster", "add", west.url)
         varve(east, "cluster", "rebalance")
+        varve(east, "token", "revoke", "expired")
 
         self.assertEqual(self.put_statuses("early"), {200})
         self.assertIn("differ in max_value_bytes", varve(east, "cluster", "status"))

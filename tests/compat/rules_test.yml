@@ -320,3 +320,15 @@ tests:
           - {labels: '{alertname="VarveGroupDown"}', value: 1}
           - {labels: '{alertname="VarveSlotsDisputed"}', value: 1}
           - {labels: '{alertname="VarveMoveUnfinished"}', value: 1}
+  - name: only a long-lived token raises an alert, and only in its last week
+    interval: 1m
+    input_series: # they expire after 7 days and 1 hour, and after 1 day
+      - {series: 'varve_token_expiry_timestamp_seconds{token="long"}', values: '608400x90'}
+      - {series: 'varve_token_expiry_timestamp_seconds{token="short"}', values: '86400x90'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: VarveTokenExpires}
+    promql_expr_test:
+      - expr: count by (alertname, token) (ALERTS{alertname="VarveTokenExpires"})
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="VarveTokenExpires", token="long"}', value: 1}

@@ -33,7 +33,7 @@ PROMETHEUS_TIMEOUT_S = 120
 METRIC = re.compile(r"\b(?:varve|process)_\w+")
 # Metrics that only some servers have.
 ON_SOME_SERVERS = {"varve_tls_certificate_expiry_timestamp_seconds",
-                   "varve_last_backup_timestamp_seconds"}
+                   "varve_token_expiry_timestamp_seconds", "varve_last_backup_timestamp_seconds"}
 
 # Metrics that must exist, by subject.
 PROMISED = """

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 
+#include "os/utc.h"
 #include "programs/cli/api.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
@@ -33,7 +34,7 @@ static enum varve_status token_request(struct varve_client *client, const char *
 
 /* The subcommands. Each sends its request, and leaves the response in the client. */
 
-/* Asks the server for a new token with this name, the scopes in --scopes, and perhaps --prefix. */
+/* Asks the server for a new token with this name, --scopes, and perhaps --prefix and --ttl. */
 static enum varve_status send_create(struct cli *cli, struct varve_client *client, const char *name)
 {
     json_t *scopes = json_array();
@@ -46,6 +47,8 @@ static enum varve_status send_create(struct cli *cli, struct varve_client *clien
         tree_set(&body, "prefix64", tree_text(TEXT_OF(cli, prefix)));
     else if (GIVEN(cli, prefix))
         tree_set(&body, "prefix64", tree_base64url(varve_slice_str(TEXT_OF(cli, prefix))));
+    if (GIVEN(cli, ttl))
+        tree_set(&body, "ttl_ms", tree_uint(NUMBER_OF(cli, ttl)));
 
     buf_clear(&client->body);
     if (tree_write(body, &client->body) != VARVE_OK)
@@ -106,6 +109,12 @@ static enum varve_status print_token(json_t *token)
             output_escaped(prefix.size > 0 ? buf_slice(&prefix) : varve_slice_str("(all keys)"));
     buf_deinit(&prefix);
 
+    char time[UTC_TEXT_BYTES];
+    const uint64_t expires_at_ms = member_uint(token, "expires_at_ms");
+    if (expires_at_ms != 0)
+        printf("  [%s %s]", json_is_true(json_object_get(token, "expired")) ? "expired" : "expires",
+               utc_format(expires_at_ms, time));
+
     char groups[JOINED_BYTES]; /* named only if other groups of a sharded store lack the token */
     if (json_is_true(json_object_get(token, "shadowed")))
         printf("  [shadowed by token_file]");
@@ -157,8 +166,8 @@ enum token_subcommand { CREATE, LS, REVOKE, EXPORT, IMPORT };
 static const struct subcommand subcommands[] = {
     [CREATE] = {"create", "NAME --scopes SCOPES",
                 "create a token and print it; it cannot be shown again",
-                "shop --scopes read,write --prefix shop/", 1, 1, WITH(scopes) | WITH(prefix),
-                .required_options = WITH(scopes)},
+                "shop --scopes read,write --prefix shop/", 1, 1,
+                WITH(scopes) | WITH(prefix) | WITH(ttl), .required_options = WITH(scopes)},
     [LS] = {"ls", "", "list the tokens, with their scopes and prefixes", "", 0, 0, WITH(stale)},
     [REVOKE] = {"revoke", "NAME", "make a token invalid on all nodes", "shop", 1, 1},
     [EXPORT] = {"export", "", "print the digests of the managed tokens, as a token file",
@@ -246,6 +255,19 @@ static enum varve_status read_group_tokens(struct varve_client *client, struct g
     return VARVE_OK;
 }
 
+/* Returns a token of `list` that `other` lacks, or NULL. Expired tokens do not count, because each
+ * group drops them by itself. */
+static const struct token *find_missing(const struct token_list *list,
+                                        const struct token_list *other)
+{
+    for (size_t i = 0; i < token_list_count(list); i++) {
+        const struct token *token = token_list_at(list, i);
+        if (!token_list_has(other, token) && !token_expiry_has_passed(token->expires_at_ms))
+            return token;
+    }
+    return NULL;
+}
+
 enum varve_status token_share(struct varve_client *client, struct group *from, struct group *to)
 {
     struct token_list *wanted = NULL, *present = NULL;
@@ -255,17 +277,15 @@ enum varve_status token_share(struct varve_client *client, struct group *from, s
 
     /* Refuse a token that only `to` has: it may have been revoked while `to` was outside the store.
      */
-    for (size_t i = 0; status == VARVE_OK && i < token_list_count(present); i++) {
-        if (!token_list_has(wanted, token_list_at(present, i)))
-            status =
-                request_fail(client, VARVE_INVALID,
-                             "group %s has a token %s that group %s lacks; revoke it there, "
-                             "and run this again",
-                             to->listed.name, token_list_at(present, i)->name, from->listed.name);
-    }
+    const struct token *stray = status == VARVE_OK ? find_missing(present, wanted) : NULL;
+    if (stray != NULL)
+        status = request_fail(client, VARVE_INVALID,
+                              "group %s has a token %s that group %s lacks; revoke it there, "
+                              "and run this again",
+                              to->listed.name, stray->name, from->listed.name);
 
     /* If `to` lacks some, import the list of `from` there. Its text is still the last response. */
-    if (status == VARVE_OK && token_list_count(present) < token_list_count(wanted)) {
+    if (status == VARVE_OK && find_missing(wanted, present) != NULL) {
         client->nodes = &to->nodes;
         if (buf_assign(&client->body, buf_slice(&client->response)) == VARVE_OK)
             status = token_request(client, "POST", LIST_PATH "?local=true");

@@ -96,6 +96,11 @@ enum varve_status settings_add_managed(struct settings *base, struct varve_slice
     for (size_t i = 0; i < count; i++) {
         struct token token = *token_list_at(settings->managed, i);
         token.source = TOKEN_MANAGED;
+
+        /* token_file may have grown, so that there is no longer room for all. */
+        const struct token *expired = token_list_expired_obstacle(settings->tokens, &token);
+        if (expired != NULL)
+            token_list_remove(settings->tokens, expired);
         (void)token_list_add(settings->tokens, &token); /* the caller reports what is left out */
     }
     *ret_settings = settings;
@@ -129,6 +134,7 @@ static uint32_t describe_token_file(const struct token_list *tokens, struct clus
         uint32_t crc = crc32c_extend(token->scopes, token->digest, sizeof token->digest);
         crc = crc32c_extend(crc, token->name, strlen(token->name) + 1);
         sum += crc32c_extend(crc, token->prefix.data, token->prefix.size);
+        sum += (uint32_t)token->expires_at_ms; /* without one, the digest is that of 0.4.0 */
     }
     return sum;
 }

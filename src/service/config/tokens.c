@@ -16,7 +16,9 @@
 #include "base/buf.h"
 #include "base/crc32c.h"
 #include "base/slice.h"
+#include "os/env.h"
 #include "os/secret_file.h"
+#include "os/utc.h"
 #include "service/config/limits.h"
 #include "json/digits.h"
 
@@ -24,9 +26,12 @@
 #define DIGEST_PREFIX "sha256:"
 #define ANONYMOUS "anonymous"
 #define PREFIX_NAME "prefix="
+#define EXPIRES_NAME "expires="
 #define WRONG_PREFIX_SIZE "a prefix must have 1 to 256 bytes"
 #define RANDOM_BYTES 32u
-#define FIELDS 4 /* the last one is optional */
+#define REQUIRED_FIELDS 3
+#define FIELDS 5 /* with the prefix and the expiry */
+#define YEAR_10000_MS UINT64_C(253402300800000)
 
 struct token_list {
     size_t count;
@@ -174,8 +179,6 @@ static const char *parse_token(const struct varve_slice fields[FIELDS], struct t
 static const char *parse_prefix(struct varve_slice field, struct token *token)
 {
     struct token_prefix *prefix = &token->prefix;
-    if (!slice_begins(field, varve_slice_str(PREFIX_NAME)))
-        return "only " PREFIX_NAME " may follow the digest";
     size_t at = strlen(PREFIX_NAME);
     for (; at < field.size && prefix->size < TOKEN_PREFIX_BYTES_MAX; at++) {
         int byte = field.data[at];
@@ -194,6 +197,31 @@ static const char *parse_prefix(struct varve_slice field, struct token *token)
     return prefix->size == 0 || is_too_long ? WRONG_PREFIX_SIZE : NULL;
 }
 
+/* Parses "expires=" and a time into `token`. Returns NULL, or what is wrong. */
+static const char *parse_expiry(struct varve_slice field, struct token *token)
+{
+    /* 0 would mean "never", and a year of five digits could not be read back from the list. */
+    const bool is_time = utc_parse(slice_skip(field, strlen(EXPIRES_NAME)), &token->expires_at_ms);
+    if (!is_time || token->expires_at_ms == 0 || token->expires_at_ms >= YEAR_10000_MS)
+        return "expected a time with its zone, as in " EXPIRES_NAME "2027-03-01T12:00:00Z";
+    return NULL;
+}
+
+/* Parses a field that follows the digest into `token`. Returns NULL, or what is wrong. */
+static const char *parse_limit(struct varve_slice field, struct token *token)
+{
+    if (slice_begins(field, varve_slice_str(PREFIX_NAME)) && token->prefix.size == 0)
+        return parse_prefix(field, token);
+    if (slice_begins(field, varve_slice_str(EXPIRES_NAME)) && token->expires_at_ms == 0)
+        return parse_expiry(field, token);
+    return "only " PREFIX_NAME " and " EXPIRES_NAME " may follow the digest, each once";
+}
+
+bool token_expiry_has_passed(uint64_t expires_at_ms)
+{
+    return expires_at_ms != 0 && expires_at_ms <= env_wall_ms(env_posix());
+}
+
 const char *token_list_add(struct token_list *list, const struct token *token)
 {
     if (list->count == LIMIT_TOKENS)
@@ -202,6 +230,8 @@ const char *token_list_add(struct token_list *list, const struct token *token)
         return "a token with a prefix cannot have the scope admin, backup, metrics or peer";
     if (token->is_anonymous && (token->scopes != TOKEN_READ || token->prefix.size == 0))
         return "an " ANONYMOUS " line must have a prefix, and only the scope read";
+    if (token->is_anonymous && token->expires_at_ms != 0)
+        return "an " ANONYMOUS " line cannot expire";
     if (token->is_anonymous && token_list_anonymous(list) != NULL)
         return "only one line may be " ANONYMOUS;
 
@@ -224,12 +254,12 @@ static const char *add_line(struct token_list *list, struct varve_slice line)
     size_t count = split_fields(line, fields);
     if (count == 0 || fields[0].data[0] == '#')
         return NULL;
-    if (count < FIELDS - 1 || count > FIELDS) /* the last field, the prefix, is optional */
+    if (count < REQUIRED_FIELDS || count > FIELDS)
         return "a line must have a name, scopes and a digest, separated by blanks, and may have a "
-               "prefix";
+               "prefix and an expiry";
     const char *wrong = parse_token(fields, &token);
-    if (wrong == NULL && count == FIELDS)
-        wrong = parse_prefix(fields[FIELDS - 1], &token);
+    for (size_t i = REQUIRED_FIELDS; wrong == NULL && i < count; i++)
+        wrong = parse_limit(fields[i], &token);
     if (wrong != NULL)
         return wrong;
     return token_list_add(list, &token);
@@ -307,6 +337,21 @@ void token_list_remove(struct token_list *list, const struct token *token)
     memmove(&list->tokens[index], token + 1, (list->count - index) * sizeof *token);
 }
 
+const struct token *token_list_expired_obstacle(const struct token_list *list,
+                                                const struct token *token)
+{
+    const struct token *alias = token_list_alias(list, token), *oldest = NULL;
+    for (const struct token *other = list->tokens; other < list->tokens + list->count; other++) {
+        if (other->source != TOKEN_MANAGED || !token_expiry_has_passed(other->expires_at_ms))
+            continue;
+        if (other == alias || strcmp(other->name, token->name) == 0)
+            return other;
+        if (oldest == NULL || other->expires_at_ms < oldest->expires_at_ms)
+            oldest = other;
+    }
+    return list->count == LIMIT_TOKENS ? oldest : NULL;
+}
+
 size_t token_list_count(const struct token_list *list)
 {
     return list->count;
@@ -358,6 +403,7 @@ bool token_list_has(const struct token_list *list, const struct token *token)
 {
     const struct token *other = token_list_named(list, token->name);
     return other != NULL && other->scopes == token->scopes &&
+           other->expires_at_ms == token->expires_at_ms &&
            other->prefix.size == token->prefix.size &&
            memcmp(other->prefix.data, token->prefix.data, token->prefix.size) == 0 &&
            gnutls_memcmp(other->digest, token->digest, sizeof other->digest) == 0;
@@ -395,8 +441,13 @@ enum varve_status token_append_scopes(const struct token *token, struct buf *out
     return VARVE_OK;
 }
 
-enum varve_status token_append_prefix(const struct token *token, struct buf *out)
+enum varve_status token_append_limits(const struct token *token, struct buf *out)
 {
+    char time[UTC_TEXT_BYTES];
+    if (token->expires_at_ms != 0)
+        RETURN_UNLESS_OK(
+            buf_append_format(out, " " EXPIRES_NAME "%s", utc_format(token->expires_at_ms, time)));
+
     for (size_t i = 0; i < token->prefix.size; i++) {
         const uint8_t byte = token->prefix.data[i];
         const bool is_plain = byte > ' ' && byte < 0x7f && byte != '%';
@@ -413,7 +464,7 @@ enum varve_status token_append_line(const struct token *token, struct buf *out)
     for (size_t i = 0; i < TOKEN_DIGEST_BYTES; i++)
         RETURN_UNLESS_OK(
             buf_append_format(out, "%s%02x", i == 0 ? " " DIGEST_PREFIX : "", token->digest[i]));
-    RETURN_UNLESS_OK(token_append_prefix(token, out));
+    RETURN_UNLESS_OK(token_append_limits(token, out));
     return buf_append_byte(out, '\n');
 }
 
@@ -447,6 +498,7 @@ struct access token_access(const struct token *token)
         return access;
     access.scopes = token->scopes;
     access.prefix = token->prefix;
+    access.expires_at_ms = token->expires_at_ms;
     access.is_anonymous = token->is_anonymous;
     memcpy(access.name, token->name, sizeof access.name);
     return access;

@@ -6,10 +6,12 @@
  *   grafana  metrics      sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
  *   offsite  backup       sha256:486ea46224d1bb4fb680f34f7c9ad96a8f24ec88be73ea8e5a6c65260e9cb8a7
  *   shop     read,write   sha256:fcde2b2edba56bf408601fb721fe9b5c338d10ee429ea04fae55... prefix=a/
+ *   guest    read         sha256:84983c60f7daadc1cb8698621f802c0d9f... expires=2027-03-01T12:00Z
  *   public   read         anonymous prefix=images/
  *
  * A token with a prefix, which is percent-encoded, opens only the keys that begin with it. One line
  * may have `anonymous` in place of the digest. It gives the rights of requests without a token.
+ * `prefix=` and `expires=` may come in either order. Lookups also find tokens that have expired.
  *
  * A name has 1 to TOKEN_NAME_BYTES - 1 characters of A-Z a-z 0-9 . _ - and identifies the token in
  * the log. Fields are separated by blanks; lines that begin with # are comments. Any number of
@@ -56,9 +58,13 @@ struct token {
     unsigned scopes;                    /* enum token_scope, or-ed */
     uint8_t digest[TOKEN_DIGEST_BYTES]; /* zeroed if it is anonymous */
     struct token_prefix prefix;
+    uint64_t expires_at_ms; /* Unix time; 0: never */
     bool is_anonymous;
     enum token_source source;
 };
+
+/* Returns whether this machine's wall clock has reached a token's `expires_at_ms`. */
+bool token_expiry_has_passed(uint64_t expires_at_ms);
 
 struct token_list;
 
@@ -87,6 +93,11 @@ const char *token_list_add(struct token_list *list, const struct token *token);
 /* `token` points into the list. */
 void token_list_remove(struct token_list *list, const struct token *token);
 
+/* Returns an expired managed token that has to go before `token` can be added: one with its name or
+ * its digest, or in a full list the one that expired first. NULL: there is none. */
+const struct token *token_list_expired_obstacle(const struct token_list *list,
+                                                const struct token *token);
+
 size_t token_list_count(const struct token_list *list);
 const struct token *token_list_at(const struct token_list *list, size_t index);
 
@@ -101,7 +112,7 @@ const struct token *token_list_find(const struct token_list *list, struct varve_
 /* Returns the line for requests without a token, or NULL. */
 const struct token *token_list_anonymous(const struct token_list *list);
 
-/* Returns whether the list contains a token with the same name, scopes, digest and prefix. */
+/* Returns whether the list contains a token with the same name, digest, rights and expiry. */
 bool token_list_has(const struct token_list *list, const struct token *token);
 
 #define TOKEN_TEXT_BYTES 71u /* "varve-", 64 hexadecimal digits, and a NUL */
@@ -118,9 +129,10 @@ const char *token_parse_name(struct varve_slice text, char ret_name[TOKEN_NAME_B
 /* Appends the token's line of a token file. It must not be anonymous. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status token_append_line(const struct token *token, struct buf *out);
 
-/* Append parts of that line: `read,write`, and ` prefix=a/` if it has one. VARVE_NO_MEMORY. */
+/* Append parts of that line: `read,write`, and ` expires=TIME prefix=a/` as far as the token has
+ * them. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status token_append_scopes(const struct token *token, struct buf *out);
-MUST_CHECK enum varve_status token_append_prefix(const struct token *token, struct buf *out);
+MUST_CHECK enum varve_status token_append_limits(const struct token *token, struct buf *out);
 
 /* 32 bits of the digest, by which nodes recognize a token. */
 uint32_t token_fingerprint(const struct token *token);
@@ -137,7 +149,8 @@ struct access {
     unsigned scopes;             /* bit mask of enum token_scope */
     char name[TOKEN_NAME_BYTES]; /* token name; empty if no token file is configured */
     struct token_prefix prefix;
-    bool is_anonymous; /* the request has shown no token */
+    uint64_t expires_at_ms; /* of the token; 0: never */
+    bool is_anonymous;      /* the request has shown no token */
 };
 
 /* Returns the rights that a token gives. NULL stands for a client of a server without tokens. */

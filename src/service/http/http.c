@@ -198,7 +198,7 @@ static enum exchange_outcome resume_request(struct exchange *exchange)
     const enum exchange_outcome outcome = exchange_resume(exchange);
     if (!is_revoked || outcome == EXCHANGE_WAITS)
         return outcome;
-    (void)access_refuse_token(&exchange->problem);
+    (void)access_refuse_token(exchange->access.expires_at_ms, &exchange->problem);
     return exchange_refuse(exchange);
 }
 

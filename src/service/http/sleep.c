@@ -47,7 +47,7 @@ bool sleep_is_interrupted(struct exchange *exchange, enum problem_code *ret_code
 enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code code)
 {
     if (code == PROBLEM_INVALID_TOKEN)
-        (void)access_refuse_token(&exchange->problem);
+        (void)access_refuse_token(exchange->access.expires_at_ms, &exchange->problem);
     else
         (void)problem_set(&exchange->problem, code,
                           "the wait has ended early, because this server cannot go on serving");

@@ -9,6 +9,7 @@
 #include <strings.h>
 
 #include "base/minmax.h"
+#include "os/utc.h"
 #include "service/config/authority.h"
 #include "service/message/target.h"
 #include "json/base64.h"
@@ -86,7 +87,7 @@ enum varve_status access_identify(const struct token_list *tokens, const struct 
     if (text.size == 0)
         return access_ask_for_token(ret_problem);
     if (*ret_token == NULL)
-        return access_refuse_token(ret_problem);
+        return access_refuse_token(/* expires_at_ms */ 0, ret_problem);
     return VARVE_OK;
 }
 
@@ -96,7 +97,7 @@ enum varve_status access_identify_by_query(const struct token_list *tokens, stru
 {
     *ret_token = token_list_find(tokens, text);
     if (*ret_token == NULL)
-        return access_refuse_token(ret_problem);
+        return access_refuse_token(/* expires_at_ms */ 0, ret_problem);
 
     /* URLs end up in the history of browsers and in the logs of proxies. */
     if ((*ret_token)->scopes != TOKEN_READ)
@@ -117,10 +118,13 @@ bool access_may_offer_basic(const struct fields *fields)
     return agent == NULL || !slice_begins(agent->value, varve_slice_str("Mozilla/"));
 }
 
-enum varve_status access_refuse_token(struct problem *ret_problem)
+enum varve_status access_refuse_token(uint64_t expires_at_ms, struct problem *ret_problem)
 {
+    char time[UTC_TEXT_BYTES], detail[32 + sizeof time] = "the token is unknown";
+    if (token_expiry_has_passed(expires_at_ms))
+        snprintf(detail, sizeof detail, "the token expired at %s", utc_format(expires_at_ms, time));
     return refuse(ret_problem, PROBLEM_INVALID_TOKEN, PROBLEM_CHALLENGE ", error=\"invalid_token\"",
-                  "the token is unknown");
+                  detail);
 }
 
 enum varve_status access_require(const struct access *access, unsigned scopes,

@@ -17,6 +17,7 @@
 /*
  * Looks up the request's token in `tokens`. If `tokens` is NULL, so is `*ret_token`. Fails with 401
  * unauthorized if the request has no token, and with 401 invalid_token if it is not in the list.
+ * The caller checks the expiry.
  */
 MUST_CHECK enum varve_status access_identify(const struct token_list *tokens,
                                              const struct fields *fields,
@@ -30,8 +31,9 @@ MUST_CHECK enum varve_status access_identify_by_query(const struct token_list *t
                                                       struct problem *ret_problem);
 /* Fails with 401 unauthorized. */
 enum varve_status access_ask_for_token(struct problem *ret_problem);
-/* Fails with 401 invalid_token. */
-enum varve_status access_refuse_token(struct problem *ret_problem);
+/* Fails with 401 invalid_token. The reason is the token's expiry if that time has passed, and
+ * otherwise that the token is unknown. */
+enum varve_status access_refuse_token(uint64_t expires_at_ms, struct problem *ret_problem);
 
 /* Returns whether a 401 may offer Basic to this client. A browser would ask its user for the token,
  * remember it, and from then on send it by itself, also for other pages. */

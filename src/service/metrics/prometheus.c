@@ -397,6 +397,22 @@ static void add_token_requests(struct text *text, const struct metrics *metrics)
     }
 }
 
+/* Appends the expiry time of each token that has one. Without any, the metric is left out. */
+static void add_token_expiries(struct text *text, const struct token_list *tokens)
+{
+    static const char name[] = "varve_token_expiry_timestamp_seconds";
+    bool has_begun = false;
+    for (size_t i = 0; tokens != NULL && i < token_list_count(tokens); i++) {
+        const struct token *token = token_list_at(tokens, i);
+        if (token->expires_at_ms == 0)
+            continue;
+        if (!has_begun)
+            begin_metric(text, name, GAUGE, "When the token expires, in unix seconds.");
+        has_begun = true;
+        add_labeled(text, name, "token", token->name, token->expires_at_ms / 1000);
+    }
+}
+
 /* Appends one sample with a key prefix as its label. A prefix may have any bytes, so those that a
  * label cannot hold are percent-encoded. */
 static void add_prefix_sample(struct text *text, const char *name, struct varve_slice prefix,
@@ -516,6 +532,7 @@ enum varve_status metrics_write_text(const struct metrics *metrics, struct buf *
     add_command_times(&text, &metrics->meter);
     add_quotas(&text, &metrics->quotas);
     add_token_requests(&text, metrics);
+    add_token_expiries(&text, metrics->settings->tokens);
     add_caches(&text, &metrics->caches);
     add_certificates(&text, metrics);
     add_last_backup(&text, metrics);

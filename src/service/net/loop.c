@@ -266,6 +266,15 @@ static void ring_alarms(struct event_loop *loop)
 
 /* Tokens. */
 
+/* Makes sure that the loop looks at its connections again when this token expires. */
+static void note_expiry(struct event_loop *loop, const struct token *token)
+{
+    if (token->expires_at_ms == 0)
+        return;
+    if (loop->next_token_expiry_ms == 0 || token->expires_at_ms < loop->next_token_expiry_ms)
+        loop->next_token_expiry_ms = token->expires_at_ms;
+}
+
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
                          const struct token *token, bool is_exempt)
 {
@@ -290,6 +299,7 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
     connection->is_unauthenticated = false;
     if (token != NULL)
         connection->token = *token;
+    note_expiry(loop, &connection->token);
     return true;
 }
 
@@ -310,14 +320,20 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
     connection->token = (struct token){0};
 }
 
-/* Makes each connection unauthenticated whose token the new settings lack or have changed, and
- * cancels its work. A request in progress gets a short time to respond. */
+/* Makes each connection unauthenticated whose token has expired, or is missing or changed in the
+ * settings, and cancels its work. A request in progress gets a short time to respond. */
 static void revoke_tokens(struct event_loop *loop)
 {
     const struct token_list *tokens = loop->settings->tokens;
+    loop->next_token_expiry_ms = 0;
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
-        if (tokens == NULL || c->is_unauthenticated || token_list_has(tokens, &c->token))
+        if (tokens == NULL || c->is_unauthenticated)
             continue;
+        if (token_list_has(tokens, &c->token) && !token_expiry_has_passed(c->token.expires_at_ms)) {
+            note_expiry(loop, &c->token);
+            continue;
+        }
+
         if (c->cancel != NULL)
             cancel_set(c->cancel, CANCEL_REVOKED);
         if (c->alarm_ms != 0) /* wake a sleeping request, so that it can respond */
@@ -332,7 +348,7 @@ void event_loop_follow_settings(struct event_loop *loop)
 {
     const struct settings *before = loop->settings;
     service_follow_settings(loop->service, &loop->settings);
-    if (loop->settings != before)
+    if (loop->settings != before || token_expiry_has_passed(loop->next_token_expiry_ms))
         revoke_tokens(loop);
 }
 

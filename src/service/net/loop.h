@@ -71,8 +71,9 @@ struct event_loop {
     _Atomic uint64_t interrupt_at_ms; /* while draining: when long waits are interrupted */
 
     /* for the protocol to read */
-    struct settings *settings; /* holds a reference; refreshed in every iteration */
-    uint64_t now_us, now_ms;   /* when this iteration began */
+    struct settings *settings;     /* holds a reference; refreshed in every iteration */
+    uint64_t next_token_expiry_ms; /* Unix time: the earliest among its connections; 0: none */
+    uint64_t now_us, now_ms;       /* when this iteration began */
 
     /* for the protocol to write */
     int library_fd;   /* borrowed: a library's own epoll descriptor, to wait for too; -1: none */
@@ -134,8 +135,9 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
 /* Records that the client has shown `token`, which is NULL if the server needs none, and counts the
  * connection towards that token's share of max_connections. Returns false if the share is used up;
  * the connection is then unauthenticated. With `is_exempt`, it is let in uncounted instead. If new
- * settings later revoke the token, the loop sets the connection's `cancel` to CANCEL_REVOKED and
- * makes it unauthenticated. A request in progress then has half a second to end. */
+ * settings later revoke the token, or it expires, the loop sets the connection's `cancel` to
+ * CANCEL_REVOKED and makes it unauthenticated. A request in progress then has half a second to end.
+ */
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
                          const struct token *token, bool is_exempt);
 /* Makes the connection unauthenticated, and gives it `timeout_ms` to show a token. Does nothing if
@@ -143,9 +145,10 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
 void event_loop_forget_token(struct event_loop *loop, struct connection *connection,
                              uint64_t timeout_ms);
 
-/* Takes up new settings, which invalidates pointers into the old ones. Each iteration begins with
- * it. A protocol also calls it between receiving a request and checking its token, because the
- * request may have been sent after a change that the iteration has not seen. */
+/* Takes up new settings, which invalidates pointers into the old ones, and ends the use of revoked
+ * and expired tokens. Each iteration begins with it. A protocol also calls it between receiving a
+ * request and checking its token, because the request may have been sent after a change that the
+ * iteration has not seen. */
 void event_loop_follow_settings(struct event_loop *loop);
 
 /* Writes an audit line, to which it adds the client's address. `denial` is METER_DENIAL_COUNT if

@@ -87,10 +87,12 @@ static bool authenticate(struct call *call, struct varve_slice user, struct varv
     const bool is_accepted = slice_is(user, "default")
                                  ? tokens == NULL || token != NULL
                                  : token != NULL && slice_is(user, token->name);
-    if (!is_accepted) {
+    const bool has_expired = token != NULL && token_expiry_has_passed(token->expires_at_ms);
+    if (!is_accepted || has_expired) {
         if (!session->peer.is_unauthenticated) /* otherwise each command costs a try anyway */
             session->peer.tries++;
-        session_audit(session, METER_DENIAL_INVALID_TOKEN, /* is_admin */ false, "auth", "");
+        session_audit(session, METER_DENIAL_INVALID_TOKEN, /* is_admin */ false, "auth",
+                      has_expired ? token->name : "");
 
         /* A node that is not ready may not know a new token yet. It says LOADING then, because no
          * client tries again after WRONGPASS. */
@@ -99,6 +101,8 @@ static bool authenticate(struct call *call, struct varve_slice user, struct varv
             service_may_lack_tokens(session->loop->service, session->loop->settings);
         if (may_be_valid)
             call_refuse_loading(call, "this node is not ready, and does not know the token");
+        else if (has_expired)
+            reply_error(call->reply, "WRONGPASS the token has expired");
         else
             reply_error(call->reply, "WRONGPASS the token is unknown");
         return false;

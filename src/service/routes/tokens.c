@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "os/env.h"
 #include "service/config/limits.h"
 #include "service/config/managed_list.h"
 #include "service/config/settings.h"
@@ -14,6 +15,7 @@
 #include "service/tokens/managed_tokens.h"
 #include "shards/broadcast.h"
 #include "json/base64.h"
+#include "json/limits.h"
 #include "json/tree.h"
 
 #define CREATE_BODY_BYTES_MAX 4096u
@@ -74,6 +76,10 @@ static json_t *describe_token(const struct token *token, enum token_source sourc
     json_t *entry = route_describe_access(&access);
     tree_set(&entry, "source", tree_text(sources[source]));
     tree_set(&entry, "fingerprint", json_sprintf("%08" PRIx32, token_fingerprint(token)));
+    if (token->expires_at_ms != 0) {
+        tree_set(&entry, "expires_at_ms", tree_uint(token->expires_at_ms));
+        tree_set(&entry, "expired", json_boolean(token_expiry_has_passed(token->expires_at_ms)));
+    }
     return entry;
 }
 
@@ -93,7 +99,8 @@ static json_t *describe_tokens(const struct settings *settings)
         if (in_use != NULL && in_use->source == TOKEN_MANAGED) /* it was listed above */
             continue;
         json_t *entry = describe_token(token, TOKEN_MANAGED);
-        tree_set(&entry, "shadowed", json_true());
+        if (!token_expiry_has_passed(token->expires_at_ms)) /* otherwise it never works again */
+            tree_set(&entry, "shadowed", json_true());
         tree_append(&list, entry);
     }
     return json_pack("{s:o, s:o}", "version", tree_uint(settings->managed_version), "tokens", list);
@@ -332,12 +339,30 @@ static unsigned read_scopes(const json_t *names)
     return scopes;
 }
 
+/* Sets the token's expiry from the member "ttl" or "ttl_ms"; an absent one is NULL. A JSON null is
+ * refused, or a client's unset variable would make a permanent token. Returns NULL, or what is
+ * wrong. */
+static const char *read_expiry(const json_t *ttl, const json_t *ttl_ms, struct token *token)
+{
+    if (ttl == NULL && ttl_ms == NULL)
+        return NULL;
+    if (ttl != NULL && ttl_ms != NULL)
+        return "give \"ttl\" or \"ttl_ms\", but not both";
+
+    const uint64_t unit_ms = ttl != NULL ? 1000 : 1;
+    const json_int_t count = json_integer_value(ttl != NULL ? ttl : ttl_ms); /* 0 for other types */
+    if (count <= 0 || (uint64_t)count > LIMIT_TTL_MS / unit_ms)
+        return "\"ttl\" (seconds) or \"ttl_ms\" must be a positive integer, and at most ten years";
+    token->expires_at_ms = env_wall_ms(env_posix()) + (uint64_t)count * unit_ms;
+    return NULL;
+}
+
 /* Generates the token that `body` describes, and adds it to the change in `state`. `decoded` is
  * scratch space for the prefix. Returns NULL, or what is wrong with the request. */
 static const char *generate_token(json_t *body, struct buf *decoded, struct change_state *state)
 {
     const char *name = NULL, *text = NULL, *text64 = NULL;
-    json_t *scopes = NULL;
+    json_t *scopes = NULL, *ttl = NULL, *ttl_ms = NULL;
 
     /* A null "prefix" or "prefix64" counts as absent only if the other one is given. Otherwise a
      * client's unset variable would make a token for all keys. */
@@ -347,11 +372,11 @@ static const char *generate_token(json_t *body, struct buf *decoded, struct chan
         tree_drop_null(body, "prefix");
 
     /* The "!" refuses unknown members: a token whose prefix was misspelled would open all keys. */
-    if (json_unpack(body, "{s:s, s:o, s?s, s?s !}", "name", &name, "scopes", &scopes, "prefix",
-                    &text, "prefix64", &text64) != 0 ||
+    if (json_unpack(body, "{s:s, s:o, s?s, s?s, s?o, s?o !}", "name", &name, "scopes", &scopes,
+                    "prefix", &text, "prefix64", &text64, "ttl", &ttl, "ttl_ms", &ttl_ms) != 0 ||
         (text != NULL && text64 != NULL))
         return "expected a JSON object with \"name\", \"scopes\", and perhaps \"prefix\" or "
-               "\"prefix64\"";
+               "\"prefix64\", and \"ttl\" or \"ttl_ms\"";
     if (read_scopes(scopes) == 0)
         return "the scopes must be one or more of read, write, admin, backup and metrics, each "
                "only once";
@@ -363,6 +388,8 @@ static const char *generate_token(json_t *body, struct buf *decoded, struct chan
     const struct varve_slice prefix = text != NULL ? varve_slice_str(text) : buf_slice(decoded);
     const char *mistake =
         token_generate(varve_slice_str(name), read_scopes(scopes), prefix, &token, state->text);
+    if (mistake == NULL)
+        mistake = read_expiry(ttl, ttl_ms, &token);
     if (mistake != NULL)
         return mistake;
     return token_list_add(state->change.added, &token);

@@ -95,7 +95,8 @@ static void publish_locked(struct service *service, struct settings *settings)
         logger_print(service->logger, VARVE_LOG_ERROR, MANAGED_DAMAGE_ADVICE);
     for (size_t i = 0; uses_list && i < token_list_count(settings->managed); i++) {
         const struct token *token = token_list_at(settings->managed, i);
-        if (!token_list_has(settings->tokens, token))
+        if (!token_list_has(settings->tokens, token) &&
+            !token_expiry_has_passed(token->expires_at_ms))
             logger_print(service->logger, VARVE_LOG_ERROR,
                          "the managed token %s is ignored: token_file has its name or its digest, "
                          "or there are over %u tokens",
@@ -227,6 +228,20 @@ static enum varve_status check_grant(struct token_change *change, const struct t
     return VARVE_OK;
 }
 
+/* Removes the expired tokens that are in the way of `token` from both lists. */
+static void drop_expired_obstacles(const struct token *token, struct token_list *managed,
+                                   struct token_list *all)
+{
+    const struct token *expired = token_list_expired_obstacle(all, token);
+    while (expired != NULL) {
+        const struct token *saved = token_list_named(managed, expired->name);
+        if (saved != NULL) /* an import may have skipped it */
+            token_list_remove(managed, saved);
+        token_list_remove(all, expired);
+        expired = token_list_expired_obstacle(all, token);
+    }
+}
+
 /* Adds the token to `managed`, and to `all` the server's tokens. A list that has the very same
  * token stays as it is. So an import can be repeated, and can take over the lines of token_file. */
 static enum varve_status add_token(struct token_change *change, const struct token *token,
@@ -239,11 +254,17 @@ static enum varve_status add_token(struct token_change *change, const struct tok
         return REFUSE(change, VARVE_CONFLICT, "a token cannot have the name %s", token->name);
 
     const char *objection = NULL; /* why a list does not take the token */
-    if (!token_list_has(all, token))
+    if (!token_list_has(all, token)) {
+        drop_expired_obstacles(token, managed, all);
         objection = token_list_add(all, token);
+    }
     if (objection == NULL && !token_list_has(managed, token))
         objection = token_list_add(managed, token);
     if (objection == NULL)
+        return VARVE_OK;
+
+    /* An export may have an expired token whose name is in use again. Nobody needs that one. */
+    if (change->kind == TOKENS_IMPORT && token_expiry_has_passed(token->expires_at_ms))
         return VARVE_OK;
     if (token_list_named(all, token->name) != NULL)
         objection = "a token of this name exists; choose another name";
@@ -321,9 +342,11 @@ static enum varve_status edit_list(struct token_change *change, const struct set
         return error_no_memory(&change->error);
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < token_list_count(change->added); i++) {
-        const struct token *token = token_list_at(change->added, i);
-        change->is_new[i] |= !token_list_has(managed, token);
-        status = add_token(change, token, managed, all);
+        struct token token = *token_list_at(change->added, i);
+        token.source = TOKEN_MANAGED;
+        const bool was_listed = token_list_has(managed, &token);
+        status = add_token(change, &token, managed, all);
+        change->is_new[i] |= !was_listed && token_list_has(managed, &token);
     }
     token_list_free(all);
     return status;
@@ -386,7 +409,7 @@ static void audit_token(const struct token_change *change, const struct token *a
     struct buf rights = {0};
     const bool has_rights = added != NULL && buf_append_format(&rights, " scopes=") == VARVE_OK &&
                             token_append_scopes(added, &rights) == VARVE_OK &&
-                            token_append_prefix(added, &rights) == VARVE_OK;
+                            token_append_limits(added, &rights) == VARVE_OK;
 
     char text[LOGGER_LINE_BYTES];
     snprintf(text, sizeof text, "audit: %s the token %s: token=%s outcome=%s%s",

@@ -560,6 +560,18 @@ class Tokens(ConsoleCase):
         self.wait_for_texts("td button, main code", [])  # its row and its secret are gone
         self.assertEqual(self.request("GET", "/token", None, token).status, 401)
 
+    def test_a_new_token_can_have_a_time_to_live_and_the_list_shows_its_expiry(self):
+        self.open("#tokens")
+        self.sign_in("root")
+
+        tab.click("New token")
+        tab.type("dialog input", "guest")
+        tab.type("dialog input[aria-label='Time to live']", "30d")
+        tab.click("Create", "dialog button")
+
+        tab.wait_for_text("guest expires ", "td")
+        self.request("DELETE", "/admin/tokens/guest", None, bearer_token("root-secret"))
+
     def assert_token_is_only_in_session_storage(self):
         self.assertEqual(tab.run("document.cookie"), "")
         self.assertEqual(tab.run("[localStorage.length, sessionStorage.length]"), [0, 1])
