@@ -68,7 +68,7 @@ export class Batch {
    * @param {Data} key
    */
   delete(key) {
-    if (arguments.length > 1) throw new TypeError("A delete has no options; add a check");
+    if (arguments.length > 1) throw new TypeError("delete() takes no options; use check()");
     return this.#append("delete", key, {});
   }
 
@@ -90,7 +90,7 @@ export class Batch {
   add(key, by = 1, options = {}) {
     const { ttlMs } = checkOptions(options, "ttlMs");
     if (typeof by !== "bigint" && !Number.isSafeInteger(by)) {
-      throw new TypeError("Expected a whole number or a bigint to add");
+      throw new TypeError("The amount to add must be an integer or a bigint");
     }
 
     // JSON.stringify cannot write a bigint.
@@ -158,7 +158,7 @@ export class Batch {
   }
 
   #requireOpen() {
-    if (this.#isCommitted) throw new TypeError("The batch is committed already");
+    if (this.#isCommitted) throw new TypeError("The batch has already been committed");
   }
 }
 

@@ -99,11 +99,11 @@ export function connect(urls, options = {}) {
   }
 
   urls ??= env.VARVE_URL ?? "http://127.0.0.1:7070";
-  if (!urls.length) throw new TypeError("The first argument has no URL");
+  if (!urls.length) throw new TypeError("Expected a server URL, or an array of them");
 
   const token = options.token ?? findToken();
   if (token !== undefined && !/^[!-~]+$/.test(token)) {
-    throw new TypeError("The token is empty, or has blanks or other characters than ASCII");
+    throw new TypeError("The token is empty, or contains spaces or non-ASCII characters");
   }
   const nodes = typeof urls === "string" ? urls.split(",") : urls;
   if (!options.fetch && nodes.some((url) => /^\s*https:/i.test(url))) requireUsableCa();

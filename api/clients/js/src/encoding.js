@@ -100,7 +100,7 @@ export function encodeKey(key) {
 export function encodeBounds(bounds) {
   const { prefix, start, end, after } = bounds;
   if ("prefix" in bounds && prefix === undefined) {
-    throw new TypeError('The prefix is undefined; that of all keys is ""');
+    throw new TypeError('The prefix is undefined; use "" for all keys');
   }
 
   const [prefix64, start64, end64, after64] = [prefix, start, end, after]
@@ -180,8 +180,8 @@ export function checkOptions(options, ...names) {
     throw new TypeError(`Expected an object with the options ${names.join(", ")}`);
   }
   const unknown = Object.keys(options).find((name) => !names.includes(name));
-  if (unknown !== undefined) throw new TypeError(`There is no option "${unknown}"`);
-  return options;
+  if (unknown === undefined) return options;
+  throw new TypeError(`There is no option "${unknown}"; the options are ${names.join(", ")}`);
 }
 
 /**
@@ -190,7 +190,7 @@ export function checkOptions(options, ...names) {
  */
 export function checkRevision(revision) {
   if (Number.isSafeInteger(revision) && Number(revision) >= 0) return Number(revision);
-  throw new TypeError(`${revision} is no revision; that of an absent key is 0`);
+  throw new TypeError(`${revision} is not a revision; use 0 for a key that must not exist`);
 }
 
 /** @param {number | undefined} ttlMs */

@@ -177,6 +177,6 @@ export class Mirror {
   #notify() {
     Promise.resolve()
       .then(() => this.#onChange?.(this))
-      .catch((error) => console.error("The onChange of a varve mirror has failed:", error));
+      .catch((error) => console.error("The onChange callback of a varve mirror failed:", error));
   }
 }

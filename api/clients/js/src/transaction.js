@@ -77,7 +77,7 @@ export class Transaction {
    * @param {Data} key
    */
   delete(key) {
-    if (arguments.length > 1) throw new TypeError("A delete has no options; get the key first");
+    if (arguments.length > 1) throw new TypeError("delete() takes no options; get the key first");
     this.#attempt.write({ op: "delete", key64: encodeKey(key) });
   }
 }
@@ -157,14 +157,14 @@ export class Attempt {
   async callToCompletion(fn) {
     const result = await fn(new Transaction(this));
     if (/Generator$/.test(Object(result)[Symbol.toStringTag])) {
-      throw new TypeError("The transaction's function has returned a generator, which has not run");
+      throw new TypeError("The transaction's function must not return a generator; use an array");
     }
 
     this.#hasEnded = true;
     const isFetching = this.#checks.length < this.#fetches.size;
     await nextTask(); // a helper that nobody awaits shows itself by its next use of the transaction
     if (isFetching || this.#wasUsedAfterEnd) {
-      throw new TypeError("The transaction's function has returned without awaiting all its work");
+      throw new TypeError("The transaction's function returned without awaiting all its work");
     }
     return result;
   }
@@ -243,7 +243,7 @@ export class Attempt {
   #requireOpen() {
     if (!this.#hasEnded) return;
     this.#wasUsedAfterEnd = true;
-    throw new TypeError("A transaction works only until its function ends");
+    throw new TypeError("A transaction cannot be used after its function has returned");
   }
 }
 

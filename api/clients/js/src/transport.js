@@ -218,7 +218,7 @@ export class Transport {
     try {
       const deadline = Math.max(beganAt, this.#servedAt) + timeoutMs;
       if (performance.now() >= deadline) {
-        throw new UnavailableError("The requests before this one have got no response");
+        throw new UnavailableError("Timed out waiting for a free connection");
       }
       return await this.#retry(request, timeoutMs, deadline);
     } finally {
@@ -277,7 +277,7 @@ export class Transport {
       throw new TypeError(`"${text}" does not begin with http:// or https://`);
     }
     if (this.#needsTls && url.protocol === "http:" && !LOOPBACK.test(url.hostname)) {
-      throw new TypeError(`The token would go to ${text} unencrypted; use https, or insecure`);
+      throw new TypeError(`${text} would get the token unencrypted; use https, or insecure: true`);
     }
     return url.href.replace(/\/+$/, "");
   }
@@ -395,7 +395,7 @@ export class Transport {
       while (true) {
         const { done, value } = await guard.limit(reader.read()).catch((cause) => {
           this.#failedAt.set(url, performance.now());
-          throw new UnavailableError(`The stream from ${url} has broken`, { cause });
+          throw new UnavailableError(`The stream from ${url} was cut off`, { cause });
         });
         if (done) return;
 

@@ -38,7 +38,7 @@ class BatchBase:
     def result(self) -> BatchResult:
         """What `commit` has returned."""
         if self._result is None:
-            raise RuntimeError("the batch is not committed")
+            raise RuntimeError("the batch has not been committed yet")
         return self._result
 
     def put(self: B, key: Key, value: Value, *, ttl: Duration | None = None) -> B:
@@ -62,7 +62,7 @@ class BatchBase:
     def add(self: B, key: Key, by: int = 1, *, ttl: Duration | None = None) -> B:
         """Add to a decimal value. An absent key counts as 0, and only then does `ttl` apply."""
         if type(by) is not int:
-            raise TypeError(f"{by!r} is no whole number")
+            raise TypeError(f"{by!r} is not an integer")
         return self._append("add", **encode_key(key), by=by, **encode_ttl(ttl))
 
     def touch(self: B, key: Key, *, ttl: Duration | None) -> B:
@@ -95,7 +95,7 @@ class BatchBase:
 
     def _require_open(self) -> None:
         if self._result is not None:
-            raise RuntimeError("the batch is committed already")
+            raise RuntimeError("the batch has already been committed")
 
 
 def batch_request(

@@ -90,7 +90,7 @@ class Lease:
             if error.problem["failed_ops"][0]["index"] != 0:  # one of the caller's own checks
                 raise
             self.lose()
-            raise LockLost(f"the lock {self.key!r} is lost") from error
+            raise LockLost(f"the lock {self.key!r} is no longer held") from error
 
     def _as_holder(self, deadline: float = math.inf) -> BatchBase:
         return _urgent_batch(self._transport, self._ttl, deadline).check(self.key, value=self.id)
@@ -118,7 +118,7 @@ async def _commit_delete(batch: BatchBase, key: Key, max_tries: int = _DELETE_TR
             return tries > 1  # then an earlier try may have deleted the key
         except (VarveError, RuntimeError) as error:
             if not isinstance(error, OutcomeUnknown) or tries == max_tries:
-                _log.warning("the key %r may stay until it expires: %s", key, error)
+                _log.warning("the key %r could not be deleted, but will expire: %s", key, error)
                 break
     return True
 
@@ -137,7 +137,7 @@ class Waiter:
         self._ttl = to_seconds(ttl)
         self._timeout = math.inf if timeout is None else to_seconds(timeout)
         if not self._ttl >= 1 or math.isnan(self._timeout):
-            raise ValueError("a lock needs a ttl of at least one second, and a number as timeout")
+            raise ValueError("ttl must be at least one second, and timeout must be a number")
 
         self._pid = os.getpid()
         self._leases: list[Lease] = []  # the key may have the id of any of them
@@ -172,7 +172,7 @@ class Waiter:
             return
         self._is_released = True
         if not await self._delete_keys(deadline=math.inf) and must_be_held:
-            raise LockLost(f"the lock {self._key!r} was lost before its release")
+            raise LockLost(f"the lock {self._key!r} was lost before it was released")
 
     async def _delete_keys(self, deadline: float) -> bool:
         """Deletes the lock and the ticket, and returns whether the lock was held until now."""

@@ -75,7 +75,7 @@ class MirrorBase(Mapping[str, Item]):
         try:
             await self._call_on_change()
         except Exception:  # a mistake in the callback must not freeze the copy
-            _log.exception("on_change of the mirror of %r has failed", self._prefix)
+            _log.exception("the on_change callback for the mirror of %r failed", self._prefix)
 
     def _is_open(self) -> bool:
         return not self._is_stopped and not self._transport.closed

@@ -106,7 +106,7 @@ def to_json(value: object) -> str:
 
 def check_revision(revision: int) -> None:
     if type(revision) is not int or revision < 0:
-        raise TypeError(f"{revision!r} is no revision; that of an absent key is 0")
+        raise TypeError(f"{revision!r} is not a revision; use 0 for a key that must not exist")
 
 
 def uptime() -> float:

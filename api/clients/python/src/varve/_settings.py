@@ -26,12 +26,12 @@ class Settings:
     ) -> None:
         self.token = _find_token() if token is None else token
         if self.token is not None and not re.fullmatch("[!-~]+", self.token):
-            raise ValueError("the token is empty, or has blanks or other characters than ASCII")
+            raise ValueError("the token is empty, or contains spaces or non-ASCII characters")
 
         if urls is None:
             urls = os.environ.get("VARVE_URL", "http://127.0.0.1:7070")
         if not urls:
-            raise ValueError("there is no URL")
+            raise ValueError("urls is empty; give at least one server URL")
         nodes = urls.split(",") if isinstance(urls, str) else urls
         self.urls = [_check_url(url, self.token is not None and not insecure) for url in nodes]
 
@@ -67,7 +67,7 @@ def _check_url(url: str, needs_tls: bool) -> str:
     if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0:
         raise ValueError(f"{url!r} does not begin with http:// or https:// and a host")
     if needs_tls and parts.scheme == "http" and not _is_loopback(parts.hostname):
-        raise ValueError(f"the token would go to {url} unencrypted; use https, or insecure")
+        raise ValueError(f"{url} would receive the token unencrypted; use https, or insecure=True")
     return parts.geturl().rstrip("/")
 
 

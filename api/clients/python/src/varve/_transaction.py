@@ -125,7 +125,7 @@ class TransactionBase:
     def _require_open(self) -> None:
         if self._has_ended:
             self._was_used_after_end = True
-            raise RuntimeError("a transaction works only until its function ends")
+            raise RuntimeError("a transaction cannot be used after its function has returned")
 
 
 def _item_after(op: dict[str, Any]) -> Item | None:
@@ -204,7 +204,7 @@ async def _call_once(fn: Callable[[Tx], Awaitable[T]], tx: Tx) -> T:
     # The code of these has not run yet, so the commit would lack its writes.
     if inspect.iscoroutine(result):
         result.close()
-        raise TypeError("fn has returned a coroutine; await it, in an async def with varve.aio")
+        raise TypeError("fn returned a coroutine without awaiting it; async code needs varve.aio")
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise TypeError("fn has returned a generator, which has not run; return a list instead")
+        raise TypeError("fn returned a generator, which would run too late; return a list instead")
     return result

@@ -169,7 +169,7 @@ class Transport:
         async with self.network.connection_slot():
             deadline = max(began_at, self._served_at) + timeout
             if time.monotonic() >= deadline:
-                raise Unavailable("the requests before this one have got no response")
+                raise Unavailable("timed out waiting for a free connection")
             return await self._retry(request, timeout, deadline)
 
     async def read_key(self, key: Key, deadline: float = math.inf) -> Any:
@@ -261,7 +261,7 @@ def _parse_body(reply: Reply) -> Any:
     try:
         return json.loads(reply.body)
     except ValueError as error:
-        raise NoResponse("what has arrived is not JSON") from error
+        raise NoResponse("the response is not JSON") from error
 
 
 def _error_of(request: Request, reply: Reply, problem: Mapping[str, Any]) -> VarveError:

@@ -78,7 +78,7 @@ class Subscription:
             data = await self._stream.read()
         except NoResponse as error:
             self._transport.note_failure(self._url)
-            raise Unavailable(f"the stream from {self._url} has broken: {error}") from error
+            raise Unavailable(f"the stream from {self._url} was cut off: {error}") from error
         if not data:
             raise Unavailable(f"the stream from {self._url} has ended")
         return data

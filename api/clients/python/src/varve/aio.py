@@ -358,7 +358,7 @@ class Mirror(MirrorBase):
                 except asyncio.CancelledError as error:
                     if _may_be_cancelling():
                         raise
-                    raise RuntimeError("on_change has awaited something cancelled") from error
+                    raise RuntimeError("on_change awaited a task that was cancelled") from error
 
 
 def _may_be_cancelling() -> bool:
@@ -401,7 +401,7 @@ class Transaction(TransactionBase):
         is_getting = any(inspect.getcoroutinestate(g) != inspect.CORO_CLOSED for g in self._gets)
         await asyncio.sleep(0)  # a task that nobody awaits shows itself by using the transaction
         if is_getting or self._was_used_after_end:
-            raise TypeError("the transaction's function has returned without awaiting all its work")
+            raise TypeError("the transaction's function returned without awaiting all its work")
 
 
 class Lock:
