@@ -3685,7 +3685,7 @@ components:
             invalid_json: &invalidJson
               value:
                 type: /errors/invalid-json
-                title: The body is not valid JSON
+                title: The body is not a valid JSON object
                 status: 400
                 detail: 'line 1, column 8: unexpected token'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
@@ -3901,7 +3901,7 @@ components:
                 type: /errors/not-a-number
                 title: The sum is not a 64-bit integer
                 status: 409
-                detail: '/ops/0: the sum would overflow; nothing was applied'
+                detail: '/ops/1: the sum would overflow; nothing was applied'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_a_number
     NoBackup:

@@ -27,11 +27,13 @@ static inline const char *value_encoding_name(enum value_encoding encoding)
     return names[encoding];
 }
 
-/* Returns false if no encoding has that name. */
+/* Returns false if no encoding has that name. Ignores case, and also accepts "utf-8". */
 static inline bool value_encoding_find(struct varve_slice name, enum value_encoding *ret_encoding)
 {
+    if (slice_is_any_case(name, "utf-8"))
+        name = varve_slice_str("utf8");
     for (enum value_encoding i = VALUE_BASE64; i <= VALUE_JSON; i++) {
-        if (slice_is(name, value_encoding_name(i))) {
+        if (slice_is_any_case(name, value_encoding_name(i))) {
             *ret_encoding = i;
             return true;
         }

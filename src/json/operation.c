@@ -93,8 +93,6 @@ static const char *decode_key(struct validator *validator, const json_t *member,
 {
     if (!json_is_string(member))
         return "is not a string";
-    if (is_plain && text_has_nul(tree_slice(member)))
-        return "must not contain NUL; send it as base64url, with 64 after its name";
 
     const size_t from = decoded->size;
     enum varve_status status;
@@ -126,6 +124,13 @@ static bool read_key_member(struct validator *validator, const char *parent, con
     const json_t *member = is_plain ? plain : encoded;
     if (member == NULL || validator->full) /* `full`: no more errors can be recorded */
         return member != NULL;
+
+    if (json_is_string(plain) && text_has_nul(tree_slice(plain))) {
+        validator_report(validator, parent, plain_name,
+                         "\"%s\" must not contain NUL; use \"%s64\", in base64url", plain_name,
+                         plain_name);
+        return true;
+    }
 
     const char *wrong = "cannot be combined with its base64url form";
     if (plain == NULL || encoded == NULL)

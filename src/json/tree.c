@@ -152,7 +152,13 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
         offset = offset + hole.size - input.parts[1].size;
     ret_error->at = slice_skip(text, (size_t)min_u64(offset, text.size)).data;
     ret_error->code = json_error_code(&error);
-    snprintf(ret_error->detail, sizeof ret_error->detail, "%s", error.text);
+
+    /* The usual cause of a line break in a string is the program base64, which wraps its lines. */
+    const bool is_line_break =
+        slice_begins(varve_slice_str(error.text), varve_slice_str("unexpected newline"));
+    snprintf(ret_error->detail, sizeof ret_error->detail, "%s",
+             is_line_break ? "a string cannot contain a line break; write \\n, or use base64 -w0"
+                           : error.text);
     return status_raise(VARVE_INVALID);
 }
 

@@ -312,7 +312,8 @@ uint64_t validator_read_time(struct validator *validator, const char *parent, co
     if (number >= 1 && (uint64_t)number <= max)
         return (uint64_t)number;
     validator_report(validator, parent, name,
-                     "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s", name, max, unit);
+                     "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s%s", name, max, unit,
+                     json_is_string(member) ? ", not a string" : "");
     return 0;
 }
 

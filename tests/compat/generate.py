@@ -57,8 +57,8 @@ def value_of_text(schema, text):
     """Converts the text of a parameter to the type in its schema."""
     if schema.get("type") == "integer":
         return int(text) if text.lstrip("-").isdigit() else text
-    if schema.get("type") == "boolean":
-        return {"true": True, "false": False}.get(text, text)
+    if schema.get("type") == "boolean":  # the spellings are those of api/reference.md
+        return {"true": True, "1": True, "false": False, "0": False}.get(text.lower(), text)
     return text
 
 

@@ -51,6 +51,8 @@ static const char *put_hint(struct varve_slice name)
         return "; for a condition, send If-Match";
     if (slice_is(name, "key") || slice_is(name, "key64"))
         return "; the key belongs in the URL";
+    if (slice_is(name, "ops"))
+        return "; send a batch with POST /kv/batch";
     return "; the data belongs in \"value\"";
 }
 

@@ -89,7 +89,7 @@ static bool add_keep_alive(struct MHD_Response *out, const struct exchange *exch
     uint64_t timeout_s = exchange->loop->settings->config.idle_timeout_ms / 1000;
     if (connection == NULL || timeout_s == 0 ||
         exchange->response.length == RESPONSE_LENGTH_UNKNOWN ||
-        !header_value_is(slice_trim(connection->value), "keep-alive"))
+        !slice_is_any_case(slice_trim(connection->value), "keep-alive"))
         return true;
     char text[sizeof "timeout=" + DIGITS_MAX] = "timeout=";
     (void)digits_write(min_u64(timeout_s, KEEP_ALIVE_S_MAX), text + strlen(text));

@@ -305,13 +305,13 @@ static enum varve_status check_origin(const struct browser_request *request,
 
     /* The user has followed a link, and the response becomes a whole page, not a frame. */
     if (request->may_be_linked &&
-        header_value_is(field_value(request, FIELD_SEC_FETCH_MODE), "navigate") &&
-        header_value_is(field_value(request, FIELD_SEC_FETCH_DEST), "document"))
+        slice_is_any_case(field_value(request, FIELD_SEC_FETCH_MODE), "navigate") &&
+        slice_is_any_case(field_value(request, FIELD_SEC_FETCH_DEST), "document"))
         return VARVE_OK;
 
     /* Sec-Fetch-Site reveals a foreign page even without Origin. "same-site" is foreign too: it
      * means another subdomain or port. */
-    if (header_value_is(site, "cross-site") || header_value_is(site, "same-site"))
+    if (slice_is_any_case(site, "cross-site") || slice_is_any_case(site, "same-site"))
         return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
                            "the request comes from a web page of another origin; to allow it, add "
                            "its origin to the setting cors_origins");

@@ -92,7 +92,7 @@ static enum varve_status expect_digest_list(struct body_digest *digest, const ch
         if (text.size >= 2 && text.data[0] == ':' && text.data[text.size - 1] == ':')
             text = varve_slice_of(text.data + 1, text.size - 2);
         for (size_t kind = 0; kind < KIND_COUNT; kind++) {
-            if (header_value_is(name, kinds[kind].name))
+            if (slice_is_any_case(name, kinds[kind].name))
                 RETURN_UNLESS_OK(expect_digest(digest, kind, field, text, ret_problem));
         }
     }

@@ -151,7 +151,7 @@ const struct header *fields_next(const struct fields *fields, enum field field,
 {
     const struct header *end = fields->list + fields->count;
     for (const struct header *header = last + 1; header < end; header++) {
-        if (header_value_is(header->name, names[field].text))
+        if (slice_is_any_case(header->name, names[field].text))
             return header;
     }
     return NULL;
@@ -192,12 +192,6 @@ enum varve_status fields_check(const struct fields *fields, enum field_use use, 
 }
 
 /* Lists and white space follow RFC 9110 section 5.6; a name or value is ASCII text. */
-
-bool header_value_is(struct varve_slice value, const char *text)
-{
-    return value.size == strlen(text) &&
-           strncasecmp((const char *)value.data, text, value.size) == 0;
-}
 
 bool header_value_is_among(struct varve_slice value, const char *list)
 {

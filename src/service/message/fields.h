@@ -22,8 +22,6 @@ struct header {
     struct varve_slice name, value;
 };
 
-/* Returns whether a name or value equals `text`, ignoring case. */
-bool header_value_is(struct varve_slice value, const char *text);
 /* Returns whether `value` equals a word of the comma-separated `list`, ignoring case. */
 bool header_value_is_among(struct varve_slice value, const char *list);
 /* Returns whether `text` is a token in the sense of RFC 9110, as a field's name must be. */

@@ -52,7 +52,7 @@ enum varve_status framing_check(const struct fields *fields, struct framing *ret
                            "Transfer-Encoding and Content-Length cannot be combined");
 
     /* Also refuse "chunked" with trailing white space: libmicrohttpd does not recognise it. */
-    if (encoding != NULL && (!header_value_is(slice_trim(encoding->value), "chunked") ||
+    if (encoding != NULL && (!slice_is_any_case(slice_trim(encoding->value), "chunked") ||
                              ends_in_space(encoding->value)))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the only supported Transfer-Encoding is \"chunked\"");
@@ -68,7 +68,7 @@ enum varve_status framing_check(const struct fields *fields, struct framing *ret
 static bool parameter_is(struct varve_slice part, const char *name, struct varve_slice *ret_value)
 {
     struct varve_slice found = {0};
-    if (!slice_take_part(&part, '=', &found) || !header_value_is(found, name))
+    if (!slice_take_part(&part, '=', &found) || !slice_is_any_case(found, name))
         return false;
     part = slice_trim(part);
     bool is_quoted = part.size >= 2 && (part.data[0] == '"' || part.data[0] == '\'') &&
@@ -111,9 +111,9 @@ enum { MATCH_NONE, MATCH_ANY_TYPE, MATCH_ANY_SUBTYPE, MATCH_EXACT };
 /* Returns how specifically a media range matches `type`. Java sends a lone star for any type. */
 static int match_media_range(struct varve_slice range, const char *type)
 {
-    if (header_value_is(range, type))
+    if (slice_is_any_case(range, type))
         return MATCH_EXACT;
-    if (header_value_is(range, "*/*") || header_value_is(range, "*"))
+    if (slice_is_any_case(range, "*/*") || slice_is_any_case(range, "*"))
         return MATCH_ANY_TYPE;
     size_t subtype_at = (size_t)(strchr(type, '/') - type) + 1;
     if (range.size == subtype_at + 1 && range.data[subtype_at] == '*' &&
@@ -172,7 +172,7 @@ static int accept_rank(const struct fields *fields, const char *type, size_t *re
 static bool accepts_anything(const struct fields *fields)
 {
     const struct header *first = fields_find(fields, FIELD_ACCEPT);
-    return first == NULL || (header_value_is(first->value, "*/*") &&
+    return first == NULL || (slice_is_any_case(first->value, "*/*") &&
                              fields_next(fields, FIELD_ACCEPT, first) == NULL);
 }
 
@@ -230,14 +230,14 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
 
     /* curl -d labels every body as a form, so that type counts as JSON. */
     if (!slice_take_part(&rest, ';', &type) || type.size == 0 ||
-        header_value_is(type, "application/json") ||
-        header_value_is(type, "application/x-www-form-urlencoded")) {
+        slice_is_any_case(type, "application/json") ||
+        slice_is_any_case(type, "application/x-www-form-urlencoded")) {
         *ret_representation = REPRESENTATION_JSON;
         return check_charset(rest, ret_problem);
     }
 
-    bool is_text = other == REPRESENTATION_RAW && header_value_is(type, "text/plain");
-    if (is_text || header_value_is(type, representation_types[other])) {
+    bool is_text = other == REPRESENTATION_RAW && slice_is_any_case(type, "text/plain");
+    if (is_text || slice_is_any_case(type, representation_types[other])) {
         *ret_representation = other;
         if (other == REPRESENTATION_RAW) /* the bytes are stored as they are, in any charset */
             return VARVE_OK;
@@ -475,7 +475,7 @@ struct byte_range byte_range_choose(const struct fields *fields, uint64_t revisi
     const struct header *range = fields_find(fields, FIELD_RANGE);
     if (range == NULL || fields_next(fields, FIELD_RANGE, range) != NULL ||
         range->value.size < strlen(unit) ||
-        !header_value_is(varve_slice_of(range->value.data, strlen(unit)), unit) ||
+        !slice_is_any_case(varve_slice_of(range->value.data, strlen(unit)), unit) ||
         !if_range_holds(fields, revision))
         return whole;
 

@@ -22,7 +22,7 @@
     X(INVALID_KEY, "invalid_key", 400, false, 0, "The key is not valid")                           \
     X(INVALID_PARAMETER, "invalid_parameter", 400, false, 0, "A query parameter is not valid")     \
     X(INVALID_CURSOR, "invalid_cursor", 400, false, 0, "The cursor is not valid here")             \
-    X(INVALID_JSON, "invalid_json", 400, false, 0, "The body is not valid JSON")                   \
+    X(INVALID_JSON, "invalid_json", 400, false, 0, "The body is not a valid JSON object")          \
     X(INVALID_BODY, "invalid_body", 400, false, 0, "The body is not valid for this request")       \
     X(BAD_FRAMING, "bad_framing", 400, true, 0, "The request's header violates HTTP")              \
     X(UNSUPPORTED_HEADER, "unsupported_header", 400, false, 0, "A header field is not supported")  \

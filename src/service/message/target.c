@@ -416,7 +416,7 @@ static const char *hint_for_unknown(const struct target *target, struct varve_sl
     if (is_among(name, of_many_keys))
         return hint_for_many_keys(target->method);
     if (target->method == METHOD_PUT && slice_is(name, "encoding")) /* as a GET takes it */
-        return "; a PUT under /kv/ has it in the body: {\"value\":\"text\",\"encoding\":\"utf8\"}";
+        return "; under /kv/, put it in the body: {\"value\":\"text\",\"encoding\":\"utf8\"}";
     if (target->method == METHOD_PUT && slice_is(name, "raw"))
         return "; PUT /raw/KEY takes a plain value";
     return "";
@@ -487,8 +487,11 @@ enum varve_status query_get_bool(const struct query *query, const char *name, bo
     const struct query_param *param = query_find(query, name);
     if (param == NULL)
         return VARVE_OK;
-    bool is_true = slice_is(param->value, "true");
-    if (!is_true && !slice_is(param->value, "false"))
+
+    /* Python and PowerShell send True. An empty value is refused: it may be an unset variable. */
+    const bool is_true = slice_is_any_case(param->value, "true") || slice_is(param->value, "1");
+    const bool is_false = slice_is_any_case(param->value, "false") || slice_is(param->value, "0");
+    if (!is_true && !is_false)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                            "the query parameter \"%s\" must be \"true\" or \"false\"", name);
     *ret_value = is_true;

@@ -109,8 +109,11 @@ static enum varve_status execute_op(struct exchange *exchange, struct batch *bat
     if (batch->is_refused) {
         const enum problem_code code =
             status == VARVE_TOO_LARGE ? PROBLEM_BATCH_TOO_LARGE : PROBLEM_NOT_A_NUMBER;
-        status = problem_set(&exchange->problem, code, "/ops/%zu: %s; nothing was applied",
-                             batch->done, result.refusal);
+        char place[32] = ""; /* a single operation, as of `varve incr`, needs none */
+        if (batch->ops.count > 1)
+            snprintf(place, sizeof place, "/ops/%zu: ", batch->done);
+        status = problem_set(&exchange->problem, code, "%s%s; nothing was applied", place,
+                             result.refusal);
     }
     if (status == VARVE_OK)
         status = add_result(exchange, op, batch->ops.encodings[batch->done], &result.value);
@@ -305,8 +308,8 @@ static enum exchange_outcome finish_sum(struct exchange *exchange)
     struct batch *batch = exchange->state;
     const struct varve_sum sum = varve_batch_sum(exchange->transaction.batch);
     if (sum.outcome != VARVE_SUM_WRITTEN) {
-        (void)problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER,
-                          "/ops/0: %s; nothing was applied", operation_refusal_of_sum(sum.outcome));
+        (void)problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER, "%s; nothing was applied",
+                          operation_refusal_of_sum(sum.outcome));
         return exchange_refuse(exchange);
     }
 

@@ -288,7 +288,7 @@ class Batch(BatchCase):
         self.assertTrue(problem["errors"][0]["pointer"].startswith("/ops/0"), problem)
 
     def test_the_error_points_at_an_unknown_encoding(self):
-        for encoding in ("hex", "", 1, "UTF8"):
+        for encoding in ("hex", "", 1, "utf-16"):
             op = self.op("put", "a", value="", encoding=encoding)
             self.assert_rejected_without_effect({"ops": [op]}, pointer="/ops/0/encoding")
 

@@ -128,7 +128,7 @@ class Count(ScanCase):
                                           code="invalid_parameter", names="count_only")
 
     def test_count_only_takes_only_true_or_false(self):
-        for query in ("count_only", "count_only=1", "count_only=", "count_only=TRUE"):
+        for query in ("count_only", "count_only=2", "count_only=", "count_only=yes"):
             self.assert_rejected_but_open("GET", "/kv/range?" + query, 400, names="count_only")
 
     def test_a_count_refuses_reversed_bounds_and_any_type_but_json(self):

@@ -337,7 +337,7 @@ class PutJson(RouteCase):
 
     def test_an_unknown_encoding_is_refused(self):
         self.assert_each_body_rejected('{"value":"aGk=","encoding":%s}' % text
-                                       for text in ('"hex"', '"UTF8"', '"utf-8"', '""', "1", "[]"))
+                                       for text in ('"hex"', '"utf-16"', '""', "1", "[]"))
 
     def test_an_unknown_member_is_refused_and_named(self):
         self.put(self.key(), b"before")
@@ -382,8 +382,7 @@ class PutJson(RouteCase):
         self.assertEqual(self.get(self.key()), b"before")
 
     def test_sync_is_refused_if_it_is_repeated_or_neither_true_nor_false(self):
-        for query in ("?sync=true&sync=true", "?sync=yes", "?sync=1", "?sync", "?sync=",
-                      "?sync=TRUE"):
+        for query in ("?sync=true&sync=true", "?sync=yes", "?sync=2", "?sync", "?sync="):
             self.assert_rejected("PUT", self.kv_path() + query, 400, {"value": ""}, names="sync")
 
 
@@ -496,5 +495,5 @@ class ReadParameters(RouteCase):
             self.assert_rejected_but_open("GET", "/kv/a?" + query, 400, names=parameter)
 
     def test_an_unknown_encoding_is_refused_and_named(self):
-        for text in ("hex", "UTF8", "utf-8", "", "base64url"):
+        for text in ("hex", "utf-16", "", "base64url"):
             self.assert_rejected_but_open("GET", "/kv/a?encoding=" + text, 400, names="encoding")

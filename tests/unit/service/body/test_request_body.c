@@ -154,7 +154,7 @@ TEST(invalid_member_of_a_put_is_refused_with_a_pointer_to_it)
         {"{\"value\":\"\\u0000\"}", "/value"},
         {"{\"value\":\"a\\u0000\",\"encoding\":\"utf8\"}", "/value"},
         {"{\"value\":\"\",\"encoding\":\"hex\"}", "/encoding"},
-        {"{\"value\":\"\",\"encoding\":\"UTF8\"}", "/encoding"},
+        {"{\"value\":\"\",\"encoding\":\"utf-16\"}", "/encoding"},
         {"{\"value\":\"\",\"encoding\":\"utf8\\u0000\"}", "/encoding"},
         {"{\"value\":\"\",\"encoding\":false}", "/encoding"},
         /* Unknown members. A pointer escapes "/" as "~1" and "~" as "~0". */

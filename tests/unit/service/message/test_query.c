@@ -193,13 +193,12 @@ TEST(route_without_parameters_says_that_none_is_allowed)
     query_deinit(&query);
 }
 
-TEST(boolean_parameter_is_exactly_true_or_false)
+TEST(boolean_parameter_is_true_or_false_in_any_case_or_a_digit)
 {
     struct query query = {0};
     struct problem problem = {0};
     bool value = true;
-    ck_ok(query_parse(&query, L("yes=true&no=false&empty=&bare&one=1&upper=TRUE&nul=true%00"),
-                      &problem));
+    ck_ok(query_parse(&query, L("yes=True&no=0&empty=&bare&two=2&word=on&nul=true%00"), &problem));
 
     ck_ok(query_get_bool(&query, "absent", &value, &problem));
     ck_assert(value); /* unchanged */
@@ -208,7 +207,7 @@ TEST(boolean_parameter_is_exactly_true_or_false)
     ck_ok(query_get_bool(&query, "yes", &value, &problem));
     ck_assert(value);
 
-    static const char *const bad[] = {"empty", "bare", "one", "upper", "nul"};
+    static const char *const bad[] = {"empty", "bare", "two", "word", "nul"};
     for (size_t i = 0; i < COUNT_OF(bad); i++) {
         ck_status(query_get_bool(&query, bad[i], &value, &problem), VARVE_INVALID);
         ck_problem(&problem, PROBLEM_INVALID_PARAMETER, bad[i]);

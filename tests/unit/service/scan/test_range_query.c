@@ -130,7 +130,7 @@ TEST(invalid_or_unknown_parameter_of_a_scan_is_refused_by_name)
         {"limit=0", "\"limit\""},
         {"limit=1001", "\"limit\""}, /* LIMIT_RANGE_ITEMS_MAX + 1 */
         {"limit=", "\"limit\""},
-        {"reverse=1", "\"reverse\""},
+        {"reverse=2", "\"reverse\""},
         {"reverse", "\"reverse\""},
         {"keys_only=yes", "\"keys_only\""},
         {"encoding=hex", "\"encoding\""},
