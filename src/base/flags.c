@@ -21,15 +21,15 @@ struct unit {
 
 /* The units of each kind of number. The first unit that divides a number is used for output. */
 static const struct {
-    const char *description;
+    const char *name, *advice;
     struct unit units[8];
 } number_kinds[] = {
     /* clang-format off */
-    [FLAG_COUNT] = {"number (digits only)", {{"", 1}}},
-    [FLAG_SIZE] = {"size (digits, directly followed by K, M or G)",
+    [FLAG_COUNT] = {"number", "", {{"", 1}}},
+    [FLAG_SIZE] = {"size", "; the units are K, M and G, as in 64M",
                    {{"GiB", 1u << 30}, {"G", 1u << 30}, {"MiB", 1u << 20}, {"M", 1u << 20},
                     {"KiB", 1u << 10}, {"K", 1u << 10}, {"", 1}}},
-    [FLAG_DURATION] = {"duration (digits, directly followed by ms, s, m, h, d or w)",
+    [FLAG_DURATION] = {"duration", "; the units are ms, s, m, h, d and w, as in 1h30m",
                        {{"d", 86400000}, {"h", 3600000}, {"m", 60000}, {"s", 1000}, {"ms", 1},
                         {"w", 604800000}}},
     /* clang-format on */
@@ -125,14 +125,22 @@ bool flag_read(const struct flag *flag, const char *text, uint64_t *ret_number,
         break;
     }
 
-    /* The reason for a number names its bounds: "from 1 to 9", or "from 1 up". */
-    char least[FLAG_TEXT_BYTES], most[FLAG_TEXT_BYTES];
-    const bool has_most = flag->most != 0;
+    const bool has_only_digits = text[0] != '\0' && text[strspn(text, "0123456789")] == '\0';
+    if (flag->kind == FLAG_DURATION && has_only_digits && text[0] != '0') {
+        snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.24s\" needs a unit, as in %.24ss", text, text);
+        return false;
+    }
+
+    /* The reason for a number names its bounds, if it has any. */
+    char least[FLAG_TEXT_BYTES], most[FLAG_TEXT_BYTES], bounds[64] = "";
     flag_format(flag, flag->least, least);
     flag_format(flag, flag->most, most);
-    snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.64s\" is not a %s from %.24s %s%.24s", text,
-             number_kinds[flag->kind].description, least, has_most ? "to " : "up",
-             has_most ? most : "");
+    if (flag->most != 0)
+        snprintf(bounds, sizeof bounds, " from %.24s to %.24s", least, most);
+    else if (flag->least != 0)
+        snprintf(bounds, sizeof bounds, " of at least %.24s", least);
+    snprintf(ret_reason, FLAG_TEXT_BYTES, "\"%.64s\" is not a %s%s%s", text,
+             number_kinds[flag->kind].name, bounds, number_kinds[flag->kind].advice);
     return read_number(flag, text, ret_number);
 }
 
@@ -257,11 +265,11 @@ static enum varve_status set_flag(struct parser *parser, const struct flag *flag
         text = "true";
     if (text == NULL) {
         if (parser->next == parser->end)
-            return REFUSE(parser, "%s: it needs a value", flag_spell(flag, name));
+            return REFUSE(parser, "%s needs a value", flag_spell(flag, name));
         /* An unset shell variable must not turn the next flag into this one's value. */
         if (strncmp(*parser->next, "--", 2) == 0)
-            return REFUSE(parser, "%s: it needs a value (join one that begins with -- to it by =)",
-                          flag_spell(flag, name));
+            return REFUSE(parser, "%s needs a value; for one that begins with --, write %s=VALUE",
+                          flag_spell(flag, name), name);
         text = *parser->next++;
     }
 

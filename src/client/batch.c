@@ -136,7 +136,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     for (size_t i = 0; i < count; i++) {
         const struct operation_type *type = operation_type_of(ops[i].kind);
         if (type == NULL)
-            return request_fail(client, VARVE_INVALID, "operation %zu is of no known kind", i);
+            return request_fail(client, VARVE_INVALID, "operation %zu has an unknown kind", i);
         /* Without this, the time would be left out, and the touch would remove the expiry. */
         if (ops[i].kind == VARVE_CLIENT_TOUCH && ops[i].attributes.expires_at_ms != 0)
             return request_fail(client, VARVE_INVALID,

@@ -162,7 +162,7 @@ enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
     if (self >= 0)
         status = merge_map(client, map, (unsigned)self);
     else
-        status = request_fail(client, VARVE_CORRUPT, "%s has sent a malformed map of slots",
+        status = request_fail(client, VARVE_CORRUPT, "%s has sent a malformed slot map",
                               nodes_url(nodes));
     if (status != VARVE_OK) {
         free(map);
@@ -209,7 +209,7 @@ enum varve_status group_write(struct varve_client *client, struct group *group)
         status = request_perform(client, &request);
     client->nodes = &client->named;
     if (status == VARVE_CONFLICT)
-        return request_fail(client, status, "the map of group %s has changed meanwhile",
+        return request_fail(client, status, "the slot map of group %s has changed meanwhile",
                             group->listed.name);
     if (status != VARVE_OK)
         return status;
@@ -268,7 +268,7 @@ static enum varve_status fail_unclaimed(struct varve_client *client, unsigned fi
     const struct group *importer = groups_find_importer(groups, first);
     snprintf(client->failure.code, sizeof client->failure.code, "wrong_group");
     if (importer != NULL)
-        return request_fail(client, VARVE_BUSY, "slot %u is on its way to group %s", first,
+        return request_fail(client, VARVE_BUSY, "slot %u is being moved to group %s", first,
                             importer->listed.name);
 
     unsigned last = first;
@@ -385,7 +385,8 @@ static enum varve_status learn_owner_from_refusal(struct varve_client *client)
     struct group *group = NULL, *found = NULL;
     unsigned slot = 0;
     if (!parse_refusal(client, &slot, &listed))
-        return request_fail(client, VARVE_CORRUPT, "the server names no group for the key");
+        return request_fail(client, VARVE_CORRUPT,
+                            "the server did not say which group has the key");
     RETURN_UNLESS_OK(groups_set(client, &listed, &group));
 
     /* Behind a load balancer, the group's own addresses may be out of reach. From then on, the

@@ -529,7 +529,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     /* A confined client may send its token only to the URL that it was opened with. */
     if (client->is_confined && strcmp(nodes_url(client->nodes), nodes_url(&client->named)) != 0)
         return request_fail(client, VARVE_UNREACHABLE,
-                            "the token from this machine's secret does not go to %s; give a token "
+                            "the token from this machine's secret is not sent to %s; give a token "
                             "with --token-file or VARVE_CLIENT_TOKEN",
                             nodes_url(client->nodes));
 

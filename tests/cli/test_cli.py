@@ -361,7 +361,7 @@ class Server(SharedServerCase):
         message = self.varve_stderr("batch", given=json_lines({"op": "touch", "key": key}),
                                     code=VarveExit.CONDITION_FAILED)
 
-        self.assertIn("operation 1 finds no such key", message)
+        self.assertIn("operation 1 found no such key", message)
 
     @pytest.mark.full_only
     def test_batch_prints_a_result_for_each_operation_if_its_check_holds(self):

@@ -202,6 +202,13 @@ class Suggestions(FolderCase):
         for word in "expire", "flushdb", "unlock", "save":  # each is two edits from a command
             self.assertNotIn("did you mean", self.usage_error_of(word))
 
+    def test_an_unknown_command_gets_the_list_of_commands(self):
+        self.assertRegex(self.usage_error_of("scan"), "describes these: get, .* ls, ")
+
+    def test_an_option_of_another_command_gets_the_list_of_this_ones_options(self):
+        self.assertRegex(self.usage_error_of("rm", "-r", "user/"),
+                         r"--reverse \(-r\) does not apply here; this command takes .*--prefix")
+
 
 class Others(FolderCase):
     def test_ttl_goes_by_the_clock_of_the_server(self):

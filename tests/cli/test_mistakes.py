@@ -109,7 +109,7 @@ class EmptyArguments(FolderCase):
         for command in (["varve", "put", "k", "v", "--ttl", "10"],
                         ["varve-tool", "stress", "--kill-every", "10", "./new"],
                         ["varve-bench", "--duration=10"]):
-            self.assert_usage_error(*command, says="duration")
+            self.assert_usage_error(*command, says="needs a unit")
 
 
 @pytest.mark.quick

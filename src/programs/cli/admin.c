@@ -190,7 +190,7 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
             cli_note("the store's folder lost/ lists the deleted keys");
     }
     if (!accepts)
-        cli_note("nothing was changed without --accept-data-loss");
+        cli_note("nothing was changed; add --accept-data-loss to discard this data");
     return CLI_OK;
 }
 

@@ -186,6 +186,13 @@ static bool is_safe_suggestion(const struct command *command, const char *typed)
     return !command->destroys_data || strncasecmp(typed, command->name, 3) == 0;
 }
 
+/* Appends a word to a list with commas. What does not fit is cut off. */
+static void append_to_list(char list[PRINT_LINE_BYTES], const char *word)
+{
+    const size_t size = strlen(list);
+    snprintf(list + size, PRINT_LINE_BYTES - size, "%s%s", size > 0 ? ", " : "", word);
+}
+
 enum cli_exit cli_fail_unknown_command(const struct cli *cli, const char *name)
 {
     static const char *const tool_commands[] = {"restore", "drill", "verify", "check", "repair"};
@@ -201,8 +208,14 @@ enum cli_exit cli_fail_unknown_command(const struct cli *cli, const char *name)
         is_safe_suggestion(command_find(cli, similar.nearest), name))
         return cli_fail(CLI_USAGE, "there is no command \"%s\"; did you mean %s?", name,
                         similar.nearest);
-    return cli_fail(CLI_USAGE, "there is no command \"%s\"%s help lists them", name,
-                    cli->in_shell ? " here;" : "; varve");
+    if (cli->in_shell)
+        return cli_fail(CLI_USAGE, "there is no command \"%s\" here; help lists them", name);
+
+    char names[PRINT_LINE_BYTES] = "";
+    for (size_t i = 0; cli->commands[i] != NULL; i++)
+        append_to_list(names, cli->commands[i]->name);
+    return cli_fail(CLI_USAGE, "there is no command \"%s\"; varve help describes these: %s", name,
+                    names);
 }
 
 /* Returns the exit status for the result of a call. `http_status` is that of the response, or 0 if
@@ -244,8 +257,9 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
 
     const struct varve_client_failure *failure = store_failure(cli->store);
     const enum cli_exit result = exit_status_of(status, failure->http_status);
-    const char *hint =
-        failure->http_status == 401 ? " (--token-file or VARVE_CLIENT_TOKEN gives a token)" : "";
+    const char *hint = failure->http_status == 401
+                           ? " (pass a token with --token-file or VARVE_CLIENT_TOKEN)"
+                           : "";
     if (key == NULL)
         return cli_fail(result, "%s%s", failure->text, hint);
 
@@ -335,11 +349,27 @@ enum cli_exit cli_close(struct cli *cli)
     return CLI_OK;
 }
 
+/* Says that an option is not among the `allowed` ones, and names the command's own options. */
+static void report_foreign_option(const struct flag *flag, uint64_t allowed)
+{
+    char name[FLAG_TEXT_BYTES], others[PRINT_LINE_BYTES] = "";
+    for (size_t i = 0; i < OPTION_COUNT; i++) {
+        if (((allowed & ~(WITH_GLOBAL | WITH(version))) >> i & 1) != 0)
+            append_to_list(others, flag_spell(&cli_flags[i], name));
+    }
+
+    /* Name the letter too: whoever types `rm -r` does not mean --reverse. */
+    char letter[sizeof " (-r)"] = "";
+    if (flag->letter != 0)
+        snprintf(letter, sizeof letter, " (-%c)", flag->letter);
+    cli_note("%s%s does not apply here; %s%s", flag_spell(flag, name), letter,
+             others[0] != '\0' ? "this command takes " : "help COMMAND lists the options", others);
+}
+
 int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int count, char **arguments)
 {
     struct command_line line = {cli_flags, OPTION_COUNT, cli->options, arguments, stops_at_operand};
     struct varve_error error = {0};
-    char name[FLAG_TEXT_BYTES];
     if (flags_parse(&line, count, arguments, &error) != VARVE_OK) {
         cli_note("%s", error.text);
         return -1;
@@ -348,8 +378,7 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
     /* The parser knows the options of all commands, so refuse those that are not allowed here. */
     for (size_t i = 0; i < OPTION_COUNT; i++) {
         if (cli->options[i].text != NULL && (allowed >> i & 1) == 0) {
-            cli_note("%s does not apply here; help COMMAND lists the options",
-                     flag_spell(&cli_flags[i], name));
+            report_foreign_option(&cli_flags[i], allowed);
             return -1;
         }
     }

@@ -102,7 +102,8 @@ static enum cli_exit run_and_release(struct cli *cli, struct lock *lock, char **
     if (is_lost || status == VARVE_CONFLICT)
         return cli_fail_key(CLI_UNKNOWN, lock->key, "the lock was lost while the command ran");
     if (status != VARVE_OK)
-        cli_note("the lock may stay until it expires: %s", store_failure(cli->store)->text);
+        cli_note("the lock could not be released, and may stay until it expires: %s",
+                 store_failure(cli->store)->text);
     return result;
 }
 

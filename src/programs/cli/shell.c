@@ -181,7 +181,7 @@ static enum cli_exit split_line(Tokenizer *tokens, const char *line, int *ret_co
     else if (status != VARVE_OK)
         result = cli_fail(CLI_OTHER, "out of memory");
     else if (tok_str(tokens, (const char *)quoted.data, ret_count, ret_words) != 0)
-        result = cli_fail(CLI_USAGE, "a quote is not closed");
+        result = cli_fail(CLI_USAGE, "the closing quote is missing");
     buf_deinit(&quoted);
     return result;
 }

@@ -150,7 +150,7 @@ static enum cli_exit read_to_end(int fd, const char *name, struct buf *value)
         else if (errno != EINTR || cli_interrupted) /* retry after a signal, except Ctrl-C */
             return cli_fail(CLI_USAGE, "%s: %s", name, strerror(errno));
     }
-    return cli_fail(CLI_REFUSED, "the value is too large: no store takes more than %u MiB",
+    return cli_fail(CLI_REFUSED, "the value is too large: no store accepts more than %u MiB",
                     VARVE_VALUE_BYTES_MAX >> 20);
 }
 
@@ -159,7 +159,7 @@ static enum cli_exit read_value(const char *path, struct buf *value)
 {
     if (path == NULL) {
         if (isatty(STDIN_FILENO) == 1)
-            fprintf(stderr, "varve: the value is read from the terminal; Ctrl-D ends it\n");
+            fprintf(stderr, "varve: reading the value from the terminal; press Ctrl-D to finish\n");
         return read_to_end(STDIN_FILENO, "standard input", value);
     }
 
@@ -261,7 +261,8 @@ static enum cli_exit confirm_deletion(struct cli *cli, struct varve_slice prefix
     const struct varve_client_range first = {
         .prefix = prefix, .keys_only = true, .paged = true, .limit = SHOWN_KEYS};
     char text[ESCAPE_SHORT_BYTES];
-    fprintf(stderr, "%" PRIu64 " keys begin with \"%s\":\n", count, escape_short(prefix, text));
+    fprintf(stderr, "%" PRIu64 " %s with \"%s\":\n", count,
+            count == 1 ? "key begins" : "keys begin", escape_short(prefix, text));
     enum varve_status status = STORE_CALL(cli->store, range, &first, print_example_key, NULL, NULL);
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
@@ -319,7 +320,8 @@ static enum cli_exit delete_prefix(struct cli *cli)
     if (!GIVEN(cli, all) && !cli_read_key(cli, TEXT_OF(cli, prefix), &op.key))
         return CLI_USAGE;
     if (op.key.size > VARVE_KEY_BYTES_MAX)
-        return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
+        return cli_fail(CLI_USAGE, "the prefix is too long: a key has at most %u bytes",
+                        (unsigned)VARVE_KEY_BYTES_MAX);
     cli_warn_of_wildcard(cli, op.key);
 
     if (!GIVEN(cli, yes)) {

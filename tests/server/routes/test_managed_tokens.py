@@ -542,7 +542,7 @@ class Finding(SharedSecured):
 
         error = self.varve("cluster", "shard", url, exits=VarveExit.UNREACHABLE)
 
-        self.assertIn("does not go to", error)
+        self.assertIn("is not sent to", error)
 
     def test_in_a_container_varve_finds_the_server_by_the_flags_of_process_1(self):
         """Process 1 is a shell here, but the arguments after its script are those of varved."""

@@ -86,7 +86,7 @@ TEST(all_words_after_the_first_operand_are_operands_on_request)
 static const struct invalid_line {
     const char *name, *words, *message_part;
 } invalid_lines[] = {
-    {"duration without a unit", "--ttl=10", "--ttl: \"10\" is not a duration"},
+    {"duration without a unit", "--ttl=10", "--ttl: \"10\" needs a unit, as in 10s"},
     {"duration without a number", "--ttl=s", "--ttl: \"s\" is not"},
     {"duration above 2^64 ms", "--ttl=213503982335d", "--ttl: \"213503982335d\" is not"},
     {"size of 2^64", "--size=18446744073709551616", "is not a size"},
@@ -95,8 +95,8 @@ static const struct invalid_line {
     {"count with a unit", "--times=1K", "is not a number"},
     {"abbreviated choice", "--style=tier", "one of tiered|leveled"},
     {"switch with another word", "--yes=no", "true or false"},
-    {"missing value", "--data-dir", "--data-dir: it needs a value"},
-    {"flag in place of a value", "--data-dir --yes", "--data-dir: it needs a value"},
+    {"missing value", "--data-dir", "--data-dir needs a value"},
+    {"flag in place of a value", "--data-dir --yes", "--data-dir needs a value"},
     {"empty value", "--data-dir ''", "--data-dir: it is empty"},
     {"swapped letters", "--data-dri=x", "--data-dri: unknown option; did you mean --data-dir?"},
     {"upper case and no dash", "--DATADIR", "did you mean --data-dir?"},

@@ -434,7 +434,7 @@ static enum varve_status copy_backup(const struct cli *cli, struct copy *copy,
     copy->current = download_list_find(&copy->list, "CURRENT");
     if (copy->list_file == NULL || copy->current == NULL)
         return request_fail(copy->download.client, VARVE_CORRUPT,
-                            "the list of files is not that of a backup");
+                            "the list of files does not describe a backup");
 
     RETURN_UNLESS_OK(explain_directory_status(copy, claim_directory(copy, ret_lock)));
     RETURN_UNLESS_OK(copy_files(copy));
@@ -522,7 +522,8 @@ static enum cli_exit run_on_server(struct cli *cli, int count, char **operands)
         return cli_fail(CLI_USAGE, "--key-file needs a bucket");
     /* The name becomes a part of the URL. */
     if (count > 0 && !download_name_is_plain(operands[0]))
-        return cli_fail(CLI_USAGE, "no backup can be called %s; see varve backup ls", operands[0]);
+        return cli_fail(CLI_USAGE, "%s is not a valid backup name; see varve backup ls",
+                        operands[0]);
 
     if (cli->subcommand == LS)
         return cli_report(cli, list_backups(cli, client));

@@ -39,7 +39,7 @@ enum cli_exit cli_backup_key(void)
     char key[CIPHER_KEY_TEXT_BYTES];
     const enum varve_status status = cipher_key_generate(key);
     if (status != VARVE_OK)
-        return cli_fail(CLI_OTHER, "cannot make a key: %s", status_reason(status));
+        return cli_fail(CLI_OTHER, "cannot generate a key: %s", status_reason(status));
     return output_exit_status(output_format("%s\n", key));
 }
 

@@ -138,7 +138,7 @@ static enum cli_exit compare_and_plan(struct undo *undo)
     /* A prefix for which nothing was compared is probably misspelled. */
     if (undo->progress.done == 0 && undo->range.prefix.size > 0)
         return cli_fail_key(CLI_ABSENT, undo->range.prefix,
-                            "no key has this prefix, neither in the backup nor in the server");
+                            "no key has this prefix, either in the backup or on the server");
     /* Rewinding also flushes the plan, so this finds any error of writing it. */
     if (fseek(undo->plan, 0, SEEK_SET) != 0 || ferror(undo->plan))
         return fail_scratch(status_of_errno(errno));
@@ -338,7 +338,8 @@ enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix
     if (!cli_read_range(cli, prefix != NULL ? 1 : 0, &prefix, &undo.range))
         return CLI_USAGE;
     if (undo.range.prefix.size > VARVE_KEY_BYTES_MAX)
-        return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
+        return cli_fail(CLI_USAGE, "the prefix is too long: a key has at most %u bytes",
+                        (unsigned)VARVE_KEY_BYTES_MAX);
 
     struct scratch scratch;
     uint8_t end[VARVE_KEY_BYTES_MAX];

@@ -97,7 +97,7 @@ static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket
     const struct restore_request *request = &restore->request;
     const enum varve_status status = bucket_restore_run(restore, path, &error);
     if (status == VARVE_NOT_FOUND && restore->catalog.history_count > 1)
-        cli_note("for a moment before a restore or a rollback, name the earlier "
+        cli_note("for a time before a restore or a rollback, name the earlier "
                  "history with --history; varve backup ls BUCKET lists them");
     if (status != VARVE_OK)
         return cli_fail_error(&error);
@@ -117,7 +117,7 @@ static enum cli_exit restore_to_moment(struct undo_source *source, struct bucket
         (void)utc_format(request->until_ms, source->until);
     else
         snprintf(source->until, sizeof source->until, "%" PRIu64, request->until_revision);
-    fprintf(stderr, "To go back to the same moment again, use --until %s\n", source->until);
+    fprintf(stderr, "To go back to the same time again, use --until %s\n", source->until);
     print_backup_state(restore->result.revision, restore->result.time_ms);
     return CLI_OK;
 }
@@ -289,7 +289,7 @@ enum cli_exit undo_source_restore(struct undo_source *source, const char *path)
     struct cli *cli = source->cli;
     const bool is_bucket = bucket_is_at(source->address);
     if (is_bucket && !GIVEN(cli, until))
-        return cli_fail(CLI_USAGE, "give a moment before the mistake, such as --until 1h");
+        return cli_fail(CLI_USAGE, "give a time before the mistake, such as --until 1h");
 
     /* These options need a bucket. If there is nothing at the address, say that first. */
     const bool needs_bucket = GIVEN(cli, until) || GIVEN(cli, key_file);

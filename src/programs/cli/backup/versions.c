@@ -401,7 +401,7 @@ static enum varve_status choose_start(struct lister *lister)
     const size_t count = until_count_bases(&until, history, request->until_revision);
     if (count == 0) {
         char time[UTC_TEXT_BYTES];
-        cli_note("the list begins with the oldest state in the bucket, of %s",
+        cli_note("the list begins with the oldest state in the bucket, from %s",
                  utc_format(history->bases[0].time_ms, time));
         return VARVE_OK;
     }
@@ -461,7 +461,7 @@ enum cli_exit cli_backup_versions(struct cli *cli, const char *address, char *ke
     if (!cli_read_key(cli, key, &lister.key))
         return CLI_USAGE;
     if (lister.key.size == 0 || lister.key.size > VARVE_KEY_BYTES_MAX)
-        return cli_fail(CLI_USAGE, "a key has 1 to %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
+        return cli_fail(CLI_USAGE, "a key must have 1 to %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
 
     const enum cli_exit result = list_versions(&lister);
     prefetch_free(lister.prefetch);

@@ -14,8 +14,8 @@ static enum varve_status print_slots(const struct group *group, const struct slo
     struct buf text = {0};
     enum varve_status status = slot_set_format(slots, &text);
     if (status == VARVE_OK)
-        printf("  %u slots%s%s\n", slot_set_count(slots), text.size > 0 ? ": " : "",
-               text.size > 0 ? (const char *)text.data : "");
+        printf("  %u slot%s%s%s\n", slot_set_count(slots), plural_s(slot_set_count(slots)),
+               text.size > 0 ? ": " : "", text.size > 0 ? (const char *)text.data : "");
     if (move->phase != SLOT_NO_MOVE)
         printf("  moving %u-%u from %s to %s: %s\n", move->first, move->last,
                group->map->groups[move->from].name, group->map->groups[move->to].name,

@@ -153,9 +153,10 @@ static enum varve_status plan_slots(struct varve_client *client, struct slot_map
                                 group->listed.name);
         }
         if (group->is_read && !is_from_earlier_attempt(map, group->map))
-            return request_fail(client, VARVE_EXISTS,
-                                "group %s is sharded already; varve cluster add adds a group",
-                                group->listed.name);
+            return request_fail(
+                client, VARVE_EXISTS,
+                "group %s is already sharded; to add a group, use varve cluster add",
+                group->listed.name);
     }
     return VARVE_OK;
 }
@@ -228,7 +229,8 @@ static enum varve_status add_claims(struct varve_client *client, const struct gr
                                     struct slot_map *map)
 {
     if (group->is_read && group->map->move.phase != SLOT_NO_MOVE)
-        return request_fail(client, VARVE_BUSY, "group %s takes part in a move; finish or abort it",
+        return request_fail(client, VARVE_BUSY,
+                            "group %s is involved in a move; finish or abort it",
                             group->listed.name);
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         if (!group_claims_slot(group, slot))
@@ -299,7 +301,8 @@ enum varve_status cli_cluster_add(struct varve_client *client, const char *urls)
     RETURN_UNLESS_OK(publish_merged_map(client, NULL));
     if (is_new)
         RETURN_UNLESS_OK(token_share(client, group_at_url, group));
-    printf("group %s has %u slots\n", listed.name, slot_set_count(&group->slots));
+    printf("group %s has %u slot%s\n", listed.name, slot_set_count(&group->slots),
+           plural_s(slot_set_count(&group->slots)));
     return VARVE_OK;
 }
 
@@ -379,7 +382,8 @@ enum varve_status cli_cluster_confirm(struct varve_client *client, const char *n
     group->map->unconfirmed = left;
     if (confirmed + dropped > 0)
         RETURN_UNLESS_OK(group_write(client, group));
-    printf("group %s has confirmed %u slots, and given up %u\n", name, confirmed, dropped);
+    printf("group %s has confirmed %u slot%s, and given up %u\n", name, confirmed,
+           plural_s(confirmed), dropped);
     if (slot_set_count(&left) > 0)
         return request_fail(client, VARVE_BUSY,
                             "other groups claim or move %u more; --drop gives up what they claim",
@@ -404,7 +408,7 @@ static enum varve_status check_unowned(struct varve_client *client, const struct
         return request_fail(client, VARVE_INVALID,
                             "group %s still has the keys of slot %u; assign it to that group",
                             other->listed.name, slot);
-    return request_fail(client, VARVE_BUSY, "slot %u is on its way to group %s", slot,
+    return request_fail(client, VARVE_BUSY, "slot %u is being moved to group %s", slot,
                         other->listed.name);
 }
 
@@ -425,7 +429,7 @@ enum varve_status cli_cluster_assign(struct varve_client *client, unsigned first
     if (map->move.phase == SLOT_GIVEN && map->move.first == first && map->move.last == last)
         map->move = (struct slot_move){0};
     if (map->move.phase != SLOT_NO_MOVE)
-        return request_fail(client, VARVE_BUSY, "group %s takes part in a move of the slots %u-%u",
+        return request_fail(client, VARVE_BUSY, "group %s is involved in a move of the slots %u-%u",
                             name, map->move.first, map->move.last);
 
     for (unsigned slot = first; slot <= last; slot++) {

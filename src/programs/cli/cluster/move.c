@@ -103,8 +103,8 @@ static bool source_has_given(const struct mover *mover)
 static enum varve_status fail_several_owners(const struct mover *mover)
 {
     return request_fail(mover->client, VARVE_INVALID,
-                        "slots %u-%u do not have one owner; move the part of each group "
-                        "by itself (see varve cluster status)",
+                        "slots %u-%u do not have one owner; move each group's part separately (see "
+                        "varve cluster status)",
                         mover->first, mover->last);
 }
 
@@ -122,7 +122,7 @@ static enum varve_status check_can_start(struct mover *mover)
                 groups[i]->listed.name);
         if (has_move(groups[i]) && !has_same_move(mover, groups[i]))
             return request_fail(mover->client, VARVE_BUSY,
-                                "group %s takes part in another move; first run or --abort it: "
+                                "group %s is involved in another move; first run or --abort it: "
                                 "varve cluster move %u-%u --to %s",
                                 groups[i]->listed.name, map->move.first, map->move.last,
                                 map->groups[map->move.to].name);
@@ -164,7 +164,7 @@ static enum varve_status start_move(struct mover *mover)
     uint64_t random[2];
     const enum varve_status status = env_random(env_posix(), random, sizeof random);
     if (status != VARVE_OK)
-        return request_fail(mover->client, status, "cannot make a random id: %s",
+        return request_fail(mover->client, status, "cannot generate a random id: %s",
                             status_reason(status));
     snprintf(mover->id, sizeof mover->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
 
@@ -206,7 +206,7 @@ static enum varve_status check_progress(struct mover *mover)
     if (has_this_attempt(mover, mover->from) && !source_has_given(mover) &&
         !has_this_attempt(mover, mover->to))
         return request_fail(mover->client, VARVE_BUSY,
-                            "group %s no longer knows of the move; see varve cluster status",
+                            "group %s has no record of the move; see varve cluster status",
                             mover->to->listed.name);
 
     /* The target does the work first, and at the end the source deletes its keys. The group that is

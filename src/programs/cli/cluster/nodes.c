@@ -245,7 +245,7 @@ enum varve_status cli_cluster_init(struct varve_client *client)
     if (json_is_true(json_object_get(response, "created")))
         puts("created the cluster; its other hosts now join it");
     else
-        puts("this node is in a cluster already");
+        puts("this node is already in a cluster");
     json_decref(response);
     return VARVE_OK;
 }
@@ -265,7 +265,7 @@ enum varve_status cli_cluster_remove_node(struct varve_client *client, const cha
     char path[128];
     const size_t size = (size_t)snprintf(path, sizeof path, "/admin/cluster/nodes/%s", name);
     if (name[strspn(name, NAME_CHARACTERS)] != '\0' || size >= sizeof path)
-        return request_fail(client, VARVE_INVALID, "a node's name consists of a-z, 0-9 and -");
+        return request_fail(client, VARVE_INVALID, "a node's name may only contain a-z, 0-9 and -");
 
     /* A node refuses to remove itself, with 409. Then ask the next node in --url. */
     enum varve_status status = send_change(client, "DELETE", path);

@@ -122,7 +122,7 @@ TEST(memory_budget_must_hold_two_memtables_of_the_size_that_is_set)
 /* The struct's members end in _ms, but the settings do not. */
 TEST(a_duration_has_its_unit_in_the_value)
 {
-    ck_load_refused(ARGS("--idle-timeout=1500"), NO_ENV, "not a duration");
+    ck_load_refused(ARGS("--idle-timeout=1500"), NO_ENV, "needs a unit");
     ck_load_refused(ARGS("--idle-timeout-ms=1500"), NO_ENV, "unknown option");
     ck_load_refused(ARGS("--sync"), (char *[]){"VARVE_IDLE_TIMEOUT_MS=1500", NULL},
                     "no such setting");
@@ -312,10 +312,10 @@ TEST(unknown_or_malformed_argument_is_refused_by_name)
 {
     ck_load_refused(ARGS("--colour"), NO_ENV, "--colour");
     ck_load_refused(ARGS("--colour=blue"), NO_ENV, "--colour");
-    ck_load_refused(ARGS("--listen"), NO_ENV, "--listen: it needs a value");
-    ck_load_refused(ARGS("--config"), NO_ENV, "--config: it needs a value");
+    ck_load_refused(ARGS("--listen"), NO_ENV, "--listen needs a value");
+    ck_load_refused(ARGS("--config"), NO_ENV, "--config needs a value");
     ck_load_refused(ARGS("--check-config=yes"), NO_ENV, "--check-config: \"yes\" is not true");
-    ck_load_refused(ARGS("--data-dir", "--sync=false"), NO_ENV, "--data-dir: it needs a value");
+    ck_load_refused(ARGS("--data-dir", "--sync=false"), NO_ENV, "--data-dir needs a value");
     ck_load_refused(ARGS("stray"), NO_ENV, "stray");
     ck_load_refused(ARGS("--insecure", "false"), NO_ENV, "false"); /* a boolean needs the "=" */
     ck_load_refused(ARGS("-x"), NO_ENV, "-x");
