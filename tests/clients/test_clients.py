@@ -24,7 +24,7 @@ from keys import KeyScenarios
 from locks import LockScenarios
 from scenario import ENDLESS_S, EVERY_TRY, LONG_TTL_S
 from tokens import bearer_token, token_lines, use_token_file
-from transactions import TransactionScenarios, outside_in_first_attempt
+from transactions import TransactionScenarios, outside_in_each_attempt, outside_in_first_attempt
 
 pytestmark = pytest.mark.integration
 
@@ -291,6 +291,28 @@ class OneNodeWithTls(OneNode):
 
         self.assertIsNone(reader("get", self.prefix))
         self.assertEqual(writer("add", self.prefix, 1), 1)
+
+
+class LargeReads(unittest.TestCase):
+    def test_a_retry_reads_its_keys_one_by_one_if_they_are_too_large_for_a_batch(self):
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        daemon.start()
+        for key in "abc":
+            daemon.request("PUT", "/raw/" + key, bytes(9 * MIB))  # 36 MiB together, in base64
+        gets = [{"op": "get", "key": key} for key in "abc"]
+        self.assertEqual(daemon.request("POST", "/kv/batch", {"ops": gets}).status, 413)
+
+        # Unlike a plain get, these steps do not pass their values back to the test.
+        reads = [outside_in_each_attempt("use_last_transaction", "get", key) for key in "abc"]
+        for driver in PythonDriver(), NodeDriver():
+            self.addCleanup(driver.close)
+            driver.call("connect", daemon.url, timeout=WAIT_TIMEOUT_S)
+
+            driver.call("transaction", [*reads, op("get", "d"),
+                                        outside_in_first_attempt("put", "d", "")])
+
+            self.assertEqual(driver.call("attempts"), 2)
 
 
 class ThousandKeys(unittest.TestCase):
