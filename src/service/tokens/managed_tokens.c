@@ -225,6 +225,13 @@ static enum varve_status check_grant(struct token_change *change, const struct t
     if ((token->scopes & ~allowed) != 0)
         return REFUSE(change, VARVE_DENIED, "%s: the token %s cannot grant a scope that it lacks",
                       token->name, change->caller.name);
+
+    /* Otherwise a temporary administrator could give itself permanent access. */
+    const uint64_t limit_ms = change->caller.expires_at_ms;
+    if (limit_ms != 0 && (token->expires_at_ms == 0 || token->expires_at_ms > limit_ms))
+        return REFUSE(change, VARVE_DENIED,
+                      "%s: the token %s expires, and cannot create one that outlives it",
+                      token->name, change->caller.name);
     return VARVE_OK;
 }
 

@@ -114,6 +114,15 @@ class Expiry(Secured):
 
         self.assertNotIn("guest", self.listed())
 
+    def test_an_expiring_administrator_creates_no_token_that_outlives_it(self):
+        headers = bearer_token(self.create_token("deputy", "read,admin", "--ttl=2d"))
+
+        statuses = [self.daemon.request("POST", "/admin/tokens",
+                                        {"name": "guest", "scopes": ["read"], **ttl}, headers).status
+                    for ttl in ({}, {"ttl": 3 * DAY_S}, {"ttl": DAY_S})]
+
+        self.assertEqual(statuses, [403, 403, 201])
+
     def test_the_name_of_an_expired_token_is_free_and_an_old_export_does_not_take_it_back(self):
         self.import_lines(line("guest", "expires=" + PAST))
 
