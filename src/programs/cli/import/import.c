@@ -5,7 +5,6 @@
 #include <errno.h>
 #include <fts.h>
 #include <string.h>
-#include <strings.h>
 #include <sys/stat.h>
 
 #include "base/minmax.h"
@@ -104,11 +103,6 @@ static enum varve_status ask_for_key(struct pass *pass)
 
 /* CSV with two columns */
 
-static bool is_word_in_any_case(struct varve_slice text, const char *word)
-{
-    return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
-}
-
 /* Imports the next row as a key and a value, unless it is the header key,value. VARVE_END: there is
  * none. */
 static enum varve_status import_pair(struct pass *pass)
@@ -126,7 +120,7 @@ static enum varve_status import_pair(struct pass *pass)
         return input_fail(&pass->input, "expected two columns, a key and a value");
 
     const struct varve_slice key = csv_cell(row, 0), value = csv_cell(row, 1);
-    if (is_first && is_word_in_any_case(key, "key") && is_word_in_any_case(value, "value"))
+    if (is_first && slice_is_any_case(key, "key") && slice_is_any_case(value, "value"))
         return VARVE_OK;
     return add_pair(pass, key, value);
 }
