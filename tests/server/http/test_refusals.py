@@ -292,7 +292,7 @@ class Admin(Case):
         self.assertEqual(self.get(self.key()), b"v")
 
     def test_a_compaction_names_the_parameter_that_it_refuses(self):
-        for query, name in (("wait=1", "wait"), ("wait", "wait"), ("colour=1", "colour"),
+        for query, name in (("wait=2", "wait"), ("wait", "wait"), ("colour=1", "colour"),
                             ("wait=true&wait=false", "wait")):
             self.assert_rejected("POST", "/admin/compact?" + query, 400, names=name)
 

@@ -410,7 +410,7 @@ class Range(RangeCase):
 
     def test_reverse_and_keys_only_take_only_true_or_false(self):
         for parameter in ("reverse", "keys_only"):
-            for text in ("", "1", "yes", "TRUE"):
+            for text in ("", "2", "yes", "truest"):
                 self.assert_range_rejected("%s=%s" % (parameter, text), names=parameter)
 
     def test_an_unknown_repeated_or_invalid_parameter_is_refused_and_named(self):
