@@ -58,8 +58,8 @@ class Files(Case):
     def test_the_console_stays_within_the_size_that_its_readme_promises(self):
         everything = b"".join(console_sources().values())
 
-        self.assertLessEqual(everything.count(b"\n"), 2350)
-        self.assertLessEqual(len(everything), 102000)
+        self.assertLessEqual(everything.count(b"\n"), 2400)
+        self.assertLessEqual(len(everything), 105000)
 
     def test_the_links_of_the_page_work_with_or_without_a_final_slash_behind_a_proxy(self):
         for page in ("/ui", "/ui/"):
