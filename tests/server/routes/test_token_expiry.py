@@ -116,9 +116,9 @@ class Expiry(Secured):
 
     def test_an_expiring_administrator_creates_no_token_that_outlives_it(self):
         headers = bearer_token(self.create_token("deputy", "read,admin", "--ttl=2d"))
+        guest = {"name": "guest", "scopes": ["read"]}
 
-        statuses = [self.daemon.request("POST", "/admin/tokens",
-                                        {"name": "guest", "scopes": ["read"], **ttl}, headers).status
+        statuses = [self.daemon.request("POST", "/admin/tokens", guest | ttl, headers).status
                     for ttl in ({}, {"ttl": 3 * DAY_S}, {"ttl": DAY_S})]
 
         self.assertEqual(statuses, [403, 403, 201])
