@@ -239,6 +239,18 @@ class TransactionScenarios(Scenario):
                 self.assertIn("waiting for other transactions", str(failure))
                 self.assertEqual(self.value_of(key), "1")
 
+    @pytest.mark.races_timer  # a turn would lapse after a second
+    def test_the_first_retry_takes_no_turn_on_a_key_that_it_only_reads(self):
+        """Otherwise one change of a setting would make all its readers run one at a time."""
+        setting, own = self.prefix + "setting", self.prefix + "own"
+
+        item, *_ = self.call("transaction", [
+            op("get", setting), outside_in_first_attempt("put", setting, "1"),
+            outside_in_second_attempt("put_by_transaction", setting, "2", timeout=0.8),
+            op("put", own, "")])
+
+        self.assertEqual(item["value"], "2")
+
     def test_a_nested_transaction_that_waits_for_the_outer_ones_turn_does_not_hang(self):
         """The turn lapses. The nested update then adds 1, which the third attempt sees."""
         key = self.prefix + "k"

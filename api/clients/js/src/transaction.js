@@ -107,14 +107,9 @@ export class Attempt {
     return this.#checks.map(({ key64 }) => key64);
   }
 
-  /**
-   * Returns the keys of the first turn, after this attempt has had a conflict.
-   * @param {ConflictError} conflict
-   */
-  contendedKeys(conflict) {
-    // Without writes, the next attempt reads a snapshot, which no writer can disturb.
-    if (this.#writes.size === 0) return [];
-    return [...this.readKeys.filter((key) => this.#writes.has(key)), encodeKey(conflict.keyBytes)];
+  /** The keys of the first turn, after this attempt has had a conflict. */
+  get contendedKeys() {
+    return this.readKeys.filter((key) => this.#writes.has(key));
   }
 
   /**
@@ -287,7 +282,7 @@ export async function runTransaction(fn, context) {
   }
 
   const nextPauseMs = backoff();
-  let keys = attempt.contendedKeys(outcome);
+  let keys = attempt.contendedKeys;
   let pauseMs = 0;
   while (performance.now() + pauseMs < limits.deadline) {
     const lapsesAfterMs = ATTEMPTS_PER_TURN * (performance.now() - attempt.beganAt) + TURN_SLACK_MS;

@@ -101,11 +101,9 @@ class TransactionBase:
                 return conflict
         return None
 
-    def _contended_keys(self, conflict: Conflict) -> set[bytes]:
+    def _contended_keys(self) -> set[bytes]:
         """Returns the keys of the first turn, after this attempt has had a conflict."""
-        if not self._writes:
-            return set()  # the next attempt reads a snapshot, which no writer can disturb
-        return {key for key in self._writes if key in self._reads} | {to_bytes(conflict.key)}
+        return {key for key in self._writes if key in self._reads}
 
     async def _commit(self) -> int | Conflict:
         """Sends the checks and the writes. Returns the revision, or the failure of a check."""
@@ -147,7 +145,7 @@ async def run_transaction(
         return outcome
 
     conflict, conflicts, pauses = outcome, 1, backoff()
-    keys, pause = tx._contended_keys(conflict), 0.0
+    keys, pause = tx._contended_keys(), 0.0
     while time.monotonic() + pause < deadline:
         turn_seconds = _ATTEMPTS_PER_TURN * (time.monotonic() - tx._began_at) + _TURN_SLACK_SECONDS
         await transport.network.sleep(pause)
