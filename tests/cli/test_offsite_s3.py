@@ -12,7 +12,7 @@ import time
 import pytest
 
 import harness
-from buckets import FolderAsS3, export, url_of
+from buckets import WEB_PAGE, FolderAsS3, export, url_of
 from exit_status import ToolExit, VarveExit
 from offsite_case import REPORT_DELAY_S, OffsiteCase, SharedBackupCase, accept_all
 from programs import run_varve, varve_path
@@ -52,6 +52,22 @@ class Reports(OffsiteCase):
         self.s3.hook = accept_all
         sender.until(lambda: self.can_restore(revision) and
                      self.reported_backup_time() > latest_true_report)
+
+
+class MaintenancePage(OffsiteCase):
+    def test_a_web_page_with_status_200_neither_stores_nor_damages_an_object(self):
+        asked = set()
+
+        def send_page_once_for_each_request(method, key):
+            if (method, key) in asked:
+                return None
+            asked.add((method, key))
+            return 200, WEB_PAGE
+        self.serve_as_s3(FolderAsS3(self.dir)).hook = send_page_once_for_each_request
+
+        self.back_up_until(self.put_and_flush("a")).stop()
+
+        self.assertEqual(self.restored_keys(), [b"a"])
 
 
 class Signatures(OffsiteCase):

@@ -296,6 +296,16 @@ bool s3_has_outage(const struct s3 *s3)
            (strcmp(s3->code, "ExpiredToken") == 0 && s3->credentials.is_renewable);
 }
 
+/* Returns whether a response that claims success is not S3's, like the maintenance page of a proxy.
+ * S3 confirms a PUT or a DELETE without a body, and neither our objects nor listings are HTML. */
+static bool is_false_success(const struct varve_client *client, const struct request *request)
+{
+    if (request->part == NULL)
+        return client->response.size > 0;
+    const char *type = request_header(client, "Content-Type");
+    return type != NULL && slice_begins(varve_slice_str(type), varve_slice_str("text/html"));
+}
+
 /* Sends the request once, signed with the present credentials. Records the HTTP status and the
  * error code of a failure in `s3`. */
 static enum varve_status send_signed(struct s3 *s3, struct request request)
@@ -315,6 +325,11 @@ static enum varve_status send_signed(struct s3 *s3, struct request request)
     s3->http_status = status != VARVE_OK ? s3->client->failure.http_status : 0;
     if (s3->http_status != 0) /* the server has responded with an error */
         return fail_with_response(s3);
+
+    /* Such a page may also exceed the size of the object that was expected. */
+    if ((status == VARVE_OK || status == VARVE_TOO_LARGE) && is_false_success(s3->client, &request))
+        return request_fail(s3->client, VARVE_UNREACHABLE, "%s sent a response that is not S3's",
+                            nodes_url(s3->client->nodes));
     return status;
 }
 

@@ -394,6 +394,7 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
 
 
 NO_SUCH_KEY = b"<Error><Code>NoSuchKey</Code></Error>"
+WEB_PAGE = b"<html>%s</html>" % (b"Under maintenance. " * 1000)
 
 
 class S3Handler(http.server.BaseHTTPRequestHandler):
@@ -451,6 +452,8 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
                     % self.headers["Authorization"]).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
+        if body == WEB_PAGE:
+            self.send_header("Content-Type", "text/html; charset=utf-8")
         self.end_headers()
         if self.server.cuts.get(key):
             self.server.cuts[key] -= 1
