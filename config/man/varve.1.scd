@@ -224,7 +224,7 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	may be missing the last acknowledged writes. In a sharded store, use *backup create --stale*
 	instead.
 
-*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--delimiter* _CHAR_] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
+*import* [_FILE_] *--key* _FIELD_ [*--value* _FIELD_] [*--delimiter* _CHAR_] [*--quoting* csv|none] [*--last-wins*] [*--add* _PREFIX_] [*--if-absent*] [*--dry-run*] [*--no-sync*]
 	Store each record of _FILE_, or of standard input, as a JSON document. With *--value*, store only
 	that field. *--key* names a field, or is a template such as *user/{country}/{id}*, in which *{{*
 	and *}}* are literal braces.
@@ -233,6 +233,10 @@ never a pattern. *ls*, *count*, *watch* and *export* also accept it as *--prefix
 	object whose only member is such an array. Each record keeps its exact bytes. Other input is CSV
 	with a header, or TSV if its first line has a tab. *--csv* selects commas, and *--delimiter* any
 	other character. Cells stay strings, and a short row omits its last fields. All text must be UTF-8.
+
+	A cell may stand in quotes, as spreadsheets write it. With *--quoting none*, a quote is an
+	ordinary character, as in the TSV of many databases. If a quote joins lines of TSV that are
+	complete rows by themselves, *--quoting* is required.
 
 	A bad record, a missing or empty key field, or a key that an earlier record has, stops the import
 	with exit status 2. *--last-wins* allows such duplicates. Only the first 7,000,000 keys are
@@ -489,7 +493,7 @@ works between any slots.
 *2*	wrong usage++
 *3*	the server cannot be reached, or another process has the directory++
 *4*	the server refuses: the token, the request, or writes for now++
-*5*	a condition does not hold, and nothing was written++
+*5*	a condition does not hold, and nothing was written; or *cp* or *mv* has skipped a key++
 *6*	a write may or may not have happened++
 *7*	another failure
 

@@ -55,6 +55,15 @@ class Formats(ImportCase):
             self.assertEqual({key: json.loads(value) for key, value in values.items()},
                              {row[0]: dict(zip(header, row)) for row in cells if row})
 
+    def test_a_stray_quote_in_tsv_never_swallows_rows_unasked(self):
+        text, options = b'id\tv\n1\t"Al\n2\tb\n3\t12"\n', ("--key", "id", "--value", "v")
+
+        self.assertIn("line 2: a quote joins", self.refusal_of(text, *options))
+        self.assertEqual(self.imported(text, *options, "--quoting", "none"),
+                         {"1": b'"Al', "2": b"b", "3": b'12"'})
+        self.assertEqual(self.imported(text, *options, "--quoting", "csv"),
+                         {"1": b"Al\n2\tb\n3\t12"})
+
     def test_json_records_keep_their_bytes_and_numbers_keep_their_spelling_in_keys(self):
         records = {"1.50": b'{"tags":[{"id":0}], "id":1.50}',  # begins like a wrapped array
                    "123456789012345678901": b'{\n "id": 123456789012345678901\n}',
@@ -90,7 +99,7 @@ class BadInput(ImportCase):
                 (b'id,a\r\n1,"x\r\ny"\r\n2,x,y', "line 4: the row has 3 columns"),
                 (b"id,a,a\n", 'line 1: the header has two columns named "a"'),
                 (b"id;a\n1;2\n", 'the header has "id;a" (--delimiter'),
-                (b"a,id\n1\n", 'line 2: the field "id" is missing'),
+                (b"a,id\n1\n", 'line 2: the field "id" is missing from this short row'),
                 (b"a,id\n1,\n", 'line 2: the key field "id" is empty'),
                 (b"id\n\xe9\n", "line 2: this is not UTF-8"),
                 (b'id\n"1\n2\n', "line 2: a quote is not closed"),

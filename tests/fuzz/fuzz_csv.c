@@ -38,7 +38,7 @@ static uint64_t rewrite(struct varve_slice text, size_t read_bytes, struct buf *
     struct csv_row row = {0};
     enum varve_status status = input_begin(&input);
     while (status == VARVE_OK) {
-        status = csv_read_row(&input, ',', &row);
+        status = csv_read_row(&input, (struct csv_dialect){.delimiter = ','}, &row);
         for (size_t i = 0; status == VARVE_OK && i < row.count; i++)
             append_quoted(out, csv_cell(&row, i), i + 1 < row.count ? ',' : '\n');
     }

@@ -65,8 +65,8 @@ static enum varve_status take_quoted_cell(struct input *input, struct varve_slic
 }
 
 /* Replaces `row` by the cells up to the end of the line. */
-static enum varve_status take_row(struct input *input, struct varve_slice *rest, char delimiter,
-                                  struct csv_row *row)
+static enum varve_status take_row(struct input *input, struct varve_slice *rest,
+                                  struct csv_dialect dialect, struct csv_row *row)
 {
     buf_clear(&row->text);
     buf_clear(&row->ends);
@@ -74,34 +74,58 @@ static enum varve_status take_row(struct input *input, struct varve_slice *rest,
     do {
         if (row->count == COLUMNS_MAX)
             return input_fail(input, "the row has more than %u columns", COLUMNS_MAX);
-        if (take_byte(rest, '"'))
+        if (dialect.quoting != CSV_QUOTING_NONE && take_byte(rest, '"'))
             RETURN_UNLESS_OK(take_quoted_cell(input, rest, &row->text));
         else
-            RETURN_UNLESS_OK(take_plain_cell(rest, delimiter, &row->text));
+            RETURN_UNLESS_OK(take_plain_cell(rest, dialect.delimiter, &row->text));
         RETURN_UNLESS_OK(buf_append(&row->ends, &row->text.size, sizeof row->text.size));
         row->count++;
-    } while (take_byte(rest, delimiter));
+    } while (take_byte(rest, dialect.delimiter));
 
     if (rest->size > 0 && !is_line_end(rest->data[0]))
         return input_fail(input,
                           "column %zu continues after its closing quote; double each quote inside "
-                          "a cell, or check --delimiter",
+                          "a cell, use --quoting none, or check --delimiter",
                           row->count);
     return VARVE_OK;
 }
 
-enum varve_status csv_read_row(struct input *input, char delimiter, struct csv_row *row)
+/* Returns whether `text`, which has been read as one row of `columns` cells, is also several
+ * complete rows of TSV without quoting. A stray quote would then have swallowed them. */
+static bool is_also_plain_tsv(struct varve_slice text, size_t columns)
+{
+    size_t lines = 1, tabs = 0, tabs_in_first_line = 0;
+    for (size_t i = 0; i < text.size; i++) {
+        tabs += text.data[i] == '\t';
+        if (lines == 1)
+            tabs_in_first_line = tabs;
+        lines += text.data[i] == '\n';
+    }
+    return lines > 1 && tabs_in_first_line + 1 >= columns && tabs == lines * tabs_in_first_line;
+}
+
+enum varve_status csv_read_row(struct input *input, struct csv_dialect dialect, struct csv_row *row)
 {
     RETURN_UNLESS_OK(input_find_record(input, "\r\n"));
+    struct varve_slice rest;
     for (;;) {
-        struct varve_slice rest = input->unread;
-        RETURN_UNLESS_OK(take_row(input, &rest, delimiter, row));
+        rest = input->unread;
+        RETURN_UNLESS_OK(take_row(input, &rest, dialect, row));
 
         /* The row is complete only if the end of its line, or of the file, has been read. */
-        if (rest.size > 0 || input->has_ended) {
-            input_consume(input, input->unread.size - rest.size);
-            return VARVE_OK;
-        }
+        if (rest.size > 0 || input->has_ended)
+            break;
         RETURN_UNLESS_OK(input_read_more(input, INPUT_RECORD_BYTES_MAX));
     }
+
+    /* Spreadsheets quote the cells of TSV, and databases do not. */
+    const struct varve_slice text =
+        varve_slice_of(input->unread.data, input->unread.size - rest.size);
+    if (dialect.delimiter == '\t' && dialect.quoting == CSV_QUOTING_UNSTATED &&
+        is_also_plain_tsv(text, row->count))
+        return input_fail(input,
+                          "a quote joins several lines that are complete rows; use --quoting none "
+                          "to keep them apart, or --quoting csv to join them");
+    input_consume(input, text.size);
+    return VARVE_OK;
 }

@@ -81,8 +81,11 @@ static enum varve_status find_field(struct records *records, struct varve_slice 
     *ret_json = scanner_find_member(record, name);
     if (ret_json->size > 0)
         return VARVE_OK;
+
     char problem[2 * NAME_BYTES];
-    snprintf(problem, sizeof problem, "the field \"%.*s\" is missing", (int)NAME_BYTES, name);
+    const bool is_short = records->row.count < records->header.count;
+    snprintf(problem, sizeof problem, "the field \"%.*s\" is missing%s", (int)NAME_BYTES, name,
+             is_short ? " from this short row" : "");
     return record_fail_with_fields(records, record, problem);
 }
 

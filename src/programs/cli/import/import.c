@@ -30,7 +30,7 @@ struct import {
     uint64_t file_bytes; /* 0: unknown */
     bool is_directory;
     struct buf key_template;
-    char delimiter; /* 0: the options do not say that the input is CSV */
+    struct csv_dialect dialect; /* its delimiter is 0 unless the options say that this is CSV */
     struct loader_options loading;
 };
 
@@ -109,7 +109,7 @@ static enum varve_status import_pair(struct pass *pass)
 {
     struct csv_row *row = &pass->records.row;
     const bool is_first = row->count == 0;
-    RETURN_UNLESS_OK(csv_read_row(&pass->input, pass->import->delimiter, row));
+    RETURN_UNLESS_OK(csv_read_row(&pass->input, pass->import->dialect, row));
     if (is_first && row->count != 2) { /* it is probably the header of an ordinary table */
         pass->records.header = *row;
         *row = (struct csv_row){0};
@@ -386,7 +386,7 @@ static enum cli_exit run_pass(const struct import *import)
     struct pass pass = {
         .import = import,
         .input = {.file = import->file, .read_bytes = READ_BYTES},
-        .records = {.input = &pass.input, .delimiter = import->delimiter},
+        .records = {.input = &pass.input, .dialect = import->dialect},
         .loader = loader_create(&import->loading),
     };
     if (pass.loader == NULL)
@@ -469,7 +469,7 @@ static enum cli_exit check_and_import(struct import *import)
     import->file_bytes = is_regular ? (uint64_t)info.st_size : 0;
     import->is_directory = import->path != NULL && S_ISDIR(info.st_mode);
     import->loading.duplicates = choose_duplicate_rule(import);
-    if (import->is_directory && (GIVEN(import->cli, key) || import->delimiter != 0))
+    if (import->is_directory && (GIVEN(import->cli, key) || import->dialect.delimiter != 0))
         return cli_fail(CLI_USAGE, "--key, --csv and --delimiter need a file, not a directory");
     if (GIVEN(import->cli, dry_run))
         return check_input(import);
@@ -505,10 +505,13 @@ static enum cli_exit read_options(struct cli *cli, struct import *import)
             return cli_fail(
                 CLI_USAGE,
                 "--delimiter needs one ASCII character other than a quote or a line break");
-        import->delimiter = text[0];
+        import->dialect.delimiter = text[0];
     } else if (GIVEN(cli, csv)) {
-        import->delimiter = ',';
+        import->dialect.delimiter = ',';
     }
+    if (GIVEN(cli, quoting))
+        import->dialect.quoting =
+            strcmp(TEXT_OF(cli, quoting), "none") == 0 ? CSV_QUOTING_NONE : CSV_QUOTING_RFC;
 
     if (!GIVEN(cli, key))
         return CLI_OK;
@@ -561,8 +564,9 @@ const struct command command_import = {
     .name = "import",
     .operands = "[FILE | DIRECTORY]",
     .summary = "import CSV, JSON, an export, or the files of a directory",
-    .options = WITH(key) | WITH(value) | WITH(delimiter) | WITH(last_wins) | WITH(strip) |
-               WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) | WITH(no_sync),
+    .options = WITH(key) | WITH(value) | WITH(delimiter) | WITH(quoting) | WITH(last_wins) |
+               WITH(strip) | WITH(add) | WITH(if_absent) | WITH(csv) | WITH(dry_run) |
+               WITH(no_sync),
     .operands_max = 1,
     .destroys_data = true,
     .needs = NEEDS_WRITER,

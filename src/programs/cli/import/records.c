@@ -46,7 +46,7 @@ static enum varve_status check_column_name(struct input *input, struct varve_sli
 static enum varve_status read_header(struct records *records)
 {
     records->format = RECORDS_CSV;
-    enum varve_status status = csv_read_row(records->input, records->delimiter, &records->header);
+    enum varve_status status = csv_read_row(records->input, records->dialect, &records->header);
     json_t *seen = json_object();
     for (size_t i = 0; status == VARVE_OK && i < records->header.count; i++)
         status = check_column_name(records->input, csv_cell(&records->header, i), seen);
@@ -58,7 +58,7 @@ static enum varve_status read_header(struct records *records)
 static enum varve_status read_row(struct records *records, struct varve_slice *ret_record)
 {
     struct csv_row *row = &records->row;
-    RETURN_UNLESS_OK(csv_read_row(records->input, records->delimiter, row));
+    RETURN_UNLESS_OK(csv_read_row(records->input, records->dialect, row));
     if (row->count > records->header.count)
         return input_fail(records->input, "the row has %zu columns, but the header has %zu",
                           row->count, records->header.count);
@@ -199,7 +199,7 @@ static bool take_wrapper(struct scanner *scanner)
 enum varve_status records_begin(struct records *records)
 {
     struct input *input = records->input;
-    if (records->delimiter != 0)
+    if (records->dialect.delimiter != 0)
         return read_header(records);
 
     RETURN_UNLESS_OK(input_find_record(input, "\r\n"));
@@ -217,7 +217,7 @@ enum varve_status records_begin(struct records *records)
     } else {
         const bool has_tab =
             memchr(input->unread.data, '\t', first_line_size(input->unread)) != NULL;
-        records->delimiter = has_tab ? '\t' : ',';
+        records->dialect.delimiter = has_tab ? '\t' : ',';
         return read_header(records);
     }
 

@@ -18,8 +18,8 @@ enum records_format {
 
 /* To initialize, zero it and set the first two members. */
 struct records {
-    struct input *input; /* borrowed; after input_begin */
-    char delimiter;      /* the input is CSV with this delimiter; 0: recognize the format */
+    struct input *input;        /* borrowed; after input_begin */
+    struct csv_dialect dialect; /* with a delimiter, the input is CSV; 0: recognize the format */
     enum records_format format;
     bool needs_comma; /* an element of the array has been read */
     struct csv_row header, row;
