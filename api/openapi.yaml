@@ -3744,7 +3744,7 @@ components:
             invalid_token: &invalidToken
               value:
                 type: /errors/invalid-token
-                title: The token is unknown
+                title: The token is invalid
                 status: 401
                 detail: the token is unknown
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007

@@ -258,7 +258,7 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
     const struct varve_client_failure *failure = store_failure(cli->store);
     const enum cli_exit result = exit_status_of(status, failure->http_status);
     const char *hint = failure->http_status == 401
-                           ? " (pass a token with --token-file or VARVE_CLIENT_TOKEN)"
+                           ? " (pass a valid token with --token-file or VARVE_CLIENT_TOKEN)"
                            : "";
     if (key == NULL)
         return cli_fail(result, "%s%s", failure->text, hint);

@@ -144,8 +144,9 @@ static enum cli_exit copy_key(struct copy *copy)
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, &copy->from);
     if (get.revision == 0)
-        return cli_fail_key(CLI_ABSENT, copy->from,
-                            "there is no such key; for the keys that begin with it, use --prefix");
+        return cli_fail_key(
+            CLI_ABSENT, copy->from,
+            "there is no such key; for the keys that begin with it, put --prefix before it");
 
     status = add_item(
         copy, &(struct varve_client_item){get.key, get.value, get.revision, get.attributes});

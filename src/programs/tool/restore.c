@@ -105,10 +105,10 @@ static int restore_backup(struct restoration *job)
     const bool needs_bucket = job->values[UNTIL].given || job->values[HISTORY].given ||
                               job->values[KEY_FILE].given || job->salvage;
     if (needs_bucket && access(job->source, F_OK) == 0)
-        return tool_refuse(job->command,
-                           "--until, --history, --key-file and --salvage need a bucket to which "
-                           "`varve backup to` has sent its first base. If this used to be one, "
-                           "somebody has replaced it, so do not trust it");
+        return tool_refuse(
+            job->command, "--until, --history, --key-file and --salvage need a bucket to which "
+                          "`varve backup to` has sent its first base, not a single backup. If this "
+                          "used to be a bucket, somebody has replaced it, so do not trust it");
 
     /* Check the size first. If the backup cannot be read, the restore below says why. */
     if (job->scratch != NULL && varve_backup_read(job->source, &info, NULL) == VARVE_OK &&

@@ -30,7 +30,7 @@
     X(CROSS_SLOT, "cross_slot", 400, false, 0, "The keys belong to several slots")                 \
     X(NEEDS_GROUP, "needs_group", 400, false, 0, "The range spans several groups")                 \
     X(UNAUTHORIZED, "unauthorized", 401, false, 0, "A token is needed")                            \
-    X(INVALID_TOKEN, "invalid_token", 401, false, 0, "The token is unknown")                       \
+    X(INVALID_TOKEN, "invalid_token", 401, false, 0, "The token is invalid")                       \
     X(INSUFFICIENT_SCOPE, "insufficient_scope", 403, false, 0, "The token does not allow this")    \
     X(FOREIGN_ORIGIN, "foreign_origin", 403, false, 0, "Web pages of this origin are not allowed") \
     X(NOT_FOUND, "not_found", 404, false, 0, "There is no such key")                               \
