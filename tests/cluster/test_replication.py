@@ -747,7 +747,7 @@ class PeerToken(ClusterCase):
         # groups. It refuses whether it has begun with TLS, or with plain HTTP on this machine.
         def errors_of_import(url):
             items = b"".join(b'{"key":"k%d","value":"dg=="}\n' % i for i in range(20))
-            return run_varve(url, "import", given=items,
+            return run_varve(url, "import", given=items + b'{"count":20}\n',
                              launcher=self.site.client_launcher).stderr.decode()
 
         self.assertIn("does not continue unencrypted", errors_of_import(node.url))

@@ -121,7 +121,7 @@ class Expiry(Secured):
         statuses = [self.daemon.request("POST", "/admin/tokens", guest | ttl, headers).status
                     for ttl in ({}, {"ttl": 3 * DAY_S}, {"ttl": DAY_S})]
 
-        self.assertEqual(statuses, [403, 403, 201])
+        self.assertEqual(statuses, [403, 403, 200])
 
     def test_the_name_of_an_expired_token_is_free_and_an_old_export_does_not_take_it_back(self):
         self.import_lines(line("guest", "expires=" + PAST))
