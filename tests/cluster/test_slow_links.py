@@ -118,7 +118,12 @@ class ReturningMachine(ThreeMachines):
             proposed = stats()["entries_proposed"]
             away.node.until(lambda: stats()["entries_proposed"] > proposed + 1)
             self.write_backlog(writer, megabytes=6)
-            away.node.wait_ready()
+
+            # It sends an entry every second, and the others consider trimming every two. Then the
+            # link becomes fast, because etcd may repeat its first megabyte for minutes.
+            proposed = stats()["entries_proposed"]
+            away.node.until(lambda: stats()["entries_proposed"] > proposed + 10)
+        away.node.wait_ready()
 
         self.assertNotIn("discards its store", away.node.log())
 
