@@ -48,7 +48,9 @@ class Guest:
         self.ports = {port: free_port() for port in GUEST_PORTS}
         forwards = "".join(",hostfwd=tcp:127.0.0.1:%d-:%d" % (host, guest)
                            for guest, host in self.ports.items())
-        has_kvm = pathlib.Path("/dev/kvm").exists()
+        # A container may have the device although its processor cannot virtualize.
+        flags = set(pathlib.Path("/proc/cpuinfo").read_text().split())
+        has_kvm = pathlib.Path("/dev/kvm").exists() and bool(flags & {"vmx", "svm"})
         self.process = subprocess.Popen([
             "qemu-system-x86_64", "-nodefaults", "-display", "none", "-m", "2048",
             "-accel", "kvm" if has_kvm else "tcg", "-serial", "file:%s" % self.console,
