@@ -123,6 +123,7 @@ class OnAServer(CopyCase):
         self.assertEqual(self.stored_values(), {"b/calm": b"old", "a/changed": b"new",
                                                 "a/taken": b"old", "b/taken": b"new"})
 
+    @pytest.mark.races_timer  # the key must be read before it expires
     def test_a_key_that_expires_during_its_move_replaces_nothing(self):
         self.varve("put", "b/1", "lasting")
         self.varve("put", "a/1", "brief", "--ttl=3s")
