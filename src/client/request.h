@@ -148,8 +148,8 @@ enum varve_status request_no_memory(struct varve_client *client);
 enum varve_status request_unexpected_response(struct varve_client *client);
 
 /*
- * Builds the path and query of a request in client->target. A failure (VARVE_NO_MEMORY) is
- * stored in the client. Not thread safe.
+ * The functions below build the path and query of a request in client->target. A failure
+ * (VARVE_NO_MEMORY) is stored in the client.
  */
 
 /* Starts a new target with `path`, which may contain a query. */

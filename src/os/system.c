@@ -111,9 +111,10 @@ bool system_is_mount_point(const char *path)
 }
 
 /*
- * A limit of a cgroup also applies to its descendants, so each group on the way up to the
- * root is read. Within a container the path in /proc/self/cgroup may not exist under the mount
- * point, because the mount point itself is the container's group. So missing groups are skipped.
+ * The limits of cgroups. Such a limit also applies to its descendants, so each group on the way up
+ * to the root is read. Within a container the path in /proc/self/cgroup may not exist under the
+ * mount point, because the mount point itself is the container's group. So missing groups are
+ * skipped.
  */
 
 #define LINE_BYTES (PATH_MAX + 256)

@@ -15,9 +15,9 @@
 #include "engine/table/open.h"
 
 /*
- * A Bloom filter has no false negatives. If a damaged table's filter rejects a key, the table has
- * no entry for it, so that key's entries may move past the table. Without a filter, the table may
- * contain any key in its range.
+ * Working around damaged tables. A Bloom filter has no false negatives. If a damaged table's filter
+ * rejects a key, the table has no entry for it, so that key's entries may move past the table.
+ * Without a filter, the table may contain any key in its range.
  */
 
 void quarantine_close(struct quarantine *quarantine)

@@ -1,6 +1,6 @@
 /*
  * engine/compaction/damage.h: finds the tables that a compaction could not read and puts them in
- * quarantine, so that compaction of all others continues.
+ * quarantine, so that compaction of all others continues. Read "Damaged tables" in README.md first.
  */
 #ifndef ENGINE_COMPACTION_DAMAGE_H
 #define ENGINE_COMPACTION_DAMAGE_H
@@ -9,18 +9,14 @@
 #include "engine/plan/plan.h"
 #include "engine/table/cache.h"
 
-/*
- * Lets a compaction work around damaged tables, using their Bloom filters. Read "Damaged tables" in
- * README.md first. Each struct quarantine belongs to one compaction and is not thread safe.
- */
-
 struct quarantined_table {
     const struct table *table;
     struct table_handle *handle; /* pinned; NULL if the table's filter is unreadable too */
 };
 
-/* The quarantined tables that overlap a plan's key range, at its output level or deeper. A zeroed
- * struct is empty. */
+/* The quarantined tables that overlap a plan's key range, at its output level or deeper. With their
+ * Bloom filters, a compaction works around them. It belongs to one compaction, and is not thread
+ * safe. A zeroed struct is empty. */
 struct quarantine {
     struct table_cache *cache;
     const struct compaction_plan *plan;

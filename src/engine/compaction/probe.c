@@ -62,8 +62,8 @@ void key_probe_deinit(struct key_probe *probe)
 }
 
 /*
- * The iterators `table` and `newer` move forward together. `newer` catches up entry by entry, or
- * with a seek if it is far behind.
+ * The iterator over unhidden entries. Its iterators `table` and `newer` move forward together.
+ * `newer` catches up entry by entry, or with a seek if it is far behind.
  */
 
 struct unhidden_iterator {

@@ -14,10 +14,6 @@
 #include "format/backup_list.h"
 #include "format/filename.h"
 
-/*
- * Reads the directory once and sorts the files by kind.
- */
-
 static int id_compare(const void *a, const void *b)
 {
     uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;

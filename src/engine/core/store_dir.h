@@ -13,10 +13,7 @@
 #include "format/filename.h"
 #include "os/env.h"
 
-/*
- * Lists the files in a store's directory.
- */
-
+/* The ids of the files of one kind, such as all tables in the directory. */
 struct id_list {
     uint64_t *ids; /* in ascending order */
     size_t count, capacity;

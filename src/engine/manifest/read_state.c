@@ -1,7 +1,10 @@
 /*
  * The read-write lock over the memtables is in struct read_state_slot. It guards which memtables
  * and tables are current: read_state_slot_acquire takes it shared, and read_state_slot_replace
- * exclusively. "Read path" in engine/read/README.md explains why the visible sequence is read under
+ * exclusively. Both are near the end of this file. The lock has one stripe for each processor, so
+ * that readers share no cache line: a reader takes its own stripe, and a writer takes all.
+ *
+ * "Read path" in engine/read/README.md explains why the visible sequence is read under
  * that lock too.
  */
 #include "engine/manifest/read_state.h"
@@ -19,6 +22,7 @@ enum varve_status read_state_new(struct read_state **ret_read_state)
     return VARVE_OK;
 }
 
+/* Adds a full memtable to those that wait for their flush, and takes a reference to it. */
 static void waiting_add(struct read_state *read_state, struct memtable *memtable)
 {
     assert(read_state->waiting_count < READ_STATE_WAITING_MAX);
@@ -26,6 +30,7 @@ static void waiting_add(struct read_state *read_state, struct memtable *memtable
     read_state->waiting[read_state->waiting_count++] = memtable;
 }
 
+/* Adds a list of range tombstones, unless it is NULL, and takes a reference to it. */
 static void ranges_add(struct read_state *read_state, struct range_list *list)
 {
     if (list != NULL)

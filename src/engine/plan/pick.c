@@ -7,7 +7,7 @@
 #include "engine/plan/units.h"
 
 /*
- * Plans compactions around damaged tables. The leveled and tiered planners see a version without
+ * If there are damaged tables, the leveled and tiered planners see a version without
  * those tables. A plan that would move newer entries below a damaged table is dropped, and that
  * table moves one level down instead. First, the older tables that overlap it in its level are
  * compacted into a deeper level. Then the table becomes the newest run of the next level. See

@@ -7,9 +7,7 @@
 
 #include "engine/plan/plan.h"
 
-/*
- * Plans for the leveled style, as described in plan/plan.h. Pure.
- */
+/* leveled.c: the leveled style, which plan.h describes. */
 
 /* Plans the next compaction in the leveled style. `plan` must be empty, and stays so if nothing is
  * due or may run now. */
@@ -21,9 +19,7 @@ MUST_CHECK enum varve_status compaction_push_leveled(const struct version *versi
                                                      const struct compaction_policy *policy,
                                                      size_t level, struct compaction_plan *plan);
 
-/*
- * Plans for the tiered style, as described in plan/plan.h. Pure.
- */
+/* tiered.c: the tiered style, which plan.h describes. */
 
 /* Plans the next compaction in the tiered style. The tiers are the levels between 0 and the last.
  * `plan` must be empty, and stays so if nothing is due or may run now. */
@@ -35,9 +31,7 @@ MUST_CHECK enum varve_status compaction_push_tiered(const struct version *versio
                                                     const struct compaction_policy *policy,
                                                     size_t level, struct compaction_plan *plan);
 
-/*
- * Plans to rewrite or drop tables in their own level. Pure.
- */
+/* rewrite.c: rewriting or dropping tables in their own level. */
 
 /* Plans the last step of a manual compaction, when nothing is left above the deepest level: the
  * rewrite of a table in its range that has an entry to drop, or the wrong compression. The plan
@@ -63,9 +57,7 @@ MUST_CHECK enum varve_status plan_range_rewrite(const struct version *version,
                                                 const struct compaction_policy *policy,
                                                 struct compaction_plan *plan);
 
-/*
- * Plans that bound the numbers of runs and of files. Pure.
- */
+/* shape.c: bounding the numbers of runs and of files. */
 
 /* Plans a trivial move of those tables of a run that overlap nothing in the next older run of their
  * tier. They join that run. The plan stays empty if there are none that can be moved now. */
@@ -79,9 +71,7 @@ MUST_CHECK enum varve_status plan_merge_tiny_tables(const struct version *versio
                                                     const struct compaction_policy *policy,
                                                     struct compaction_plan *plan);
 
-/*
- * Plans compactions for versions without damaged tables, in the configured style. Pure.
- */
+/* style.c: the configured style, for versions without damaged tables. */
 
 /* compaction_plan_make for versions without damaged tables. */
 MUST_CHECK enum varve_status compaction_plan_styled(const struct version *version,
@@ -93,10 +83,7 @@ MUST_CHECK enum varve_status compaction_push(const struct version *version,
                                              const struct compaction_policy *policy, size_t level,
                                              struct compaction_plan *plan);
 
-/*
- * Plans compactions for versions with damaged tables. Keeps newer entries above those tables and
- * older entries below them, and leaves the rest to compaction_plan_styled. Pure.
- */
+/* pick.c: any version, with damaged tables or without. */
 
 /* Plans the next compaction of a version with quarantined (damaged) tables, which cannot be merged.
  * Newer entries must stay above those tables, so if one blocks a compaction, the plan is a step in
@@ -121,10 +108,6 @@ MUST_CHECK enum varve_status compaction_plan_inspect(const struct version *versi
                                                      const struct compaction_policy *policy,
                                                      uint64_t file_id,
                                                      struct compaction_plan *ret_plan);
-
-/*
- * Plans the next compaction of any version, with damaged tables or without. Pure.
- */
 
 /* Plans the next compaction of `version`. The plan is empty if there is nothing to do, or nothing
  * that may run now. A quarantined (damaged) table is never an input of a merge. The caller frees

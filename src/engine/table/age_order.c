@@ -10,7 +10,7 @@
  * A new table must lie above every table that it overlaps, and have greater sequences. Otherwise,
  * for the keys that the table shares with an input, it must be on the same side of each other table
  * as that input was. The one exception is a merge within the level of a quarantined table, which
- * divides the entries by that table's filter (quarantine.h).
+ * divides the entries by that table's filter (engine/compaction/damage.h).
  *
  * The cost is a binary search in each run for each pair of an added table and an input, plus the
  * overlapping tables. A flush visits no table.

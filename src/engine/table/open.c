@@ -78,7 +78,8 @@ struct manifest_table table_describe(const struct sstable_properties *properties
 }
 
 /*
- * Blocks are read from the file, not from the cache, because they may be damaged only on disk.
+ * Verification. It reads blocks from the file, not from the cache, because they may be damaged only
+ * on disk.
  */
 
 /* Reads a block from the file into memory of its own, which direct_release frees. Counts the block,

@@ -1,5 +1,6 @@
 /*
- * engine/table/open.h: opens the file of a table that the manifest names. It caches nothing.
+ * engine/table/open.h: opens the file of a table that the manifest names, and verifies it against
+ * its record there. It caches nothing. Thread safe, except where noted.
  */
 #ifndef ENGINE_TABLE_OPEN_H
 #define ENGINE_TABLE_OPEN_H
@@ -29,11 +30,6 @@ bool table_matches(const struct sstable_properties *found, const struct manifest
 /* Builds a table's manifest record from the properties in its file. Borrows the keys. */
 struct manifest_table table_describe(const struct sstable_properties *properties,
                                      uint64_t file_bytes);
-
-/*
- * Reads a whole table and compares it with its record in the manifest. It uses no cache. Thread
- * safe.
- */
 
 /* A block fetcher that always reads from the file, bypassing the cache. Not thread safe. */
 struct direct_fetcher {

@@ -16,9 +16,9 @@
 #include "engine/memtable/memtable.h"
 
 /*
- * Flushes retire segments in the order of their ids, so a pinned segment has been retired if and
- * only if its id is below `retired_end`. The pins and `retired_end` are read and changed under one
- * lock. So exactly one caller recycles a segment: the flush that retires it, or the one that
+ * Pins. Flushes retire segments in the order of their ids, so a pinned segment has been retired if
+ * and only if its id is below `retired_end`. The pins and `retired_end` are read and changed under
+ * one lock. So exactly one caller recycles a segment: the flush that retires it, or the one that
  * removes the last pin.
  */
 
@@ -63,7 +63,8 @@ static bool wal_pins_defer(struct wal_pins *pins, uint64_t id)
 }
 
 /*
- * Files are removed without the lock: nobody else uses a segment that was taken from the list.
+ * Spare segments. Their files are removed without the lock: nobody else uses a segment that was
+ * taken from the list.
  */
 
 /* Spare segments may total at most an eighth of the free disk space. */

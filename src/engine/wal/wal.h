@@ -1,7 +1,12 @@
 /*
- * engine/wal/wal.h: the segments of the log: the active one, rotation to the next, sealing the
- * previous one, and recycling. See "WAL rotation" in README.md. The WAL's mutex is `lock` in struct
- * wal_set.
+ * engine/wal/wal.h: the write-ahead log (WAL) of an open store, which is a sequence of files called
+ * segments. Begin at struct wal_set: its member `lock` is the WAL's mutex. The commit leader holds
+ * that while it appends a group of writes to the active segment, syncs it, and inserts the writes
+ * into the memtable (engine/write/commit_write.c).
+ *
+ * The functions here manage the segments: they rotate to the next one, seal the previous one, and
+ * recycle those that are flushed. See "WAL rotation" in README.md. format/wal_writer.h writes the
+ * bytes.
  */
 #ifndef ENGINE_WAL_WAL_H
 #define ENGINE_WAL_WAL_H
@@ -22,19 +27,15 @@ struct memtable;
 struct memtable_pool;
 struct version_set;
 
-/*
- * Protects log segments while they are copied, without a lock that writers need. A pinned segment
- * that is retired is recycled or removed once its last pin is removed. This file changes nothing on
- * disk.
- */
-
-/* A pin on segments `first` to `last`, inclusive. The caller owns the struct; wal_pin links it into
- * the list of pins, and wal_unpin unlinks it. */
+/* A pin protects the segments `first` to `last`, inclusive, while a checkpoint copies them. A
+ * pinned segment that becomes obsolete is recycled or removed only when its last pin is gone. The
+ * caller owns the struct; wal_pin links it into the list of pins, and wal_unpin unlinks it. */
 struct wal_pin {
     struct wal_pin *next;
     uint64_t first, last;
 };
 
+/* The list of all pins. It has its own lock, so that a checkpoint holds none that writers need. */
 struct wal_pins {
     struct {
         struct mutex lock; /* a leaf lock */
@@ -43,16 +44,14 @@ struct wal_pins {
     } mu;
 };
 
-/* The caller holds manifest.lock, so that the segments cannot be retired before they are pinned. */
+/* Pins the segments `first` to `last`. The caller holds manifest.lock, so that they cannot be
+ * retired before they are pinned. */
 void wal_pin(struct wal_pins *pins, struct wal_pin *pin, uint64_t first, uint64_t last);
-
-/*
- * Obsolete log segments that are kept for recycling, because their blocks are already allocated.
- * They are kept only while there is enough free space.
- */
 
 #define WAL_SPARES_MAX 64
 
+/* Obsolete segments that are kept for recycling, because their blocks are already allocated. They
+ * are kept only while there is enough free space. */
 struct wal_spares {
     struct core *core;
     struct {
@@ -65,11 +64,7 @@ struct wal_spares {
     atomic_bool wanted;     /* segments fill fast enough to make recycling worthwhile */
 };
 
-/*
- * Saves the invalid tail of a log segment, which recovery truncates, to lost/.
- */
-
-/* A range of bytes in a segment that recovery discards. */
+/* The invalid bytes at the end of a segment, which recovery truncates. */
 struct lost_tail {
     uint64_t segment_id, offset, end_offset;
 };
@@ -77,16 +72,15 @@ struct lost_tail {
 /* Copies the tail to lost/<segment>.wal-<offset>, durably. */
 MUST_CHECK enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail);
 
-/*
- * The live segments.
- */
-
+/* The WAL: the active segment, the previous one until it is sealed, and the next one. */
 struct wal_set {
     struct core *core;
     struct version_set *versions;
     struct background *background;
     struct memtable_pool *pool;
-    struct mutex lock; /* guards the fields below, memtable inserts and publishing writes */
+    /* The WAL's mutex. It guards the fields below, inserts into the memtable, and making writes
+     * visible. */
+    struct mutex lock;
     struct wal_writer writer;
     struct memtable *memtable; /* the active one; referenced by the read state */
     _Atomic uint64_t begun_us; /* monotonic time at which the segment became active */

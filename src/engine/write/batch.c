@@ -140,7 +140,7 @@ enum varve_status varve_batch_delete(struct varve_batch *batch, struct varve_sli
 }
 
 /*
- * Seals a batch for its commit, without access to a store. Sealing removes duplicate keys. If a
+ * Sealing, which prepares a batch for its commit by removing duplicate keys. If a
  * batch has several operations, their keys go into an open-addressing hash table. When a key
  * repeats, its earlier operation is marked as dropped. The remaining operations are then moved to
  * close the gaps.

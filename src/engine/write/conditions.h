@@ -18,12 +18,8 @@
 #include "engine/read/lookup.h"
 #include "engine/write/batch.h"
 
-/*
- * An index of keys with their revisions. A commit group uses one to track the keys that its earlier
- * members will write (the pending-write index).
- */
-
-/* A zeroed struct is an empty index. Keys are borrowed. */
+/* An index of keys with their revisions. A commit group uses one to track the keys that its earlier
+ * members will write (the pending-write index). A zeroed struct is empty. Keys are borrowed. */
 struct key_index {
     struct key_slot *slots;
     size_t slot_count; /* a power of two; 0: none yet */

@@ -1,6 +1,6 @@
 /*
  * varve-tool verify: reads a whole store or backup without changing it. A directory that contains
- * the file BACKUP is a backup.
+ * the file BACKUP is a backup. varve-tool check, in the second half, builds on that.
  */
 #include <stdio.h>
 #include <string.h>

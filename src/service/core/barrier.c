@@ -1,4 +1,4 @@
-/* "Reads" in cluster/README.md has the argument. */
+/* "Reads" in cluster/replication/README.md explains why a barrier makes a read linearizable. */
 #include "service/core/barrier.h"
 
 #include "base/minmax.h"

@@ -34,7 +34,7 @@ void disk_space_refresh(struct disk_space *space, struct thread_pool *workers)
     thread_pool_submit(workers, &space->job);
 }
 
-/* The figures come from getrusage, getrlimit and /proc/self. */
+/* The statistics of this process, from getrusage, getrlimit and /proc/self. */
 
 static double seconds(struct timeval time)
 {

@@ -295,10 +295,10 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
 }
 
 /*
- * The handler writes nothing itself; it gives the log's writer thread time to write the queued
- * lines. If the writer thread itself crashed, or a crashed thread holds the writer's lock, the wait
- * times out. The signal's default action is restored on entry to the handler, so a second signal
- * ends the process.
+ * Saving the log at a crash. The signal handler writes nothing itself; it gives the log's writer
+ * thread time to write the queued lines. If the writer thread itself crashed, or a crashed thread
+ * holds the writer's lock, the wait times out. The signal's default action is restored on entry to
+ * the handler, so a second signal ends the process.
  */
 
 #define LOG_TIMEOUT_MS 1000
@@ -330,8 +330,8 @@ void crash_forget_log(void)
     atomic_store(&writer_to_drain, NULL);
 }
 
-/* A window begins with its first line instead of at fixed times, so that a short burst never spans
- * two windows. */
+/* Rate limits. A window begins with its first line instead of at fixed times, so that a short burst
+ * never spans two windows. */
 
 static bool window_is_over(const struct log_limit *limit, uint64_t now_ms)
 {
@@ -366,11 +366,8 @@ uint64_t log_limit_take_left_out(struct log_limit *limit, uint64_t now_ms)
     return left_out;
 }
 
-/*
- * systemd puts the device and inode of its log stream into JOURNAL_STREAM, so that a process whose
- * output was redirected later can detect that.
- */
-
+/* systemd puts the device and inode of its log stream into JOURNAL_STREAM, so that a process whose
+ * output was redirected later can detect that. */
 bool journald_reads(int fd)
 {
     char name[64];

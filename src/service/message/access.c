@@ -154,9 +154,10 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
 }
 
 /*
- * Browsers send the origin of the page in Origin for requests to other origins. They also send
- * Sec-Fetch-Site, which says how the page's origin relates to this server, even where Origin is
- * omitted: for images, scripts, forms and links. Pages cannot change these fields.
+ * Requests of web pages. Browsers send the origin of the page in Origin for requests to other
+ * origins. They also send Sec-Fetch-Site, which says how the page's origin relates to this server,
+ * even where Origin is omitted: for images, scripts, forms and links. Pages cannot change these
+ * fields.
  *
  * After DNS rebinding the browser believes that page and server have the same origin. Only Host
  * still has the page's own name. So Host is checked. With a token file the check is optional,

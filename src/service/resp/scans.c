@@ -17,8 +17,9 @@
 #include "service/config/limits.h"
 
 /*
- * The cursors are a ring buffer: a new cursor replaces the oldest. If the oldest has not been used
- * yet, it moves to a second ring, so that a fast scan does not evict the cursor of a slow scan.
+ * The cursors of SCAN are kept in a ring buffer: a new cursor replaces the oldest. If the oldest
+ * has not been used yet, it moves to a second ring, so that a fast scan does not evict the cursor
+ * of a slow scan.
  */
 
 #define CURSORS 16384u
