@@ -331,8 +331,8 @@ static void audit_deletion(struct exchange *exchange)
         .prefix =
             varve_slice_of(transaction->deleted_prefix.data, transaction->deleted_prefix.size),
     };
-    event_loop_audit_deletion(exchange->loop, &exchange->address, exchange->scheduler.write.status,
-                              line);
+    audit_log_deletion(&exchange->loop->audit, exchange->loop->now_ms, &exchange->address,
+                       exchange->scheduler.write.status, line);
 }
 
 /* Takes a request back from the store, a worker or a wait queue. Its handler continues later, when

@@ -401,7 +401,7 @@ static enum meter_denial find_denial(const struct exchange *exchange)
     }
 }
 
-/* Passes a refused request, or one of an administrator, to the audit log. event_loop_audit decides
+/* Passes a refused request, or one of an administrator, to the audit log. audit_log_access decides
  * whether it gets a line. */
 static void audit_response(struct exchange *exchange)
 {
@@ -422,7 +422,8 @@ static void audit_response(struct exchange *exchange)
     /* A client with a revoked token goes on asking for its keys, which may be secrets. */
     if (exchange->has_problem && !config_logs_keys(&exchange->loop->settings->config))
         line.access.target = request_log_split_target(exchange, &line.key);
-    event_loop_audit(exchange->loop, exchange->peer, find_denial(exchange), is_admin, line);
+    audit_log_access(&exchange->loop->audit, exchange->loop->now_ms, &exchange->peer->address,
+                     find_denial(exchange), is_admin, line);
 }
 
 /* Counts a failed try of the client, which is disconnected after too many. Any refusal counts for

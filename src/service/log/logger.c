@@ -21,6 +21,7 @@
 
 #include "base/escape.h"
 #include "base/minmax.h"
+#include "base/slice.h"
 #include "service/config/config.h"
 #include "service/log/writer.h"
 
@@ -292,6 +293,18 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
     line_add_name(&line, logger, "request_id");
     line_add_value(&line, logger, audit->access.id, ID_BYTES_SHOWN);
     line_end(&line, logger, VARVE_LOG_WARNING); /* as important as a warning if the queue is full */
+}
+
+struct varve_slice logger_hide_key(struct varve_slice key, char ret_text[LOGGER_HIDDEN_KEY_BYTES])
+{
+    size_t size = 0;
+    for (size_t i = 0; size == 0 && i + 1 < key.size && i < LOGGER_FOLDER_BYTES_SHOWN; i++) {
+        if (key.data[i] == '/' || key.data[i] == ':')
+            size = i + 1;
+    }
+    slice_copy((uint8_t *)ret_text, varve_slice_of(key.data, size));
+    ret_text[size] = '*';
+    return varve_slice_of(ret_text, size + 1);
 }
 
 /*

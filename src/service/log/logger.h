@@ -87,6 +87,14 @@ struct logger_audit {
 /* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);
 
+#define LOGGER_FOLDER_BYTES_SHOWN 14u /* an id of 64 bits has 16 hexadecimal digits */
+#define LOGGER_HIDDEN_KEY_BYTES (LOGGER_FOLDER_BYTES_SHOWN + 1)
+
+/* Returns what the log may show of a key, which could be a secret such as a session id: its first
+ * folder, and then a star. A long folder is left out too, because it may be an id itself. The
+ * result points into `ret_text`. */
+struct varve_slice logger_hide_key(struct varve_slice key, char ret_text[LOGGER_HIDDEN_KEY_BYTES]);
+
 /* Returns whether `fd` is the log stream that the variable JOURNAL_STREAM names. */
 bool journald_reads(int fd);
 

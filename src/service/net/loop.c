@@ -40,8 +40,6 @@
 /* Accepts per iteration. Few, because a descriptor over the limit stays open until step 4. */
 #define ACCEPTS_MAX 16u
 
-#define FOLDER_BYTES_SHOWN 14u /* of a hidden key; an id of 64 bits has 16 hexadecimal digits */
-
 #define HALF_CLOSED_MAX 64u          /* at the limit, a new socket replaces the oldest */
 #define HALF_CLOSED_QUIET_MS 5000u   /* a socket is closed after this long without input */
 #define HALF_CLOSED_BYTES (1u << 20) /* input that is discarded in one time slice */
@@ -352,96 +350,6 @@ void event_loop_follow_settings(struct event_loop *loop)
         revoke_tokens(loop);
 }
 
-/* Auditing. */
-
-static const char *name_in_log(const char *token)
-{
-    return token[0] != '\0' ? token : "-";
-}
-
-/* Returns what the log may show of a key, which could be a secret such as a session id: its first
- * folder, and then a star. A long folder is left out too, because it may be an id itself. */
-static struct varve_slice hide_key(struct varve_slice key, char ret_text[FOLDER_BYTES_SHOWN + 1])
-{
-    size_t size = 0;
-    for (size_t i = 0; size == 0 && i + 1 < key.size && i < FOLDER_BYTES_SHOWN; i++) {
-        if (key.data[i] == '/' || key.data[i] == ':')
-            size = i + 1;
-    }
-    slice_copy((uint8_t *)ret_text, varve_slice_of(key.data, size));
-    ret_text[size] = '*';
-    return varve_slice_of(ret_text, size + 1);
-}
-
-static void write_audit(struct event_loop *loop, const union connection_address *address,
-                        struct logger_audit line)
-{
-    char peer[CONNECTION_ADDRESS_BYTES];
-    connection_describe(address, peer);
-    line.access.peer = peer;
-    logger_audit(loop->service->logger, &line);
-}
-
-/* Counts a refusal, and writes the audit line unless it is of no interest. Any client can cause
- * refusals, so the rate of their lines is limited, separately for each reason. A refused token may
- * be a mistyped password, so no part of it is logged. */
-void event_loop_audit(struct event_loop *loop, const struct connection *connection,
-                      enum meter_denial denial, bool is_admin, struct logger_audit line)
-{
-    line.is_refusal = denial != METER_DENIAL_COUNT;
-    if (line.is_refusal)
-        meter_add(&loop->meter.denials[denial], 1);
-
-    /* Outside of administration, neither granted access nor a missing token is worth a line. */
-    if (!is_admin && (!line.is_refusal || denial == METER_DENIAL_MISSING_TOKEN))
-        return;
-    if (line.is_refusal && !log_limit_passes(&loop->denials[denial], loop->now_ms))
-        return;
-
-    char text[FOLDER_BYTES_SHOWN + 1];
-    if (line.key.size > 0)
-        line.key = hide_key(line.key, text);
-    write_audit(loop, &connection->address, line);
-}
-
-/* Returns the rate limit for the token's audit lines of range deletions, and takes an idle entry if
- * it has none. Returns NULL if no entry is idle, which can happen only after a reload has brought
- * new tokens. */
-static struct log_limit *find_deletion_limit(struct event_loop *loop, const char *token)
-{
-    struct deletion_limit *free_entry = NULL;
-    for (size_t i = 0; i < ARRAY_COUNT(loop->deletions); i++) {
-        struct deletion_limit *entry = &loop->deletions[i];
-        if (strcmp(entry->token, token) == 0)
-            return &entry->limit;
-        if (free_entry == NULL && log_limit_is_idle(&entry->limit, loop->now_ms))
-            free_entry = entry;
-    }
-    if (free_entry == NULL)
-        return NULL;
-    snprintf(free_entry->token, sizeof free_entry->token, "%s", token);
-    return &free_entry->limit;
-}
-
-/* Writes the audit line of range deletions, at a limited rate. A client that uses the store as a
- * queue deletes thousands of ranges a second, and with a line for each, the log would drop other
- * lines. Each token has its own limit, so that such a client hides no deletion by another. */
-void event_loop_audit_deletion(struct event_loop *loop, const union connection_address *address,
-                               enum varve_status status, struct logger_audit line)
-{
-    if (status != VARVE_OK && status != VARVE_OUTCOME_UNKNOWN)
-        return;
-    struct log_limit *limit = find_deletion_limit(loop, name_in_log(line.access.token));
-    if (limit != NULL && !log_limit_passes(limit, loop->now_ms))
-        return;
-
-    line.access.outcome = status == VARVE_OK ? "ok" : "outcome_unknown";
-    line.access.status = status == VARVE_OK ? 200 : 503;
-    if (status != VARVE_OK)
-        line.access.revision = 0;
-    write_audit(loop, address, line);
-}
-
 /* The log of requests. */
 
 void event_loop_log_request(struct event_loop *loop, const union connection_address *address,
@@ -459,10 +367,10 @@ void event_loop_log_request(struct event_loop *loop, const union connection_addr
     if (!is_selected && !log_limit_passes(&loop->slow_requests, loop->now_ms))
         return;
 
-    char peer[CONNECTION_ADDRESS_BYTES], text[FOLDER_BYTES_SHOWN + 1];
+    char peer[CONNECTION_ADDRESS_BYTES], text[LOGGER_HIDDEN_KEY_BYTES];
     struct varve_slice hidden;
     if (!config_logs_keys(config) && line.keys.count > 0) {
-        hidden = hide_key(*line.keys.first, text);
+        hidden = logger_hide_key(*line.keys.first, text);
         line.keys = (struct logger_keys){&hidden, 1};
     }
     connection_describe(address, peer);
@@ -690,31 +598,13 @@ static void check_connection(struct event_loop *loop, struct connection *connect
 /* Logs the number of suppressed lines for each rate limit window that has ended. */
 static void report_suppressed_lines(struct event_loop *loop, uint64_t now_ms)
 {
-    char text[128 + TOKEN_NAME_BYTES];
+    char text[128];
     const uint64_t slow = log_limit_take_left_out(&loop->slow_requests, now_ms);
     if (slow > 0) {
         snprintf(text, sizeof text, "%" PRIu64 " more slow requests were not logged", slow);
         logger_write(loop->service->logger, VARVE_LOG_INFO, text);
     }
-
-    for (int denial = 0; denial < METER_DENIAL_COUNT; denial++) {
-        uint64_t count = log_limit_take_left_out(&loop->denials[denial], now_ms);
-        if (count == 0)
-            continue;
-        snprintf(text, sizeof text, "%" PRIu64 " more similar refusals were not logged: %s", count,
-                 meter_denial_name((enum meter_denial)denial));
-        logger_write(loop->service->logger, VARVE_LOG_WARNING, text);
-    }
-
-    for (size_t i = 0; i < ARRAY_COUNT(loop->deletions); i++) {
-        uint64_t count = log_limit_take_left_out(&loop->deletions[i].limit, now_ms);
-        if (count == 0)
-            continue;
-        snprintf(text, sizeof text,
-                 "audit: %" PRIu64 " more requests that deleted ranges were not logged: token=%s",
-                 count, loop->deletions[i].token);
-        logger_write(loop->service->logger, VARVE_LOG_INFO, text);
-    }
+    audit_log_report_suppressed(&loop->audit, now_ms);
 }
 
 /* Does the loop's periodic work, twice a second: checks all time limits, and reports suppressed log
@@ -833,6 +723,7 @@ enum varve_status event_loop_new(const struct protocol *protocol, struct service
     loop->protocol = protocol;
     loop->service = service;
     loop->index = index;
+    loop->audit = (struct audit_log){.logger = service->logger, .meter = &loop->meter};
     loop->listen_fd = listen_fd;
     loop->shares_listener = listener_is_inherited(listen_fd);
     loop->library_fd = loop->peer_fd = loop->epoll_fd = loop->mailbox.wake_fd = -1;

@@ -22,6 +22,7 @@
 #include "service/core/mailbox.h"
 #include "service/core/meter.h"
 #include "service/core/service.h"
+#include "service/net/audit_log.h"
 #include "service/net/connection.h"
 
 struct event_loop;
@@ -52,12 +53,6 @@ struct protocol {
     void (*on_alarm)(struct connection *connection);
 };
 
-/* Limits the audit lines about the range deletions of one token. */
-struct deletion_limit {
-    char token[TOKEN_NAME_BYTES]; /* "": the entry is unused */
-    struct log_limit limit;
-};
-
 struct event_loop {
     const struct protocol *protocol;
     struct service *service; /* borrowed */
@@ -76,6 +71,7 @@ struct event_loop {
     uint64_t now_us, now_ms;       /* when this iteration began */
 
     /* for the protocol to write */
+    struct audit_log audit;
     int library_fd;   /* borrowed: a library's own epoll descriptor, to wait for too; -1: none */
     int peer_fd;      /* borrowed: the same, for requests to other nodes */
     size_t offloaded; /* requests that other threads will deliver; the loop waits for them */
@@ -92,8 +88,7 @@ struct event_loop {
     bool is_accepting;     /* epoll watches the listener */
     bool shares_listener;  /* with the other loops of its port */
     uint64_t accept_at_ms; /* when a pause in accepting ends */
-    struct log_limit accept_warnings, slow_requests, denials[METER_DENIAL_COUNT];
-    struct deletion_limit deletions[LIMIT_TOKENS];
+    struct log_limit accept_warnings, slow_requests;
     struct connection_list connections, half_closed;
     uint64_t ticked_ms;
     uint64_t quiet_ms; /* when a poll last found no event in `epoll_fd`; 0: it found one */
@@ -150,18 +145,6 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
  * request and checking its token, because the request may have been sent after a change that the
  * iteration has not seen. */
 void event_loop_follow_settings(struct event_loop *loop);
-
-/* Writes an audit line, to which it adds the client's address. `denial` is METER_DENIAL_COUNT if
- * access was granted. Otherwise it is counted, and the rate of its lines is limited. A missing
- * token is only logged for a request that `is_admin`. Hides `line.key` as in the slow log. */
-void event_loop_audit(struct event_loop *loop, const struct connection *connection,
-                      enum meter_denial denial, bool is_admin, struct logger_audit line);
-
-/* Writes the audit line of `line.ranges` range deletions, with the client's address and the
- * outcome, unless their commit has written nothing. Call it when that commit has ended with
- * `status`, also if the client is gone. The rate of these lines is limited for each token. */
-void event_loop_audit_deletion(struct event_loop *loop, const union connection_address *address,
-                               enum varve_status status, struct logger_audit line);
 
 static inline bool event_loop_is_slow(const struct event_loop *loop, uint64_t duration_us)
 {

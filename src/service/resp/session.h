@@ -187,7 +187,7 @@ void session_reset(struct session *session);
 /* Begins the description of a command for the log. The result borrows all arguments, and `id`. */
 struct logger_access session_describe(const struct session *session, const char *command,
                                       const char *token, char id[SESSION_ID_BYTES]);
-/* Writes the audit line of a refused command (see event_loop_audit). `token` is the name of the
+/* Writes the audit line of a refused command (see audit_log_access). `token` is the name of the
  * token that was used, or "". Call it only on the event loop's thread. */
 void session_audit(struct session *session, enum meter_denial denial, bool is_admin,
                    const char *command, const char *token);
