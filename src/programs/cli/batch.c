@@ -1,154 +1,18 @@
 /*
- * varve export, batch, incr and touch. An export is the stream of GET /kv/range: one item per line,
- * and a last line with the number of items.
+ * varve batch, which reads operations in the format of POST /kv/batch, one per line. varve incr and
+ * varve touch each send a batch of one operation.
  */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/decimal.h"
 #include "client/item.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
-#include "programs/common/key_range.h"
 #include "json/batch.h"
-#include "json/digits.h"
 
-#define OUTPUT_BYTES ((size_t)1 << 18)
 #define READ_BYTES ((size_t)1 << 16)
-
-struct export
-{
-    enum value_encoding encoding;
-    struct buf line;
-    uint64_t count;
-    struct key_bound next; /* the first key after those that are printed */
-    bool is_mixed;         /* the keys come from several revisions */
-    struct progress progress;
-};
-
-static enum varve_status export_item(void *context, const struct varve_client_item *item)
-{
-    struct export *export = context;
-    enum varve_status status = item_text_write(&export->line, item, export->encoding);
-    if (status == VARVE_OK)
-        status = output_json(buf_slice(&export->line));
-    key_bound_after(&export->next, item->key);
-    progress_set(&export->progress, ++export->count);
-    return status;
-}
-
-/* Prints all items of the range, and sets `ret_revision` to that of the last snapshot it has read.
- * A server cuts off a stream whose reader pauses, because its snapshot holds disk space. Then this
- * continues after the last key with a new stream, and sets export->is_mixed if the store has
- * changed in between. */
-static enum varve_status export_range(struct store *store, struct varve_client_range range,
-                                      struct export *export, uint64_t *ret_revision)
-{
-    struct key_bound start;
-    uint64_t first_revision = 0;
-    for (;;) {
-        const uint64_t count_before = export->count; /* 0 for the first stream */
-        const enum varve_status status =
-            STORE_CALL(store, range, &range, export_item, export, ret_revision);
-        if (status == VARVE_OK)
-            export->is_mixed = count_before > 0 && *ret_revision != first_revision;
-
-        /* Continue only a stream that has brought keys, so that a server that is down ends the
-         * loop. With --skip-damaged, the count of damage was lost with the stream's last line. */
-        const bool is_cut_off = status == VARVE_UNREACHABLE && store_failure(store)->revision != 0;
-        const bool has_advanced = export->count > count_before && export->next.size > 0;
-        if (!is_cut_off || !has_advanced || range.ret_damaged != NULL)
-            return status;
-
-        if (count_before == 0)
-            first_revision = store_failure(store)->revision;
-        start = export->next;
-        range.start = key_bound_slice(&start);
-    }
-}
-
-static bool looks_like_a_file(const char *name)
-{
-    static const char *const endings[] = {".json", ".ndjson", ".jsonl", ".txt", ".csv",
-                                          ".dump", ".bak",    ".out",   ".gz"};
-    const char *ending = strrchr(name, '.');
-    for (size_t i = 0; ending != NULL && i < ARRAY_COUNT(endings); i++)
-        if (strcmp(ending, endings[i]) == 0)
-            return true;
-    return false;
-}
-
-static enum varve_status print_last_line(struct buf *line, const struct item_end *end)
-{
-    struct item_writer writer;
-    buf_clear(line);
-    writer_init(&writer, line);
-    item_write_end(&writer, end);
-    return output_written_line(&writer);
-}
-
-/* Runs `varve export`: prints each key of the range with its value, and then a last line with their
- * number. */
-static enum cli_exit run_export(struct cli *cli, int count, char **operands)
-{
-    /* The choices of --encoding are in the order of enum value_encoding. */
-    struct export export = {.encoding = (enum value_encoding)NUMBER_OF(cli, encoding)};
-    struct varve_client_range range = {.stale = GIVEN(cli, stale)};
-    struct item_end end = {0};
-    if (!cli_read_range(cli, count, operands, &range))
-        return CLI_USAGE;
-
-    /* Count the keys for the progress line, except with --skip-damaged: damage fails a count. */
-    uint64_t total = 0;
-    enum varve_status status = VARVE_OK;
-    if (GIVEN(cli, skip_damaged))
-        range.ret_damaged = &end.damaged;
-    else if (progress_is_wanted(/* has_output */ true))
-        status = STORE_CALL(cli->store, count, &range, &total);
-    if (status != VARVE_OK)
-        return cli_fail_store(cli, status, NULL);
-
-    setvbuf(stdout, NULL, _IOFBF, OUTPUT_BYTES);
-    progress_begin(&export.progress, "keys", /* has_output */ true, total);
-    status = export_range(cli->store, range, &export, &end.revision);
-    progress_end(&export.progress);
-
-    /* The operand is a prefix. If nothing matches, the user may have meant it as the output file,
-     * and must not believe that `varve export keys.json` has saved anything. */
-    if (status == VARVE_OK && count > 0 && export.count + end.damaged == 0) {
-        if (!GIVEN(cli, key64) && looks_like_a_file(operands[0]))
-            return cli_fail(CLI_USAGE, "no key begins with %s; for a file, use: varve export > %s",
-                            operands[0], operands[0]);
-        cli_note("the export is empty: no key begins with this prefix");
-    }
-
-    /* Only a complete export gets the last line, by which an import knows that it is whole. */
-    end.count = export.count;
-    if (status == VARVE_OK)
-        status = print_last_line(&export.line, &end);
-    buf_deinit(&export.line);
-
-    if (status == VARVE_OK && export.is_mixed)
-        return cli_fail(CLI_OTHER,
-                        "the export is complete, but not a consistent snapshot: its reader paused "
-                        "or was too slow, and the store changed meanwhile; export to a file first");
-    if (status == VARVE_OK && end.damaged > 0)
-        cli_note("damaged keys, blocks and files left out: %" PRIu64, end.damaged);
-    return cli_report(cli, status);
-}
-
-const struct command command_export = {
-    .name = "export",
-    .operands = "[PREFIX]",
-    .summary = "print keys and values as lines of JSON, which import reads",
-    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(after) | WITH(encoding) |
-               WITH(skip_damaged) | WITH(stale) | WITH(group),
-    .operands_max = 1,
-    .needs = NEEDS_STORE,
-    .run = run_export,
-};
-
-/* varve batch: reads operations in the format of POST /kv/batch, one per line. */
 
 /* Reads the whole file, or standard input if `path` is NULL. `name` stands for it in messages. */
 static enum cli_exit read_input(const char *path, const char *name, struct buf *text)
