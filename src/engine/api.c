@@ -12,11 +12,11 @@
 #include "engine/compaction/discard.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/core.h"
+#include "engine/replica/api.h"
 #include "engine/store.h"
 #include "engine/write/batch.h"
 #include "engine/write/commit.h"
 #include "engine/write/conditions.h"
-#include "format/replica.h"
 #include "format/version.h"
 
 /*

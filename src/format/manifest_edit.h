@@ -33,7 +33,7 @@
 #include "base/buf.h"
 #include "format/compress.h"
 #include "format/entry.h"
-#include "format/replica.h"
+#include "format/replica_state.h"
 
 /* A table as recorded in the manifest. Tables of one run have disjoint key ranges. Of two runs in a
  * level, the one with the greater id is newer. */
@@ -78,7 +78,7 @@ struct manifest_segment {
     uint64_t time_ms; /* the store time at which it was flushed */
 };
 
-/* Replica metadata of format/replica.h. Immutable, so threads may share it. */
+/* Replica metadata of format/replica_state.h. Immutable, so threads may share it. */
 struct manifest_metadata {
     struct varve_metadata shown;
     _Atomic uint32_t references;

@@ -6,7 +6,7 @@
 #define FORMAT_WAL_READER_H
 
 #include "base/buf.h"
-#include "format/replica.h"
+#include "format/replica_state.h"
 #include "format/wal.h"
 #include "os/env.h"
 

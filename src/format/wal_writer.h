@@ -9,7 +9,7 @@
 #define FORMAT_WAL_WRITER_H
 
 #include "base/buf.h"
-#include "format/replica.h"
+#include "format/replica_state.h"
 #include "format/wal.h"
 #include "os/env.h"
 

@@ -20,7 +20,7 @@
 #include "engine/backup/staged_dir.h"
 #include "engine/db.h"
 #include "engine/repair/repair.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "offsite/lines.h"
 #include "offsite/storage/prefetch.h"
 #include "offsite/until.h"

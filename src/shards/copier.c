@@ -15,7 +15,7 @@
 #include <varve/iterator.h>
 
 #include "base/slice.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "shards/move_page.h"
 #include "json/base64.h"
 

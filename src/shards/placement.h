@@ -8,7 +8,7 @@
 
 #include <stdatomic.h>
 
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "os/sync.h"
 #include "json/slot_map.h"
 

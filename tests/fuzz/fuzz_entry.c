@@ -2,7 +2,7 @@
  * a flush, and must agree with each other and with what they recover. */
 #include "cluster/etcd/log.h"
 #include "crash_env.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "fuzz.h"
 #include "must.h"
 #include "store_rig.h"

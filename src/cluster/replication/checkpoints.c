@@ -7,7 +7,7 @@
 #include "cluster/replication/served_files.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/staged_dir.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "os/sync.h"
 
 #define FOLDER "checkpoints"

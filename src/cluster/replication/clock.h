@@ -7,7 +7,7 @@
 #define CLUSTER_REPLICATION_CLOCK_H
 
 #include "cluster/etcd/log.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 
 #define CLOCK_PROBE_MS 1500u  /* a node that knows the time has sent an entry within this time */
 #define CLOCK_ALONE_MS 15000u /* how long a node waits for a second estimate */

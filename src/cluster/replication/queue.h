@@ -11,7 +11,7 @@
 
 #include "base/buf.h"
 #include "cluster/etcd/log.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 
 #define QUEUE_CONFLICTS_MAX 3u /* after this many, other batches give way to one */
 #define QUEUE_GIVE_WAY_MS 100u

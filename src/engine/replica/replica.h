@@ -1,12 +1,12 @@
 /*
- * engine/replica/replica.h: implements format/replica.h, which has the contracts. Read README.md
- * first.
+ * engine/replica/replica.h: implements engine/replica/api.h, which has the contracts. Read
+ * README.md first.
  */
 #ifndef ENGINE_REPLICA_REPLICA_H
 #define ENGINE_REPLICA_REPLICA_H
 
 #include "base/status.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 
 struct commit_write;
 struct core;

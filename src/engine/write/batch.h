@@ -8,7 +8,7 @@
 #include <varve/options.h>
 
 #include "base/buf.h"
-#include "format/replica.h"
+#include "engine/write/increment_result.h"
 
 struct varve_batch {
     /* The encoded batch (batch_codec.h); empty after varve_batch_clear. batch_seal writes the

@@ -11,8 +11,8 @@
 #include <unistd.h>
 
 #include "cluster/replication/checkpoints.h"
+#include "engine/replica/api.h"
 #include "format/filename.h"
-#include "format/replica.h"
 #include "os/env.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/recovery.h"

@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "programs/common/print_line.h"
 #include "service/config/managed_list.h"
 

@@ -2,7 +2,7 @@
 #include "service/core/barrier.h"
 
 #include "base/minmax.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 
 enum varve_status barrier_check(struct varve_db *db, struct work *work)
 {

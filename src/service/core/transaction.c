@@ -19,7 +19,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "service/config/tokens.h"
 #include "json/digits.h"
 

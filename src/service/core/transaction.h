@@ -21,7 +21,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "service/core/barrier.h"
 #include "service/core/work.h"
 

@@ -6,8 +6,8 @@
 #ifndef TESTS_ENGINE_REPLICA_REPLICA_STEPS_H
 #define TESTS_ENGINE_REPLICA_REPLICA_STEPS_H
 
+#include "engine/replica/api.h"
 #include "fixture.h"
-#include "format/replica.h"
 #include "suite.h"
 
 /* Opens the fixture's closed store, and turns it into a replica. */

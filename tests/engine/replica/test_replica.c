@@ -3,7 +3,7 @@
 
 #include "engine/backup/backup.h"
 #include "engine/repair/repair.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "full_disk_rig.h"
 #include "replica_steps.h"
 #include "suite.h"

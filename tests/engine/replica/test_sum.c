@@ -1,6 +1,6 @@
 /* Sums: batches that add an amount to the decimal value of a key when a replica applies them. All
  * tests use one counter, the key "n", which is absent at first. */
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "full_disk_rig.h"
 #include "replica_steps.h"
 #include "suite.h"

@@ -10,7 +10,7 @@
 
 #include "cluster/replication/checkpoints.h"
 #include "cluster/replication/snapshot_transfer.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "must.h"
 #include "os/env.h"
 #include "suite.h"

@@ -13,7 +13,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "engine/db.h"
-#include "format/replica.h"
+#include "engine/replica/api.h"
 #include "os/env.h"
 #include "programs/cli/backup/subcommands.h"
 #include "programs/cli/backup/undo_source.h"

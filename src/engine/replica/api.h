@@ -1,35 +1,24 @@
 /*
- * format/replica.h: a store that follows a replicated log (state machine replication: Schneider,
- * 1990). Every replica applies the same entries in the same order, and so has the same keys,
- * values, revisions and expiries, whatever its disk, clock, settings and compactions do. The log
- * itself is the caller's; src/cluster/README.md describes varved's.
+ * engine/replica/api.h: a store that follows a replicated log (state machine replication:
+ * Schneider, 1990). Every replica applies the same entries in the same order, and so has the same
+ * keys, values, revisions and expiries, whatever its disk, clock, settings and compactions do. The
+ * log itself is the caller's; src/cluster/README.md describes varved's.
  *
  * A replica opens only with the option `replica`, which needs the recovery mode tail or strict. It
  * never skips revisions by itself or changes its history, and refuses all writes but varve_apply
  * with VARVE_READ_ONLY. Reads and conditions go by the time of its position. Its checkpoints and
  * backups are plain stores; varve_replica_copy makes a replica. Thread safe, except where noted.
  *
- * This interface is internal: libvarve does not export it. The engine implements the functions. The
- * header is in this layer because the WAL and the manifest store its types.
+ * This interface is internal: libvarve does not export it.
  */
-#ifndef FORMAT_REPLICA_H
-#define FORMAT_REPLICA_H
+#ifndef ENGINE_REPLICA_API_H
+#define ENGINE_REPLICA_API_H
 
 #include <varve/db.h>
 
 #include "base/status.h"
-
-/* How far a replica has applied the log. Version 0: it has applied nothing. */
-struct varve_position {
-    uint64_t version;      /* the entry's number in the log, from 1 */
-    uint64_t log_revision; /* where the log keeps the entry; opaque to the store */
-    uint64_t time_ms;      /* log time: the highest time of an entry so far, in store time */
-    uint64_t entry_hash;
-    uint64_t running_hash; /* of all entries so far, and of their results */
-    /* Store time minus the wall clock; it converts expiries for clients, and affects no data. It
-     * differs between replicas only if their wall clocks do. */
-    int64_t clock_offset_ms;
-};
+#include "engine/write/increment_result.h"
+#include "format/replica_state.h"
 
 /* Turns a store that was opened with the option `replica` into a replica, durably, with its data
  * and its history. Nobody may write meanwhile. Does nothing if it is one. VARVE_INVALID without the
@@ -95,14 +84,6 @@ struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db);
  * and backups keep it.
  */
 
-#define VARVE_METADATA_BYTES_MAX (60u << 10)
-
-struct varve_metadata {
-    uint64_t revision; /* of the commit that set it */
-    uint64_t epoch;    /* of the last such commit with `begins_epoch`; 0: none */
-    struct varve_slice bytes;
-};
-
 /* The revision of the replica metadata; 0: there is none. If it is the same before and after a
  * read, the read has seen a state with that replica metadata. */
 uint64_t varve_metadata_revision(struct varve_db *db);
@@ -135,12 +116,6 @@ varve_batch_set_metadata(struct varve_batch *batch,
  */
 void varve_batch_make_sum(struct varve_batch *batch, int64_t amount);
 
-enum varve_sum_outcome { VARVE_SUM_WRITTEN, VARVE_SUM_NOT_A_NUMBER, VARVE_SUM_OVERFLOWS };
-struct varve_sum {
-    enum varve_sum_outcome outcome; /* the others follow only if it is written */
-    int64_t number;
-    uint64_t same_expiry; /* as in struct varve_value */
-};
 /* The result of a sum that was applied with VARVE_OK, or refused with VARVE_CONFLICT. */
 struct varve_sum varve_batch_sum(const struct varve_batch *batch);
 

@@ -1,0 +1,17 @@
+/*
+ * engine/write/increment_result.h: the result of adding to a counter. A batch holds it, and
+ * engine/replica/api.h returns it.
+ */
+#ifndef ENGINE_WRITE_INCREMENT_RESULT_H
+#define ENGINE_WRITE_INCREMENT_RESULT_H
+
+#include <stdint.h>
+
+enum varve_sum_outcome { VARVE_SUM_WRITTEN, VARVE_SUM_NOT_A_NUMBER, VARVE_SUM_OVERFLOWS };
+struct varve_sum {
+    enum varve_sum_outcome outcome; /* the others follow only if it is written */
+    int64_t number;
+    uint64_t same_expiry; /* as in struct varve_value */
+};
+
+#endif
