@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/hex.h"
 #include "base/macros.h"
 #include "base/utf8.h"
 
@@ -65,9 +66,10 @@ static size_t escape_one(char ret_text[ESCAPED_BYTES_MAX + 1], struct varve_slic
 {
     size_t written = 0;
     if (form != ESCAPE_JSON) {
-        for (size_t i = 0; i < size; i++)
-            written += (size_t)snprintf(ret_text + written, ESCAPED_BYTES_MAX + 1 - written,
-                                        "\\x%02x", text.data[i]);
+        for (size_t i = 0; i < size; i++, written += strlen("\\xNN")) {
+            memcpy(ret_text + written, "\\x", 2);
+            hex_encode(text.data + i, 1, ret_text + written + 2);
+        }
         return written;
     }
 

@@ -3,11 +3,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/decimal.h"
 #include "client/groups.h"
 #include "client/item.h"
 #include "os/sync.h"
 #include "json/base64.h"
-#include "json/digits.h"
 #include "json/operation.h"
 
 /* Appends an operation to `body` as one line of JSON, with the members that its type has. */

@@ -11,9 +11,9 @@
 
 #include <varve/batch.h>
 
+#include "base/decimal.h"
 #include "base/slice.h"
 #include "json/base64.h"
-#include "json/digits.h"
 #include "json/limits.h"
 
 #define OP_POINTER_BYTES 32u

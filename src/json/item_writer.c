@@ -7,10 +7,11 @@
 
 #include <string.h>
 
+#include "base/decimal.h"
+#include "base/hex.h"
 #include "base/slice.h"
 #include "base/utf8.h"
 #include "json/base64.h"
-#include "json/digits.h"
 #include "json/tree.h"
 
 #define NAME_FRAME_BYTES 4u /* a comma, quotes and a colon */
@@ -151,10 +152,9 @@ static void append_escape(struct item_writer *writer, unsigned code)
     }
 
     /* Format by hand: a large value may consist of such characters, and snprintf is too slow. */
-    static const char digits[] = "0123456789ABCDEF";
     char text[] = "\\u0000";
     for (size_t at = sizeof text - 2; code != 0; at--, code >>= 4)
-        text[at] = digits[code & 0xf];
+        text[at] = hex_digit_upper(code);
     append(writer, text, sizeof text - 1);
 }
 

@@ -10,6 +10,7 @@
 
 #include <gnutls/crypto.h>
 
+#include "base/hex.h"
 #include "os/secret_file.h"
 
 #define CA_FILE_BYTES_MAX (1u << 20)
@@ -27,13 +28,11 @@ static enum varve_status append_token_line(const struct secret *secret, size_t l
     if (gnutls_hash_fast(GNUTLS_DIG_SHA256, token, strlen(token), digest) != 0)
         return status_raise(VARVE_NO_MEMORY);
 
+    char digits[2 * SHA256_BYTES + 1];
+    hex_encode(digest, sizeof digest, digits);
     const bool is_admin = which == SECRET_TOKEN_ADMIN;
-    RETURN_UNLESS_OK(buf_append_format(out, "cluster-%s%s %s sha256:", is_admin ? "admin" : "peer",
-                                       line > 0 ? "-2" : "",
-                                       is_admin ? "read,write,admin" : "peer"));
-    for (size_t i = 0; i < sizeof digest; i++)
-        RETURN_UNLESS_OK(buf_append_format(out, "%02x", digest[i]));
-    return buf_append_byte(out, '\n');
+    return buf_append_format(out, "cluster-%s%s %s sha256:%s\n", is_admin ? "admin" : "peer",
+                             line > 0 ? "-2" : "", is_admin ? "read,write,admin" : "peer", digits);
 }
 
 /* Writes the token that this node sends to its peers, and the lines of all that it accepts. */

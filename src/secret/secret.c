@@ -20,12 +20,13 @@
 #include <nettle/hmac.h>
 #include <nettle/version.h>
 
+#include "base/hex.h"
 #include "base/slice.h"
 #include "os/secret_file.h"
-#include "json/digits.h"
 
 #define FILE_BYTES_MAX 1024u
 #define KEY_ID_BYTES 20u
+#define SHORT_ID_BYTES 4u /* of the key's id, in a certificate's name */
 #define SERIAL_BYTES 16u
 #define NAME_BYTES 256u
 #define YEAR_2000 946684800 /* so that a clock which is behind refuses no certificate */
@@ -33,28 +34,11 @@
 
 /* The text */
 
-static void hex_write(const uint8_t bytes[SECRET_KEY_BYTES], char ret_text[SECRET_TEXT_BYTES])
-{
-    for (size_t i = 0; i < SECRET_KEY_BYTES; i++)
-        snprintf(ret_text + 2 * i, 3, "%02x", bytes[i]);
-}
-
 /* Decodes a line that has SECRET_PREFIX and then a key in hexadecimal. False: it is malformed. */
 static bool parse_line(struct varve_slice line, uint8_t ret_key[SECRET_KEY_BYTES])
 {
-    const size_t prefix = strlen(SECRET_PREFIX);
-    if (line.size != prefix + 2 * SECRET_KEY_BYTES ||
-        !slice_begins(line, varve_slice_str(SECRET_PREFIX)))
-        return false;
-
-    for (size_t i = 0; i < SECRET_KEY_BYTES; i++) {
-        const int high = hex_digit_value(line.data[prefix + 2 * i]);
-        const int low = hex_digit_value(line.data[prefix + 2 * i + 1]);
-        if (high < 0 || low < 0)
-            return false;
-        ret_key[i] = (uint8_t)(high << 4 | low);
-    }
-    return true;
+    return slice_begins(line, varve_slice_str(SECRET_PREFIX)) &&
+           hex_decode(slice_skip(line, strlen(SECRET_PREFIX)), ret_key, SECRET_KEY_BYTES);
 }
 
 enum varve_status secret_generate(struct secret *ret_secret, struct varve_error *ret_error)
@@ -110,7 +94,7 @@ enum varve_status secret_append_text(const struct secret *secret, struct buf *ou
 {
     for (size_t i = 0; i < secret->count; i++) {
         char digits[SECRET_TEXT_BYTES];
-        hex_write(secret->keys[i], digits);
+        hex_encode(secret->keys[i], SECRET_KEY_BYTES, digits);
         RETURN_UNLESS_OK(buf_append_format(out, SECRET_PREFIX "%s\n", digits));
     }
     return VARVE_OK;
@@ -139,7 +123,7 @@ void secret_token(const struct secret *secret, size_t line, enum secret_token wh
 {
     uint8_t bytes[SECRET_KEY_BYTES];
     derive(secret->keys[line], "token/", which == SECRET_TOKEN_ADMIN ? "admin" : "peer", bytes);
-    hex_write(bytes, ret_token);
+    hex_encode(bytes, sizeof bytes, ret_token);
 }
 
 /* Computes the public key, a point on the curve P-256, for a private key. Returns false if the
@@ -201,18 +185,17 @@ static int begin_certificate(struct pair *pair, bool is_ca)
     if (code < 0)
         return code;
 
-    char name[NAME_BYTES];
+    char name[NAME_BYTES], short_id[2 * SHORT_ID_BYTES + 1];
     uint8_t serial[SERIAL_BYTES] = {1}; /* it must be positive */
-    const uint8_t *id = pair->key_id;
-    memcpy(serial + 1, id, SERIAL_BYTES - 1);
-    snprintf(name, sizeof name, "CN=varve %s %02x%02x%02x%02x", is_ca ? "CA" : "node", id[0], id[1],
-             id[2], id[3]);
+    memcpy(serial + 1, pair->key_id, SERIAL_BYTES - 1);
+    hex_encode(pair->key_id, SHORT_ID_BYTES, short_id);
+    snprintf(name, sizeof name, "CN=varve %s %s", is_ca ? "CA" : "node", short_id);
 
     code = gnutls_x509_crt_set_serial(certificate, serial, sizeof serial);
     if (code >= 0)
         code = gnutls_x509_crt_set_dn(certificate, name, NULL);
     if (code >= 0)
-        code = gnutls_x509_crt_set_subject_key_id(certificate, id, KEY_ID_BYTES);
+        code = gnutls_x509_crt_set_subject_key_id(certificate, pair->key_id, KEY_ID_BYTES);
     if (code >= 0)
         code = gnutls_x509_crt_set_activation_time(certificate, YEAR_2000);
     if (code >= 0)

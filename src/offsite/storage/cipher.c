@@ -8,6 +8,7 @@
 #include <ctype.h>
 #include <gnutls/crypto.h>
 
+#include "base/hex.h"
 #include "base/slice.h"
 #include "os/env.h"
 #include "os/secret_file.h"
@@ -34,7 +35,7 @@ enum varve_status cipher_key_generate(char ret_text[CIPHER_KEY_TEXT_BYTES])
     uint8_t key[CIPHER_KEY_BYTES] = {0};
     const enum varve_status status = env_random(env_posix(), key, sizeof key);
     memcpy(ret_text, CIPHER_KEY_PREFIX, sizeof CIPHER_KEY_PREFIX);
-    digest_format(key, ret_text + strlen(CIPHER_KEY_PREFIX));
+    hex_encode(key, sizeof key, ret_text + strlen(CIPHER_KEY_PREFIX));
     return status;
 }
 
@@ -42,12 +43,8 @@ static bool key_parse(struct varve_slice text, uint8_t ret_key[CIPHER_KEY_BYTES]
 {
     while (text.size > 0 && isspace(text.data[text.size - 1]))
         text.size--;
-    if (text.size != CIPHER_KEY_TEXT_BYTES - 1 ||
-        !slice_begins(text, varve_slice_str(CIPHER_KEY_PREFIX)))
-        return false;
-    const gnutls_datum_t digits = {(uint8_t *)(uintptr_t)text.data + strlen(CIPHER_KEY_PREFIX),
-                                   DIGEST_DIGITS};
-    return gnutls_hex_decode(&digits, ret_key, &(size_t){CIPHER_KEY_BYTES}) == 0;
+    return slice_begins(text, varve_slice_str(CIPHER_KEY_PREFIX)) &&
+           hex_decode(slice_skip(text, strlen(CIPHER_KEY_PREFIX)), ret_key, CIPHER_KEY_BYTES);
 }
 
 enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
@@ -75,7 +72,7 @@ enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
         !hmac(key, varve_slice_str("names"), ret_cipher->names_key) ||
         !hmac(key, varve_slice_str("id"), id))
         return hmac_fail(ret_error);
-    digest_format(id, ret_cipher->id);
+    hex_encode(id, sizeof id, ret_cipher->id);
     return VARVE_OK;
 }
 
@@ -138,6 +135,6 @@ enum varve_status cipher_digest(const struct cipher *cipher, struct varve_slice 
     uint8_t digest[CIPHER_KEY_BYTES];
     if (!hmac(cipher->names_key, bytes, digest))
         return hmac_fail(ret_error);
-    digest_format(digest, ret_digits);
+    hex_encode(digest, sizeof digest, ret_digits);
     return VARVE_OK;
 }

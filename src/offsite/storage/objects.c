@@ -10,11 +10,11 @@
 #include <string.h>
 #include <zstd.h>
 
+#include "base/hex.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/item.h"
 #include "engine/core/lineage.h"
-#include "json/digits.h"
 
 #define DIGEST_LINE_BYTES (DIGEST_DIGITS + 1)
 #define NAME_LINE "{\"object\":\"%s\"}\n"
@@ -99,19 +99,13 @@ bool object_folder_is_reserved(const char *name)
            name_is(name, "", HEX_DIGITS_ALL);
 }
 
-void digest_format(const uint8_t digest[DIGEST_DIGITS / 2], char ret_digits[DIGEST_DIGITS + 1])
-{
-    for (size_t i = 0; i < DIGEST_DIGITS / 2; i++)
-        snprintf(ret_digits + 2 * i, 3, "%02x", digest[i]);
-}
-
 enum varve_status object_digest(struct varve_slice bytes, char ret_digits[DIGEST_DIGITS + 1],
                                 struct varve_error *ret_error)
 {
     uint8_t digest[DIGEST_DIGITS / 2];
     if (gnutls_hash_fast(GNUTLS_DIG_SHA256, bytes.data, bytes.size, digest) != 0)
         return error_set(ret_error, VARVE_UNSUPPORTED, "this system does not allow SHA-256");
-    digest_format(digest, ret_digits);
+    hex_encode(digest, sizeof digest, ret_digits);
     return VARVE_OK;
 }
 

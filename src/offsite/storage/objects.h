@@ -58,8 +58,6 @@ bool object_name_parse(const char *name, struct object *ret_object);
  */
 bool object_folder_is_reserved(const char *name);
 
-/* Writes the bytes in hexadecimal, with a NUL. */
-void digest_format(const uint8_t digest[DIGEST_DIGITS / 2], char ret_digits[DIGEST_DIGITS + 1]);
 /* Writes the digest with a NUL. VARVE_UNSUPPORTED: the system's policy forbids SHA-256. */
 MUST_CHECK enum varve_status object_digest(struct varve_slice bytes,
                                            char ret_digits[DIGEST_DIGITS + 1],

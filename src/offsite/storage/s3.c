@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/decimal.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
@@ -20,7 +21,6 @@
 #include "os/sync.h"
 #include "os/utc.h"
 #include "json/base64.h"
-#include "json/digits.h"
 
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
 #define PLACE_BYTES 400u

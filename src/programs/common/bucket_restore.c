@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 
+#include "base/decimal.h"
 #include "base/flags.h"
 #include "base/minmax.h"
 #include "offsite/lines.h"
@@ -12,7 +13,6 @@
 #include "os/utc.h"
 #include "programs/common/print_line.h"
 #include "programs/common/progress.h"
-#include "json/digits.h"
 
 static void log_line(void *context, enum varve_log_level level, const char *text)
 {

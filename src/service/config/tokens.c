@@ -15,12 +15,12 @@
 
 #include "base/buf.h"
 #include "base/crc32c.h"
+#include "base/hex.h"
 #include "base/slice.h"
 #include "os/env.h"
 #include "os/secret_file.h"
 #include "os/utc.h"
 #include "service/config/limits.h"
-#include "json/digits.h"
 
 #define BYTE_ORDER_MARK "\xef\xbb\xbf" /* some editors put it at the beginning of a file */
 #define DIGEST_PREFIX "sha256:"
@@ -145,18 +145,9 @@ static bool is_digest_of_nothing(const uint8_t digest[TOKEN_DIGEST_BYTES])
 /* Parses "sha256:" and 64 hexadecimal digits. Returns NULL, or what is wrong. */
 static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOKEN_DIGEST_BYTES])
 {
-    static const char wrong[] = "a digest must be sha256: and 64 hexadecimal digits";
-    size_t prefix = strlen(DIGEST_PREFIX);
-    if (field.size != prefix + 2 * (size_t)TOKEN_DIGEST_BYTES ||
-        memcmp(field.data, DIGEST_PREFIX, prefix) != 0)
-        return wrong;
-    for (size_t i = 0; i < TOKEN_DIGEST_BYTES; i++) {
-        int high = hex_digit_value(field.data[prefix + 2 * i]);
-        int low = hex_digit_value(field.data[prefix + 2 * i + 1]);
-        if (high < 0 || low < 0)
-            return wrong;
-        ret_digest[i] = (uint8_t)(high << 4 | low);
-    }
+    if (!slice_begins(field, varve_slice_str(DIGEST_PREFIX)) ||
+        !hex_decode(slice_skip(field, strlen(DIGEST_PREFIX)), ret_digest, TOKEN_DIGEST_BYTES))
+        return "a digest must be sha256: and 64 hexadecimal digits";
     return is_digest_of_nothing(ret_digest) ? "this is the digest of an empty token" : NULL;
 }
 
@@ -420,11 +411,10 @@ const char *token_generate(struct varve_slice name, unsigned scopes, struct varv
     uint8_t bytes[RANDOM_BYTES];
     if (gnutls_rnd(GNUTLS_RND_KEY, bytes, sizeof bytes) != 0)
         return "the server has no random numbers";
-    size_t size = (size_t)snprintf(ret_text, TOKEN_TEXT_BYTES, "varve-");
-    for (size_t i = 0; i < sizeof bytes; i++)
-        size += (size_t)snprintf(ret_text + size, TOKEN_TEXT_BYTES - size, "%02x", bytes[i]);
+    snprintf(ret_text, TOKEN_TEXT_BYTES, "varve-");
+    hex_encode(bytes, sizeof bytes, ret_text + strlen(ret_text));
 
-    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, ret_text, size, ret_token->digest) != 0)
+    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, ret_text, strlen(ret_text), ret_token->digest) != 0)
         return "the server cannot compute a digest";
     return token_parse_name(name, ret_token->name);
 }
@@ -459,11 +449,11 @@ enum varve_status token_append_limits(const struct token *token, struct buf *out
 
 enum varve_status token_append_line(const struct token *token, struct buf *out)
 {
+    char digits[2 * TOKEN_DIGEST_BYTES + 1];
+    hex_encode(token->digest, sizeof token->digest, digits);
     RETURN_UNLESS_OK(buf_append_format(out, "%s ", token->name));
     RETURN_UNLESS_OK(token_append_scopes(token, out));
-    for (size_t i = 0; i < TOKEN_DIGEST_BYTES; i++)
-        RETURN_UNLESS_OK(
-            buf_append_format(out, "%s%02x", i == 0 ? " " DIGEST_PREFIX : "", token->digest[i]));
+    RETURN_UNLESS_OK(buf_append_format(out, " " DIGEST_PREFIX "%s", digits));
     RETURN_UNLESS_OK(token_append_limits(token, out));
     return buf_append_byte(out, '\n');
 }

@@ -16,12 +16,12 @@
 
 #include <varve/changes.h>
 
+#include "base/decimal.h"
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "engine/replica/api.h"
 #include "service/config/tokens.h"
-#include "json/digits.h"
 
 #define KEYS_WITHOUT_INDEX 8u /* up to this many keys are searched linearly */
 /* A write of one key has at most two conditions, If-Match and If-None-Match. */

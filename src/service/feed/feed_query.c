@@ -1,8 +1,8 @@
 /* A position is written as REVISION, or as HISTORY.REVISION with sixteen hexadecimal digits. */
 #include "service/feed/feed_query.h"
 
+#include "base/hex.h"
 #include "service/config/limits.h"
-#include "json/digits.h"
 
 /* Parses a position in the feed: REVISION, or HISTORY.REVISION, where HISTORY is the store's id in
  * hexadecimal. `name` says in the problem where the text has come from. */

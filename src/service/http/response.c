@@ -6,6 +6,7 @@
 #include <sys/socket.h>
 #include <time.h>
 
+#include "base/decimal.h"
 #include "base/minmax.h"
 #include "os/sync.h"
 #include "service/config/limits.h"
@@ -13,7 +14,6 @@
 #include "service/http/cors.h"
 #include "service/http/request_log.h"
 #include "service/http/stream.h"
-#include "json/digits.h"
 
 /* Size of the blocks in which a stream is sent to HTTP/1.0 clients, because HTTP/1.0 has no
  * chunks. */

@@ -8,9 +8,10 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/decimal.h"
+#include "base/hex.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "json/digits.h"
 
 #define VALUE_SHOWN_BYTES 64 /* error messages quote at most this much of a field's value */
 #define QUALITY_MAX 1000     /* q=1, in thousandths */

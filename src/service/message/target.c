@@ -13,10 +13,10 @@
 
 #include <varve/options.h>
 
+#include "base/hex.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "json/base64.h"
-#include "json/digits.h"
 
 static const char allow_key[] = "GET, HEAD, PUT, DELETE";
 static const char allow_batch[] = "GET, HEAD, PUT, DELETE, POST";

@@ -9,6 +9,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/hex.h"
+
 #define ID_BYTES 20u /* of SHA-1 */
 
 struct member {
@@ -36,8 +38,7 @@ static void make_id(const char *group, const char *url, char ret_id[2 * ID_BYTES
     uint8_t digest[ID_BYTES] = {0};
     snprintf(name, sizeof name, "%s/%s", group, url);
     (void)gnutls_hash_fast(GNUTLS_DIG_SHA1, name, strlen(name), digest);
-    for (size_t i = 0; i < ID_BYTES; i++)
-        snprintf(ret_id + 2 * i, 3, "%02x", digest[i]);
+    hex_encode(digest, sizeof digest, ret_id);
 }
 
 /* Splits HOST:PORT or [HOST]:PORT into the host and the port of `member`. */
