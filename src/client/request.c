@@ -14,6 +14,7 @@
 #include <strings.h>
 
 #include "base/decimal.h"
+#include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/utf8.h"
@@ -693,22 +694,6 @@ static bool needs_escapes(struct varve_slice bytes)
     return plain < bytes.size;
 }
 
-/* Appends the bytes with percent-encoding. */
-static enum varve_status append_percent(struct buf *out, struct varve_slice bytes)
-{
-    static const uint8_t hex[] = "0123456789ABCDEF";
-    RETURN_UNLESS_OK(buf_reserve(out, 3 * bytes.size));
-    for (size_t i = 0; i < bytes.size; i++) {
-        uint8_t byte = bytes.data[i];
-        const uint8_t escape[] = {'%', hex[byte >> 4], hex[byte & 0xf]};
-        if (is_plain(byte))
-            RETURN_UNLESS_OK(buf_append_byte(out, byte));
-        else
-            RETURN_UNLESS_OK(buf_append(out, escape, sizeof escape));
-    }
-    return VARVE_OK;
-}
-
 /* Appends a parameter to the query. Short text is percent-encoded, so that it is readable in the
  * server's log. So is long text without escapes, such as a cursor, which has no other form.
  * Everything else is sent as NAME64 in base64url, which is shorter: even two bounds of 4 KiB fit
@@ -718,7 +703,7 @@ static enum varve_status append_parameter(struct buf *target, const char *name,
 {
     if (!needs_escapes(bytes) || (bytes.size <= PERCENT_BYTES_MAX && utf8_is_text(bytes))) {
         RETURN_UNLESS_OK(buf_append_format(target, "%c%s=", query_separator(target), name));
-        RETURN_UNLESS_OK(append_percent(target, bytes));
+        RETURN_UNLESS_OK(percent_encode(bytes, is_plain, target));
     } else {
         RETURN_UNLESS_OK(buf_append_format(target, "%c%s64=", query_separator(target), name));
         RETURN_UNLESS_OK(base64url_encode(bytes, target));

@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "base/decimal.h"
+#include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
@@ -517,16 +518,16 @@ enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix, s3_
     return VARVE_OK;
 }
 
+static bool is_unreserved(uint8_t byte)
+{
+    return byte != 0 && strchr(NAME_CHARACTERS "~", byte) != NULL;
+}
+
 /* Appends `text`, and then `value`, percent-encoded as AWS's signature demands. */
 static enum varve_status query_append(struct buf *out, const char *text, struct varve_slice value)
 {
     RETURN_UNLESS_OK(buf_append_format(out, "%s", text));
-    for (size_t i = 0; i < value.size; i++) {
-        const uint8_t byte = value.data[i];
-        const bool is_plain = byte != 0 && strchr(NAME_CHARACTERS "~", byte) != NULL;
-        RETURN_UNLESS_OK(buf_append_format(out, is_plain ? "%c" : "%%%02X", byte));
-    }
-    return VARVE_OK;
+    return percent_encode(value, is_unreserved, out);
 }
 
 /* A listing while it is read. Names are without the prefix. */

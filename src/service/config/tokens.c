@@ -15,6 +15,7 @@
 
 #include "base/buf.h"
 #include "base/crc32c.h"
+#include "base/escape.h"
 #include "base/hex.h"
 #include "base/slice.h"
 #include "os/env.h"
@@ -170,21 +171,12 @@ static const char *parse_token(const struct varve_slice fields[FIELDS], struct t
 static const char *parse_prefix(struct varve_slice field, struct token *token)
 {
     struct token_prefix *prefix = &token->prefix;
-    size_t at = strlen(PREFIX_NAME);
-    for (; at < field.size && prefix->size < TOKEN_PREFIX_BYTES_MAX; at++) {
-        int byte = field.data[at];
-        if (byte == '%') {
-            const bool has_two_more = at + 2 < field.size;
-            int high = has_two_more ? hex_digit_value(field.data[at + 1]) : -1;
-            int low = has_two_more ? hex_digit_value(field.data[at + 2]) : -1;
-            if (high < 0 || low < 0)
-                return "the prefix has an invalid percent escape";
-            byte = high << 4 | low;
-            at += 2;
-        }
-        prefix->data[prefix->size++] = (uint8_t)byte;
+    struct varve_slice rest = slice_skip(field, strlen(PREFIX_NAME));
+    for (; rest.size > 0 && prefix->size < TOKEN_PREFIX_BYTES_MAX; prefix->size++) {
+        if (!percent_take_byte(&rest, &prefix->data[prefix->size]))
+            return "the prefix has an invalid percent escape";
     }
-    const bool is_too_long = at < field.size;
+    const bool is_too_long = rest.size > 0;
     return prefix->size == 0 || is_too_long ? WRONG_PREFIX_SIZE : NULL;
 }
 
@@ -431,6 +423,12 @@ enum varve_status token_append_scopes(const struct token *token, struct buf *out
     return VARVE_OK;
 }
 
+/* Returns whether a byte of a prefix needs no escape in the token file. */
+static bool is_plain(uint8_t byte)
+{
+    return byte > ' ' && byte <= '~' && byte != '%';
+}
+
 enum varve_status token_append_limits(const struct token *token, struct buf *out)
 {
     char time[UTC_TEXT_BYTES];
@@ -438,13 +436,10 @@ enum varve_status token_append_limits(const struct token *token, struct buf *out
         RETURN_UNLESS_OK(
             buf_append_format(out, " " EXPIRES_NAME "%s", utc_format(token->expires_at_ms, time)));
 
-    for (size_t i = 0; i < token->prefix.size; i++) {
-        const uint8_t byte = token->prefix.data[i];
-        const bool is_plain = byte > ' ' && byte < 0x7f && byte != '%';
-        RETURN_UNLESS_OK(buf_append_format(out, is_plain ? "%s%c" : "%s%%%02X",
-                                           i == 0 ? " " PREFIX_NAME : "", byte));
-    }
-    return VARVE_OK;
+    if (token->prefix.size == 0)
+        return VARVE_OK;
+    RETURN_UNLESS_OK(buf_append_format(out, " " PREFIX_NAME));
+    return percent_encode(varve_slice_of(token->prefix.data, token->prefix.size), is_plain, out);
 }
 
 enum varve_status token_append_line(const struct token *token, struct buf *out)

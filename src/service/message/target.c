@@ -13,7 +13,7 @@
 
 #include <varve/options.h>
 
-#include "base/hex.h"
+#include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "json/base64.h"
@@ -303,20 +303,12 @@ enum varve_status percent_decode(struct varve_slice raw, bool form, struct buf *
     RETURN_UNLESS_OK(buf_reserve(decoded, raw.size));
     uint8_t *from = decoded->data + decoded->size;
     uint8_t *to = from;
-    for (size_t i = 0; i < raw.size; i++) {
-        uint8_t c = raw.data[i];
-        if (c == '%') {
-            if (raw.size - i < 3)
-                return status_raise(VARVE_INVALID);
-            int high = hex_digit_value(raw.data[i + 1]), low = hex_digit_value(raw.data[i + 2]);
-            if (high < 0 || low < 0)
-                return status_raise(VARVE_INVALID);
-            c = (uint8_t)(high << 4 | low);
-            i += 2;
-        } else if (c == '+' && form) {
-            c = ' ';
-        }
-        *to++ = c;
+    for (; raw.size > 0; to++) {
+        const bool is_space = form && raw.data[0] == '+';
+        if (!percent_take_byte(&raw, to))
+            return status_raise(VARVE_INVALID);
+        if (is_space)
+            *to = ' ';
     }
     decoded->size += (size_t)(to - from);
     *ret = varve_slice_of(from, (size_t)(to - from));

@@ -11,6 +11,7 @@
 
 #include <varve/stats.h>
 
+#include "base/escape.h"
 #include "cluster/supervision/members.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
@@ -413,6 +414,11 @@ static void add_token_expiries(struct text *text, const struct token_list *token
     }
 }
 
+static bool is_plain_in_label(uint8_t byte)
+{
+    return byte > ' ' && byte <= '~' && strchr("\"\\%", byte) == NULL;
+}
+
 /* Appends one sample with a key prefix as its label. A prefix may have any bytes, so those that a
  * label cannot hold are percent-encoded. */
 static void add_prefix_sample(struct text *text, const char *name, struct varve_slice prefix,
@@ -420,11 +426,8 @@ static void add_prefix_sample(struct text *text, const char *name, struct varve_
 {
     if (text->status == VARVE_OK)
         text->status = buf_append_format(text->out, "%s{prefix=\"", name);
-    for (size_t i = 0; i < prefix.size && text->status == VARVE_OK; i++) {
-        const uint8_t byte = prefix.data[i];
-        const bool is_plain = byte > ' ' && byte <= '~' && strchr("\"\\%", byte) == NULL;
-        text->status = buf_append_format(text->out, is_plain ? "%c" : "%%%02X", byte);
-    }
+    if (text->status == VARVE_OK)
+        text->status = percent_encode(prefix, is_plain_in_label, text->out);
     if (text->status == VARVE_OK)
         text->status = buf_append_format(text->out, "\"} %" PRIu64 "\n", value);
 }
