@@ -15,9 +15,9 @@
 #include "base/slice.h"
 #include "client/item.h"
 #include "engine/core/lineage.h"
+#include "json/tree.h"
 
 #define DIGEST_LINE_BYTES (DIGEST_DIGITS + 1)
-#define NAME_LINE "{\"object\":\"%s\"}\n"
 
 void object_name_write(struct object *object)
 {
@@ -128,10 +128,17 @@ static enum varve_status compress(struct varve_slice plain, struct buf *out)
     return VARVE_OK;
 }
 
+/* Appends the first line of a packed object: {"object":NAME}. */
+static enum varve_status append_name_line(const char *name, struct buf *out)
+{
+    RETURN_UNLESS_OK(tree_write(json_pack("{s:o}", "object", tree_text(name)), out));
+    return buf_append_byte(out, '\n');
+}
+
 enum varve_status object_pack(const char *name, struct varve_slice content, struct buf *out)
 {
     struct buf plain = {0};
-    enum varve_status status = buf_append_format(&plain, NAME_LINE, name);
+    enum varve_status status = append_name_line(name, &plain);
     if (ZSTD_compressBound(plain.size + content.size) > OBJECT_BYTES_MAX)
         status = status_raise(VARVE_TOO_LARGE);
     if (status == VARVE_OK)
@@ -145,22 +152,24 @@ enum varve_status object_pack(const char *name, struct varve_slice content, stru
 enum varve_status object_unpack(const char *name, struct varve_slice packed, struct buf *memory,
                                 struct varve_slice *ret_content)
 {
-    char line[OBJECT_NAME_BYTES + sizeof NAME_LINE];
-    snprintf(line, sizeof line, NAME_LINE, name);
+    /* `memory` gets the first line that is expected, and after it the decompressed object. */
+    buf_clear(memory);
+    RETURN_UNLESS_OK(append_name_line(name, memory));
+    const size_t line_size = memory->size;
 
     /* zstd reports an invalid frame, and one without a size, as sizes near the maximum. */
     const unsigned long long size = ZSTD_getFrameContentSize(packed.data, packed.size);
-    if (size > OBJECT_BYTES_MAX || size < strlen(line))
+    if (size > OBJECT_BYTES_MAX || size < line_size)
         return status_raise(VARVE_CORRUPT);
-    buf_clear(memory);
     RETURN_UNLESS_OK(buf_reserve(memory, size));
 
     /* The first line has the name under which the object was packed. */
-    if (ZSTD_decompress(memory->data, size, packed.data, packed.size) != size ||
-        memcmp(memory->data, line, strlen(line)) != 0)
+    uint8_t *plain = memory->data + line_size;
+    if (ZSTD_decompress(plain, size, packed.data, packed.size) != size ||
+        memcmp(plain, memory->data, line_size) != 0)
         return status_raise(VARVE_CORRUPT);
-    memory->size = size;
-    *ret_content = slice_skip(buf_slice(memory), strlen(line));
+    memory->size += size;
+    *ret_content = varve_slice_of(plain + line_size, size - line_size);
     return VARVE_OK;
 }
 

@@ -8,6 +8,7 @@
 
 #include <string.h>
 
+#include "base/decimal.h"
 #include "base/minmax.h"
 #include "base/utf8.h"
 #include "service/config/limits.h"
@@ -459,15 +460,23 @@ enum varve_status batch_results_finish(const struct batch_results *results, uint
 {
     const struct buf *text = &results->text;
     RETURN_UNLESS_OK(buf_reserve(out, batch_results_bytes_max(results)));
-    RETURN_UNLESS_OK(buf_append_format(out, "{\"revision\":%" PRIu64 ",\"results\":[", revision));
+    struct item_writer w;
+    writer_init(&w, out);
+    writer_object_begin(&w);
+    writer_member_uint(&w, "revision", revision);
+    writer_name(&w, "results");
+    writer_array_begin(&w);
+    RETURN_UNLESS_OK(writer_status(&w));
 
     /* Copy the results. A hole is an offset in them at which the batch's revision is missing. */
+    char digits[DIGITS_MAX];
+    const size_t digit_count = digits_write(revision, digits);
     size_t copied = 0;
     for (size_t i = 0; i < results->holes.size; i += sizeof(size_t)) {
         size_t hole;
         memcpy(&hole, results->holes.data + i, sizeof hole);
         RETURN_UNLESS_OK(buf_append(out, text->data + copied, hole - copied));
-        RETURN_UNLESS_OK(buf_append_format(out, "%" PRIu64, revision));
+        RETURN_UNLESS_OK(buf_append(out, digits, digit_count));
         copied = hole;
     }
     RETURN_UNLESS_OK(

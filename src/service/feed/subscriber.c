@@ -7,13 +7,14 @@
  */
 #include "service/feed/subscriber.h"
 
-#include <stdio.h>
+#include <inttypes.h>
 
+#include "base/hex.h"
 #include "service/config/limits.h"
 #include "shards/move_page.h"
+#include "json/item_writer.h"
 
 #define HISTORY_FORMAT "%016" PRIx64
-#define LINE_BYTES_MAX 160u /* of a line without a key */
 
 void subscriber_deinit(struct feed_subscriber *subscriber)
 {
@@ -94,44 +95,64 @@ static enum varve_status line_end(struct feed_subscriber *subscriber, struct buf
     return status;
 }
 
-/* Writes a control line, such as "start" or "progress", from the JSON text of its `members`. If a
- * client may resume after the line, `position` is not NULL, and is added as "revision". */
-static enum varve_status write_control_line(struct feed_subscriber *subscriber,
-                                            const uint64_t *position, const char *members,
-                                            struct buf *out)
+static void write_history(const struct feed_subscriber *subscriber, struct item_writer *w)
 {
-    RETURN_UNLESS_OK(line_begin(subscriber, position, out));
-    if (position != NULL)
-        RETURN_UNLESS_OK(
-            buf_append_format(out, "{%s,\"revision\":%" PRIu64 "}", members, *position));
+    char digits[HEX_DIGITS_ALL];
+    hex_digits_write(subscriber->history, digits);
+    writer_name(w, "history");
+    writer_string(w, varve_slice_of(digits, sizeof digits));
+}
+
+/* A line that is not a change, such as "start" or "progress". */
+struct control_line {
+    const char *op;
+    const char *code; /* of an error, which has no revision; otherwise NULL */
+    uint64_t revision;
+    bool has_history;
+    bool more; /* a client must not resume at this revision yet */
+};
+
+static enum varve_status write_control_line(struct feed_subscriber *subscriber,
+                                            struct control_line line, struct buf *out)
+{
+    const bool may_resume = line.code == NULL && !line.more;
+    RETURN_UNLESS_OK(line_begin(subscriber, may_resume ? &line.revision : NULL, out));
+
+    struct item_writer w;
+    writer_init(&w, out);
+    writer_object_begin(&w);
+    writer_member_text(&w, "op", line.op);
+    if (line.has_history)
+        write_history(subscriber, &w);
+    if (line.code != NULL)
+        writer_member_text(&w, "code", line.code);
     else
-        RETURN_UNLESS_OK(buf_append_format(out, "{%s}", members));
+        writer_member_uint(&w, "revision", line.revision);
+    if (line.more)
+        writer_member_bool(&w, "more", true);
+    writer_object_end(&w);
+    RETURN_UNLESS_OK(writer_status(&w));
     return line_end(subscriber, out);
 }
 
 static enum varve_status write_error_line(struct feed_subscriber *subscriber, const char *op,
                                           enum problem_code code, struct buf *out)
 {
-    char members[LINE_BYTES_MAX];
-    snprintf(members, sizeof members, "\"op\":\"%s\",\"code\":\"%s\"", op, problem_code_text(code));
-    return write_control_line(subscriber, NULL, members, out);
+    const struct control_line line = {.op = op, .code = problem_code_text(code)};
+    return write_control_line(subscriber, line, out);
 }
 
 /* Writes the "start" line of a stream, with the history and revision at which it begins. */
 static enum varve_status write_start(struct feed_subscriber *subscriber, struct buf *out)
 {
-    char members[LINE_BYTES_MAX];
-    const uint64_t position = varve_changes_position(subscriber->changes);
-    const size_t size = (size_t)snprintf(members, sizeof members,
-                                         "\"op\":\"start\",\"history\":\"" HISTORY_FORMAT "\"",
-                                         subscriber->history);
-    if (subscriber->scan == NULL)
-        return write_control_line(subscriber, &position, members, out);
-
-    /* The initial keys follow. A client that resumed here would miss them, hence "more". */
-    snprintf(members + size, sizeof members - size, ",\"revision\":%" PRIu64 ",\"more\":true",
-             position);
-    return write_control_line(subscriber, NULL, members, out);
+    const struct control_line line = {
+        .op = "start",
+        .has_history = true,
+        .revision = varve_changes_position(subscriber->changes),
+        /* If the initial keys follow, a client that resumed here would miss them. */
+        .more = subscriber->scan != NULL,
+    };
+    return write_control_line(subscriber, line, out);
 }
 
 enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct scan *scan,
@@ -167,7 +188,8 @@ enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct sc
 enum varve_status subscriber_progress(struct feed_subscriber *subscriber, struct buf *out)
 {
     const uint64_t position = varve_changes_position(subscriber->changes);
-    return write_control_line(subscriber, &position, "\"op\":\"progress\"", out);
+    const struct control_line line = {.op = "progress", .revision = position};
+    return write_control_line(subscriber, line, out);
 }
 
 enum varve_status subscriber_end_stream(struct feed_subscriber *subscriber, enum problem_code code,
@@ -186,8 +208,14 @@ enum varve_status subscriber_end_poll(struct feed_subscriber *subscriber, struct
     if (serves_slot_move(subscriber)) /* it gets a binary page instead of JSON */
         return move_page_finish(
             out, &(struct move_page_end){.history = subscriber->history, .revision = position});
-    return buf_append_format(out, "],\"history\":\"" HISTORY_FORMAT "\",\"revision\":%" PRIu64 "}",
-                             subscriber->history, position);
+
+    struct item_writer w;
+    writer_resume(&w, out, /* comma */ false);
+    writer_array_end(&w);
+    write_history(subscriber, &w);
+    writer_member_uint(&w, "revision", position);
+    writer_object_end(&w);
+    return writer_status(&w);
 }
 
 /* Changes */
@@ -292,11 +320,11 @@ static enum varve_status write_initial_keys(struct feed_subscriber *subscriber)
         return status;
 
     /* All keys are written. Release the snapshot; the changes follow from its revision on. */
-    const uint64_t position = subscriber->reader.revision;
+    const struct control_line line = {.op = "synced", .revision = subscriber->reader.revision};
     subscriber->scan = NULL;
     subscriber->is_mid_commit = false;
     transaction_clear(&subscriber->reader, /* kept_bytes */ 0);
-    return write_control_line(subscriber, &position, "\"op\":\"synced\"", subscriber->out);
+    return write_control_line(subscriber, line, subscriber->out);
 }
 
 /* Returns whether the pending change is too slow for the event loop. Before a value is sent as

@@ -132,21 +132,26 @@ static enum varve_status check_can_start(struct mover *mover)
     return VARVE_OK;
 }
 
-/* Prints a line about the move, which begins with `verb`. `ms` is how long it has taken, or 0. */
-static void print_move(const struct cli *cli, const struct mover *mover, const char *verb,
-                       uint64_t ms)
+/* Prints a line about the move, which begins with `verb`. `ms` is how long it has taken, or 0.
+ * Fails only for lack of memory: output_end reports a failed write. */
+static enum varve_status print_move(const struct cli *cli, const struct mover *mover,
+                                    const char *verb, uint64_t ms)
 {
     const char *from = mover->from->listed.name, *to = mover->to->listed.name;
-    if (GIVEN(cli, json))
-        printf("{\"result\":\"%s\",\"slots\":[%u,%u],\"from\":\"%s\",\"to\":\"%s\",\"ms\":%" PRIu64
-               "}",
-               verb, mover->first, mover->last, from, to, ms);
-    else
+    if (GIVEN(cli, json)) {
+        json_t *line =
+            json_pack("{s:s, s:[i,i], s:s, s:s, s:o}", "result", verb, "slots", (int)mover->first,
+                      (int)mover->last, "from", from, "to", to, "ms", tree_uint(ms));
+        if (output_tree(line) == VARVE_NO_MEMORY)
+            return request_no_memory(mover->client);
+    } else {
         printf("%s slots %u-%u from %s to %s", verb, mover->first, mover->last, from, to);
-    if (!GIVEN(cli, json) && ms > 0)
-        printf(" in %.1f s", (double)ms / 1000);
-    printf("\n");
-    (void)fflush(stdout); /* output_end reports a failure */
+        if (ms > 0)
+            printf(" in %.1f s", (double)ms / 1000);
+        printf("\n");
+    }
+    (void)fflush(stdout);
+    return VARVE_OK;
 }
 
 /* Starts the move by writing it into both maps, with a new id in mover->id. If the same move is
@@ -270,8 +275,7 @@ static enum varve_status run_move(const struct cli *cli, struct mover *mover)
                             cause.text, source_has_given(mover) ? "" : ", or add --abort");
     if (owns_all_slots(mover, mover->from)) /* the move is over, but nothing has moved */
         return request_fail(client, VARVE_CONFLICT, "the move has been aborted");
-    print_move(cli, mover, "moved", monotonic_ms() - begun_ms);
-    return VARVE_OK;
+    return print_move(cli, mover, "moved", monotonic_ms() - begun_ms);
 }
 
 /* Aborts the move, and waits until the target has deleted the keys that it has copied. If the
@@ -290,17 +294,14 @@ static enum varve_status run_abort(const struct cli *cli, struct mover *mover)
                  mover->client->failure.text);
     else if (!owns_all_slots(mover, mover->from)) /* the move had finished before the abort */
         return request_fail(mover->client, VARVE_INVALID, "too late: the slots have moved");
-    print_move(cli, mover, "aborted moving", 0);
-    return VARVE_OK;
+    return print_move(cli, mover, "aborted moving", 0);
 }
 
 /* Runs or aborts the move. With --dry-run, only prints what it would do. */
 static enum varve_status run_or_print(const struct cli *cli, struct mover mover, bool aborts)
 {
-    if (GIVEN(cli, dry_run)) {
-        print_move(cli, &mover, aborts ? "would abort moving" : "would move", 0);
-        return VARVE_OK;
-    }
+    if (GIVEN(cli, dry_run))
+        return print_move(cli, &mover, aborts ? "would abort moving" : "would move", 0);
     if (aborts)
         return run_abort(cli, &mover);
     return run_move(cli, &mover);
