@@ -2,6 +2,10 @@
  * base/crc32c.h: CRC-32C (Castagnoli), the checksum of every byte that varve stores. It uses SSE4.2
  * or ARMv8 instructions where the processor has them (detected once at run time), else
  * slicing-by-8.
+ *
+ * The library ISA-L would save 180 lines at about the same speed. But Debian 12 has no static build
+ * of it, so libvarve could no longer be linked statically or with musl. The sanitizers would not
+ * see its reads either.
  */
 #ifndef BASE_CRC32C_H
 #define BASE_CRC32C_H
