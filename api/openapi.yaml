@@ -2014,9 +2014,11 @@ paths:
       description: |
         Returns this group's stored map of which group owns which slots. It is authoritative for the
         group's own slots. For other slots it is a hint, and a 421 may have newer information. Any
-        token may read it. A 404 (`not_found`) means that the store is not sharded.
+        token may read it. A 404 (`not_found`) means that the store is not sharded. With `group`,
+        the response is that group's map.
       parameters:
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
+        - $ref: '#/components/parameters/group'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
