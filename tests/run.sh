@@ -47,7 +47,7 @@ packages_of() {
     case $1 in
     lint) echo clang-format python3 ;;
     gcc | asan | tsan) echo check python3 curl openssl ;;
-    clang) echo check clang-19 python3 ;;
+    clang) echo check clang-19 clang-tidy-19 python3 ;;
     integration)
         echo check python3 curl openssl
         echo wget rclone git # clients of /raw/
@@ -247,14 +247,24 @@ part_gcc() {
 # clang's warnings and its static analyser; the part gcc has already built everything. Debian 12 and
 # 13 both have clang 19, so the findings are the same on both.
 part_clang() {
-    step warn-itself pytest "$top/tests/tools/test_warn.py"
-    step clang-warnings warn_by_clang &&
-        step clang-analyser python3 "$top/tests/tools/warn.py" --analyze "$top/src" build-clang
+    step clang-sources generate_sources && step clang-tidy run_clang_tidy
 }
 
-warn_by_clang() {
-    set_up build-clang clang-19 -Dbuildtype=release -Doptimization=0 -Dwerror=true &&
-        python3 "$top/tests/tools/warn.py" build-clang
+# Leaves out the lines of progress, one for each file, which would bury the findings.
+run_clang_tidy() {
+    output=$(run-clang-tidy-19 -quiet -p build-clang 2>&1) && return 0
+    printf '%s\n' "$output" | grep -v -e '^\[ *[0-9]*/' -e ' generated\.$' -e '^$'
+    return 1
+}
+
+# Builds only the generated sources and their headers: the files that compile_commands.json names
+# within the build. They get a copy of the settings, because BUILD_DIR may be outside the sources.
+generate_sources() {
+    set_up build-clang clang-19 -Dbuildtype=release -Doptimization=0 -Dwerror=true || return 1
+    # shellcheck disable=SC2046 # a list
+    ninja -C build-clang --quiet \
+        $(sed -n 's/^ *"file": "\([^./].*\)",$/\1/p' build-clang/compile_commands.json) &&
+        cp "$top/.clang-tidy" build-clang
 }
 
 # Selects the small variants of tests, except in long runs. In instrumented code each step is slow.
