@@ -51,6 +51,7 @@ mkdir -p "$data"
 cd "$data"
 exec 9>lock
 flock -n 9 || fail "another run uses $PWD"
+# shellcheck disable=SC2094 # the first "secret" is a command, not the file
 [ -s secret ] || (umask 077 && "$varve-tool" cluster secret >secret)
 
 # The processes that were started, each as NAME:PID, the latest first.

@@ -134,6 +134,7 @@ start_varved
 "$build/tests/bench/empty_handler" --port $empty_port >"$work/empty.log" 2>&1 &
 empty=$!
 pids=$empty
+# shellcheck disable=SC2031 # the trap sets $pid itself
 trap 'for pid in $pids; do kill -9 "$pid" 2>/dev/null; done; clean_up' EXIT
 start_redis
 start_etcd

@@ -29,14 +29,15 @@ load() {
     count=$requests
     [ "$5" -eq 1 ] || count=$((requests * 10))
     before=$(processor_ticks "$3")
-    redis-benchmark -p "$2" -c 50 -n $count -r "$keys" -d 100 -P "$5" -t "$4" --csv \
+    redis-benchmark -p "$2" -c 50 -n "$count" -r "$keys" -d 100 -P "$5" -t "$4" --csv \
         >"$work/benchmark.log" 2>&1 || fail "redis-benchmark $4"
     used=$(($(processor_ticks "$3") - before))
     rate=$(sed -n 's/^"[A-Z]*","\([0-9.]*\)".*/\1/p' "$work/benchmark.log")
     [ -n "$rate" ] || fail "redis-benchmark $4 printed no rate"
     note rates "$4, pipeline of $5" "$1" "$rate"
     note costs "$4, pipeline of $5" "$1" \
-        "$(awk -v t=$used -v hz="$ticks_per_s" -v n=$count 'BEGIN { print t / hz * 1e6 / n }')"
+        "$(awk -v t="$used" -v hz="$ticks_per_s" -v n="$count" \
+            'BEGIN { print t / hz * 1e6 / n }')"
 }
 
 prepare

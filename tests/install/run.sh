@@ -40,6 +40,7 @@ static=$libdir/libvarve.a
 
 # Prints the functions that the installed headers declare for a library. client.h belongs to
 # libvarve-client, and status.h to both libraries.
+# shellcheck disable=SC2010 # the names of the headers are plain
 declared_functions() {
     case $1 in
     *varve-client*) headers="client.h status.h" ;;

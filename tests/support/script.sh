@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2034,SC2154 # it shares variables with the scripts that read it
 # Sourced by the scripts: builds a release, starts a daemon, and prints the result.
 #
 # Each script checks one promise. It ends with `SHOWN …` and status 0, or with `NOT SHOWN …` and

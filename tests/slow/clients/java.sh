@@ -6,6 +6,7 @@ title="generated Java client"
 . "$(dirname "$0")/../../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 
+# shellcheck disable=SC2046 # a name or nothing
 install_packages curl jq $(command -v javac >/dev/null || echo default-jdk-headless) \
     $(command -v npm >/dev/null || echo npm) || fail "tools are missing"
 prepare

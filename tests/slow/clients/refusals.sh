@@ -13,6 +13,7 @@ PATH=$PATH:/usr/sbin
 # Installing the proxies starts their services, so that is left to the owner of the machine.
 command -v nginx >/dev/null && command -v haproxy >/dev/null || fail "install nginx and haproxy"
 command -v etcd >/dev/null || fail "etcd is not installed"
+# shellcheck disable=SC2046 # a name or nothing
 install_packages curl python3-requests python3-httpx \
     $(command -v node >/dev/null || echo nodejs) $(command -v go >/dev/null || echo golang-go) ||
     fail "clients are missing"

@@ -17,10 +17,10 @@ watch_memory() {
     greatest=0
     until [ -e "$1.stop" ]; do
         now=$(resident_kib)
-        [ "${now:-0}" -le $greatest ] || greatest=$now
+        [ "${now:-0}" -le "$greatest" ] || greatest=$now
         sleep 0.05
     done
-    echo $greatest >"$1"
+    echo "$greatest" >"$1"
 }
 
 prepare

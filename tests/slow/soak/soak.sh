@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Sourced by server.sh and cluster.sh. README.md says what the soak does.
 . "$(dirname "$0")/../../support/script.sh"
 . "$root/config/packaging/dependencies.sh"

@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2164 # with -e, a cd that fails ends the script
 # Run by archive.sh with `sh -ex`, in a root that has only a shell and the archive. It follows
 # "Run it without root" in config/guides/archive.md, and creates /srv/lived at its end.
 cd /srv
@@ -43,6 +44,7 @@ stop a
 varve-tool verify a
 
 # TLS, a token, and an encrypted backup.
+# shellcheck disable=SC2094 # the first "secret" is a command, not the file
 varve-tool cluster secret >secret
 varve-tool cluster ca secret >ca.pem
 configure a 7071

@@ -29,6 +29,7 @@ apt_for_arm64() {
 
 unpack_libraries() {
     apt_for_arm64 update || return
+    # shellcheck disable=SC2046,SC2086 # a list
     apt_for_arm64 install --download-only --no-install-recommends check \
         $(printf '%s\n' $build_packages | grep '^lib') || return
     for package in "$cross"/archives/*.deb; do
@@ -76,11 +77,13 @@ grep 'varve needs a 64-bit' "$cross/log" || fail "32 bits: $(tail "$cross/log")"
     fail "$(tail "$cross/log")"
 cd "$cross/aarch64" || fail "no build"
 programs=$(ninja -t targets all | grep -Eo '^tests/unit/(base|os|format)/test_\w+:' | tr -d :)
+# shellcheck disable=SC2086 # a list
 ninja $programs >"$cross/log" 2>&1 || fail "$(tail -30 "$cross/log")"
 
 # One test executes its own program, so the kernel has to know qemu, in a private namespace. It
 # recognises arm64 by the machine number 0xb7 at offset 18 of an ELF file. The namespace's root
 # cannot give files to other users, so the tests run as a plain user.
+# shellcheck disable=SC2046 # a list
 QEMU_LD_PREFIX=$system VARVE_BUDGET=small unshare --map-root-user --mount sh -ec '
     mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
     printf %s ":arm64:M:18:\xb7\x00::/usr/bin/qemu-aarch64:" >/proc/sys/fs/binfmt_misc/register

@@ -31,12 +31,14 @@ setting() {
 # inside COMMAND...: runs it in the container, with the variables in $variables.
 variables="VARVE_LISTEN=$address VARVE_URL=http://$address"
 inside() {
+    # shellcheck disable=SC2046,SC2086 # lists
     builder run --volume "$volumes/data:/data" --volume "$volumes/backups:/backups" \
         $(printf -- '--env %s ' $variables) served -- "$@"
 }
 
 # start_container URL: returns when that URL has the status 200.
 start_container() {
+    # shellcheck disable=SC2046 # a command with its arguments
     inside $(setting Entrypoint) >>"$work/varved.log" 2>&1 &
     runner=$! daemon=$!
     wait_for "$1"
@@ -77,9 +79,11 @@ done
 
 start_container "http://$address/health/ready"
 [ "$(ps -o uid= -p "$daemon")" -eq 7070 ] || fail "varved does not run as user 7070"
+# shellcheck disable=SC2086 # a command with its arguments
 inside $health || fail "the health command fails"
 inside varve put user/1 Ada || fail "put"
 stop_container
+# shellcheck disable=SC2086 # a command with its arguments
 inside $health 2>/dev/null && fail "the health command succeeds without a server"
 
 start_container "http://$address/health/ready"

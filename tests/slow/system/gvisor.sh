@@ -10,6 +10,7 @@ title="gVisor"
 skipped_max=20 # more would mean that the default suite says little about this kernel
 
 # sandboxed COMMAND...: runs it under gVisor, with the machine's files and a loopback of its own.
+# shellcheck disable=SC2317 # `must` calls it
 sandboxed() {
     "$runsc" --root="$work/state" --network=none --ignore-cgroups --overlay2=none \
         "do" --force-overlay=false --cwd "$PWD" "$@"

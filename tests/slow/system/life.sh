@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Sourced by the scripts that boot_and_run (systems.sh) runs inside a system.
 
 # wait_until COMMAND...: repeats it for up to two minutes, until it succeeds.

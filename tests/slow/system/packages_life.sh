@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2164 # with -e, a cd that fails ends the script
 # The life of the packages on one machine, from installation to purge. packages.sh runs this with
 # `sh -ex` as root, in a temporary system, so any command that fails ends it.
 . /life.sh

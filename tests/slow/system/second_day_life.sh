@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # What an operator does after each of three boots. second_day.sh runs this with `sh -ex` as root, in
 # a temporary system, so any command that fails ends it.
 #

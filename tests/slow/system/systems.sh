@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2034,SC2154 # it shares variables with the scripts that read it
 # Sourced after support/script.sh by the scripts that need new Debian systems. Needs root and
 # debootstrap. SHOW_ROOTS names a directory that keeps systems and their packages for the next run.
 
