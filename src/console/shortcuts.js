@@ -31,7 +31,7 @@ function search() {
 }
 
 // Uses the screen's control if it has one. Otherwise it clears the filter, or leaves the field.
-function escape(focused) {
+function onEscape(focused) {
   const control = controlFor("Escape");
   if (control) return control.click();
   if (focused.type === "search" && focused.value) {
@@ -57,7 +57,7 @@ function findShortcut({key, ctrlKey, metaKey, target}) {
   if (ctrlKey || metaKey) return key === "Enter" && submit;
   // The screen behind a dialog must not react.
   if ($("dialog").open) return key === "Escape" && closeDialog;
-  if (key === "Escape") return escape;
+  if (key === "Escape") return onEscape;
   return key === "/" && !target.matches(TEXT_FIELDS) && search;
 }
 

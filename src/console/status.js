@@ -56,6 +56,7 @@ function drawTraffic() {
     if (steps.length < 2) steps.push(value || 0, value || 0);
     const top = Math.max(...steps) || 1;
     const line = steps.map((step, at) => `${at} ${30 - (26 * step) / top}`).join("L");
+    // biome-ignore lint/suspicious/noGlobalIsNan: undefined counts as no number too
     return el("div.tile", el("small", name), el("b", isNaN(value) ? "–" : format(value)),
       svg("svg", {viewBox: `0 0 ${steps.length - 1} 36`, preserveAspectRatio: "none"},
         svg("path", {d: `M${line}h9V40H-9V30`})));
@@ -212,7 +213,7 @@ function drawGroups({groups, slots, move}, {cluster: own, groups_down: down}) {
       groups[name].flatMap(({url}) => [consoleLink(url, url), " "])))));
 }
 
-export async function showStatus(main, view, signal) {
+export async function showStatus(main, _view, signal) {
   const [head, body] = [el("div.state"), el("div.figures")];
   let loadedAt, map;
   fill(main, head, body);

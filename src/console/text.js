@@ -27,7 +27,7 @@ export function decode(bytes, cut = false) {
 
 export const decodeKey = (key) => decode(Uint8Array.from(key, (c) => c.charCodeAt(0)));
 
-function escape(text) {
+function escaped(text) {
   const codes = Array.from(text, (c) => c.codePointAt(0));
   return codes.map((code) => (code < 128 ? `\\x${hex(code)}` : `\\u{${hex(code)}}`)).join("");
 }
@@ -37,7 +37,7 @@ export function showKey(key, length = Infinity) {
   const shown = key.slice(0, length).replaceAll("\\", "\\\\").replace(SEQUENCE, (sequence) => {
     const text = decodeKey(sequence);
     if (!text) return Array.from(sequence, (c) => `\\x${hex(c.charCodeAt(0))}`).join("");
-    return /[\p{C}\p{Z}]/u.test(text) ? escape(text) : text;
+    return /[\p{C}\p{Z}]/u.test(text) ? escaped(text) : text;
   });
   return key.length > length ? shown + "…" : shown;
 }
@@ -77,7 +77,7 @@ export function indentJson(text) {
 // The three views of a value are lists of [text, class].
 
 export const asText = (text, kind) => !INVISIBLE.test(text) ? [[text, kind]]
-  : text.split(INVISIBLE).map((part, at) => (at % 2 ? [escape(part), "escape"] : [part, kind]));
+  : text.split(INVISIBLE).map((part, at) => (at % 2 ? [escaped(part), "escape"] : [part, kind]));
 
 export const asJson = (text) => indentJson(text).flatMap(([token, kind]) => asText(token, kind));
 

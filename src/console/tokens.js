@@ -25,7 +25,7 @@ function readTtl(text) {
   throw new Error("Give the time to live with units, such as 12h or 30d.");
 }
 
-export async function showTokens(main, view, signal) {
+export async function showTokens(main, _view, signal) {
   const news = el("div", {role: "status"});
   const list = el("div.card.list");
 

@@ -20,10 +20,11 @@ const LIFETIMES_MS = {Never: 0, "In a minute": 60e3, "In an hour": 3600e3, "In a
 
 // By their first bytes. SVG and HTML can hold scripts, so they are only ever shown as text.
 const IMAGES = {
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: the signature has one
   "image/png": /^\x89PNG\r\n\x1a\n/,
   "image/jpeg": /^\xff\xd8\xff/,
   "image/gif": /^GIF8[79]a/,
-  "image/webp": /^RIFF[^]{4}WEBP/,
+  "image/webp": /^RIFF.{4}WEBP/s,
 };
 
 const readWhole = async (key) => (await request("kv?raw", {key64: key})).blob();

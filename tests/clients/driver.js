@@ -83,7 +83,10 @@ const commands = {
   },
   async count_tries_of_concurrent_updates([key, callers]) {
     let tries = 0;
-    const increment = (item) => (tries++, String((item?.json() ?? 0) + 1));
+    const increment = (item) => {
+      tries++;
+      return String((item?.json() ?? 0) + 1);
+    };
     await Promise.all(Array.from({ length: callers }, () => db.update(key, increment)));
     return tries;
   },
@@ -191,7 +194,11 @@ const commands = {
     const state = locks[name] = {};
     const ends = new Promise((resolve) => state.end = resolve);
     state.entered = new Promise((resolve, reject) => {
-      const work = (lock) => (resolve(state.held = lock), ends);
+      const work = (lock) => {
+        state.held = lock;
+        resolve(lock);
+        return ends;
+      };
       state.ended = db.lock(key, work, { ...translate(options), signal: ending.signal });
       state.ended.catch(reject);
     });

@@ -1,5 +1,5 @@
 // Checks strings, scans and transactions with node-redis. The argument is varved's port.
-const { deepStrictEqual: equal, rejects } = require('assert');
+const { deepStrictEqual: equal, rejects } = require('node:assert');
 const { createClient, WatchError } = require('redis');
 
 async function main() {

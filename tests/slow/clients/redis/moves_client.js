@@ -1,7 +1,7 @@
 // A client of moves.py, with ioredis or node-redis. For each line of its input it raises all its
 // counters, checks the replies, and prints "ok".
-const assert = require('assert');
-const readline = require('readline');
+const assert = require('node:assert');
+const readline = require('node:readline');
 
 const [port, count, name] = process.argv.slice(2);
 const password = process.env.VARVE_CLIENT_TOKEN;
