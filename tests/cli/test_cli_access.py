@@ -70,7 +70,8 @@ class Trust(harness.TlsCase):
 
         def run(*command):
             return subprocess.run(["unshare", "-rm", "sh", "-c", script, certs, *command],
-                                  env=harness.clean_env(), capture_output=True, timeout=TIMEOUT_S)
+                                  env=harness.clean_env(), capture_output=True, timeout=TIMEOUT_S,
+                                  check=False)
 
         harness.require(shutil.which("unshare") and run("true").returncode == 0,
                         "cannot replace /etc/ssl/certs in a mount namespace")

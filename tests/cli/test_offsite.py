@@ -617,7 +617,7 @@ class Pruning(OffsiteCase):
         """Pruning adds up the steps between bases, without the longest, which may be a jump of the
         clock. So short a --keep needs as short an --every."""
         times = [time_ms_of_base(base) for base in bases]
-        steps = [later - earlier for earlier, later in zip(times, times[1:])]
+        steps = [later - earlier for earlier, later in itertools.pairwise(times)]
         keep_ms = sum(steps) - max(steps)
         return "--keep=%dms" % keep_ms, "--every=%dms" % keep_ms
 

@@ -351,7 +351,7 @@ class KeyScenarios(Scenario):
         self.call("put", key, "1")
 
         self.assert_each_fails_as_a_wrong_call([
-            # A key, a prefix or a value must be text or bytes, and get_many takes a list of keys.
+            # A key, a prefix or a value must be text or bytes. get_many takes a list of keys.
             op("get", 5), op("get", None), op("get_many", key), op("get_many", [key, 5]),
             op("count", [prefix]), op("count", []), op("count", None), op("mirror", None),
             op("delete_range", [prefix]), op("put", key, 5), op("update_to", key, None),

@@ -26,8 +26,8 @@ from programs import varve_path
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
-HOLDERS = int(os.environ.get("HOLDERS", 6))
-FAULTS = int(os.environ.get("HOLDERS_FAULTS", 6))
+HOLDERS = int(os.environ.get("HOLDERS", "6"))
+FAULTS = int(os.environ.get("HOLDERS_FAULTS", "6"))
 KEY, TTL_S = "lock", 2
 KINDS = ("python", "js", "command")
 

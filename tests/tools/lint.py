@@ -9,6 +9,7 @@ recommended size but below the limit. There are no exceptions.
 """
 
 import collections
+import itertools
 import os
 import re
 import shutil
@@ -316,7 +317,7 @@ def check_order(sources):
         parts = [part for part in re.findall(r"'([\w/]+\.c)'", text)
                  if f'src/{layer}/{part}' in files]
         ranks = {folder: rank for rank, folder in enumerate(FOLDERS[layer] + [''])}
-        for first, second in zip(parts, parts[1:]):
+        for first, second in itertools.pairwise(parts):
             if ranks.get(folder_of(first), 0) > ranks.get(folder_of(second), len(ranks)):
                 yield build, 1, f'{second} is listed after {first}', False
         order = [f'src/{layer}/{part}' for part in parts]

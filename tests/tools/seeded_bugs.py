@@ -41,9 +41,10 @@ HANG_FACTOR, HANG_SECONDS_MIN = 5, 60
 PYTEST_TESTS_FAILED = 1  # its other statuses mean that no test has run
 
 
-def run(command, cwd, **extra):
+def run(command, cwd, check=False, **extra):
     return subprocess.run(command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, text=True, errors="replace", **extra)
+                          stderr=subprocess.STDOUT, text=True, errors="replace", check=check,
+                          **extra)
 
 
 def compile_entry(build, source):

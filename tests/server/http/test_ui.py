@@ -13,10 +13,10 @@ from tokens import bearer_token, digest, use_token_file, write_private
 pytestmark = pytest.mark.quick
 
 SECURITY_FIELDS = {
-    "Content-Security-Policy":
+    "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "
         "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-        "require-trusted-types-for 'script'; trusted-types 'none'",
+        "require-trusted-types-for 'script'; trusted-types 'none'"),
     "Referrer-Policy": "no-referrer",
     "Cache-Control": "no-cache"}
 

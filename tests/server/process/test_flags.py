@@ -227,7 +227,7 @@ class Flags(unittest.TestCase):
         require(succeeds(lambda: subprocess.check_call(["test", "-x", program], **nobody)),
                 "other users cannot run a program in the temporary directory")
         return subprocess.run([program, *args], env=clean_env(env), timeout=60,
-                              capture_output=True, text=True, **nobody)
+                              capture_output=True, text=True, check=False, **nobody)
 
     def test_the_error_for_a_store_of_another_user_names_both_users(self):
         data = self.dir + "/data"

@@ -433,7 +433,7 @@ class SeparateMounts(unittest.TestCase):
         """Runs a command whose temporary files go to the server's disk."""
         env = {"TMPDIR": self.disk.path, "VARVE_URL": self.daemon.url}
         return subprocess.run([*self.disk.launcher, *command], env=clean_env(env),
-                              capture_output=True)
+                              capture_output=True, check=False)
 
     def test_a_backup_that_cannot_use_hard_links_says_so_and_leaves_a_tenth_of_the_disk_free(self):
         store_mib = 10

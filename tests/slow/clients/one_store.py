@@ -37,17 +37,17 @@ RECIPES = ["test_recipes.WithTokens.test_curl_uploads_a_file_and_resumes_its_dow
 EXCEPTIONS = {
     "Send a batch that only reads|List the first page": "each step of a move is a commit",
     "See what discarding damage would lose": "a node of any cluster fetches a store instead",
-    "reading_batch_commits_nothing|checks_without_a_write|each_form_of_bounds":
-        "the revision of a range without a tag is the sum of the groups'",
-    "Milliseconds.test_every_way_to_read":
-        "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early",
-    "Milliseconds.test_(every_way_to_write|a_key_is_gone)":
-        "in any cluster, the time of a commit may differ from the wall clock by half a second",
-    "DeleteRange.test_stats|(Count|Stream).test_the_figures":
-        "/stats and /metrics have the figures of the node that is asked",
+    "reading_batch_commits_nothing|checks_without_a_write|each_form_of_bounds": (
+        "the revision of a range without a tag is the sum of the groups'"),
+    "Milliseconds.test_every_way_to_read": (
+        "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early"),
+    "Milliseconds.test_(every_way_to_write|a_key_is_gone)": (
+        "in any cluster, the time of a commit may differ from the wall clock by half a second"),
+    "DeleteRange.test_stats|(Count|Stream).test_the_figures": (
+        "/stats and /metrics have the figures of the node that is asked"),
     "test_the_time_of_change_is_sent": "with a token, a response is private",
-    "Batch.test_a_body_over_its_limit|test_head_of_a_(count|stream)":
-        "they want the connection closed, and HAProxy keeps the client's open",
+    "Batch.test_a_body_over_its_limit|test_head_of_a_(count|stream)": (
+        "they want the connection closed, and HAProxy keeps the client's open"),
 }
 MOVED_SLOTS = 1024
 

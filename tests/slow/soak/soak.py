@@ -20,7 +20,7 @@ from usage import disk_bytes, in_background, measure_process
 
 pytestmark = pytest.mark.races_timer
 
-CYCLES = int(os.environ.get("CYCLES", 5))
+CYCLES = int(os.environ.get("CYCLES", "5"))
 PHASE_SECONDS = {"busy": 240, "quiet": 300, "idle": 180}
 CYCLE_S = sum(PHASE_SECONDS.values())
 SAMPLE_EVERY_S = 5

@@ -281,8 +281,7 @@ def until(holds, what="the condition never holds"):
 def run_varved(*args, env=None, timeout=30):
     """Runs the daemon's program until it exits, for flags that do not start the server."""
     return subprocess.run([varved_path(), *args], env=clean_env(env), stdin=subprocess.DEVNULL,
-                          stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                          timeout=timeout, check=False)
+                          capture_output=True, text=True, timeout=timeout, check=False)
 
 
 def make_certificate(folder, name="server", hosts=(), is_ca=True):

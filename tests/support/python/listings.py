@@ -11,7 +11,6 @@ import dataclasses
 import itertools
 import json
 import random
-from typing import Optional
 from urllib.parse import urlencode
 
 from harness import SEED
@@ -30,11 +29,11 @@ def keys_under(base):
 class Listing:
     """The parameters of GET /kv/range. None: it is not sent."""
 
-    prefix: Optional[str]
-    start: Optional[str]
-    end: Optional[str]
-    after: Optional[str]
-    delimiter: Optional[str]
+    prefix: str | None
+    start: str | None
+    end: str | None
+    after: str | None
+    delimiter: str | None
     reverse: bool
 
     def given(self):

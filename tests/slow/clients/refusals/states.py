@@ -118,8 +118,8 @@ def etcd_hangs(server):
 
 
 def with_largest_values(server):
-    """All but the first are small enough to lie in the blocks of their keys, so a check reads them.
-    """
+    """All but the first are small enough to lie in the blocks of their keys, so a check reads
+    them."""
     server.start("--compression=lz4", "--sync=false", "--block-bytes=1MiB",
                  "--block-cache-bytes=1MiB")
     for key in LARGEST_KEYS:

@@ -17,6 +17,7 @@ A Site has Groups, a Group has Machines, and a Machine has a Node (varved) and a
     isolation.py   namespaces for host names and links, and disks that can lose power
 """
 
+# ruff: noqa: F401 (the package exports these names)
 from .balancer import Balancer, KeepAliveWriters
 from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, node_tool, start_varve, varve
 from .etcd import DAMAGES, QUIET_DAMAGES, EtcdProcess

@@ -185,7 +185,7 @@ class BlockingNetwork:
         return self._own_state().turns
 
     async def sleep(self, seconds: float) -> None:
-        time.sleep(seconds)
+        time.sleep(seconds)  # noqa: ASYNC251 (these coroutines run without an event loop)
 
     async def shield(self, steps: Coroutine[Any, Any, T]) -> T:
         return await steps  # a thread cannot be cancelled
