@@ -14,7 +14,8 @@ import tempfile
 import time
 
 from cluster import EtcdProcess
-from harness import Connection, Daemon, b64, free_port, make_request, parse_head, until
+from harness import Daemon, b64, free_port, until
+from http_client import Connection, make_request, parse_head
 from rounds import SECONDS, note, time_round
 
 ROUNDS, FEW, MANY, SAMPLES = (

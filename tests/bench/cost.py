@@ -24,7 +24,8 @@ import subprocess
 import time
 import typing
 
-from harness import Daemon, b64, make_request, varved_path
+from harness import Daemon, b64, varved_path
+from http_client import make_request
 
 KEYS = 1000
 COUNTED_TURNS, TIMED_TURNS = 3, 21

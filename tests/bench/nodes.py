@@ -17,7 +17,8 @@ import threading
 import time
 
 from cluster import Site
-from harness import make_request, until
+from harness import until
+from http_client import make_request
 from rounds import SECONDS, note, time_round
 
 ROUNDS, LOAD_MIB = (int(os.environ.get(name) or default)

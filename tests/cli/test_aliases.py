@@ -15,6 +15,7 @@ import tempfile
 import pytest
 
 import harness
+import http_client
 from cli_case import (MINUTE_S, FolderCase, json_lines, parse_json_lines, program_path, read_tree,
                       start_daemon)
 from exit_status import ToolExit, VarveExit
@@ -54,8 +55,8 @@ class Tutorials(FolderCase):
         self.addCleanup(server.kill)
 
         def is_healthy():
-            with contextlib.suppress(OSError, harness.ProtocolError):  # it may not listen yet
-                with harness.Connection(self.port) as conn:
+            with contextlib.suppress(OSError, http_client.ProtocolError):  # it may not listen yet
+                with http_client.Connection(self.port) as conn:
                     return conn.request("GET", "/health").status == 200
             return False
         harness.until(is_healthy, pathlib.Path(self.dir, "log").read_text)

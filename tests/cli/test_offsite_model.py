@@ -26,7 +26,8 @@ from buckets import (AWS_KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_f
 from cli_case import DAY_S, HOUR_S
 from cluster import LONG_TIMEOUTS, open_site
 from exit_status import ToolExit, VarveExit
-from harness import SEED, ProtocolError, b64, url64
+from harness import SEED, b64, url64
+from http_client import ProtocolError
 from nemesis import fault_switches
 from offsite_case import (REPORT_DELAY_S, YEAR_S, time_ms_of_base, wait_for_more_bases,
                           wait_for_more_log_lines)

@@ -22,7 +22,8 @@ import pytest
 from cluster import LONG_TIMEOUTS, node_tool, open_site, start_groups, varve
 from constants import MIB
 from exit_status import VarveExit
-from harness import ProtocolError, b64, budget_choose, make_request, require
+from harness import b64, budget_choose, require
+from http_client import ProtocolError, make_request
 from probes import metric, metrics_text
 from programs import run_varve, run_varve_tool
 from resp import pack

@@ -23,8 +23,8 @@ import pytest
 import listings
 from cluster import LONG_TIMEOUTS, SLOTS, open_site, replace_map, slot_of, start_groups, varve
 from constants import KIB, MIB, UNCHARGED_BYTES
-from harness import (ACCEPT_NDJSON, RAW, b64, budget_choose, make_request, not_under_tsan,
-                     pause, until, url64)
+from harness import ACCEPT_NDJSON, RAW, b64, budget_choose, not_under_tsan, pause, until, url64
+from http_client import make_request
 from probes import limit_receive_buffer, metrics_text
 from tokens import bearer_token, token_lines, write_private
 

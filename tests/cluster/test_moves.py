@@ -34,7 +34,8 @@ import pytest
 from cluster import (COMMAND_TIMEOUT_S, SLOTS, claims_of, export, open_site, read_map,
                      settled_claims, slot_of, start_groups, start_varve, varve)
 from exit_status import VarveExit
-from harness import SEED, ProtocolError, b64, budget_choose, free_port, until
+from harness import SEED, b64, budget_choose, free_port, until
+from http_client import ProtocolError
 from history import RAW_FIELD
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
 from resp import ReplyError

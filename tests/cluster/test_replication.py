@@ -23,8 +23,9 @@ from cluster_case import ClusterCase
 from constants import KIB, MIB, VALUE_BYTES_MAX
 from contention import assert_concurrent_adds, count_under_lock
 from exit_status import VarvedExit
-from harness import (ACCEPT_NDJSON, BUDGET, RAW, Daemon, ProtocolError, budget_choose, make_request,
-                     percent, require, require_built, run_varved)
+from harness import (ACCEPT_NDJSON, BUDGET, RAW, Daemon, budget_choose, percent, require,
+                     require_built, run_varved)
+from http_client import ProtocolError, make_request
 from lossy import LossyProxy
 from membership import health_reason
 from nemesis import ALWAYS

@@ -21,8 +21,8 @@ from urllib.parse import quote
 import pytest
 
 from cluster import LONG_TIMEOUTS, SLOTS, open_site, slot_of, start_groups
-from harness import (ACCEPT_NDJSON, RAW, ClosedError, budget_choose, make_request, not_under_tsan,
-                     until)
+from harness import ACCEPT_NDJSON, RAW, budget_choose, not_under_tsan, until
+from http_client import ClosedError, make_request
 from resp import ReplyError, pack
 from tokens import bearer_token, token_lines, write_private
 

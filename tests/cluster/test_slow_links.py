@@ -10,7 +10,8 @@ import unittest
 import pytest
 
 from cluster import LONG_TIMEOUTS, SLOTS, open_site, shard, slot_of, start_groups, varve
-from harness import make_request, require
+from harness import require
+from http_client import make_request
 from membership import SHORT_TIMEOUT, MembersCase, get, health_reason, put
 
 pytestmark = [pytest.mark.integration, pytest.mark.races_timer]

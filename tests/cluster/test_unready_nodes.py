@@ -6,7 +6,8 @@ import unittest
 import pytest
 
 from cluster import Balancer, KeepAliveWriters, open_site
-from harness import make_request, require
+from harness import require
+from http_client import make_request
 from probes import server_stats
 from resp import pack
 

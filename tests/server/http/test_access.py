@@ -7,7 +7,8 @@ import pytest
 
 from class_daemon import DaemonPerClass
 from exit_status import VarvedExit
-from harness import RAW, TOP, Case, free_port, make_request, run_varved
+from harness import RAW, TOP, Case, free_port, run_varved
+from http_client import make_request
 from probes import metrics_text, server_stats
 from resp import Resp
 from tokens import (REALM, TOKENS, AccessCase, bearer, bearer_token, digest, token_lines,

@@ -4,7 +4,8 @@ src/service/message/access.c explains the rules."""
 import pytest
 
 from class_daemon import DaemonPerClass
-from harness import RAW, Case, ProcessCase, make_request
+from harness import RAW, Case, ProcessCase
+from http_client import make_request
 from probes import server_stats
 
 pytestmark = pytest.mark.quick

@@ -7,7 +7,8 @@ import hashlib
 
 import pytest
 
-from harness import CHUNKED, RAW, Case, chunked
+from harness import CHUNKED, RAW, Case
+from http_client import chunked
 
 pytestmark = pytest.mark.quick
 

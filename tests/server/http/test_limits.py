@@ -9,8 +9,8 @@ import time
 
 from constants import KIB, MIB, UNCHARGED_BYTES
 from exit_status import VarvedExit
-from harness import (CHUNKED, RAW, Daemon, ProcessCase, b64, chunked, free_port, make_request,
-                     run_varved)
+from harness import CHUNKED, RAW, Daemon, ProcessCase, b64, free_port, run_varved
+from http_client import chunked, make_request
 from nemesis import ALWAYS, Switches
 from probes import metric, metrics_text, reset_on_close, server_stats
 

@@ -5,7 +5,8 @@ import contextlib
 import pytest
 
 from constants import MIB
-from harness import CHUNKED, JSON, RAW, Case, ClosedError, b64, chunked, make_request
+from harness import CHUNKED, JSON, RAW, Case, b64
+from http_client import ClosedError, chunked, make_request
 
 pytestmark = pytest.mark.quick
 

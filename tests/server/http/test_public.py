@@ -7,7 +7,8 @@ import pytest
 from class_daemon import DaemonPerClass
 from constants import UNAUTHENTICATED_TRIES
 from exit_status import VarvedExit
-from harness import free_port, make_request, run_varved
+from harness import free_port, run_varved
+from http_client import make_request
 from resp import ReplyError, Resp
 from tokens import REALM, TOKENS, AccessCase, bearer, bearer_token, token_lines, write_private
 

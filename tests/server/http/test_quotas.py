@@ -14,8 +14,8 @@ import pytest
 
 from cluster import LONG_TIMEOUTS, open_site
 from constants import KIB, MIB
-from harness import (ACCEPT_NDJSON, Daemon, ProtocolError, budget_choose, chunked, free_port,
-                     make_request, not_under_tsan)
+from harness import ACCEPT_NDJSON, Daemon, budget_choose, free_port, not_under_tsan
+from http_client import ProtocolError, chunked, make_request
 from nemesis import ALWAYS, Switches
 from probes import limit_receive_buffer, metric, server_stats
 from resp import ReplyError, Resp, pack

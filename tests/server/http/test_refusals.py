@@ -8,7 +8,8 @@ import pytest
 
 from class_daemon import DaemonPerClass
 from constants import BATCH_OPS_MAX, BODY_BYTES_MAX, KIB, MIB, VALUE_BYTES_MAX
-from harness import CHUNKED, RAW, Case, ProcessCase, b64, budget_choose, chunked, make_request
+from harness import CHUNKED, RAW, Case, ProcessCase, b64, budget_choose
+from http_client import chunked, make_request
 from probes import server_stats
 
 TARGET_BYTES_MAX = 15 * KIB  # LIMIT_TARGET_BYTES

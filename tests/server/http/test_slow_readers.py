@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from constants import KIB, MIB
-from harness import ACCEPT_NDJSON, Daemon, make_request
+from harness import ACCEPT_NDJSON, Daemon
+from http_client import make_request
 from probes import limit_receive_buffer, metrics_text
 
 pytestmark = [pytest.mark.quick, pytest.mark.concurrent]

@@ -18,9 +18,10 @@ import pytest
 from class_daemon import DaemonPerClass
 from constants import KIB, VALUE_BYTES_MAX
 from exit_status import VarvedExit
-from harness import (ACCEPT_NDJSON, RAW, STOP_TIMEOUT_S, Connection, Daemon, TlsCase, clean_env,
-                     client_context, free_port, make_certificate, make_request, require_ipv6,
-                     run_varved, socket_path, varved_path)
+from harness import (ACCEPT_NDJSON, RAW, STOP_TIMEOUT_S, Daemon, TlsCase, clean_env, client_context,
+                     free_port, make_certificate, require_ipv6, run_varved, socket_path,
+                     varved_path)
+from http_client import Connection, make_request
 from nemesis import Switches
 from probes import metric
 from tokens import TOKENS, bearer, token_lines, write_private

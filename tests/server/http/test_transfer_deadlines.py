@@ -9,7 +9,8 @@ import unittest
 import pytest
 
 from constants import KIB, MIB
-from harness import ACCEPT_NDJSON, Connection, Daemon, b64, free_port, make_request
+from harness import ACCEPT_NDJSON, Daemon, b64, free_port
+from http_client import Connection, make_request
 from nemesis import ALWAYS, Switches
 from probes import limit_receive_buffer, server_stats
 from resp import pack

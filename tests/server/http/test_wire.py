@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness import (CHUNKED, RAW, Case, ClosedError, ProcessCase, b64, chunked, make_request,
-                     parse_head)
+from harness import CHUNKED, RAW, Case, ProcessCase, b64
+from http_client import ClosedError, chunked, make_request, parse_head
 
 ANY_RESPONSE, ANY_SUCCESS = b"HTTP/1.1", b"HTTP/1.1 2"  # how such status lines begin
 

@@ -28,7 +28,8 @@ import time
 import traceback
 
 from constants import BODY_BYTES_MAX, KIB, MIB, VALUE_BYTES_MAX
-from harness import CHUNKED, JSON, RAW, SEED, ClosedError, Connection, ProtocolError, make_request
+from harness import CHUNKED, JSON, RAW, SEED
+from http_client import ClosedError, Connection, ProtocolError, make_request
 from resp import Resp, pack
 
 WARM_UP_S = 30  # long enough to fill the memtables, and the buffers of each connection

@@ -14,7 +14,8 @@ import time
 import pytest
 
 from constants import KEY_BYTES_MAX, MIB
-from harness import RAW, Daemon, ProcessCase, TlsCase, b64, make_request
+from harness import RAW, Daemon, ProcessCase, TlsCase, b64
+from http_client import make_request
 from nemesis import ALWAYS, Switches
 
 IDLE_FOLLOWERS = 600  # above CROWDED_ABOVE_CONNECTIONS (500), from where followers linger

@@ -9,7 +9,8 @@ import pytest
 
 from class_daemon import DaemonPerClass
 from constants import MIB, UNAUTHENTICATED_TRIES
-from harness import ACCEPT_NDJSON, RAW, ProtocolError, free_port, make_request
+from harness import ACCEPT_NDJSON, RAW, free_port
+from http_client import ProtocolError, make_request
 from probes import count_unlogged, limit_receive_buffer, metric, reset_on_close, server_stats
 from resp import ReplyError, Resp, pack
 from tokens import TOKENS, AccessCase, bearer, bearer_token, token_lines, write_private

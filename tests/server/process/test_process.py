@@ -12,8 +12,9 @@ import pytest
 
 from constants import MIB, VALUE_BYTES_MAX
 from exit_status import VarvedExit
-from harness import (RAW, ClosedError, Connection, Daemon, ProcessCase, ProtocolError, b64,
-                     budget_choose, free_port, make_request, percent, require_built, run_varved)
+from harness import (RAW, Daemon, ProcessCase, b64, budget_choose, free_port, percent,
+                     require_built, run_varved)
+from http_client import ClosedError, Connection, ProtocolError, make_request
 from nemesis import ALWAYS, Switches
 
 pytestmark = pytest.mark.concurrent

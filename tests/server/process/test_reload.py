@@ -18,8 +18,9 @@ import pytest
 
 from constants import KIB
 from exit_status import VarvedExit
-from harness import (DEFAULTS, RAW, ClosedError, Connection, Daemon, ProcessCase, client_context,
-                     free_port, make_certificate, make_request, socket_path)
+from harness import (DEFAULTS, RAW, Daemon, ProcessCase, client_context, free_port,
+                     make_certificate, socket_path)
+from http_client import ClosedError, Connection, make_request
 from probes import metric, server_stats
 from resp import ReplyError, Resp
 from tokens import TOKENS, bearer, bearer_token, digest, token_lines, use_token_file, write_private

@@ -6,7 +6,8 @@ import signal
 
 import pytest
 
-from harness import RAW, Daemon, ProcessCase, free_port, make_request
+from harness import RAW, Daemon, ProcessCase, free_port
+from http_client import make_request
 from nemesis import ALWAYS, Switches
 from probes import count_unlogged, metric, reset_on_close
 from resp import Resp, pack

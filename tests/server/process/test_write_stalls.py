@@ -11,7 +11,8 @@ import unittest
 import pytest
 
 from constants import KIB, MIB
-from harness import JSON, Daemon, ProtocolError, free_port, make_request
+from harness import JSON, Daemon, free_port
+from http_client import ProtocolError, make_request
 from nemesis import ALWAYS, Switches
 from resp import ReplyError, Resp, pack
 from tokens import bearer_token, digest, use_token_file

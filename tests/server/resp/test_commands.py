@@ -11,7 +11,8 @@ import time
 import pytest
 
 from constants import KEY_BYTES_MAX, KIB, MIB
-from harness import RAW, TOP, Connection, not_under_tsan, percent, require_module, require_program
+from harness import RAW, TOP, not_under_tsan, percent, require_module, require_program
+from http_client import Connection
 from resp import CommandCase, ReplyError, pack
 
 pytestmark = pytest.mark.concurrent

@@ -5,7 +5,8 @@ import random
 import pytest
 
 from constants import KEY_BYTES_MAX, MIB, VALUE_BYTES_MAX
-from harness import Connection, not_under_tsan
+from harness import not_under_tsan
+from http_client import Connection
 from resp import CommandCase, pack
 
 pytestmark = pytest.mark.concurrent

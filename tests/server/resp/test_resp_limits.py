@@ -9,7 +9,8 @@ import pytest
 
 from constants import KIB, MIB, VALUE_BYTES_MAX
 from exit_status import VarvedExit
-from harness import Connection, ProtocolError, run_varved
+from harness import run_varved
+from http_client import Connection, ProtocolError
 from nemesis import ALWAYS, fault_switches
 from resp import CommandCase, ReplyError, pack
 from tokens import TOKENS, token_lines, write_private

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from constants import BATCH_OPS_MAX, BODY_BYTES_MAX, KEY_BYTES_MAX, MIB, VALUE_BYTES_MAX
-from harness import JSON, RECENT_MS, b64, make_request, url64
+from harness import JSON, RECENT_MS, b64, url64
+from http_client import make_request
 from route_case import ABSENT_REVISION, NDJSON, RouteCase, start_own_daemon
 
 RESPONSE_BYTES_MAX = 32 * MIB  # LIMIT_BATCH_RESPONSE_BYTES

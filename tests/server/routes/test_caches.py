@@ -19,7 +19,8 @@ import pytest
 
 from cluster import LONG_TIMEOUTS, Disk, call, open_site, shard, start_groups
 from constants import KIB, MIB
-from harness import Daemon, b64, budget_choose, make_request, until
+from harness import Daemon, b64, budget_choose, until
+from http_client import make_request
 from resp import ReplyError, pack
 
 pytestmark = pytest.mark.concurrent

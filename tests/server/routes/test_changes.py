@@ -15,8 +15,8 @@ import tempfile
 import pytest
 
 from constants import KIB, MIB
-from harness import (RECENT_MS, Response, b64, budget_choose, make_request, not_under_tsan,
-                     parse_head, until)
+from harness import RECENT_MS, b64, budget_choose, not_under_tsan, until
+from http_client import Response, make_request, parse_head
 from route_case import RouteCase, start_own_daemon
 from tokens import bearer_token, digest, write_private
 

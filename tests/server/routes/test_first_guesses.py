@@ -2,7 +2,8 @@
 
 import pytest
 
-from harness import JSON, b64, chunked
+from harness import JSON, b64
+from http_client import chunked
 from route_case import ABSENT_REVISION, RouteCase
 
 pytestmark = pytest.mark.quick

@@ -17,8 +17,9 @@ import pytest
 from cluster import cluster_tool, new_secret, write_secret
 from disks import SmallDisk
 from exit_status import ToolExit, VarvedExit, VarveExit
-from harness import (Daemon, client_context, crc32c, free_port, make_certificate, make_request,
-                     percent, require, require_namespaces, run_varved, varved_path)
+from harness import (Daemon, client_context, crc32c, free_port, make_certificate, percent, require,
+                     require_namespaces, run_varved, varved_path)
+from http_client import make_request
 from programs import run_varve, run_varve_tool, varve_path
 from resp import Resp
 from tokens import bearer_token, digest, write_private

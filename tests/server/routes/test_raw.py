@@ -13,7 +13,8 @@ import pytest
 from constants import KEY_BYTES_MAX, MIB, VALUE_BYTES_MAX
 from contention import count_under_lock, lock_info
 from exit_status import VarvedExit
-from harness import RAW, Daemon, b64, budget_choose, chunked, run_varved
+from harness import RAW, Daemon, b64, budget_choose, run_varved
+from http_client import chunked
 from route_case import RouteCase
 from tokens import REALM, TOKENS, AccessCase
 

@@ -5,7 +5,8 @@ import string
 import pytest
 
 from constants import KEY_BYTES_MAX, VALUE_BYTES_MAX
-from harness import ACCEPT_NDJSON, b64, key_member, make_request, percent, url64
+from harness import ACCEPT_NDJSON, b64, key_member, percent, url64
+from http_client import make_request
 from route_case import ABSENT_REVISION, RouteCase
 
 pytestmark = pytest.mark.quick

@@ -12,8 +12,8 @@ import time
 import pytest
 
 from constants import BATCH_OPS_MAX, KIB, MIB
-from harness import (ACCEPT_NDJSON, RAW, Daemon, b64, budget_choose, make_request, percent, until,
-                     url64)
+from harness import ACCEPT_NDJSON, RAW, Daemon, b64, budget_choose, percent, until, url64
+from http_client import make_request
 from probes import metric
 from route_case import TABLE_HEADER_BYTES, RouteCase, run_in_threads
 

@@ -6,7 +6,8 @@ import time
 import pytest
 
 from exit_status import VarveExit
-from harness import make_request, until
+from harness import until
+from http_client import make_request
 from resp import Resp
 from test_managed_tokens import TOKENS_MAX, Secured
 from tokens import bearer_token, digest

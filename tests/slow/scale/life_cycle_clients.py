@@ -14,7 +14,8 @@ import random
 import threading
 import time
 
-from harness import JSON, ProtocolError
+from harness import JSON
+from http_client import ProtocolError
 
 RECORD_BYTES = 1000
 VALUE_BYTES = RECORD_BYTES - len("record/0/000000000")

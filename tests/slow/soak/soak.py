@@ -12,6 +12,7 @@ import zlib
 import pytest
 
 import harness
+import http_client
 from buckets import BackupProcess, BucketCase, FolderAsS3, export
 from clients import Clients, Follower
 from cluster import open_site, varve
@@ -126,7 +127,7 @@ class Soak(BucketCase):
     def query(self, metric):
         """The labels of each series that Prometheus has of this metric."""
         url = f"http://{self.prometheus_address}/api/v1/query?query={metric}"
-        with urllib.request.urlopen(url, timeout=harness.ANSWER_TIMEOUT_S) as answer:
+        with urllib.request.urlopen(url, timeout=http_client.ANSWER_TIMEOUT_S) as answer:
             return [series["metric"] for series in json.load(answer)["data"]["result"]]
 
     def run_phase(self, cycle, phase, end):

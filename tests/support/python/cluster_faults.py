@@ -21,7 +21,8 @@ import time
 
 from cluster import DAMAGES, QUIET_DAMAGES, cut_power
 from exit_status import VarvedExit
-from harness import SANITIZER_REPORT, ProtocolError, until
+from harness import SANITIZER_REPORT, until
+from http_client import ProtocolError
 from history import RAW_FIELD
 from nemesis import ALWAYS
 from workload import LASTING_S, try_request

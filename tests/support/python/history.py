@@ -19,7 +19,8 @@ import random
 import threading
 import time
 
-from harness import ProtocolError, b64, make_request, percent
+from harness import b64, percent
+from http_client import ProtocolError, make_request
 from linear import ABSENT, INFINITE, UNCHANGED, Op, delete_range
 from nemesis import STALL_S, Nemesis
 from resp import ReplyError, Resp

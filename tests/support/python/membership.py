@@ -8,7 +8,8 @@ import unittest
 
 from cluster import open_site
 from exit_status import VarvedExit
-from harness import ProtocolError, require, until
+from harness import require, until
+from http_client import ProtocolError
 from workload import try_request
 
 # A joining node waits a multiple of this timeout for an earlier member with its name, and the

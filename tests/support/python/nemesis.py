@@ -16,7 +16,8 @@ import struct
 import threading
 import time
 
-from harness import ProtocolError, budget_choose, require_built
+from harness import budget_choose, require_built
+from http_client import ProtocolError
 
 # Limit for delayed or refused writes while /health reports no problem.
 STALL_S = budget_choose(25, 20, 10)

@@ -1,6 +1,7 @@
 """A client of resp_listen that checks every byte."""
 
-from harness import Case, Connection, Daemon, ProtocolError, free_port
+from harness import Case, Daemon, free_port
+from http_client import Connection, ProtocolError
 
 
 class ReplyError(Exception):

@@ -10,7 +10,7 @@ import json
 import threading
 import time
 
-from harness import ProtocolError, make_request, parse_head
+from http_client import ProtocolError, make_request, parse_head
 from linear import ABSENT, Revisions, Violation, delete_range, expires
 
 RETRY_S = 0.01

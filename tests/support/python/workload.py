@@ -17,7 +17,8 @@ import threading
 import time
 
 import history
-from harness import ProtocolError, make_request, until
+from harness import until
+from http_client import ProtocolError, make_request
 from history import RAW_FIELD, pad, read_page, read_put
 from linear import INFINITE, Op, TooManyOrders, Violation, check, expires
 from stream import Follower, check_stream

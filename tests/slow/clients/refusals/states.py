@@ -11,6 +11,7 @@ import struct
 import threading
 
 import harness
+import http_client
 from cluster import Site
 from constants import MIB
 from harness import until
@@ -172,7 +173,7 @@ def body_budget_used(server):
     server.start("--max-body-bytes=%d" % LARGE_BYTES, "--bodies-in-flight-bytes=%d" % LARGE_BYTES,
                  "--request-timeout=3s")
     server.inject("sync_hangs")  # so the body stays, with no time limit
-    request = harness.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
+    request = http_client.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
     server.enter_context(server.daemon.connect()).send(request)
     until(lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES
           in server.ask("GET", "/metrics").body, "the body")

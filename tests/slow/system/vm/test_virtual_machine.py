@@ -14,7 +14,8 @@ import unittest
 
 from constants import KIB, MIB
 from guest import Disk, Guest
-from harness import Connection, ProtocolError, b64, make_request, until
+from harness import b64, until
+from http_client import Connection, ProtocolError, make_request
 from probes import limit_receive_buffer
 from tokens import bearer_token
 

@@ -10,7 +10,8 @@ import threading
 import time
 import types
 
-from harness import ANSWER_TIMEOUT_S, TOP, ProtocolError, free_port, require_program, until
+from harness import TOP, free_port, require_program, until
+from http_client import ANSWER_TIMEOUT_S, ProtocolError
 
 from .node import NodeConnection
 from .site import BALANCER_NAME

@@ -14,8 +14,9 @@ import ssl
 import subprocess
 import urllib.parse
 
-from harness import (ANSWER_TIMEOUT_S, LOG_TAIL_BYTES, Connection, ProtocolError, b64, free_port,
-                     pause, polling_connection, require_program, until)
+from harness import (LOG_TAIL_BYTES, b64, free_port, pause, polling_connection, require_program,
+                     until)
+from http_client import ANSWER_TIMEOUT_S, Connection, ProtocolError
 
 DISK_BYTES = 1 << 30
 DAMAGES = ("wal", "database", "no_wal")  # for Child.damage

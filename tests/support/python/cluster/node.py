@@ -5,8 +5,8 @@ import re
 import shutil
 
 import harness
-from harness import (WITH_ETCD, Connection, Daemon, ProtocolError, free_port, polling_connection,
-                     require_built)
+from harness import WITH_ETCD, Daemon, free_port, polling_connection, require_built
+from http_client import Connection, ProtocolError
 from nemesis import ALWAYS, Switches
 from resp import Resp
 
