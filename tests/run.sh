@@ -14,9 +14,11 @@
 #          printed. The other suites have fixed seeds.
 #
 # gate, all and long consist of the parts in the list below, which run one after the other. If PARTS
-# are named, only those run, and only their packages are installed. The part coverage runs only when
-# it is named: it prints which share of the lines in src a suite executes. The complete output of a
-# part is in build-log/. tests/README.md says how long each suite takes.
+# are named, only those run, and only their packages are installed. The complete output of a part is
+# in build-log/. tests/README.md says how long each suite takes. Two parts run only if named:
+#
+#   coverage  Prints which share of the lines in src a suite executes.
+#   format    Formats the sources in C, Python and JavaScript in place.
 #
 # The last line has the number of test cases. Exits 1 if any failed. --list only prints what would
 # run.
@@ -40,12 +42,16 @@ unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRA
 
 gate_parts="lint gcc clang asan tsan integration install readme"
 all_parts="$gate_parts systemd"
+known_parts="$all_parts coverage format"
 
 . "$top/config/packaging/dependencies.sh"
 # The packages that a part needs in addition to those of the build.
 packages_of() {
     case $1 in
-    lint) echo clang-format python3 ;;
+    lint | format)
+        echo clang-format python3 shellcheck
+        has_node || echo nodejs npm
+        ;;
     gcc | asan | tsan) echo check python3 curl openssl ;;
     clang) echo check clang-19 clang-tidy-19 python3 ;;
     integration)
@@ -223,8 +229,44 @@ select_python() {
     export PYTEST_ADDOPTS="-m '$1'"
 }
 
+# at_top COMMAND...: runs it at the top of the sources, where the linters find their settings.
+at_top() (
+    cd "$top" && "$@"
+)
+
+# find_sources EXPRESSION...: runs find on the files that we write by hand. It does not ask git,
+# because the sources may come from an archive.
+find_sources() {
+    at_top find .ci api config include src systemd tests \
+        \( -name data -o -name node_modules -o -name build \) -prune -o -type f \( "$@" \)
+}
+
+# A script is recognised by its name, or by its first line.
+run_shellcheck() {
+    {
+        find_sources \( -name '*.sh' -o -name '*.bash' \) -print
+        find_sources ! -name '*.*' -exec awk 'FNR == 1 && /^#!.*sh$/ { print FILENAME }' {} +
+    } | at_top xargs -n 8 -P "$(nproc)" shellcheck --format=gcc
+}
+
+# run_ruff check|format
+run_ruff() {
+    find_sources -name '*.py' -exec env NODE_PATH="$BUILD_DIR/build-tools/npm/node_modules" \
+        node tests/tools/ruff.js "$1" {} +
+}
+
+part_format() {
+    step clang-format find_sources -name '*.[ch]' \
+        -exec "$(command -v clang-format-14 || echo clang-format)" -i {} +
+    step biome at_top biome format --write
+    step ruff run_ruff format
+}
+
 part_lint() {
     python3 "$top/tests/tools/lint.py"
+    step shellcheck run_shellcheck
+    step biome at_top biome ci --error-on-warnings --colors=off
+    step ruff run_ruff check
     step lint-itself pytest "$top/tests/tools/test_lint.py"
     step count-itself pytest "$top/tests/tools/test_count.py"
     step conftest-itself pytest "$top/tests/tools/test_conftest.py"
@@ -445,12 +487,15 @@ install_tools() {
     install_packages $build_packages \
         $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || return 1
     for part in $chosen; do
-        if ! is_in "$part" "lint install readme"; then
+        if ! is_in "$part" "lint format install readme"; then
             # In Debian 12, promtool comes with prometheus.
             install_etcd && fetch_server prometheus && fetch_server promtool || return 1
         fi
+        if is_in "$part" "lint format integration coverage"; then
+            install_node_tools || return 1
+        fi
         if is_in "$part" "integration coverage"; then
-            fetch_server nginx && install_node_tools || return 1
+            fetch_server nginx || return 1
             [ "$suite" = gate ] || fetch_haproxy || return 1
         fi
     done
@@ -523,10 +568,10 @@ chosen='' list_only=false
 for part; do
     if [ "$part" = --list ]; then
         list_only=true
-    elif is_in "$part" "$all_parts coverage"; then
+    elif is_in "$part" "$known_parts"; then
         chosen="$chosen $part"
     else
-        echo "tests/run.sh: no part is called $part; there are: $all_parts coverage" >&2
+        echo "tests/run.sh: no part is called $part; there are: $known_parts" >&2
         exit 2
     fi
 done

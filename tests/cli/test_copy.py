@@ -58,7 +58,7 @@ class InADirectory(CopyCase):
         values = {"%04d" % number: b"%d" % number for number in range(2 * PAGE_KEYS)}
         values["0007"] = b"x" * (3 * MIB)  # ends its page early
 
-        for self.url in "./data", start_daemon(self).url:
+        for self.url in "./data", start_daemon(self).url:  # noqa: B020 (it only sets a member)
             self.put_all({"a/" + name: value for name, value in values.items()})
 
             self.varve("cp", "--prefix", "a/", "c/")

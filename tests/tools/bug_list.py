@@ -3,6 +3,8 @@
 # Each row has: a name, a file (from src), its original text (which occurs once), the replacement,
 # and the test that must catch it. That is a program in the build's folder `tests`, or a file, class
 # or test in Python. If the name begins with "tool-", a test in Python gets the bug in varve-tool.
+# The formatter would give each field a line, which makes the table more than twice as long.
+# fmt: off
 BUGS = [
     ("segment-name-not-synced", "engine/wal/wal.c",
      "        status = env_sync_dir(wal->core->env, wal->core->dir);", "        status = VARVE_OK;",
@@ -916,3 +918,4 @@ BUGS = [
     ("redis-port-takes-old-tls", "service/net/transport.c",
      "TLS_PRIORITIES", '"NORMAL"', "server/http/test_tls.py::RedisSessions"),
 ]
+# fmt: on
