@@ -397,8 +397,11 @@ def check_function_sizes(sources):
 
 
 def check_lines(sources):
-    """Checks line length, tabs, trailing white space and the end of the file."""
+    """Checks line length, tabs, trailing white space and the end of the file. Ruff does that for
+    Python. The other formatters let some of it pass, such as a long comment or string."""
     for source in sources:
+        if source.name.endswith('.py'):
+            continue
         for number, line in enumerate(source.lines, 1):
             if len(line) > COLUMNS_MAX:
                 yield source.path, number, f'{len(line)} columns', False
