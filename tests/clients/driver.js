@@ -13,10 +13,13 @@ const camel = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase(
 
 /** Gives options the names and the units that they have in JavaScript. */
 function translate(options, each = (one) => one) {
-  return Object.fromEntries(Object.entries(options).map(([name, one]) =>
-    name === "ttl" || name === "timeout"
-      ? [name + "Ms", one === null ? undefined : one * 1000]
-      : [camel(name), each(one ?? undefined)]));
+  return Object.fromEntries(
+    Object.entries(options).map(([name, one]) =>
+      name === "ttl" || name === "timeout"
+        ? [name + "Ms", one === null ? undefined : one * 1000]
+        : [camel(name), each(one ?? undefined)],
+    ),
+  );
 }
 
 /** Calls a method of a client, a batch or a transaction, with arguments as they are in Python. */
@@ -31,9 +34,13 @@ function invoke(target, name, args, options) {
 /** Converts a result to what `plain` in drivers.py returns for it. */
 async function plain(result) {
   if (result instanceof varve.Item) {
-    return { key: binary(result.keyBytes), value: binary(result.value), revision: result.revision,
+    return {
+      key: binary(result.keyBytes),
+      value: binary(result.value),
+      revision: result.revision,
       modified_at: result.modifiedAt / 1000,
-      expires_at: result.expiresAt && result.expiresAt / 1000 };
+      expires_at: result.expiresAt && result.expiresAt / 1000,
+    };
   }
   if (result instanceof varve.Folder) return { folder: binary(result.keyBytes) };
   if (Array.isArray(result)) return Promise.all(result.map(plain));
@@ -67,16 +74,21 @@ const commands = {
   increment_by_update: ([key], options) =>
     db.update(key, (item) => String((item?.json() ?? 0) + 1), translate(options)),
   update_to: ([key, value]) => db.update(key, () => value),
-  begin_blocked_update: ([key], options) => new Promise((hasBegun) => {
-    slow = {};
-    const mayEnd = new Promise((resolve) => slow.end = resolve);
-    slow.ended = db.update(key, async (item) => {
-      hasBegun(true);
-      await mayEnd;
-      return String((item?.json() ?? 0) + 1);
-    }, translate(options));
-    slow.ended.catch(() => {}); // finish_blocked_update reports it
-  }),
+  begin_blocked_update: ([key], options) =>
+    new Promise((hasBegun) => {
+      slow = {};
+      const mayEnd = new Promise((resolve) => (slow.end = resolve));
+      slow.ended = db.update(
+        key,
+        async (item) => {
+          hasBegun(true);
+          await mayEnd;
+          return String((item?.json() ?? 0) + 1);
+        },
+        translate(options),
+      );
+      slow.ended.catch(() => {}); // finish_blocked_update reports it
+    }),
   finish_blocked_update() {
     slow.end();
     return slow.ended;
@@ -99,26 +111,31 @@ const commands = {
     }
 
     attempts = 0;
-    return db.transaction(async (tx) => {
-      lastTx = tx;
-      attempts++;
-      const results = [];
-      for (const step of steps) results.push(await performStep(tx, ...step));
-      return results;
-    }, { ...translate(options), signal: ending.signal });
+    return db.transaction(
+      async (tx) => {
+        lastTx = tx;
+        attempts++;
+        const results = [];
+        for (const step of steps) results.push(await performStep(tx, ...step));
+        return results;
+      },
+      { ...translate(options), signal: ending.signal },
+    );
   },
   put_by_transaction: ([key, value], options) =>
     db.transaction((tx) => tx.put(key, value), translate(options)),
   async count_commits_of_workers([keysByWorker, total]) {
     const commits = keysByWorker.map(() => 0);
-    await Promise.all(keysByWorker.map(async (keys, worker) => {
-      while (commits.reduce((sum, count) => sum + count) < total) {
-        await db.transaction(async (tx) => {
-          for (const key of keys) tx.putJson(key, ((await tx.get(key))?.json() ?? 0) + 1);
-        });
-        commits[worker]++;
-      }
-    }));
+    await Promise.all(
+      keysByWorker.map(async (keys, worker) => {
+        while (commits.reduce((sum, count) => sum + count) < total) {
+          await db.transaction(async (tx) => {
+            for (const key of keys) tx.putJson(key, ((await tx.get(key))?.json() ?? 0) + 1);
+          });
+          commits[worker]++;
+        }
+      }),
+    );
     return commits;
   },
   attempts: () => attempts,
@@ -130,26 +147,34 @@ const commands = {
   transaction_with_unawaited_get: ([key]) =>
     db.transaction((tx) => tx.put(key, tx.get(key) ? "found" : "absent")),
   /** The helper's key has been fetched before, so no request is under way at the end. */
-  transaction_with_unawaited_helper: ([key]) => db.transaction(async (tx) => {
-    async function credit() {
-      for (let reads = 0; reads < 20; reads++) await tx.get(key); // outlasts a few microtasks
-      tx.put(key, "credit");
-    }
+  transaction_with_unawaited_helper: ([key]) =>
+    db.transaction(async (tx) => {
+      async function credit() {
+        for (let reads = 0; reads < 20; reads++) await tx.get(key); // outlasts a few microtasks
+        tx.put(key, "credit");
+      }
 
-    await tx.get(key);
-    tx.put(key, "debit");
-    credit().catch(() => {}); // an unhandled rejection would end the process
-  }),
-  transaction_with_generator: ([key, isAsync]) => db.transaction(isAsync
-    ? async function* (tx) { yield tx.put(key, ""); }
-    : function* (tx) { yield tx.put(key, ""); }),
+      await tx.get(key);
+      tx.put(key, "debit");
+      credit().catch(() => {}); // an unhandled rejection would end the process
+    }),
+  transaction_with_generator: ([key, isAsync]) =>
+    db.transaction(
+      isAsync
+        ? async function* (tx) {
+            yield tx.put(key, "");
+          }
+        : function* (tx) {
+            yield tx.put(key, "");
+          },
+    ),
   async mirror([prefix]) {
-    const onChange = (mirror) => seen = { stale: mirror.stale, keys: [...mirror.keys()] };
+    const onChange = (mirror) => (seen = { stale: mirror.stale, keys: [...mirror.keys()] });
     copy = await db.mirror(prefix, { onChange, signal: ending.signal });
   },
   /** The callback parses the prefix's key, at once or in a promise. */
   async mirror_that_parses_json([prefix, isAsync]) {
-    const parse = (mirror) => seen = mirror.get(prefix).json();
+    const parse = (mirror) => (seen = mirror.get(prefix).json());
     logged = [];
     console.error = (...parts) => logged.push(parts.join(" "));
     const onChange = isAsync ? async (mirror) => parse(mirror) : parse;
@@ -191,8 +216,8 @@ const commands = {
   },
   next_commit: async () => (await feed.next()).value,
   begin_lock([name, key], options) {
-    const state = locks[name] = {};
-    const ends = new Promise((resolve) => state.end = resolve);
+    const state = (locks[name] = {});
+    const ends = new Promise((resolve) => (state.end = resolve));
     state.entered = new Promise((resolve, reject) => {
       const work = (lock) => {
         state.held = lock;
@@ -216,7 +241,7 @@ const commands = {
   },
   await_loss([name]) {
     const { signal } = locks[name].held;
-    return signal.aborted || new Promise((resolve) => signal.onabort = () => resolve(true));
+    return signal.aborted || new Promise((resolve) => (signal.onabort = () => resolve(true)));
   },
   end_lock([name]) {
     locks[name].end();
@@ -234,7 +259,7 @@ export async function perform(line) {
   try {
     const result = await Promise.race([
       call(name, args, options),
-      new Promise((_, reject) => timer = setTimeout(reject, TIMEOUT_MS, new Error("it hangs"))),
+      new Promise((_, reject) => (timer = setTimeout(reject, TIMEOUT_MS, new Error("it hangs")))),
     ]);
     return JSON.stringify({ result: await plain(result) });
   } catch (error) {

@@ -5,6 +5,6 @@ import { createInterface } from "node:readline";
 import { perform } from "./driver.js";
 
 for await (const line of createInterface(process.stdin)) {
-  process.stdout.write(await perform(line) + "\n");
+  process.stdout.write((await perform(line)) + "\n");
 }
 process.exit();

@@ -11,7 +11,10 @@ async function audit({ varve, db, note }) {
   const keys = Array.from({ length: ACCOUNTS }, (_, account) => keyOf(account));
   try {
     const balances = await db.transaction((tx) => readAll(tx, keys));
-    note("audit", balances.reduce((sum, balance) => sum + balance));
+    note(
+      "audit",
+      balances.reduce((sum, balance) => sum + balance),
+    );
   } catch (error) {
     if (!(error instanceof varve.UnavailableError)) throw error;
   }
@@ -25,7 +28,7 @@ async function transfer({ varve, db, note }) {
   try {
     await db.transaction(async (tx) => {
       const [source, partner, target] = await readAll(tx, keys);
-      const amount = Math.floor((source + partner) * 2 / 3);
+      const amount = Math.floor(((source + partner) * 2) / 3);
       tx.putJson(keys[0], source - amount);
       tx.putJson(keys[2], target + amount);
       tx.put(`bank/receipts/${id}`, "");
@@ -40,7 +43,9 @@ async function transfer({ varve, db, note }) {
 
 /** Never ends. `teller` has the module `varve`, a client `db`, and `note(...words)`. */
 export function runWorkers(count, teller) {
-  return Promise.all(Array.from({ length: count }, async () => {
-    while (true) await (Math.random() < AUDIT_SHARE ? audit(teller) : transfer(teller));
-  }));
+  return Promise.all(
+    Array.from({ length: count }, async () => {
+      while (true) await (Math.random() < AUDIT_SHARE ? audit(teller) : transfer(teller));
+    }),
+  );
 }

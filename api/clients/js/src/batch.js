@@ -189,5 +189,5 @@ export function batchRequest(lines, sync) {
 export async function readSnapshot(transport, keys, limits) {
   const request = batchRequest(keys.map((key64) => JSON.stringify({ op: "get", key64 })));
   const { results } = (await transport.send({ ...request, isReadOnly: true, ...limits })).document;
-  return keys.map((key64, at) => results[at].found ? { key64, ...results[at] } : null);
+  return keys.map((key64, at) => (results[at].found ? { key64, ...results[at] } : null));
 }

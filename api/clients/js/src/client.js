@@ -158,7 +158,7 @@ export class Client {
 
     try {
       const documents = await readSnapshot(this.#transport, keys.map(encodeKey), { signal });
-      return documents.map((document) => document ? new Item(document) : null);
+      return documents.map((document) => (document ? new Item(document) : null));
     } catch (error) {
       if (!(error instanceof RefusedError)) throw error;
       if (error.code === "cross_slot") return getEach(); // the keys are in several groups
@@ -217,9 +217,8 @@ export class Client {
     /** @param {Attempt} attempt */
     async function replaceValue(attempt) {
       const item = await attempt.get(key64);
-      const expiry = ttlMs === undefined
-        ? { expires_at_ms: item?.expiresAt?.getTime() }
-        : encodeTtl(ttlMs);
+      const expiry =
+        ttlMs === undefined ? { expires_at_ms: item?.expiresAt?.getTime() } : encodeTtl(ttlMs);
 
       // A line without "op" is a put, in the only form that takes a point in time.
       attempt.write({ key64, value: encodeValue(await fn(item)), ...expiry });
@@ -472,9 +471,12 @@ export class Client {
     while (left > 0) {
       const limit = Math.min(left, PAGE_ITEMS);
       const params = { ...position, delimiter, reverse, keys_only: keysOnly, limit };
-      const { document: page } = await this.#transport.send(
-        { method: "GET", path: "/kv/range", params, signal },
-      );
+      const { document: page } = await this.#transport.send({
+        method: "GET",
+        path: "/kv/range",
+        params,
+        signal,
+      });
       yield* page.items;
       if (!page.next_cursor) return;
       left -= page.items.length;

@@ -103,8 +103,9 @@ export function encodeBounds(bounds) {
     throw new TypeError('The prefix is undefined; use "" for all keys');
   }
 
-  const [prefix64, start64, end64, after64] = [prefix, start, end, after]
-    .map((key) => key === undefined ? undefined : encodeKey(key));
+  const [prefix64, start64, end64, after64] = [prefix, start, end, after].map((key) =>
+    key === undefined ? undefined : encodeKey(key),
+  );
   return { prefix64, start64, end64, after64 };
 }
 
@@ -132,11 +133,13 @@ export function decodeListedKey(document) {
 export function encodeQuery(params) {
   // URLSearchParams takes only text, but a delimiter may be any bytes.
   const escapeByte = (/** @type {number} */ byte) => `%${byte.toString(16).padStart(2, "0")}`;
-  return Object.entries(params).flatMap(([name, value]) => {
-    if (value === undefined) return [];
-    if (value instanceof Uint8Array) return `${name}=${Array.from(value, escapeByte).join("")}`;
-    return `${name}=${encodeURIComponent(value)}`;
-  }).join("&");
+  return Object.entries(params)
+    .flatMap(([name, value]) => {
+      if (value === undefined) return [];
+      if (value instanceof Uint8Array) return `${name}=${Array.from(value, escapeByte).join("")}`;
+      return `${name}=${encodeURIComponent(value)}`;
+    })
+    .join("&");
 }
 
 /**

@@ -124,8 +124,9 @@ export async function describeProcess() {
   if (!isPermitted({ name: "sys", kind: "hostname" })) return `deno:${process.pid}`;
 
   const name = "node:os"; // in a variable, so that bundlers leave it alone
-  const os = process.getBuiltinModule?.(name) ??
-    await import(/* webpackIgnore: true */ /* @vite-ignore */ name);
+  const os =
+    process.getBuiltinModule?.(name) ??
+    (await import(/* webpackIgnore: true */ /* @vite-ignore */ name));
   return `${os.hostname()}:${process.pid}`;
 }
 

@@ -44,9 +44,10 @@ export class Item {
   toJSON() {
     const { revision, modifiedAt, expiresAt } = this;
     const text = toTextIfExact(this.value);
-    const value = text === undefined
-      ? { value: encodeValue(this.value), encoding: "base64" }
-      : { value: text, encoding: "utf8" };
+    const value =
+      text === undefined
+        ? { value: encodeValue(this.value), encoding: "base64" }
+        : { value: text, encoding: "utf8" };
     return { ...keyToJson(this.keyBytes), ...value, revision, modifiedAt, expiresAt };
   }
 }

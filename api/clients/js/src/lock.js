@@ -147,7 +147,7 @@ class Lease {
   async release(deadline) {
     const wasHeld = this.isHeld();
     this.lose();
-    return await commitDelete(this.#asHolder({ deadline }), this.key) && wasHeld;
+    return (await commitDelete(this.#asHolder({ deadline }), this.key)) && wasHeld;
   }
 
   /** @param {Pick<Request, "deadline" | "signal">} limits */
@@ -195,7 +195,7 @@ export class Lock {
         if (error.problem?.failed_ops?.[0].index !== 0) throw error;
         this.#lease.lose();
         throw this.signal.reason;
-      })
+      }),
     );
     return batch.check(this.key, { value: this.id });
   }
@@ -205,12 +205,12 @@ export class Lock {
    * wait for the first.
    */
   async release() {
-    if (this.#releasing) return void await this.#releasing;
+    if (this.#releasing) return void (await this.#releasing);
 
     // A holder keeps its ticket until now, so that the next waiter wakes to a free lock.
     const releasing = this.#lease.release().finally(() => this.#waiter.leaveQueue(true));
     this.#releasing = releasing;
-    if (!await releasing) throw this.#lease.signal.reason;
+    if (!(await releasing)) throw this.#lease.signal.reason;
   }
 }
 
@@ -371,15 +371,17 @@ class Waiter {
    */
   async #waitUntilGone(key, timeoutMs) {
     const wait = Math.ceil(timeoutMs / 1000);
-    await this.transport.send({
-      method: "GET",
-      path: "/kv",
-      params: { key64: encodeKey(key), wait },
-      headers: { "If-None-Match": "*" },
-      waitMs: wait * 1000,
-      isUnlimited: true,
-      signal: this.signal,
-    }).catch(ignoreNotFound);
+    await this.transport
+      .send({
+        method: "GET",
+        path: "/kv",
+        params: { key64: encodeKey(key), wait },
+        headers: { "If-None-Match": "*" },
+        waitMs: wait * 1000,
+        isUnlimited: true,
+        signal: this.signal,
+      })
+      .catch(ignoreNotFound);
   }
 }
 
@@ -391,8 +393,11 @@ class Waiter {
  * @param {LockOptions} [options]
  */
 export async function acquire(client, transport, key, options = {}) {
-  const { ttlMs = 15_000, timeoutMs = Infinity, signal } =
-    checkOptions(options, "ttlMs", "timeoutMs", "signal");
+  const {
+    ttlMs = 15_000,
+    timeoutMs = Infinity,
+    signal,
+  } = checkOptions(options, "ttlMs", "timeoutMs", "signal");
   if (typeof timeoutMs !== "number" || Number.isNaN(timeoutMs)) {
     throw new TypeError("timeoutMs must be a number");
   }

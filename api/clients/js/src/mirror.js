@@ -83,7 +83,7 @@ export class Mirror {
 
   /** Iterates in the order of the keys, as `keys` and `entries` do. */
   *values() {
-    const sorted = this.#unexpiredEntries().sort(([a], [b]) => a < b ? -1 : 1);
+    const sorted = this.#unexpiredEntries().sort(([a], [b]) => (a < b ? -1 : 1));
     for (const [, item] of sorted) yield item;
   }
 

@@ -269,7 +269,7 @@ export async function runTransaction(fn, context) {
 
   let conflicts = 1;
   async function retryInTurn() {
-    for (let tries = 1;; tries++) {
+    for (let tries = 1; ; tries++) {
       const { readKeys } = attempt;
       attempt = new Attempt(context);
       await attempt.prefetch(readKeys);

@@ -85,7 +85,7 @@ export function backoff() {
   let limitMs = 5;
   return () => {
     limitMs = Math.min(2 * limitMs, 1000);
-    return limitMs * (1 + Math.random()) / 2;
+    return (limitMs * (1 + Math.random())) / 2;
   };
 }
 
@@ -232,8 +232,12 @@ export class Transport {
    * @param {Pick<Request, "deadline" | "signal">} limits
    */
   async readKey(key64, limits) {
-    const reply = await this.send({ method: "GET", path: "/kv", params: { key64 }, ...limits })
-      .catch(ignoreNotFound);
+    const reply = await this.send({
+      method: "GET",
+      path: "/kv",
+      params: { key64 },
+      ...limits,
+    }).catch(ignoreNotFound);
     return reply && reply.document;
   }
 
@@ -301,7 +305,9 @@ export class Transport {
         if (!(error instanceof VarveError)) throw error;
 
         // A node that has joined late lacks changes that the others may still have.
-        const mayGoOn = error instanceof UnavailableError || error.code === "history_gone" ||
+        const mayGoOn =
+          error instanceof UnavailableError ||
+          error.code === "history_gone" ||
           error.code === "untrusted_certificate";
         if (mayGoOn || error instanceof OutcomeUnknownError) {
           this.#failedAt.set(url, performance.now());
